@@ -120,6 +120,9 @@ fn machines_that_have_only_ssh_join_and_leave() {
     assert!(!w.at("desktop").join(".local").exists(), "nothing has changed");
 
     w.filch(&["up", "--detach", "--slots", "5"]).ok();
+    let wrong = w.with_ssh(&["add", "desktop", "--", "--slots", "many"]);
+    assert!(wrong.code() != 0 && wrong.err.contains("--slots"), "{wrong:?}");
+    assert!(!w.filch(&["members"]).text().contains("desktop"));
     let added = w.with_ssh(&["add", "desktop", "nowhere", "attic", "--", "--slots", "3"]);
     assert!(added.code() == 4 && added.err.contains("nowhere"), "{added:?}");
     let rows: Vec<String> = added
@@ -234,6 +237,9 @@ fn a_machine_joins_by_a_line() {
     let typed = line.replace('7', "8").replace('5', "6");
     let wrong = w.at_machine(2, &["join", if typed == line { "fl1-abcd" } else { &typed }]).run();
     wrong.refused(2, &["no invitation"]);
+    // A machine whose node could not start is no member, and has not used the line up.
+    w.at_machine(1, &["join", &line, "--", "--slot", "1"]).run().refused(2, &["--slot"]);
+    assert!(!w.filch(&["members"]).text().contains("desktop"));
     let joined = w.at_machine(2, &["join", &line, "--", "--slots", "1"]).run().ok();
     assert!(joined.err.contains("attic has joined"), "{joined:?}");
     let invited = invites.wait().ok();
@@ -244,4 +250,13 @@ fn a_machine_joins_by_a_line() {
     });
     // Once is once.
     w.at_machine(1, &["join", &line]).run().refused(4, &["nobody answers", "filch invite"]);
+
+    // A name that this machine has, too, does not mean the other one.
+    let itself = w.filch(&["remove", "laptop"]);
+    assert!(itself.code() == 4 && itself.err.contains("is this machine"), "{itself:?}");
+    let (invites, line) = invite(&w);
+    w.at_machine(1, &["join", &line, "--", "--name", "laptop"]).run().ok();
+    invites.wait().ok();
+    let both = w.filch(&["remove", "laptop"]);
+    assert!(both.code() == 4 && both.err.contains("are 2 members"), "{both:?}");
 }

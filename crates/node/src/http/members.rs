@@ -95,17 +95,21 @@ pub async fn remove(State(app): State<SharedApp>, body: Body) -> Result<Json<Exp
     let members = app.net.members();
     let all = members.all().ok_or_else(|| refused(Refused::Open))?;
     let by_id = request.node.len() >= routes::MIN_PREFIX;
-    let (names, mut meant) = (current_names(&app).await?, all);
+    let (mut names, mut meant) = (current_names(&app).await?, all);
+    names.insert(app.net.id(), app.config.name.clone());
     meant.retain(|c| {
         let name = names.get(&c.node).unwrap_or(&c.name);
-        let named = *name == request.node || by_id && c.node.to_string().starts_with(&request.node);
-        named && c.node != app.net.id()
+        *name == request.node || by_id && c.node.to_string().starts_with(&request.node)
     });
     let inside: Vec<String> =
         meant.iter().filter(|c| c.rights.include(Rights::MEMBER)).map(|c| c.node.short()).collect();
     if inside.len() > 1 {
         let why = format_args!("`{}` are {} members", request.node, inside.len());
         return Err(fail(Code::Refused, why).hint(format!("say which: {}", inside.join(" or "))));
+    }
+    if meant.iter().any(|c| c.node == app.net.id()) {
+        let why = format_args!("`{}` is this machine", request.node);
+        return Err(fail(Code::Refused, why).hint("remove it on another member"));
     }
     let called = |c: &Certificate| {
         let name = names.get(&c.node).unwrap_or(&c.name).clone();

@@ -18,8 +18,7 @@ use snow::{Builder, TransportState};
 
 use super::line::Line;
 use super::settle::{self, Guest, Settled, Welcome, guest, is_far, key, settle};
-use super::ssh::quoted;
-use super::{Door, Row};
+use super::{Door, Row, as_words};
 use crate::args::Global;
 use crate::context::say;
 use crate::error::Error;
@@ -358,11 +357,12 @@ pub(crate) fn join(args: &JoinArgs, global: &Global) -> Result<u8, Error> {
             "ask for another one: `filch invite`",
         ));
     }
+    let guest = guest(&args.up, global)?;
     let mut channel = reach(&line)?;
     if !global.quiet {
         say(format_args!("the other machine shows: {}", line.words()));
     }
-    channel.say(&guest(global)?)?;
+    channel.say(&guest)?;
     let welcome: Welcome = channel.hear(ANSWER)?;
     if let Some(why) = &welcome.refused {
         return Err(refusal(why));
@@ -378,8 +378,7 @@ pub(crate) fn join(args: &JoinArgs, global: &Global) -> Result<u8, Error> {
     let lasts = if lasts {
         ", and comes back with the machine".to_owned()
     } else {
-        let up = args.up.iter().map(|option| format!(" {}", quoted(option)));
-        format!("; `filch up --detach{}` starts it after a restart", up.collect::<String>())
+        format!("; `filch up --detach{}` starts it after a restart", as_words(&args.up))
     };
     say(format_args!("{} has joined{lasts}", node.name));
     Ok(0)

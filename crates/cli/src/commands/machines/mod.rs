@@ -141,7 +141,7 @@ pub(crate) fn remove(args: &RemoveArgs, global: &Global) -> Result<u8, Error> {
             return Ok(Row { host: host.to_owned(), state: "out".to_owned(), ..Row::default() });
         }
         let arch = look(&ssh, host)?.arch;
-        let id = who(&ssh, host)?.id.to_string();
+        let id = who(&ssh, host, &[])?.id.to_string();
         let out = door.expel(&id).and_then(|out| door.clear_up(&out));
         ssh.run(
             host,
@@ -200,10 +200,16 @@ impl Door {
     }
 }
 
-/// Returns which node a machine has.
-fn who(ssh: &Ssh, host: &str) -> Result<Guest, Error> {
-    let said = ssh.run(host, &format!("~/{PROGRAM} service settle --who"), Stdio::null())?;
+/// Returns which node a machine has. Fails if it could not start with the options `up`.
+fn who(ssh: &Ssh, host: &str, up: &[String]) -> Result<Guest, Error> {
+    let script = format!("~/{PROGRAM} service settle --who --{}", as_words(up));
+    let said = ssh.run(host, &script, Stdio::null())?;
     serde_json::from_str(&said).map_err(|_| unknown(&said))
+}
+
+/// Returns options as words of a shell, each after a space.
+fn as_words(options: &[String]) -> String {
+    options.iter().map(|option| format!(" {}", quoted(option))).collect()
 }
 
 /// Does something with each machine and prints what became of it. One that fails costs a line.
@@ -317,13 +323,10 @@ impl Here<'_> {
     fn add(&self, host: &str) -> Result<(NodeInfo, String), Error> {
         let found = look(self.ssh, host)?;
         self.copy(host, &found)?;
-        let admitted = Some(self.door.admit(&who(self.ssh, host)?)?);
+        let admitted = Some(self.door.admit(&who(self.ssh, host, self.up)?)?);
         let bootstrap = self.addresses(found.caller);
         let welcome = Welcome { key: self.key.to_owned(), bootstrap, admitted, refused: None };
-        let mut script = format!("~/{PROGRAM} service settle --");
-        for option in self.up {
-            script += &format!(" {}", quoted(option));
-        }
+        let script = format!("~/{PROGRAM} service settle --{}", as_words(self.up));
         let said =
             self.ssh.write(host, &script, &serde_json::to_vec(&welcome).map_err(unknown)?)?;
         let settled: Settled = serde_json::from_str(&said).map_err(|_| unknown(&said))?;

@@ -17,7 +17,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::args::Global;
 use crate::commands::as_root;
-use crate::commands::service::{lingers, places, starts_with_user};
+use crate::commands::service::{check, lingers, places, starts_with_user};
 use crate::error::Error;
 use crate::find_node;
 use crate::render::words;
@@ -83,7 +83,7 @@ pub(crate) fn run(args: &SettleArgs, global: &Global) -> Result<u8, Error> {
         return undo(global);
     }
     if args.who {
-        crate::render::object(&guest(global)?)?;
+        crate::render::object(&guest(&args.up, global)?)?;
         return Ok(0);
     }
     let mut welcome = String::new();
@@ -109,13 +109,13 @@ fn key_file(global: &Global) -> Result<PathBuf, Error> {
     Ok(config.cluster_key.unwrap_or_else(|| config.data_dir.join("cluster.key")))
 }
 
-/// Returns which node this user has or will have.
-pub(super) fn guest(global: &Global) -> Result<Guest, Error> {
+/// Returns which node this user has or will have. Fails if it could not start with the options `up`: such a machine must not become a member.
+pub(super) fn guest(up: &[String], global: &Global) -> Result<Guest, Error> {
+    let Config { name, .. } = check(&places(global), up)?;
     if let Some(node) = node(global) {
         return Ok(Guest { id: node.id, name: node.name });
     }
-    let config = config(global)?;
-    Ok(Guest { id: filch_node::identity(&config.data_dir)?, name: config.name })
+    Ok(Guest { id: filch_node::identity(&config(global)?.data_dir)?, name })
 }
 
 /// Returns the key of this user's cluster.

@@ -205,7 +205,7 @@ fn absolute(options: &[String]) -> Vec<String> {
 }
 
 /// Checks the options as `filch up` would, so that a mistake shows now and not in the log.
-fn check(places: &[String], options: &[String]) -> Result<Config, Error> {
+pub(super) fn check(places: &[String], options: &[String]) -> Result<Config, Error> {
     let given = places.iter().chain(options).map(String::as_str);
     let line = ["filch", "up"].into_iter().chain(given);
     let cli = Cli::try_parse_from(line).map_err(|e| {
