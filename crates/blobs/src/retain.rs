@@ -1,9 +1,11 @@
 //! Holds of jobs on blobs, and the removal of blobs without holds.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
+use std::fs::File;
+use std::ops::Range;
 use std::sync::Arc;
 
-use filch_disk::{only_full, open_rw, remove};
+use filch_disk::{only_full, remove};
 use filch_types::{BlobId, JobId};
 use rustix::fs::{FallocateFlags, fallocate};
 
@@ -141,7 +143,35 @@ impl Inner {
             Err(SyncError::Full { .. }) => self.flush_if_room()?,
             other => other?,
         }
+        self.erase(gone.iter().map(|(_, entry)| entry));
         Ok(gone.iter().map(|(_, e)| e.len).sum())
+    }
+
+    /// Erases removed blobs in their packs, so that nobody finds deleted data there. The disk gets the room back.
+    fn erase<'a>(&self, gone: impl Iterator<Item = &'a Entry>) {
+        let packed = gone.filter_map(|entry| match entry.place {
+            Place::Packed { pack, offset } => {
+                Some((pack, offset.saturating_sub(HEADER), offset.saturating_add(entry.len)))
+            }
+            Place::File => None,
+        });
+        let mut spans: Vec<(u32, u64, u64)> = packed.collect();
+        spans.sort_unstable();
+        for run in spans.chunk_by(|a, b| (a.0, a.2) == (b.0, b.1)) {
+            if let (Some(first), Some(last)) = (run.first(), run.last()) {
+                self.punch(first.0, first.1..last.2);
+            }
+        }
+    }
+
+    /// Makes a hole in a pack, where the file system can.
+    fn punch(&self, pack: u32, bytes: Range<u64>) {
+        let how = FallocateFlags::PUNCH_HOLE | FallocateFlags::KEEP_SIZE;
+        let file = File::options().write(true).open(self.layout.pack(pack));
+        let len = bytes.end - bytes.start;
+        if let Err(error) = file.and_then(|file| Ok(fallocate(file, how, bytes.start, len)?)) {
+            tracing::debug!(%error, pack, "a removed blob stays on the disk until its pack is rewritten");
+        }
     }
 
     /// Removes packs of which at least half is unused, after moving the rest.
@@ -164,10 +194,6 @@ impl Inner {
         for (id, entry) in live.values() {
             if let Err(error) = self.relocate(*id, *entry) {
                 tracing::debug!(%error, "the rest of a pack stays where it is for now");
-                for pack in victims {
-                    let kept = live.range((pack, 0)..=(pack, u64::MAX));
-                    self.punch(pack, kept.map(|((_, at), (_, entry))| (*at, entry.len)));
-                }
                 return Ok(());
             }
         }
@@ -193,29 +219,6 @@ impl Inner {
             }
         }
         Ok(())
-    }
-
-    /// Gives the unused parts of a pack back to the disk. `kept` are the places and lengths of the blobs
-    /// that stay, in order.
-    fn punch(&self, pack: u32, kept: impl Iterator<Item = (u64, u64)>) {
-        let path = self.layout.pack(pack);
-        let holes = || {
-            let file = open_rw(&path)?;
-            let end = file.metadata()?.len();
-            let mut from = 0;
-            for (at, len) in kept.chain([(end.saturating_add(HEADER), 0)]) {
-                let unused = at.saturating_sub(HEADER).saturating_sub(from);
-                if unused > 0 {
-                    let how = FallocateFlags::PUNCH_HOLE | FallocateFlags::KEEP_SIZE;
-                    fallocate(&file, how, from, unused)?;
-                }
-                from = at.saturating_add(len);
-            }
-            Ok::<_, std::io::Error>(())
-        };
-        if let Err(error) = holes() {
-            tracing::debug!(%error, pack, "the unused parts of a pack stay on the disk");
-        }
     }
 
     fn take_victims(&self) -> HashSet<u32> {

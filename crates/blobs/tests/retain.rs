@@ -44,6 +44,21 @@ fn release_frees_what_no_other_job_retains_also_after_a_restart() {
 }
 
 #[test]
+fn released_blobs_cannot_be_found_in_a_pack_that_stays() {
+    let f = Fixture::new();
+    let ids: Vec<_> = (0..6).map(|n| put(&f, n, 5000)).collect();
+    f.store.retain(job(1), &[ids[0], ids[2], ids[3], ids[5]]).expect("retain");
+    f.store.retain(job(2), &[ids[1], ids[4]]).expect("retain");
+    f.store.release(job(1)).expect("release");
+    let pack = std::fs::read(&f.packs()[0]).expect("pack");
+    let found = |n: &u64| bytes(*n, 5000).chunks(50).any(|s| pack.windows(50).any(|w| w == s));
+    assert_eq!((0..6).filter(found).collect::<Vec<_>>(), [1, 4]);
+    let (f, later) = (f.reopen(), bytes(9, 5000));
+    assert_eq!(f.store.read(ids[4], u64::MAX).expect("read"), bytes(4, 5000));
+    assert_eq!(f.store.read(put(&f, 9, 5000), u64::MAX).expect("read"), later);
+}
+
+#[test]
 fn what_is_retained_first_may_come_later() {
     let mut f = Fixture::new();
     let id = BlobId::of(&bytes(1, 100));
