@@ -21,9 +21,11 @@ use crate::counters::Counters;
 /// exceeds it, so it is above what both sides' limits add up to (64 requests and 32 blob streams
 /// each way, and a few others).
 const MAX_STREAMS: usize = 320;
-/// The receive window of a connection. yamux needs its initial window for every stream; each stream
-/// then grows with what is read per round trip.
-const WINDOW: usize = MAX_STREAMS * yamux::DEFAULT_CREDIT as usize;
+/// Bytes by which the windows of a connection's streams may grow together, each with what is read per round trip. Without that, a
+/// stream carries 256 KiB per round trip: 100 Mbit/s at 20 ms.
+const GROWTH: usize = 16 << 20;
+/// The receive window of a connection. yamux keeps the initial window of every possible stream free.
+const WINDOW: usize = MAX_STREAMS * yamux::DEFAULT_CREDIT as usize + GROWTH;
 /// Maximum size of a frame. yamux's default of 16 KiB costs more copies and headers for bulk
 /// transfers.
 const SPLIT: usize = 64 * 1024;
@@ -188,5 +190,46 @@ impl AsyncWrite for Counted {
 
     fn poll_close(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         Pin::new(&mut self.inner).poll_close(cx)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::future::poll_fn;
+
+    use futures::{AsyncReadExt, AsyncWriteExt, FutureExt};
+    use tokio_util::compat::TokioAsyncReadCompatExt;
+
+    use super::*;
+
+    /// Runs a connection, and returns the first stream that the other side opens.
+    async fn run<C>(mut muxer: Muxer<C>) -> Counted
+    where
+        C: AsyncRead + AsyncWrite + Unpin + Send + 'static,
+    {
+        let first = poll_fn(|cx| muxer.next(cx)).await.unwrap();
+        tokio::spawn(async move { while poll_fn(|cx| muxer.next(cx)).await.is_ok() {} });
+        first
+    }
+
+    #[tokio::test]
+    async fn a_stream_to_a_far_node_has_more_on_its_way_than_at_first() {
+        let (near, far) = tokio::io::duplex(GROWTH);
+        let mut receiver = Muxer::new(near.compat(), yamux::Mode::Client, Arc::default());
+        let mut from = poll_fn(|cx| Pin::new(&mut receiver).poll_outbound(cx)).await.unwrap();
+        from.write_all(b"?").await.unwrap();
+        tokio::spawn(async move { while poll_fn(|cx| receiver.next(cx)).await.is_ok() {} });
+        // This is the round trip that the receiver measures.
+        tokio::time::sleep(Duration::from_millis(500)).await;
+        let mut to = run(Muxer::new(far.compat(), yamux::Mode::Server, Arc::default())).await;
+        let (bytes, mut read) = (vec![7; 4 << 20], vec![0; 4 << 20]);
+        futures::try_join!(to.write_all(&bytes), from.read_exact(&mut read)).unwrap();
+        // Nobody reads any more.
+        let mut sent = 0;
+        for _ in 0..1000 {
+            sent += to.write(&bytes).now_or_never().map_or(0, Result::unwrap);
+            tokio::task::yield_now().await;
+        }
+        assert!((2 * yamux::DEFAULT_CREDIT as usize..=2 * GROWTH).contains(&sent), "{sent}");
     }
 }
