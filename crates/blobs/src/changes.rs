@@ -71,7 +71,7 @@ impl BlobStore {
             (Some(young), Some(old)) => same(&old, &young, out).map_err(sent)?,
             _ => Vec::new(),
         };
-        let mut pieces = Pieces::open(&self.inner, id, entry, from)?;
+        let mut pieces = Pieces::open(&self.inner, id, entry, from..entry.len)?;
         while let Some((step, bytes)) = pieces.next(&self.inner)? {
             match step {
                 Step::Node(_) => new(bytes, out),

@@ -46,6 +46,7 @@ mod room;
 mod scrub;
 mod state;
 mod store;
+mod tail;
 
 pub use crate::changes::Changed;
 pub use crate::error::{PutError, ReadError, ReceiveError, SyncError};
@@ -56,6 +57,7 @@ pub use crate::receive::Receiver;
 pub use crate::room::OnFull;
 pub use crate::scrub::{ScrubCursor, Scrubbed};
 pub use crate::store::{BlobStore, Fsync, OnDamage, OnFatal, Options, SystemFsync, Take, Usage};
+pub use crate::tail::{Claim, Tail};
 pub use filch_disk::OpenError;
 
 /// Length of a verified piece in bytes. Transfers start at multiples of it.

@@ -6,6 +6,7 @@
 
 use std::fs::File;
 use std::io::{self, BufReader, BufWriter, Read, Write};
+use std::ops::Range;
 use std::os::unix::fs::FileExt;
 
 use bao_tree::iter::{BaoChunk, ResponseIter};
@@ -86,9 +87,11 @@ pub(crate) struct Walk {
 }
 
 impl Walk {
-    /// Starts at the piece at `from`, which is a multiple of the piece length inside the blob.
-    pub(crate) fn new(id: BlobId, len: u64, from: u64) -> Self {
-        let steps = ResponseIter::new(tree(len), ChunkRanges::from(ChunkNum(from / 1024)..));
+    /// Starts a walk over some bytes of a blob. They begin where a piece does, and end where a piece or the blob does.
+    pub(crate) fn new(id: BlobId, len: u64, bytes: Range<u64>) -> Self {
+        let (from, to) = (ChunkNum::full_chunks(bytes.start), ChunkNum::full_chunks(bytes.end));
+        let chunks = if bytes.end < len { (from..to).into() } else { ChunkRanges::from(from..) };
+        let steps = ResponseIter::new(tree(len), chunks);
         Self { tree: tree(len), steps, stack: vec![Hash::from(id.0)], buf: Vec::new() }
     }
 
@@ -173,7 +176,7 @@ impl Bytes {
 pub(crate) struct Pieces {
     id: BlobId,
     entry: Entry,
-    from: u64,
+    bytes: Range<u64>,
     data: Bytes,
     outboard: Bytes,
     walk: Walk,
@@ -183,14 +186,16 @@ pub(crate) struct Pieces {
 }
 
 impl Pieces {
-    /// Starts a walk at the piece at `from`.
+    /// Starts a walk over whole pieces. `bytes` may reach beyond the blob.
     pub(crate) fn open(
         store: &Inner,
         id: BlobId,
         entry: Entry,
-        from: u64,
+        bytes: Range<u64>,
     ) -> Result<Self, ReadError> {
-        if !from.is_multiple_of(PIECE) || (from >= entry.len && from > 0) {
+        let Range { start: from, end } = bytes;
+        let ends = end >= entry.len || (end > from && end.is_multiple_of(PIECE));
+        if !from.is_multiple_of(PIECE) || (from >= entry.len && from > 0) || !ends {
             return Err(ReadError::Offset { from, len: entry.len });
         }
         let (data, outboard, rebuilt) = match entry.place {
@@ -212,8 +217,8 @@ impl Pieces {
                 }
             }
         };
-        let walk = Walk::new(id, entry.len, from);
-        Ok(Self { id, entry, from, data, outboard, walk, done: 0, rebuilt })
+        let walk = Walk::new(id, entry.len, from..end);
+        Ok(Self { id, entry, bytes: from..end, data, outboard, walk, done: 0, rebuilt })
     }
 
     /// Returns the next step with its content, after a check. `Damaged` means that the blob did not
@@ -239,7 +244,7 @@ impl Pieces {
 
     /// Repeats the walk up to the current place, and does the next step.
     fn again(&mut self, store: &Inner) -> Result<Result<Option<Step>, Stop>, ReadError> {
-        self.walk = Walk::new(self.id, self.entry.len, self.from);
+        self.walk = Walk::new(self.id, self.entry.len, self.bytes.clone());
         for _ in 0..std::mem::take(&mut self.done) {
             self.step().map_err(|e| self.stopped(store, e))?;
         }

@@ -2,6 +2,7 @@
 
 use std::fs::{File, OpenOptions};
 use std::io::{self, Cursor, Read, Write};
+use std::ops::Range;
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
@@ -48,7 +49,8 @@ impl BlobStore {
         let source = match entry.place {
             Place::File if from < entry.len => {
                 let skip = from % PIECE;
-                let pieces = Box::new(Pieces::open(&self.inner, id, entry, from - skip)?);
+                let pieces =
+                    Box::new(Pieces::open(&self.inner, id, entry, from - skip..entry.len)?);
                 Source::Large { store: self.clone(), pieces, ready: Vec::new(), at: 0, skip }
             }
             Place::File => Source::Small(Cursor::default()),
@@ -113,11 +115,21 @@ impl BlobStore {
     /// with the hashes that prove it. `from` is a multiple of `PIECE`. Every piece is checked
     /// before it is written. A damaged blob is dropped; what was written of it before is correct.
     pub fn encode(&self, id: BlobId, from: u64, out: &mut dyn Write) -> Result<(), ReadError> {
+        self.encode_span(id, from..u64::MAX, out)
+    }
+
+    /// As [`encode`](Self::encode), up to the end of a piece.
+    pub fn encode_span(
+        &self,
+        id: BlobId,
+        bytes: Range<u64>,
+        out: &mut dyn Write,
+    ) -> Result<(), ReadError> {
         let entry = self.entry(id)?;
-        if from == entry.len {
+        if bytes.start == entry.len {
             return Ok(());
         }
-        let mut pieces = Pieces::open(&self.inner, id, entry, from)?;
+        let mut pieces = Pieces::open(&self.inner, id, entry, bytes)?;
         while let Some((_, bytes)) = pieces.next(&self.inner)? {
             out.write_all(bytes).map_err(|e| ReadError::io(Path::new("the transfer"), e))?;
         }

@@ -4,6 +4,7 @@ use std::collections::hash_map::Entry;
 use std::fs::File;
 use std::io::{self, Read};
 use std::os::unix::fs::FileExt;
+use std::sync::Arc;
 
 use filch_disk::{open_rw, remove, write_sparse_at};
 use filch_types::BlobId;
@@ -12,6 +13,7 @@ use crate::error::{PutError, ReceiveError};
 use crate::pieces::{Step, Walk};
 use crate::put::COPY_BUFFER;
 use crate::store::{BlobStore, Inner, Take};
+use crate::tail::Tail;
 use crate::{MAX_BLOB, PACKED_MAX};
 
 /// Maximum number of unfinished transfers whose progress is remembered. Others are checked again when
@@ -31,6 +33,7 @@ pub struct Receiver {
     /// Number of verified bytes.
     at: u64,
     sink: Sink,
+    tail: Option<Arc<Tail>>,
 }
 
 enum Sink {
@@ -70,8 +73,14 @@ impl BlobStore {
             Entry::Vacant(place) => place.insert((len, 0)),
         };
         // From here on, dropping the receiver allows another one.
-        let mut receiver =
-            Receiver { store: self.clone(), id, len, at: 0, sink: Sink::Memory(Vec::new()) };
+        let mut receiver = Receiver {
+            store: self.clone(),
+            id,
+            len,
+            at: 0,
+            sink: Sink::Memory(Vec::new()),
+            tail: None,
+        };
         if self.len(id) == Some(len) {
             (receiver.at, receiver.sink) = (len, Sink::Present);
             return Ok(receiver);
@@ -112,7 +121,7 @@ impl Inner {
 
 /// Returns the number of bytes from the start that the stored inner nodes prove.
 fn verified_prefix(id: BlobId, len: u64, data: &File, outboard: &File) -> u64 {
-    let mut walk = Walk::new(id, len, 0);
+    let mut walk = Walk::new(id, len, 0..len);
     let mut good = 0;
     loop {
         let step = walk.next(|step, buf| match step {
@@ -133,21 +142,32 @@ impl Receiver {
         self.at
     }
 
+    /// Lets further providers send the end of the blob. What they have sent is kept only if the blob is finished. Returns `None` for a blob
+    /// without a file of its own.
+    pub fn tail(&mut self) -> Option<Arc<Tail>> {
+        let Sink::Partial(partial) = &self.sink else { return None };
+        let (data, outboard) = (partial.data.try_clone().ok()?, partial.outboard.try_clone().ok()?);
+        let tail = Tail::new(self.store.clone(), self.id, self.len, data, outboard);
+        Some(self.tail.insert(Arc::new(tail)).clone())
+    }
+
+    fn is_whole(&self) -> bool {
+        self.at >= self.tail.as_ref().map_or(self.len, |tail| tail.start())
+    }
+
     /// Reads the output of `BlobStore::encode(id, self.offset())`, and no byte more. Stops at the
-    /// first wrong piece. All correct pieces are kept, even after an error.
+    /// [`tail`](Self::tail), and at the first wrong piece. All correct pieces are kept, even after an error.
     pub fn feed(&mut self, from: &mut dyn Read) -> Result<(), ReceiveError> {
-        if self.at >= self.len {
-            return Ok(());
-        }
         let fed = self.pieces(from);
         // Verified bytes are kept whatever came after them.
         fed.and(self.write_out())
     }
 
     fn pieces(&mut self, from: &mut dyn Read) -> Result<(), ReceiveError> {
-        let mut walk = Walk::new(self.id, self.len, self.at);
-        while let Some((step, good)) =
-            walk.next(|_, buf| from.read_exact(buf)).map_err(|e| self.broken(e))?
+        let mut walk = Walk::new(self.id, self.len, self.at..self.len);
+        while !self.is_whole()
+            && let Some((step, good)) =
+                walk.next(|_, buf| from.read_exact(buf)).map_err(|e| self.broken(e))?
         {
             match (step, &self.sink) {
                 _ if !good => return Err(self.bad_piece()),
@@ -220,7 +240,7 @@ impl Receiver {
 
     /// Adds the complete blob to the store. Durable after `sync`, as after a put.
     pub fn finish(mut self) -> Result<(), ReceiveError> {
-        if self.at < self.len {
+        if !self.is_whole() {
             return Err(ReceiveError::Incomplete { id: self.id, offset: self.at, len: self.len });
         }
         // An empty blob has no piece that proves its id.
@@ -269,5 +289,6 @@ impl Drop for Receiver {
             state.leftovers.insert(self.id, (self.len, self.at));
         }
         state.receiving.remove(&self.id);
+        state.relayed.remove(&self.id);
     }
 }

@@ -39,7 +39,7 @@ impl BlobStore {
         let open = |path: &Path| File::open(path).map_err(|e| ReadError::io(path, e));
         let layout = &self.inner.layout;
         let (data, nodes) = (open(&layout.partial(id))?, open(&layout.partial_outboard(id))?);
-        let (mut walk, mut at, mut here) = (Walk::new(id, len, from), from, 0);
+        let (mut walk, mut at, mut here) = (Walk::new(id, len, from..len), from, 0);
         let mut term = (Instant::now(), from);
         loop {
             // An inner node comes before the piece that follows it.
@@ -70,7 +70,10 @@ impl BlobStore {
     ) -> Result<u64, ReadError> {
         loop {
             let here = {
-                let state = self.inner.state();
+                let mut state = self.inner.state();
+                if state.receiving.contains_key(&id) {
+                    state.relayed.insert(id);
+                }
                 let partly = state.receiving.get(&id).or(state.leftovers.get(&id)).map(|p| p.1);
                 partly.or_else(|| self.inner.locate_in(&state, id).map(|whole| whole.len))
             };

@@ -151,7 +151,7 @@ impl Inner {
         most: u64,
         bytes: &mut u64,
     ) -> Result<Look, ReadError> {
-        let mut pieces = Pieces::open(self, id, *entry, from)?;
+        let mut pieces = Pieces::open(self, id, *entry, from..entry.len)?;
         let mut at = from;
         while let Some((step, leaf)) = pieces.next(self)? {
             if let Step::Bytes(_) = step {

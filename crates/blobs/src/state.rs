@@ -1,6 +1,6 @@
 //! The state since the last sync, which is not in the index yet.
 
-use std::collections::{BTreeMap, HashMap, VecDeque};
+use std::collections::{BTreeMap, HashMap, HashSet, VecDeque};
 use std::fs::File;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
@@ -147,6 +147,8 @@ pub(crate) struct State {
     pub(crate) new_pack: bool,
     /// Unfinished transfers that go on, with length and number of verified bytes in their files.
     pub(crate) receiving: HashMap<BlobId, (u64, u64)>,
+    /// Those of them that are sent on as they arrive.
+    pub(crate) relayed: HashSet<BlobId>,
     /// Length and number of verified bytes of unfinished transfers.
     pub(crate) leftovers: HashMap<BlobId, (u64, u64)>,
     /// The partial files that the last sweep saw, with their length at that time.

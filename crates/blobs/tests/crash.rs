@@ -1,6 +1,6 @@
 //! Tests of crashes: synced blobs are complete, and others are complete or missing.
 
-use std::io::{BufRead, BufReader, Write};
+use std::io::{BufRead, BufReader, Read, Write};
 use std::path::Path;
 use std::process::{Command, Stdio};
 
@@ -60,6 +60,54 @@ fn an_image_taken_between_any_two_operations_is_good() {
         let store = check(&image, &synced, &unsynced, &format!("after operation {n}"));
         assert!(unsynced.iter().all(|id| store.has(*id)), "a killed process loses no blob");
     }
+}
+
+/// Reader that calls a function before every sixtieth read.
+struct Watched<'a>(&'a [u8], &'a dyn Fn(), usize);
+
+impl Read for Watched<'_> {
+    fn read(&mut self, buf: &mut [u8]) -> std::io::Result<usize> {
+        if self.2.is_multiple_of(60) {
+            self.1();
+        }
+        self.2 += 1;
+        self.0.read(buf)
+    }
+}
+
+#[test]
+fn a_transfer_from_two_providers_goes_on_after_a_kill_at_any_step() {
+    let (source, f, mut data) = (Fixture::new(), Fixture::new(), bytes(1, 5_000_000));
+    data[4_000_000..4_500_000].fill(0);
+    let blob = source.store.put_bytes(&data).expect("put");
+    let sent = |bytes| {
+        let mut wire = Vec::new();
+        source.store.encode_span(blob.id, bytes, &mut wire).expect("encode");
+        wire
+    };
+    let kill = || {
+        let image = tempfile::tempdir().expect("dir");
+        copy_dir(f.dir.path(), image.path());
+        let store = check(image.path(), &[], &[blob.id], "during a transfer");
+        let mut receiver = store.receive(blob.id, blob.len).expect("receive");
+        receiver.feed(&mut &sent(receiver.offset()..blob.len)[..]).expect("feed");
+        receiver.finish().expect("finish");
+        assert!(store.read(blob.id, blob.len).expect("read") == data);
+    };
+    let mut receiver = f.store.receive(blob.id, blob.len).expect("receive");
+    let tail = receiver.tail().expect("tail");
+    // The later span is the later one to arrive, too.
+    let [last, middle] = [tail.claim(), tail.claim()].map(|claim| claim.expect("claim"));
+    for claim in [middle, last] {
+        let wire = sent(claim.bytes());
+        claim.feed(&mut Watched(&wire, &kill, 0)).expect("feed");
+    }
+    receiver.feed(&mut Watched(&sent(0..blob.len), &kill, 0)).expect("feed");
+    assert!(receiver.offset() == 2 << 20 && tail.claim().is_none(), "they have met");
+    kill();
+    receiver.finish().expect("finish");
+    kill();
+    assert!(f.store.read(blob.id, blob.len).expect("read") == data);
 }
 
 #[test]

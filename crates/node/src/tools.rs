@@ -39,7 +39,7 @@ pub struct Tools {
     pub held: Arc<HeldJobs>,
     pub exec: Arc<Exec>,
     pub net: Net,
-    pub names: Names,
+    pub names: Arc<Names>,
     pub events: Events,
     pub stats: Arc<Stats>,
     pub passed: Passed,

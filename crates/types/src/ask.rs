@@ -32,6 +32,8 @@ pub enum Since {
     Nothing,
     /// This earlier version.
     Blob(BlobId),
+    /// All from this byte on, or others are sending that. Only a node that has the whole blob and sends it to nobody else answers.
+    End(u64),
 }
 
 impl Ask {

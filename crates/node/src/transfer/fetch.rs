@@ -1,24 +1,25 @@
 //! Fetches blobs from other nodes over several streams at a time. Continues what an earlier attempt
 //! left, and changes to the next provider after the first invalid piece or after silence.
 
-use std::collections::{HashSet, VecDeque};
-use std::io::{self, Read};
+use std::collections::{HashMap, HashSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
-use filch_blobs::{BlobStore, PutError, ReceiveError, Receiver};
-use filch_types::ask::{Ask, Since};
-use filch_types::{BlobId, BlobRef, NodeId};
+use filch_blobs::BlobStore;
+use filch_types::ask::Since;
+use filch_types::{BlobRef, NodeId};
 use futures::StreamExt;
 use parking_lot::Mutex;
 use tokio::sync::Semaphore;
-use tokio_util::io::{InspectReader, SyncIoBridge};
+use tokio_util::sync::CancellationToken;
 
+use super::answers::{Hint, How, Stream, Trouble, ask};
 use super::closure::blocking;
 use super::flights::{Flights, Want};
-use super::frame::{self, Head};
+use super::helpers::Helpers;
 use super::patient::Patient;
-use super::{Duplex, Kind, Origins, SharedOpener, TransferError};
+use super::peers::Providers;
+use super::{Kind, Origins, SharedPeers, TransferError};
 use crate::process::stats::Stats;
 
 /// Maximum number of streams of one fetch.
@@ -29,50 +30,21 @@ const STREAMS: usize = 16;
 const CHUNK_BLOBS: usize = 128;
 /// Maximum number of bytes in one request, unless a single blob is longer.
 pub const CHUNK_BYTES: u64 = 8 * 1024 * 1024;
+/// Number of bytes from which on it matters how near a provider is.
+const HEAVY: u64 = 1024 * 1024;
 /// How long a provider can be silent before the next one is asked.
-const SILENCE: Duration = Duration::from_secs(10);
+pub const SILENCE: Duration = Duration::from_secs(10);
 /// Number of blobs that are looked up in the store before other tasks of the runtime get a turn.
 const LOOK_UPS: usize = 256;
 
-type Stream = Patient<Box<dyn Duplex>>;
-
 pub struct Fetcher {
     store: BlobStore,
-    opener: SharedOpener,
+    peers: SharedPeers,
     streams: Semaphore,
     flights: Arc<Flights>,
     stats: Arc<Stats>,
     /// Files that clients gave to this node.
     pub origins: Origins,
-}
-
-/// Result of one attempt with one provider.
-struct Tried {
-    /// The stream, if it can be used again.
-    stream: Option<Stream>,
-    left: Want,
-    /// True if the provider said of all these that it does not have them.
-    absent: bool,
-    hint: Option<Hint>,
-    error: Option<Trouble>,
-}
-
-/// How the blob can be had.
-#[derive(Clone, Copy)]
-enum Hint {
-    /// This node is getting the blob from the provider, and sends it on.
-    Elsewhere(NodeId),
-    /// The provider has this earlier version, too.
-    Earlier(BlobId),
-    /// Not with the earlier version that is here: it must be damaged.
-    Whole,
-}
-
-/// How a provider is asked.
-#[derive(Clone, Copy)]
-struct How {
-    direct: bool,
-    since: Since,
 }
 
 /// Why providers did not give what they were asked for.
@@ -101,17 +73,10 @@ impl Refusals {
     }
 }
 
-enum Trouble {
-    /// Another provider may help.
-    Provider(String),
-    /// No provider can help.
-    Own(TransferError),
-}
-
 impl Fetcher {
-    pub fn new(store: BlobStore, opener: SharedOpener, stats: Arc<Stats>) -> Self {
+    pub fn new(store: BlobStore, peers: SharedPeers, stats: Arc<Stats>) -> Self {
         let (streams, flights) = (Semaphore::new(STREAMS), Arc::default());
-        Self { store, opener, streams, flights, stats, origins: Origins::default() }
+        Self { store, peers, streams, flights, stats, origins: Origins::default() }
     }
 
     /// Returns the blobs of `want` that are not in the store, without duplicates.
@@ -198,15 +163,12 @@ impl Fetcher {
         progress: &(dyn Fn(u64) + Send + Sync),
     ) -> Result<(Want, Refusals), TransferError> {
         let idle: Mutex<Vec<(NodeId, Stream)>> = Mutex::default();
-        let tries = chunks(mine).into_iter().enumerate().map(|(n, chunk)| {
-            // Neighbouring chunks begin with different providers.
-            let mut order: Vec<NodeId> = from.to_vec();
-            if !order.is_empty() {
-                let by = n % order.len();
-                order.rotate_left(by);
-            }
-            self.fetch_chunk(chunk, order, &idle, progress)
-        });
+        let heavy = from.len() > 1 && mine.iter().map(|b| b.len).sum::<u64>() >= HEAVY;
+        let round_trips = if heavy { self.peers.round_trips().await } else { HashMap::new() };
+        let providers = Providers::new(from, &round_trips);
+        let tries = chunks(mine).into_iter().enumerate();
+        let tries =
+            tries.map(|(n, chunk)| self.fetch_chunk(chunk, (&providers, n), &idle, progress));
         let mut results = futures::stream::iter(tries).buffer_unordered(PER_FETCH);
         let (mut left, mut refusals) = (Vec::new(), Refusals::default());
         while let Some(result) = results.next().await {
@@ -222,14 +184,15 @@ impl Fetcher {
     async fn fetch_chunk(
         &self,
         mut chunk: Want,
-        order: Vec<NodeId>,
+        (providers, turn): (&Providers, usize),
         idle: &Mutex<Vec<(NodeId, Stream)>>,
         progress: &(dyn Fn(u64) + Send + Sync),
     ) -> Result<(Want, Refusals), TransferError> {
         let (mut refusals, mut absent) = (Refusals::default(), true);
         let since = chunk.first().and_then(|blob| self.store.before(blob.id));
         let how = How { direct: false, since: since.map_or(Since::Unknown, Since::Blob) };
-        let mut order: VecDeque<_> = order.into_iter().map(|node| (node, how)).collect();
+        let mut order: VecDeque<_> =
+            providers.in_turn(turn).into_iter().map(|node| (node, how)).collect();
         while let Some((provider, how)) = order.pop_front() {
             if chunk.is_empty() {
                 break;
@@ -237,7 +200,7 @@ impl Fetcher {
             let Ok(_permit) = self.streams.acquire().await else { break };
             let stream = match take_idle(idle, provider) {
                 Some(stream) => stream,
-                None => match self.opener.open(provider).await {
+                None => match self.peers.open(provider).await {
                     Ok(stream) => Patient::new(stream, SILENCE),
                     Err(e) => {
                         self.stats.fetch_errors.add(1);
@@ -248,7 +211,9 @@ impl Fetcher {
                 },
             };
             let before: u64 = chunk.iter().map(|b| b.len).sum();
-            let tried = self.ask(stream, chunk, how).await?;
+            let others = providers.near().iter().filter(|node| !refusals.away.contains(node));
+            let helpers = self.helpers(&chunk, provider, others.copied());
+            let tried = ask(&self.store, &self.stats, stream, (chunk, how), helpers).await?;
             let direct = How { direct: true, since: Since::Nothing };
             match tried.hint {
                 Some(Hint::Elsewhere(node)) if !how.direct => {
@@ -274,7 +239,7 @@ impl Fetcher {
             match tried.error {
                 Some(Trouble::Own(e)) => return Err(e),
                 Some(Trouble::Provider(why)) => {
-                    self.stats.fetch_errors.add(1);
+                    self.peers.blame(provider, &self.stats, &why);
                     absent = false;
                     refusals.no_answer(provider, format!("{provider:?}: {why}"));
                 }
@@ -292,9 +257,25 @@ impl Fetcher {
         Ok((chunk, refusals))
     }
 
-    async fn ask(&self, stream: Stream, chunk: Want, how: How) -> Result<Tried, TransferError> {
-        let (store, stats) = (self.store.clone(), self.stats.clone());
-        blocking(move || Ok(ask_blocking(&store, &stats, stream, (chunk, how)))).await
+    /// Returns who may send a part of a chunk beside the first provider, if it is one large blob.
+    fn helpers(
+        &self,
+        chunk: &[BlobRef],
+        first: NodeId,
+        others: impl Iterator<Item = NodeId>,
+    ) -> Option<Helpers> {
+        let &[blob] = chunk else { return None };
+        let nodes: Vec<NodeId> = others.filter(|node| *node != first).collect();
+        let (peers, stats, done) =
+            (self.peers.clone(), self.stats.clone(), CancellationToken::new());
+        (blob.len >= CHUNK_BYTES && !nodes.is_empty()).then_some(Helpers {
+            blob,
+            first,
+            nodes,
+            peers,
+            stats,
+            done,
+        })
     }
 }
 
@@ -322,122 +303,4 @@ fn chunks(want: Want) -> Vec<Want> {
         }
     }
     out
-}
-
-fn ask_blocking(
-    store: &BlobStore,
-    stats: &Stats,
-    stream: Stream,
-    (chunk, how): (Want, How),
-) -> Tried {
-    let count = |bytes: &[u8]| stats.bytes_fetched.add(bytes.len() as u64);
-    let mut bridge = SyncIoBridge::new(InspectReader::new(stream, count));
-    let mut queue = VecDeque::new();
-    let mut left = Vec::new();
-    for blob in chunk {
-        match store.receive(blob.id, blob.len) {
-            Ok(receiver) => queue.push_back((blob, receiver)),
-            Err(PutError::Busy(_)) => left.push(blob),
-            Err(_) if store.has(blob.id) => {}
-            Err(e) => {
-                left.push(blob);
-                left.extend(queue.into_iter().map(|(blob, _)| blob));
-                let error = Some(Trouble::Own(e.into()));
-                return Tried { stream: None, left, absent: false, hint: None, error };
-            }
-        }
-    }
-    let busy = left.len();
-    let blobs = queue.iter().map(|(b, r)| (b.id, r.offset())).collect();
-    let ask = Ask { blobs, direct: how.direct, since: how.since };
-    let mut hint = None;
-    let error = match frame::write_ask(&mut bridge, &ask) {
-        Ok(()) => {
-            let mut answers = Answers { store, since: how.since, left: &mut left, hint: &mut hint };
-            answers.take(stats, &mut bridge, &mut queue)
-        }
-        Err(e) => Some(Trouble::Provider(e.to_string())),
-    };
-    left.extend(queue.into_iter().map(|(blob, _)| blob));
-    let stream = if error.is_none() { Some(bridge.into_inner().into_inner()) } else { None };
-    let absent = error.is_none() && busy == 0 && hint.is_none();
-    Tried { stream, absent, left, hint, error }
-}
-
-/// Answers of a provider, and what follows from them.
-struct Answers<'a> {
-    store: &'a BlobStore,
-    since: Since,
-    /// Blobs that did not come.
-    left: &'a mut Want,
-    hint: &'a mut Option<Hint>,
-}
-
-impl Answers<'_> {
-    /// Receives the blobs of `queue`.
-    fn take(
-        &mut self,
-        stats: &Stats,
-        bridge: &mut dyn Read,
-        queue: &mut VecDeque<(BlobRef, Receiver)>,
-    ) -> Option<Trouble> {
-        let mut from = io::BufReader::with_capacity(64 * 1024, bridge);
-        while let Some((blob, receiver)) = queue.pop_front() {
-            let head = frame::read_head(&mut from);
-            let taken = match head {
-                Ok(Head::Missing) => {
-                    self.left.push(blob);
-                    continue;
-                }
-                Ok(Head::Elsewhere(node)) => {
-                    self.left.push(blob);
-                    *self.hint = Some(Hint::Elsewhere(node));
-                    continue;
-                }
-                Ok(Head::Earlier(before)) => {
-                    self.left.push(blob);
-                    *self.hint = Some(Hint::Earlier(before));
-                    continue;
-                }
-                Ok(Head::Here(found) | Head::Changes(found)) if found != blob.len => {
-                    self.left.push(blob);
-                    return Some(Trouble::Provider(format!(
-                        "blob {:?} has {found} bytes there, {} were expected",
-                        blob.id, blob.len
-                    )));
-                }
-                Ok(Head::Here(_)) => receive(receiver, &mut from),
-                Ok(Head::Changes(_)) => self.changes(receiver, &mut from),
-                Err(e) => {
-                    self.left.push(blob);
-                    return Some(Trouble::Provider(e.to_string()));
-                }
-            };
-            if let Err(e) = taken {
-                self.left.push(blob);
-                return Some(match e {
-                    ReceiveError::Put(e) => Trouble::Own(e.into()),
-                    e => Trouble::Provider(e.to_string()),
-                });
-            }
-            stats.blobs_fetched.add(1);
-        }
-        None
-    }
-
-    fn changes(&mut self, receiver: Receiver, from: &mut dyn Read) -> Result<(), ReceiveError> {
-        *self.hint = Some(Hint::Whole);
-        let before = if let Since::Blob(before) = self.since { Some(before) } else { None };
-        match before.and_then(|before| self.store.changed(before, &mut *from)) {
-            Some(mut changed) => receive(receiver, &mut changed)?,
-            // The earlier version has gone since, or nobody has asked for this.
-            None => receive(receiver, &mut io::empty())?,
-        }
-        *self.hint = None;
-        Ok(())
-    }
-}
-
-fn receive(mut receiver: Receiver, from: &mut dyn Read) -> Result<(), ReceiveError> {
-    receiver.feed(from).and_then(|()| receiver.finish())
 }

@@ -8,6 +8,9 @@ use filch_types::ask::{self, Ask};
 use filch_types::{BlobId, NodeId, codec};
 use tokio::io::{AsyncRead, AsyncReadExt};
 
+/// Number of bytes that are read from a stream, or written to it, at a time.
+pub const BUFFER: usize = 128 * 1024;
+
 const MISSING: u8 = 0;
 const HERE: u8 = 1;
 const ELSEWHERE: u8 = 2;

@@ -31,6 +31,11 @@ impl Lines {
         Some(std::mem::replace(&mut line.last, node))
     }
 
+    /// Returns true if the blob is being sent to some node.
+    pub fn has(&self, blob: BlobId) -> bool {
+        self.0.lock().contains_key(&blob)
+    }
+
     /// Begins to serve a node from here.
     pub fn serve(self: &Arc<Self>, blob: BlobId, node: NodeId) -> Served {
         self.0.lock().entry(blob).or_insert(Line { last: node, served: 0 }).served += 1;

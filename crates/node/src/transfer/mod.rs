@@ -1,56 +1,40 @@
 //! Transfer of blobs between nodes: a small protocol over one stream. Blobs travel in verified
 //! pieces, a transfer can be continued, and several nodes can provide the blobs.
 
+mod answers;
 pub mod closure;
 pub mod facts;
 pub mod fetch;
 mod flights;
 pub mod frame;
+mod helpers;
 pub mod jobs;
 mod lines;
 mod lists;
 mod origins;
 mod patient;
+mod peers;
+mod pump;
 pub mod serve;
 pub mod stage;
 
 use std::fmt::Display;
-use std::io;
-use std::sync::Arc;
 
 use filch_blobs::{PutError, SyncError};
-use filch_net::Net;
 use filch_types::manifest::InFile;
 use filch_types::{BlobId, NodeId};
-use futures::future::BoxFuture;
 use tokio::io::{AsyncRead, AsyncWrite};
 
 pub use fetch::Fetcher;
 pub use lists::Lists;
 pub use origins::Origins;
 pub use patient::Patient;
+pub use peers::{OverNetwork, SharedPeers};
 pub use serve::Server;
 
 /// Stream to a peer, in both directions.
 pub trait Duplex: AsyncRead + AsyncWrite + Send + Unpin {}
 impl<T: AsyncRead + AsyncWrite + Send + Unpin> Duplex for T {}
-
-/// Opens streams to peers: over the network, or over a pipe in a test.
-pub trait Opener: Send + Sync {
-    fn open(&self, to: NodeId) -> BoxFuture<'static, io::Result<Box<dyn Duplex>>>;
-}
-
-pub type SharedOpener = Arc<dyn Opener>;
-
-impl Opener for Net {
-    fn open(&self, to: NodeId) -> BoxFuture<'static, io::Result<Box<dyn Duplex>>> {
-        let net = self.clone();
-        Box::pin(async move {
-            let stream = net.open_stream(to).await.map_err(io::Error::other)?;
-            Ok(Box::new(stream) as Box<dyn Duplex>)
-        })
-    }
-}
 
 /// Reason why blobs cannot be fetched, read or kept on this node.
 #[derive(Debug, thiserror::Error)]

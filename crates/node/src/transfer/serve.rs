@@ -1,7 +1,7 @@
 //! Answers the requests of peers for blobs. The number of streams that are served at the same time
 //! is limited.
 
-use std::io::{self, BufWriter, Write};
+use std::io::{self, Write};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -9,13 +9,14 @@ use filch_blobs::{BlobStore, ReadError};
 use filch_types::ask::{Ask, Since};
 use filch_types::{BlobId, NodeId};
 use tokio::sync::Semaphore;
-use tokio_util::io::{InspectWriter, SyncIoBridge};
+use tokio_util::io::InspectWriter;
 
 use super::Duplex;
 use super::fetch::CHUNK_BYTES;
 use super::frame::{self, Head};
 use super::lines::Lines;
 use super::patient::Patient;
+use super::pump;
 use crate::process::stats::Stats;
 use crate::tasks::host::Lost;
 
@@ -51,44 +52,43 @@ impl Server {
             self.stats.serve_refused.add(1);
             return Err(io::Error::new(io::ErrorKind::ResourceBusy, "too many streams are open"));
         };
-        let mut stream = Patient::new(stream, PATIENCE);
+        let count = |bytes: &[u8]| self.stats.bytes_served.add(bytes.len() as u64);
+        let mut stream = InspectWriter::new(Patient::new(stream, PATIENCE), count);
         while let Some(ask) = frame::read_ask(&mut stream).await? {
-            let at_work = self.at_work.acquire().await.map_err(io::Error::other)?;
+            let _at_work = self.at_work.acquire().await.map_err(io::Error::other)?;
             let me = self.clone();
-            let answered = tokio::task::spawn_blocking(move || {
-                let count = |bytes: &[u8]| me.stats.bytes_served.add(bytes.len() as u64);
-                let mut to = SyncIoBridge::new(InspectWriter::new(stream, count));
-                let result = me.answer(peer, &ask, &mut to);
-                (to.into_inner().into_inner(), result)
-            });
-            let (back, result) = answered.await.map_err(io::Error::other)?;
-            drop(at_work);
-            result?;
-            stream = back;
+            pump::send(&mut stream, move |to| me.answer(peer, &ask, to)).await?;
         }
         Ok(())
     }
 
     fn answer(&self, peer: NodeId, ask: &Ask, to: &mut dyn Write) -> io::Result<()> {
-        let mut to = BufWriter::with_capacity(64 * 1024, to);
         for &(id, from) in &ask.blobs {
             let whole = self.store.len(id);
+            if let Since::End(end) = ask.since {
+                let len = whole.filter(|_| !self.lines.has(id));
+                frame::write_head(to, len.map_or(Head::Missing, Head::Here))?;
+                if len.is_some() {
+                    self.sent(id, self.store.encode_span(id, from..end, to))?;
+                }
+                continue;
+            }
             let Some(len) = whole
                 .or_else(|| self.store.arriving(id, from, ask.direct))
                 .filter(|len| from <= *len)
             else {
-                frame::write_head(&mut to, Head::Missing)?;
+                frame::write_head(to, Head::Missing)?;
                 continue;
             };
             let large = len >= CHUNK_BYTES;
             match (ask.since, self.store.before(id)) {
                 (Since::Unknown, Some(before)) if large && whole.is_some() => {
-                    frame::write_head(&mut to, Head::Earlier(before))?;
+                    frame::write_head(to, Head::Earlier(before))?;
                     continue;
                 }
                 (Since::Blob(before), _) if large && whole.is_some() && self.store.has(before) => {
-                    frame::write_head(&mut to, Head::Changes(len))?;
-                    let sent = self.store.encode_changes(id, (from, before), &mut to);
+                    frame::write_head(to, Head::Changes(len))?;
+                    let sent = self.store.encode_changes(id, (from, before), to);
                     self.sent(id, sent)?;
                     continue;
                 }
@@ -98,19 +98,19 @@ impl Server {
                 && !ask.direct
                 && let Some(node) = self.lines.queue(id, peer)
             {
-                frame::write_head(&mut to, Head::Elsewhere(node))?;
+                frame::write_head(to, Head::Elsewhere(node))?;
                 continue;
             }
             let served = large.then(|| self.lines.serve(id, peer));
-            frame::write_head(&mut to, Head::Here(len))?;
+            frame::write_head(to, Head::Here(len))?;
             let sent = match whole {
-                Some(_) => self.store.encode(id, from, &mut to),
-                None => self.store.encode_arriving(id, (len, from), &mut to),
+                Some(_) => self.store.encode(id, from, to),
+                None => self.store.encode_arriving(id, (len, from), to),
             };
             drop(served);
             self.sent(id, sent)?;
         }
-        to.flush()
+        Ok(())
     }
 
     /// Tells of a blob that was damaged when it was sent.

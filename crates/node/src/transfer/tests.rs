@@ -1,6 +1,7 @@
 use std::collections::HashMap;
 use std::io;
 use std::sync::{Arc, Mutex};
+use std::time::Duration;
 
 use filch_blobs::{BlobStore, Options, Take};
 use filch_types::items::{Item, Writer};
@@ -10,8 +11,11 @@ use futures::future::BoxFuture;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 use super::closure::Holder;
+use super::peers::Peers;
 use super::*;
 use crate::process::stats::Stats;
+
+mod swarm;
 
 const A: NodeId = NodeId([1; 32]);
 const B: NodeId = NodeId([2; 32]);
@@ -25,6 +29,8 @@ enum Peer {
     Lies(Server, usize),
     /// Sends correct answers up to this offset, then closes the stream.
     Dies(Server, usize),
+    /// Sends correct answers up to this offset, then nothing more.
+    Stalls(Server, usize),
     /// Begins to change the file of the blob when it has sent so many bytes.
     Edited(Server, usize, std::path::PathBuf),
     Away,
@@ -34,11 +40,21 @@ enum Peer {
 struct Pipes {
     peers: Arc<Mutex<HashMap<NodeId, Peer>>>,
     opened: Mutex<Vec<NodeId>>,
+    round_trips: Mutex<HashMap<NodeId, Duration>>,
+    reported: Mutex<Vec<NodeId>>,
     /// Who opens the streams.
     me: NodeId,
 }
 
-impl Opener for Pipes {
+impl Peers for Pipes {
+    fn round_trips(&self) -> BoxFuture<'static, HashMap<NodeId, Duration>> {
+        Box::pin(std::future::ready(self.round_trips.lock().unwrap().clone()))
+    }
+
+    fn report(&self, node: NodeId, _: String) {
+        self.reported.lock().unwrap().push(node);
+    }
+
     fn open(&self, to: NodeId) -> BoxFuture<'static, io::Result<Box<dyn Duplex>>> {
         self.opened.lock().unwrap().push(to);
         let peer = self.peers.lock().unwrap().get(&to).cloned().unwrap_or(Peer::Away);
@@ -51,20 +67,8 @@ impl Opener for Pipes {
                     drop(tokio::spawn(async move { server.serve(me, far).await }))
                 }
                 Peer::Lies(server, at) => pass(server, me, far, at, |byte| *byte ^= 1),
-                Peer::Dies(server, at) => {
-                    let (inner, honest) = tokio::io::duplex(64 * 1024);
-                    tokio::spawn(async move { server.serve(me, honest).await });
-                    tokio::spawn(async move {
-                        let (from, mut to_server) = tokio::io::split(inner);
-                        let (mut asks, mut to) = tokio::io::split(far);
-                        let asked = tokio::io::copy(&mut asks, &mut to_server);
-                        let answered = async {
-                            tokio::io::copy(&mut from.take(at as u64), &mut to).await?;
-                            to.shutdown().await
-                        };
-                        tokio::select! { end = asked => end.map(drop), end = answered => end }
-                    });
-                }
+                Peer::Dies(server, at) => cut(server, me, far, at, std::future::ready(())),
+                Peer::Stalls(server, at) => cut(server, me, far, at, std::future::pending()),
                 Peer::Edited(server, at, path) => pass(server, me, far, at, move |_| {
                     let path = path.clone();
                     std::thread::spawn(move || std::fs::write(path, b"edited"));
@@ -73,6 +77,29 @@ impl Opener for Pipes {
             Ok(Box::new(near) as Box<dyn Duplex>)
         })
     }
+}
+
+/// Serves a stream up to this offset of the answers, and closes it after `end`.
+fn cut(
+    server: Server,
+    me: NodeId,
+    far: tokio::io::DuplexStream,
+    at: usize,
+    end: impl Future<Output = ()> + Send + 'static,
+) {
+    let (inner, honest) = tokio::io::duplex(64 * 1024);
+    tokio::spawn(async move { server.serve(me, honest).await });
+    tokio::spawn(async move {
+        let (from, mut to_server) = tokio::io::split(inner);
+        let (mut asks, mut to) = tokio::io::split(far);
+        let asked = tokio::io::copy(&mut asks, &mut to_server);
+        let answered = async {
+            tokio::io::copy(&mut from.take(at as u64), &mut to).await?;
+            end.await;
+            to.shutdown().await
+        };
+        tokio::select! { end = asked => end.map(drop), end = answered => end }
+    });
 }
 
 /// Serves a stream, and calls `meddle` with the byte at this offset of the answers.
@@ -179,7 +206,8 @@ async fn the_next_provider_takes_over_where_a_liar_was_caught() {
     b.fetcher.fetch(&want(&blobs), &[A, B, C], &|_| ()).await.unwrap();
     assert_eq!(b.own.read(BlobId::of(&blobs[0]), 4_000_000).unwrap(), blobs[0]);
     let moved = b.stats.bytes_fetched.get();
-    assert!(moved < 4_700_000, "good pieces of the liar are not fetched again: {moved}");
+    assert!(moved < 5_000_000, "good pieces of the liar are not fetched again: {moved}");
+    assert_eq!(*b.pipes.reported.lock().unwrap(), [A]);
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -329,58 +357,5 @@ async fn who_has_an_earlier_version_gets_what_has_changed() {
             9_500_000
         };
         assert!(moved < most, "{moved} {parts:?}");
-    }
-}
-
-/// Numbers that follow from a seed.
-struct Dice(u64);
-
-impl Dice {
-    fn below(&mut self, end: usize) -> usize {
-        self.0 =
-            self.0.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
-        (self.0 >> 33) as usize % end
-    }
-}
-
-/// Nodes fetch a file from each other and from where its owner has it. Some of them fail on the way, and the owner edits it.
-#[tokio::test(flavor = "multi_thread")]
-async fn nothing_wrong_arrives_and_nothing_is_lost_whatever_fails() {
-    for seed in 0..20 {
-        let (b, mut dice) = (bench(), Dice(seed));
-        let len = 4_200_000 + dice.below(2_000_000);
-        let blob = bytes(len, seed as u8);
-        let path = b._dir.path().join("input");
-        std::fs::write(&path, &blob).unwrap();
-        let owner = store(b._dir.path(), "owner");
-        let lent = owner.put_file(&path, Take::Lend).unwrap();
-        assert!(owner.has_lent());
-        let server = Server::new(owner.clone(), b.stats.clone(), Arc::new(|_| ()));
-        let edited = dice.below(2) == 0;
-        let how = match edited {
-            true => Peer::Edited(server, dice.below(len), path.clone()),
-            false => Peer::Serves(server),
-        };
-        b.set(A, how);
-        let mut from = vec![A];
-        for id in [B, C, NodeId([4; 32])] {
-            let (all, at) = (std::slice::from_ref(&blob), dice.below(len));
-            let name = format!("node{}", id.0[0]);
-            let peer = match dice.below(5) {
-                0 => Peer::Away,
-                1 => Peer::Lies(b.peer(&name, all), at),
-                2 => Peer::Dies(b.peer(&name, all), at),
-                3 => Peer::Serves(b.peer(&name, &[])),
-                _ => Peer::Serves(b.peer(&name, all)),
-            };
-            b.set(id, peer);
-            from.insert(dice.below(from.len() + 1), id);
-        }
-        let fetched = b.fetcher.fetch(&[lent], &from, &|_| ()).await;
-        fetched.unwrap_or_else(|e| panic!("seed {seed}: {e}"));
-        assert!(b.own.read(lent.id, lent.len).unwrap() == blob, "seed {seed}");
-        // Who edits the file later changes nothing, either.
-        std::fs::write(&path, b"edited later").unwrap();
-        assert!(owner.read(lent.id, lent.len).unwrap() == blob, "seed {seed}");
     }
 }

@@ -47,7 +47,7 @@ use crate::tools::Tools;
 use crate::transfer::facts::Facts;
 use crate::transfer::jobs::Jobs;
 use crate::transfer::stage::Stager;
-use crate::transfer::{Fetcher, Server};
+use crate::transfer::{Fetcher, OverNetwork, Server};
 
 /// Time between two sweeps of blobs that no job needs. Such a blob stays for one to two of these
 /// periods.
@@ -63,9 +63,17 @@ fn tools(
     passed: Passed,
 ) -> Arc<Tools> {
     let driver = DriverHandle::new(inbox.clone());
-    let fetcher = Fetcher::new(kept.store.clone(), Arc::new(net.clone()), stats.clone());
+    let names = Arc::new(Names::new(driver.clone(), net.id(), &config.name));
+    let runtime = tokio::runtime::Handle::current();
+    let peers = OverNetwork {
+        net: net.clone(),
+        driver: driver.clone(),
+        names: names.clone(),
+        runtime: runtime.clone(),
+    };
+    let fetcher = Fetcher::new(kept.store.clone(), Arc::new(peers), stats.clone());
     Arc::new(Tools {
-        names: Names::new(driver.clone(), net.id(), &config.name),
+        names,
         inbox,
         driver,
         disk: kept.disk.clone(),
@@ -81,7 +89,7 @@ fn tools(
         events: Events::default(),
         stats,
         passed,
-        runtime: tokio::runtime::Handle::current(),
+        runtime,
         ending: CancellationToken::new(),
     })
 }
