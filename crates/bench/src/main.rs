@@ -1,7 +1,7 @@
 //! Measures the `filch` binary against the goals in BENCHMARKS.md, beside the limits of the same
 //! machine in the same run.
 //!
-//! `cargo build --release && cargo run --release -p filch-bench -- [--quick] [--xl] [--rounds=N] [g1 g2 g3 g4 g5 g6 g7 g8 g9 g11 g12 g14]`
+//! `cargo build --release && cargo run --release -p filch-bench -- [--quick] [--xl] [--rounds=N] [g1 g2 g3 g4 g5 g6 g7 g8 g9 g10 g11 g12 g14]`
 //!
 //! Compared programs alternate (A B A B …), and every figure is a median. Nothing is asserted: the
 //! results are for people to judge.
@@ -9,6 +9,7 @@
 mod cpus;
 mod figures;
 mod g1;
+mod g10;
 mod g11;
 mod g12;
 mod g14;
@@ -20,6 +21,7 @@ mod g6;
 mod g7;
 mod g8;
 mod g9;
+mod pair;
 mod procs;
 mod rig;
 
@@ -52,7 +54,8 @@ impl Plan {
     }
 }
 
-const ALL: [&str; 12] = ["g1", "g2", "g3", "g4", "g5", "g6", "g7", "g8", "g9", "g11", "g12", "g14"];
+const ALL: [&str; 13] =
+    ["g1", "g2", "g3", "g4", "g5", "g6", "g7", "g8", "g9", "g10", "g11", "g12", "g14"];
 
 fn main() -> anyhow::Result<()> {
     let mut wanted = Vec::new();
@@ -107,6 +110,7 @@ async fn one(g: &str, plan: &Plan) -> anyhow::Result<()> {
         "g7" => g7::run(plan).await,
         "g8" => g8::run(plan).await,
         "g9" => g9::run(plan).await,
+        "g10" => g10::run(plan).await,
         "g11" => g11::run(plan).await,
         "g14" => g14::run(plan).await,
         _ => g12::run(plan).await,
