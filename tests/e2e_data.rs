@@ -1,6 +1,6 @@
 //! Named data with versions: files and directories that the cluster keeps, and that jobs read by name.
 
-use crate::harness::{Cluster, Node};
+use crate::harness::{Cluster, Node, NodeOptions};
 
 /// Runs lines of shell as a user would, and compares what they print.
 #[track_caller]
@@ -77,5 +77,18 @@ fn a_directory_stays_until_somebody_removes_it() {
             ("filch data rm ref; filch data ls | wc -l", "ref@1 is removed\n1\n"),
         ],
     );
+    c.down();
+}
+
+#[test]
+fn data_of_a_node_that_runs_no_tasks_can_be_had() {
+    let c = Cluster::of(
+        &[0, 1].map(|slots| NodeOptions { slots: Some(slots), ..NodeOptions::default() }),
+    );
+    let put = "mkdir -p ref/sub; echo 1 > ref/sub/x; ln -s sub ref/link; printf '#!/bin/sh\\necho 2' > tool; chmod +x tool
+        filch data put ref >/dev/null && filch data put tool >/dev/null";
+    transcript(&c.nodes[0], &[(put, "")]);
+    let get = "filch data get ref there >/dev/null; filch data get tool there >/dev/null; cat there/ref/link/x; there/tool";
+    c.nodes.iter().for_each(|node| transcript(node, &[(get, "1\n2\n")]));
     c.down();
 }

@@ -41,6 +41,15 @@ pub fn files(packs: &Packs, job: JobId, winners: &[Winner]) -> Result<Vec<Left>,
     Ok(out)
 }
 
+/// Returns the file of a job that keeps named data. That is its input, so it is there whether or not the task has run.
+pub fn named_data(manifest: &Manifest) -> Option<Left> {
+    let spec = &manifest.spec;
+    let input = spec.data.as_ref().and(spec.groups.first())?.inputs.first()?;
+    let file =
+        OutFile { path: input.path.clone(), mode: input.mode, content: input.content().into() };
+    Some(Left { task: 0, by: manifest.owner, file })
+}
+
 /// Fetches the blobs of these files, as far as any node has them. A missing one is reported when
 /// its file is written.
 pub async fn bring(fetcher: &Fetcher, manifest: &Manifest, files: &[Left], from: &[NodeId]) {

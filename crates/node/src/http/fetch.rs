@@ -9,8 +9,9 @@ use axum::response::Response;
 use filch_api::{Code, Delivery, FetchLine, FetchRequest, routes};
 use filch_core::Event;
 use filch_core::view::JobView;
-use filch_types::Manifest;
 use filch_types::ranges::Range;
+use filch_types::{JobId, Manifest};
+use futures::{Stream, StreamExt, TryStreamExt, stream};
 use tokio::sync::broadcast::error::RecvError;
 
 use super::jobs::counts;
@@ -18,7 +19,8 @@ use super::ndjson::{self, Gone, Lines, Stop};
 use super::problem::{Fail, fail, internal};
 use super::submit::destination;
 use super::{App, SharedApp, input, relay};
-use crate::delivery::{Destination, Note, collect, write_somehow};
+use crate::delivery::collect::{self, Left};
+use crate::delivery::{Destination, Note, write_somehow};
 use crate::events::Happening;
 
 /// Time between two lines.
@@ -119,41 +121,37 @@ async fn write(
     (all, trusts): (bool, bool),
     lines: &mut Lines,
 ) -> Result<Delivery, Stop> {
-    let job = view.job;
-    let total = manifest.spec.total();
     let from = input::others(app, &view);
     let mut done = Note::new(to.clone());
     let mut told = Instant::now();
     let makers = app.deliveries.makers();
     let mut missing = None;
-    for span in collect::spans(vec![Range::new(0, total)]) {
-        let winners = app.driver.read(move |n| n.winners(job, span, usize::MAX)).await?;
-        for part in winners.chunks(PACKS) {
-            let (packs, part) = (app.packs.clone(), part.to_vec());
-            let read = tokio::task::spawn_blocking(move || collect::files(&packs, job, &part));
-            let mut files = read.await.map_err(internal)?.map_err(internal)?;
-            files.retain(|left| all || manifest.spec.delivers(left.task));
-            if let Some(left) = files.iter().find(|left| !trusts && hides(&left.file.path)) {
-                return Err(hidden(&left.file.path).into());
+    let mut batches = std::pin::pin!(match collect::named_data(manifest) {
+        Some(file) => stream::iter([Ok(vec![file])]).left_stream(),
+        None => results(app, view.job, manifest.spec.total()).right_stream(),
+    });
+    while let Some(mut files) = batches.try_next().await? {
+        files.retain(|left| all || manifest.spec.delivers(left.task));
+        if let Some(left) = files.iter().find(|left| !trusts && hides(&left.file.path)) {
+            return Err(hidden(&left.file.path).into());
+        }
+        let blobs: Vec<_> = files.iter().filter_map(|left| left.file.content.blob()).collect();
+        let beat = Duration::from_millis(routes::HEARTBEAT_MS);
+        let mut write = std::pin::pin!(async {
+            let brought = app.fetcher.fetch(&blobs, &from, &|_| ()).await;
+            missing = brought.err().filter(|e| !e.away.is_empty()).or(missing.take());
+            write_somehow(&app.tools, manifest, &to, &makers, files, &from).await
+        });
+        let written = loop {
+            match tokio::time::timeout(beat, write.as_mut()).await {
+                Ok(written) => break written,
+                Err(_) => lines.now(&FetchLine::Progress(done.view())).await?,
             }
-            let blobs: Vec<_> = files.iter().filter_map(|left| left.file.content.blob()).collect();
-            let beat = Duration::from_millis(routes::HEARTBEAT_MS);
-            let mut write = std::pin::pin!(async {
-                let brought = app.fetcher.fetch(&blobs, &from, &|_| ()).await;
-                missing = brought.err().filter(|e| !e.away.is_empty()).or(missing.take());
-                write_somehow(&app.tools, manifest, &to, &makers, files, &from).await
-            });
-            let written = loop {
-                match tokio::time::timeout(beat, write.as_mut()).await {
-                    Ok(written) => break written,
-                    Err(_) => lines.now(&FetchLine::Progress(done.view())).await?,
-                }
-            };
-            done.add(&written);
-            if told.elapsed() >= PACE {
-                told = Instant::now();
-                lines.now(&FetchLine::Progress(done.view())).await?;
-            }
+        };
+        done.add(&written);
+        if told.elapsed() >= PACE {
+            told = Instant::now();
+            lines.now(&FetchLine::Progress(done.view())).await?;
         }
     }
     app.deliveries.note_files();
@@ -163,7 +161,24 @@ async fn write(
     }
     let done = done.view();
     if done.failed == 0 && view.state.is_over() {
-        app.keeper.seen(job);
+        app.keeper.seen(view.job);
     }
     Ok(done)
+}
+
+/// Returns the files that the tasks of a job have left so far, a few packs at a time.
+fn results(app: &App, job: JobId, total: u32) -> impl Stream<Item = Result<Vec<Left>, Fail>> {
+    let winners = move |span| async move {
+        let winners = app.driver.read(move |n| n.winners(job, span, usize::MAX)).await?;
+        let parts: Vec<_> =
+            winners.chunks(PACKS).map(|part| Ok::<_, Fail>(part.to_vec())).collect();
+        Ok::<_, Fail>(stream::iter(parts))
+    };
+    let parts =
+        stream::iter(collect::spans(vec![Range::new(0, total)])).then(winners).try_flatten();
+    parts.and_then(move |part| async move {
+        let packs = app.packs.clone();
+        let read = tokio::task::spawn_blocking(move || collect::files(&packs, job, &part));
+        Ok(read.await.map_err(internal)?.map_err(internal)?)
+    })
 }
