@@ -62,6 +62,8 @@ pub struct Function {
     pub timeout: Option<Duration>,
     /// Jobs with a higher priority run first.
     pub priority: i16,
+    /// Number of nodes that keep the calls, if not the usual one.
+    pub copies: Option<u8>,
     /// True if [`News::Printed`] is wanted.
     pub printed: bool,
     /// True if the calls go on when this process is killed, although it says that it is there ([`Client::attend`]).
@@ -260,7 +262,7 @@ impl Sender {
         let spec = JobSpec { name, after, after_any: true, sources, ..spec };
         // No files are delivered, so the umask does not matter, and to find it takes time.
         let (nonce, umask) = (crate::nonce()?, Mode::from(0o022));
-        let (deliver_to, read_ms, copies) = (None, None, None);
+        let (deliver_to, read_ms, copies) = (None, None, self.function.copies);
         let job = SubmitRequest { nonce, spec, deliver_to, umask, read_ms, copies };
         let short = list.len() <= routes::MAX_CALLS_LIST;
         let request = CallsRequest::new(job, short.then_some(&list));

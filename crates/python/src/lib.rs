@@ -2,6 +2,7 @@
 //! during which other Python threads can run.
 
 mod graph;
+mod kept;
 
 use std::collections::HashMap;
 use std::path::PathBuf;
@@ -10,7 +11,8 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use filch_client::api::files::StoredBlob;
-use filch_client::api::{Code, Member, TaskCause, TaskState};
+use filch_client::api::routes::MAX_PAGE;
+use filch_client::api::{Code, JobState, Member, TaskCause, TaskState};
 use filch_client::needs::Needs;
 use filch_client::types::items::DATA;
 use filch_client::types::manifest::InFile;
@@ -78,6 +80,9 @@ struct Session {
     client: Client,
     streams: Streams,
     incoming: String,
+    /// Name of the node.
+    #[pyo3(get)]
+    name: String,
     functions: Mutex<HashMap<usize, Calls>>,
     next: AtomicUsize,
     sender: mpsc::Sender<News>,
@@ -114,6 +119,7 @@ impl Session {
             streams: Streams::new(client.patient(patience)),
             client: patient,
             incoming: format!("{}/incoming", node.data_dir),
+            name: node.name,
             functions: Mutex::default(),
             next: AtomicUsize::new(0),
             sender,
@@ -143,7 +149,7 @@ impl Session {
     /// contents. With `printed`, news tell what its calls write.
     ///
     /// `needs` are pairs of the name of a need and its text, such as `("memory", "8GB")`.
-    #[pyo3(signature = (names, argv, env, files, retries, timeout, priority, printed, detached, needs))]
+    #[pyo3(signature = (names, argv, env, files, retries, timeout, priority, copies, printed, detached, needs))]
     #[allow(clippy::too_many_arguments)] // keywords in Python
     fn function(
         &self,
@@ -155,6 +161,7 @@ impl Session {
         retries: u16,
         timeout: Option<f64>,
         priority: i16,
+        copies: Option<u8>,
         printed: bool,
         detached: bool,
         needs: Vec<(String, String)>,
@@ -185,6 +192,7 @@ impl Session {
                 retries,
                 timeout,
                 priority,
+                copies,
                 printed,
                 detached,
             };
@@ -373,12 +381,24 @@ impl Session {
     /// it has, such as `python3.11`.
     fn nodes(&self, py: Python<'_>) -> PyResult<Vec<(String, u16, Vec<String>)>> {
         let list = finish(py, &self.runtime, self.client.nodes())?;
-        let taking = |n: &Member| n.alive && !n.draining && n.slots > 0;
         let versions = |capabilities: Vec<String>| {
             capabilities.into_iter().filter(|offer| offer.starts_with("python")).collect()
         };
-        let nodes = list.nodes.into_iter().filter(taking);
+        let nodes = list.nodes.into_iter().filter(takes);
         Ok(nodes.map(|n| (n.name, n.slots, versions(n.capabilities))).collect())
+    }
+
+    /// Returns the id, the name and the number of running tasks of jobs, the newest first: the `active` ones, or else all, with the calls of
+    /// each program as one.
+    fn jobs(&self, py: Python<'_>, active: bool) -> PyResult<Vec<(String, String, u64)>> {
+        let list = self.client.jobs(Some(MAX_PAGE), active.then_some(JobState::Active), active);
+        let jobs = finish(py, &self.runtime, list)?.jobs.into_iter();
+        Ok(jobs.map(|job| (job.job.to_string(), job.name, job.counts.running)).collect())
+    }
+
+    /// Moves files into a job that keeps them, and returns its id. `files` are pairs of a name and an absolute path.
+    fn keep(&self, py: Python<'_>, name: String, files: Vec<(String, String)>) -> PyResult<String> {
+        Ok(finish(py, &self.runtime, kept::keep(&self.client, name, files))?.to_string())
     }
 
     /// Follows a task that another program called. `news` reports its end under this number.
@@ -406,7 +426,7 @@ impl Session {
         files: Vec<(String, String)>,
     ) -> Result<(), ClientError> {
         if let Some(path) = long {
-            let StoredBlob { blob, len } = self.store_long(path).await?;
+            let StoredBlob { blob, len } = store_long(&self.client, path).await?;
             call.files.push(input(DATA.into(), blob, len, Mode::PLAIN));
         }
         let (data, files): (Vec<_>, Vec<_>) =
@@ -441,25 +461,31 @@ impl Session {
             std::io::Error::new(std::io::ErrorKind::NotFound, why).into()
         })
     }
+}
 
-    async fn store_long(&self, path: String) -> Result<StoredBlob, ClientError> {
-        let file = tokio::fs::File::open(&path).await;
-        match self.client.take_file(path).await {
-            Ok(file) => Ok(StoredBlob { blob: file.blob, len: file.len }),
-            Err(ClientError::Problem(p))
-                if !matches!(p.code, Code::FileMissing | Code::FileUnreadable) =>
-            {
-                Err((*p).into())
-            }
-            // A node in a container, or of another user, has no access to this program's files. One that
-            // ended may have taken the file before.
-            Err(_) => {
-                let mut bytes = Vec::new();
-                file?.read_to_end(&mut bytes).await?;
-                self.client.put_blob(bytes).await
-            }
+/// Puts a file into the store of the node, which may take it away.
+async fn store_long(client: &Client, path: String) -> Result<StoredBlob, ClientError> {
+    let file = tokio::fs::File::open(&path).await;
+    match client.take_file(path).await {
+        Ok(file) => Ok(StoredBlob { blob: file.blob, len: file.len }),
+        Err(ClientError::Problem(p))
+            if !matches!(p.code, Code::FileMissing | Code::FileUnreadable) =>
+        {
+            Err((*p).into())
+        }
+        // A node in a container, or of another user, has no access to this program's files. One that
+        // ended may have taken the file before.
+        Err(_) => {
+            let mut bytes = Vec::new();
+            file?.read_to_end(&mut bytes).await?;
+            client.put_blob(bytes).await
         }
     }
+}
+
+/// Returns whether a node takes tasks.
+fn takes(node: &Member) -> bool {
+    node.alive && !node.draining && node.slots > 0
 }
 
 /// Tells the node that this process is there until `stay` closes, again if the node was away.

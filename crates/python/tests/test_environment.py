@@ -20,16 +20,18 @@ from filch._session import program
 
 LIMIT = 120
 SYSTEM = "/usr/bin/python%d.%d" % sys.version_info[:2]
+INSTALL_NOTHING = "while [ $1 != --target ]; do shift; done; mkdir $2"
 
 
-def wheel(directory, name, version):
+def wheel(directory, name, version, *needs):
     """Makes a package for pip, with one module that knows its version."""
     info = f"{name}-{version}.dist-info"
+    lines = "".join(f"Provides-Extra: more\nRequires-Dist: {line}\n" for line in needs)
     with zipfile.ZipFile(directory / f"{name}-{version}-py3-none-any.whl", "w") as file:
         file.writestr(f"{name}.py", f"__version__ = {version!r}\n")
-        file.writestr(f"{info}/METADATA", f"Metadata-Version: 2.1\nName: {name}\nVersion: {version}\n")
+        file.writestr(f"{info}/METADATA", f"Metadata-Version: 2.1\nName: {name}\nVersion: {version}\n" + lines)
         file.writestr(f"{info}/WHEEL", "Wheel-Version: 1.0\nGenerator: test\nRoot-Is-Purelib: true\nTag: py3-none-any\n")
-        file.writestr(f"{info}/RECORD", "")
+        file.writestr(f"{info}/RECORD", "".join(f"{path},,\n" for path in [*file.namelist(), f"{info}/RECORD"]))
 
 
 class Environment(unittest.TestCase):
@@ -37,6 +39,27 @@ class Environment(unittest.TestCase):
         temporary = tempfile.TemporaryDirectory()
         self.addCleanup(temporary.cleanup)
         self.dir = pathlib.Path(temporary.name)
+
+    def uv(self, name, script):
+        """Returns a `PATH` with a script in place of `uv`."""
+        uv = self.dir / name / "uv"
+        uv.parent.mkdir()
+        uv.write_text(f"#!/bin/sh\n{script}\n")
+        uv.chmod(0o755)
+        return f"{uv.parent}:{os.environ['PATH']}"
+
+    def cluster(self, *paths):
+        """Starts a node with each `PATH`, and returns the first one."""
+        subprocess.run([program(), "keygen", self.dir / "key"], check=True, capture_output=True)
+        with socket.socket() as free:
+            free.bind(("127.0.0.1", 0))
+            first = f"/ip4/127.0.0.1/tcp/{free.getsockname()[1]}"
+        options = ["--slots", "1", "--cluster-key", self.dir / "key", "--listen"]
+        one = nodes.Node(self, *options, first, path=paths[0])
+        for n, path in enumerate(paths[1:], 1):
+            nodes.Node(self, *options, "/ip4/127.0.0.1/tcp/0", "--bootstrap", first, name=f"n{n}", path=path)
+        nodes.until(self, lambda: len(one.app().nodes()) == len(paths), "the nodes find each other")
+        return one
 
     def test_same_means_the_versions_that_are_installed(self):
         found = _environment.packages("same")
@@ -93,18 +116,8 @@ class Environment(unittest.TestCase):
     def test_who_waits_for_an_installation_is_told(self):
         """Each node gets one of two calls, and has a `uv` that waits until it may go on."""
         go, said = self.dir / "go", io.StringIO()
-        uv = self.dir / "uv"
-        uv.write_text(f"#!/bin/sh\nwhile ! [ -e {go} ]; do sleep 0.05; done\nwhile [ $1 != --target ]; do shift; done\nmkdir $2\n")
-        uv.chmod(0o755)
-        subprocess.run([program(), "keygen", self.dir / "key"], check=True, capture_output=True)
-        with socket.socket() as free:
-            free.bind(("127.0.0.1", 0))
-            first = f"/ip4/127.0.0.1/tcp/{free.getsockname()[1]}"
-        options = ["--slots", "1", "--cluster-key", self.dir / "key", "--listen"]
-        path = f"{self.dir}:{os.environ['PATH']}"
-        one = nodes.Node(self, *options, first, path=path)
-        nodes.Node(self, *options, "/ip4/127.0.0.1/tcp/0", "--bootstrap", first, name="n1", path=path)
-        nodes.until(self, lambda: len(one.app().nodes()) == 2, "the nodes find each other")
+        path = self.uv("waits", f"while ! [ -e {go} ]; do sleep 0.05; done; {INSTALL_NOTHING}")
+        one = self.cluster(path, path)
         with mock.patch.object(_environment, "here", lambda: {"boot": "another", "places": []}), contextlib.redirect_stderr(said):
             task = one.app().task(requirements=["filchtest>=2"])(lambda n: n)
             calls = [task.delay(n) for n in range(2)]
@@ -113,6 +126,37 @@ class Environment(unittest.TestCase):
             self.assertEqual([call.get(LIMIT) for call in calls], [0, 1])
         lines = [f"filch: n{n} installs packages, which may take a while: filchtest>=2" for n in range(2)]
         self.assertEqual(sorted(said.getvalue().splitlines()), lines)
+
+    def test_packages_that_no_index_has_come_from_the_program(self):
+        wheel(self.dir, "filchtest", "1.5", 'filchtest_more; extra == "more"')
+        wheel(self.dir, "filchtest_more", "2.0")
+        site = self.dir / "site"
+        pip = [sys.executable, "-m", "pip", "install", "--no-index", "--find-links", self.dir, "--target", site, "filchtest[more]"]
+        subprocess.run(pip, check=True, capture_output=True)
+        one = self.cluster(None, None)
+        text = """if True:
+            import sys, filch
+            sys.path.append(sys.argv[1])
+            filch._environment.here = lambda: {"boot": "another", "places": []}
+            def versions():
+                import filchtest, filchtest_more
+                return filchtest.__version__, filchtest_more.__version__
+            options = {"on": "n1", "env": {"PIP_NO_INDEX": "1"}}
+            print(*filch.Filch(environment="same").task(**options)(versions).delay().get())
+            print(*filch.Filch().task(requirements=["filchtest[more]>=1"], **options)(versions).delay().get())
+        """
+        env = dict(os.environ, FILCH_SOCKET=str(one.socket))
+        runs = [subprocess.run([sys.executable, "-c", text, site], env=env, capture_output=True, text=True, timeout=LIMIT) for _ in range(2)]
+        self.assertEqual([run.stdout for run in runs], ["1.5 2.0\n" * 2] * 2, runs[0].stderr)
+        self.assertEqual([run.stderr.count("filch: packs") for run in runs], [2, 0], "the next run finds the wheels")
+
+    def test_a_node_that_cannot_install_leaves_calls_to_others(self):
+        app = self.cluster(self.uv("cut-off", "echo no route >&2; exit 1"), self.uv("well", INSTALL_NOTHING)).app()
+        with contextlib.redirect_stderr(io.StringIO()):
+            where = app.task(requirements=["filchtest"])(lambda: os.environ["FILCH_NODE"])
+            self.assertEqual([where.delay().get(LIMIT) for _ in range(3)], ["n1"] * 3)
+            with self.assertRaisesRegex(errors.TaskFailed, r"(?s)no node could install.*no route"):
+                where.apply_async(on="n0").get(LIMIT)
 
     def test_executors_have_an_environment(self):
         wheel(self.dir, "filchtest", "1.5")

@@ -15,7 +15,7 @@ from concurrent.futures import CancelledError, wait
 from unittest import mock
 
 import nodes
-from filch import AsyncResult, Executor, Node, NodeError, _app, _worker
+from filch import AsyncResult, Executor, Node, NodeError, _app, _install
 from filch._session import program as filch
 
 
@@ -291,7 +291,7 @@ class Faults(unittest.TestCase):
 
     def test_a_node_keeps_a_bounded_number_of_environments(self):
         with tempfile.TemporaryDirectory() as cache:
-            places = [os.path.join(cache, str(n)) for n in range(_worker.ENVIRONMENTS + 3)]
+            places = [os.path.join(cache, str(n)) for n in range(_install.ENVIRONMENTS + 3)]
             for age, place in enumerate(places):
                 os.mkdir(place)
                 os.utime(place, (1e9 - age, 1e9 - age))
@@ -300,9 +300,9 @@ class Faults(unittest.TestCase):
             import fcntl
 
             fcntl.flock(oldest, fcntl.LOCK_SH)
-            _worker.prune(cache)
+            _install.prune(cache)
             left = {int(name) for name in os.listdir(cache)}
-            self.assertEqual(left, {*range(_worker.ENVIRONMENTS - 1), len(places) - 1}, "the latest, and the one in use")
+            self.assertEqual(left, {*range(_install.ENVIRONMENTS - 1), len(places) - 1}, "the latest, and the one in use")
 
 
 if __name__ == "__main__":

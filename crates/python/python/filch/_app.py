@@ -15,7 +15,7 @@ from concurrent.futures import CancelledError, Future
 from concurrent.futures import TimeoutError as FutureTimeout
 from typing import TYPE_CHECKING, Any, Generic, NamedTuple, ParamSpec, TypeVar, overload
 
-from . import _environment, _files, _habits, _main, _nested, _pack, _pickler, _progress, _session, _surroundings, _worker, errors
+from . import _environment, _files, _habits, _main, _nested, _pack, _pickler, _progress, _session, _surroundings, _wheels, _worker, errors
 
 P = ParamSpec("P")
 R = TypeVar("R", covariant=True)
@@ -24,6 +24,7 @@ T = TypeVar("T")
 #: Seconds that a result may take from the node to this program.
 _ON_ITS_WAY = 10
 _MAX_RETRIES = 65_535
+_MAX_COPIES = 8
 #: Length of a job's id.
 _DIGITS = 64
 #: What the node says of a task that is over, and the same in Celery's words.
@@ -87,7 +88,7 @@ class Filch:
     def task(self, function: Callable[P, R], /) -> Task[P, R]: ...
     @overload
     def task(
-        self, /, *, name: str | None = ..., retries: int = ..., timeout: float | None = ..., priority: int = ...,
+        self, /, *, name: str | None = ..., retries: int = ..., timeout: float | None = ..., priority: int = ..., copies: int | None = ...,
         requirements: Iterable[str] = ..., env: Mapping[str, str] | None = ..., cpus: int = ..., memory: int | str = ...,
         gpus: float = ..., resources: Mapping[str, int] = ..., on: str | Iterable[str] = ..., not_on: str | Iterable[str] = ...,
     ) -> Callable[[Callable[P, R]], Task[P, R]]: ...
@@ -97,6 +98,7 @@ class Filch:
 
         `retries`: further attempts after an exception. `timeout`: seconds that an attempt may take. `priority`: higher goes first.
         `requirements`: packages that the workers install once, such as `["pillow>=11"]`. `env`: variables of their environment.
+        `copies`: machines that keep a call; 1 is enough for what can be done again.
 
         `cpus=4`, `memory="8GB"`, `gpus=0.5`, `resources={"licence": 1}`: what a call needs of its machine while it runs. `on`, `not_on`:
         labels or names of machines.
@@ -135,22 +137,24 @@ class Task(Generic[P, R]):
 
     def __init__(
         self, app: Filch, function: Callable[P, R], *, name: str | None = None, retries: int = 0,
-        timeout: float | None = None, priority: int = 0, requirements: Iterable[str] = (),
+        timeout: float | None = None, priority: int = 0, copies: int | None = None, requirements: Iterable[str] = (),
         env: Mapping[str, str] | None = None, **unknown: Any,
     ):
         if not callable(function):
             raise TypeError(f"a task is a function, not {function!r}")
         needs = {name: unknown.pop(name) for name in _NEEDS if name in unknown}
         for option in unknown:
-            raise _habits.option(option, ["name", "retries", "timeout", "priority", "requirements", "env", *_NEEDS])
+            raise _habits.option(option, ["name", "retries", "timeout", "priority", "copies", "requirements", "env", *_NEEDS])
         if not isinstance(retries, int) or not 0 <= retries <= _MAX_RETRIES:
             raise ValueError(f"retries={retries!r}: expected a number from 0 to {_MAX_RETRIES}")
+        if copies is not None and (not isinstance(copies, int) or not 1 <= copies <= _MAX_COPIES):
+            raise ValueError(f"copies={copies!r}: expected a number from 1 to {_MAX_COPIES}")
         functools.update_wrapper(self, function)
         self.app = app
         self.run = function
         self.name = name or getattr(function, "__qualname__", None) or type(function).__name__
         self.options: dict[str, Any] = dict(
-            retries=retries, timeout=None if timeout is None else float(timeout), priority=int(priority),
+            retries=retries, timeout=None if timeout is None else float(timeout), priority=int(priority), copies=copies,
             requirements=tuple(requirements), env=dict(env or {}), **needs,
         )
         self._known: Declared | None = None
@@ -237,17 +241,20 @@ class Task(Generic[P, R]):
     def declare(self, session: _session.Session) -> Declared:
         """Tells the session of the function as it is now."""
         options = self.options
-        python, private = _python(self.app.nodes()), session.private is not None
+        nodes = self.app.nodes()
+        python, private = _python(nodes), session.private is not None
         if _nested.worker:
             files, uses = _nested.passed_on(self)
         else:
             archive, unpack, calling, words = _pack.modules()
             function, uses = _pack.function(self.run, self.name, _pack.head(private, options["env"], words))
+            alone = all(node.name == session.native.name for node in nodes)
+            wheels = None if alone else _wheels.job(session, self.app.packages, options["requirements"])
             files = [
                 *_pack.worker(),
                 *self.files,
                 ("modules.zip", archive),
-                ("setup.json", _pack.setup(self.app.packages, options["requirements"], unpack, session.memory)),
+                ("setup.json", _pack.setup(self.app.packages, options["requirements"], wheels, unpack, session.memory)),
                 ("call/function", function),
             ]
             if not calling.isdisjoint(uses.words):
@@ -259,7 +266,8 @@ class Task(Generic[P, R]):
         name, program = f"{self.app.name}.{self.name}" if self.app.name else self.name, _surroundings.program()
         number = session.native.function(
             (name, program), [python, *_flags(), "-c", "import filch_worker; filch_worker.main()", program], sorted(env.items()), files,
-            options["retries"], options["timeout"], options["priority"], self.prints, self.app.detached, list(_needs(options)),
+            options["retries"], options["timeout"], options["priority"], options["copies"], self.prints, self.app.detached,
+            list(_needs(options)),
         )
         if any(self.app.packages) or options["requirements"]:
             session.tell_of_packages()

@@ -54,15 +54,26 @@ def _installed() -> tuple[str, ...]:
 
     found = {}
     for one in metadata.distributions():
-        name, origin = one.metadata["Name"], json.loads(one.read_text("direct_url.json") or "{}")
-        if not name or name.lower() in _TOOLS or (one.read_text("INSTALLER") or "").strip() in ("", "debian", "rpm"):
+        name, origin = one.metadata["Name"], _origin(one)
+        if not name or name.lower() in _TOOLS or not is_foreign(one):
             continue
         source = origin.get("vcs_info")
         if source:
             found.setdefault(name.lower(), f"{name} @ {source['vcs']}+{origin['url']}@{source['commit_id']}")
-        elif not origin.get("url", "").startswith("file:"):
+        else:
             found.setdefault(name.lower(), f"{name}=={one.version}")
     return tuple(found[name] for name in sorted(found))
+
+
+def _origin(package: Any) -> dict[str, Any]:
+    return json.loads(package.read_text("direct_url.json") or "{}")
+
+
+def is_foreign(package: Any) -> bool:
+    """Whether an installed package is neither a part of the system nor from a directory of the user."""
+    origin = _origin(package)
+    is_local = "vcs_info" not in origin and origin.get("url", "").startswith("file:")
+    return not is_local and (package.read_text("INSTALLER") or "").strip() not in ("", "debian", "rpm")
 
 
 def _exported(project: pathlib.Path) -> str:

@@ -19,6 +19,7 @@ from importlib.machinery import PathFinder, SourceFileLoader
 from typing import Any, NamedTuple
 
 from ._inside import Inside, digest, has_identity
+from ._install import plain
 
 #: Values up to this size are compared part by part, larger ones as a whole.
 MOST = 1 << 20
@@ -82,7 +83,7 @@ def advice(module: str) -> str:
         return f"this module of yours has not travelled: write `import {module}` at the top of your program"
     known = packages_distributions()
     lacking = set(known.get(module, [module]))
-    using = {name for one in _imported() for name in known.get(one, ()) if not _needs(name).isdisjoint(map(_plain, lacking))}
+    using = {name for one in _imported() for name in known.get(one, ()) if not needs(name).isdisjoint(map(plain, lacking))}
     packages = ", ".join(f'"{name}"' for name in sorted(using or lacking))
     return (
         f"the node lacks this module: add requirements=[{packages}] to the task or the Executor, or environment=\"same\" to Filch or the Executor for "
@@ -98,24 +99,21 @@ def _imported() -> set[str]:
     return {name.partition(".")[0] for name in names}
 
 
-def _needs(package: str) -> set[str]:
+def needs(requirement: str) -> set[str]:
     """Returns an installed package and all that it needs, by their plain names."""
     from importlib import metadata
 
-    found: set[str] = set()
-    left = [package]
+    seen: set[str] = set()
+    left = [requirement]
     while left:
-        name = _plain(left.pop())
-        if name not in found:
-            found.add(name)
-            with contextlib.suppress(metadata.PackageNotFoundError):
-                left += [re.split(r"[^\w.-]", line, maxsplit=1)[0] for line in metadata.requires(name) or () if "extra ==" not in line]
-    return found
-
-
-def _plain(package: str) -> str:
-    """Returns the name of a package in the form in which equal ones are the same."""
-    return re.sub("[-_.]+", "-", package).lower()
+        wanted = left.pop().partition(";")[0]
+        if wanted not in seen:
+            seen.add(wanted)
+            extras = {"", *re.findall(r"[\w.-]+", wanted.partition("[")[2].partition("]")[0])}
+            with contextlib.suppress(metadata.PackageNotFoundError, ValueError):
+                lines = metadata.requires(plain(wanted)) or ()
+                left += [line for line in lines if not extras.isdisjoint(re.findall(r"extra == .([\w.-]+)", line) or [""])]
+    return set(map(plain, seen))
 
 
 def own() -> list[types.ModuleType]:

@@ -17,7 +17,7 @@ if TYPE_CHECKING:
 
 _CLIENT, _TASKS = "client.so", "tasks"
 #: Files that the node gives to every worker.
-_WORKER = ("filch_worker.py", "filch_main.py", "filch_results.py", "filch_sought.py", "modules.zip")
+_WORKER = ("filch_worker.py", "filch_main.py", "filch_results.py", "filch_sought.py", "filch_install.py", "modules.zip")
 
 
 #: The module of the worker; `None` if this process is none.

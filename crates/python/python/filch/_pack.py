@@ -237,12 +237,12 @@ def _words(text: str) -> frozenset[str]:
     return frozenset(re.findall(r"\w+", text))
 
 
-def setup(packages: _environment.Packages, requirements: Iterable[str], unpack: bool, memory: str | None) -> bytes:
+def setup(packages: _environment.Packages, requirements: Iterable[str], wheels: str | None, unpack: bool, memory: str | None) -> bytes:
     """What a worker must know before it starts. It writes log messages of the same level as this program, if this one writes any. `memory` is
-    the directory for long results, if they need not go through the node."""
+    the directory for long results, if they need not go through the node. `wheels` is the job that keeps those of this program."""
     level = logging.root.level if logging.root.handlers else None
     known = {"packages": packages.exact, "requirements": sorted({*packages.wanted, *requirements}), "here": _environment.here()}
-    return json.dumps({**known, "unpack": unpack, "log": level, "memory": memory}).encode()
+    return json.dumps({**known, "wheels": wheels, "unpack": unpack, "log": level, "memory": memory}).encode()
 
 
 def function(call: Callable[..., Any], name: str, head: Callable[[_pickler.Uses], dict] | dict) -> tuple[bytes, _pickler.Uses]:
@@ -282,4 +282,4 @@ def initializer(first: Callable[..., Any], args: tuple) -> bytes:
 def worker() -> list[tuple[str, bytes]]:
     """The sources of the worker."""
     here = pathlib.Path(__file__)
-    return [(f"filch{name}.py", here.with_name(f"{name}.py").read_bytes()) for name in ("_worker", "_main", "_results", "_sought")]
+    return [(f"filch{name}.py", here.with_name(f"{name}.py").read_bytes()) for name in ("_worker", "_main", "_results", "_sought", "_install")]

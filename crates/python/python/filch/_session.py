@@ -24,7 +24,7 @@ from collections.abc import Iterable, Sequence
 from concurrent.futures import Future, wait
 from typing import TYPE_CHECKING, Any, TextIO
 
-from . import _graph, _imports, _nested, _pack, _surroundings, _worker, errors
+from . import _graph, _imports, _install, _nested, _pack, _surroundings, _worker, errors
 
 if TYPE_CHECKING:
     from . import _files
@@ -168,6 +168,8 @@ class Session:
         #: Tells of packages that nodes install, and what it has said.
         self.teller: threading.Thread | None = None
         self.told: dict[str, None] = {}
+        #: Jobs that keep wheels, by the packages that were asked for.
+        self.wheels: dict[Any, str | None] = {}
         #: Files with long arguments of calls, by their number.
         self.lent: dict[int, str] = {}
         #: Those of calls that ended with the last news. Their workers may still want to use them again.
@@ -225,7 +227,7 @@ class Session:
                 except errors.NodeError:  # The call has not begun.
                     continue
                 asked[number] = asked.get(number, 0) + 1
-                if _worker.INSTALLS in line and line not in self.told:  # It is the first thing that the log has.
+                if _install.INSTALLS in line and line not in self.told:  # It is the first thing that the log has.
                     self.told[line] = None
                     _show(f"{line}\n", sys.stderr)
 
@@ -636,6 +638,9 @@ def failure(what: str, value: bytes | None, text: str, stderr: str, call: str) -
         return raised(error, *texts, text=text, call=call)
     if what == "late":
         return _noted(errors.TaskTimeout(text), call and f"the call was {call}")
+    if what == "crashed" and _install.CANNOT in stderr:
+        last = "\n".join(stderr.partition(_install.CANNOT)[0].strip().splitlines()[-5:])
+        return _noted(errors.TaskFailed(f"no node could install the packages:\n{last}"), call and f"the call was {call}")
     if what == "crashed":
         last = "\n".join(line for line in stderr.strip().splitlines()[-5:] if line != f"filch: {text}")
         return _noted(errors.TaskFailed(f"{_crash(text)}: {last}" if last else _crash(text)), call and f"the call was {call}")

@@ -53,10 +53,6 @@ forked = False
 KEPT = 32
 #: The files of the function that runs, and what is known of its surroundings.
 running = None
-#: A worker says this if its node lacks packages, and the program that waits shows it.
-INSTALLS = "installs packages, which may take a while:"
-#: Environments of packages that a node keeps, unless more are in use.
-ENVIRONMENTS = 16
 #: Longest text for a call, in characters.
 LINE = 80
 #: Types whose values have short texts, and modules with others.
@@ -73,52 +69,6 @@ notes: list = []
 asked: list = []
 
 
-class Ending(Exception):
-    """A worker that cannot work: said once, to everybody who asks."""
-
-
-def environment(requirements: list, whole: bool) -> str:
-    """Returns the directory of packages for these requirements, installed once for each node and kept by their hash. `whole`: they need no others."""
-    import fcntl
-    import hashlib
-
-    name = hashlib.blake2b(json.dumps([sys.version, sorted(requirements), whole]).encode(), digest_size=16).hexdigest()
-    cache = os.path.join(os.environ["FILCH_CACHE"], "python")
-    done = os.path.join(cache, name)
-    if use(done):
-        return done
-    os.makedirs(cache, exist_ok=True)
-    packages = ", ".join(line for line in requirements if not line.startswith("-"))
-    packages = packages if len(packages) <= LINE else packages[:LINE] + "…"
-    print("filch:", os.environ.get("FILCH_NODE"), INSTALLS, packages, file=sys.stderr, flush=True)
-    with open(os.path.join(cache, "lock"), "w") as lock:
-        fcntl.flock(lock, fcntl.LOCK_EX)
-        if not use(done):
-            prune(cache)
-            install(requirements, whole, done, cache)
-            use(done)
-    return done
-
-
-def is_there(requirement: str) -> bool:
-    """Whether the Python of this node has a package, in the right version. pip knows the rules."""
-    if requirement.startswith("-"):
-        return True  # An option of pip.
-    try:
-        from importlib.metadata import version
-
-        name, same, wanted = requirement.partition("==")
-        if same and wanted.replace(".", "").isalnum():
-            return version(name) == wanted
-        from pip._vendor.packaging.requirements import Requirement
-
-        wanted = Requirement(requirement)
-        simple = not (wanted.extras or wanted.url or wanted.marker)
-        return simple and wanted.specifier.contains(version(wanted.name), prereleases=True)
-    except Exception:
-        return False
-
-
 def look_here(boot: str, places: list) -> None:
     """Uses the packages of the calling program if it runs on this machine."""
     import site
@@ -133,65 +83,6 @@ def look_here(boot: str, places: list) -> None:
     # Before those of the node's Python.
     sys.path[1:1] = found = sys.path[known:]
     del sys.path[known + len(found) :]
-
-
-def use(place: str) -> bool:
-    """Keeps an environment from being removed as long as this process runs. False if there is none."""
-    import fcntl
-
-    try:
-        directory = os.open(place, os.O_RDONLY)
-    except FileNotFoundError:
-        return False
-    fcntl.flock(directory, fcntl.LOCK_SH)  # Never closed.
-    try:
-        os.utime(place)
-        return os.path.samestat(os.fstat(directory), os.stat(place))
-    except FileNotFoundError:
-        return False
-
-
-def prune(cache: str) -> None:
-    """Removes the environments that were not used for the longest time, so that there is room for one more."""
-    import fcntl
-    import shutil
-
-    places = [entry.path for entry in os.scandir(cache) if entry.is_dir()]
-    places.sort(key=os.path.getmtime, reverse=True)
-    for place in places[ENVIRONMENTS - 1 :]:
-        directory = os.open(place, os.O_RDONLY)
-        try:
-            fcntl.flock(directory, fcntl.LOCK_EX | fcntl.LOCK_NB)
-            shutil.rmtree(place, ignore_errors=True)
-        except BlockingIOError:
-            pass  # A worker uses it.
-        finally:
-            os.close(directory)
-
-
-def install(requirements: list, whole: bool, place: str, cache: str) -> None:
-    """Installs packages into a new directory, with uv if it is there, else with pip."""
-    import pwd
-    import shutil
-    import subprocess
-
-    new = place + ".new"
-    shutil.rmtree(new, ignore_errors=True)
-    uv = shutil.which("uv")
-    pip = [uv, "pip", "install", "--python", sys.executable] if uv else [sys.executable, "-m", "pip", "install", "--no-input"]
-    # Whoever runs the node may have another source of packages. A node without any should say so soon: others may have one.
-    own = os.path.join(pwd.getpwuid(os.getuid()).pw_dir, ".config/pip/pip.conf")
-    env = {"PIP_RETRIES": "1", **({"PIP_CONFIG_FILE": own} if os.path.exists(own) else {}), **os.environ}
-    env.update(HOME=cache, UV_NO_CACHE="1", PIP_NO_CACHE_DIR="1", PIP_DISABLE_PIP_VERSION_CHECK="1")
-    with open(place + ".txt", "w") as file:
-        file.write("\n".join(requirements))
-    options = ["--no-deps"] * whole + ["--target", new, "-r", file.name]
-    made = subprocess.run(pip + options, env=env, stdout=2, stdin=subprocess.DEVNULL)
-    os.unlink(file.name)
-    if made.returncode:
-        shutil.rmtree(new, ignore_errors=True)
-        raise Ending("cannot install packages on this node; pip says why above")
-    os.rename(new, place)
 
 
 def _decimal(module) -> tuple:
@@ -726,33 +617,28 @@ def main() -> None:
     answers = open(os.environ["FILCH_ANSWERS"], "wb")
     tasks = os.fdopen(os.dup(0), "rb")
     os.dup2(os.open(os.devnull, os.O_RDONLY), 0)
-    try:
-        look_here(**setup["here"])
-        options = [line for line in setup["packages"] if line.startswith("-")]
-        lacking = [line for line in setup["packages"] if not is_there(line)]
-        if lacking:
-            sys.path.insert(0, environment(options + lacking, True))
-        if not all(map(is_there, setup["requirements"])):
-            sys.path.insert(0, environment(setup["requirements"], False))
-        modules = os.path.join(home, "modules.zip")
-        if setup["unpack"]:
-            import zipfile
+    look_here(**setup["here"])
+    if setup["packages"] or setup["requirements"]:
+        import filch_install
 
-            with zipfile.ZipFile(modules) as archive:
-                modules = os.path.join(home, "modules")
-                archive.extractall(modules)
-        sys.path.insert(0, modules)
-        import filch_main
-        import filch_sought
+        filch_install.provide(setup)
+    modules = os.path.join(home, "modules.zip")
+    if setup["unpack"]:
+        import zipfile
 
-        global sought
-        sought = filch_sought
-        if setup["log"] is not None:
-            import logging
+        with zipfile.ZipFile(modules) as archive:
+            modules = os.path.join(home, "modules")
+            archive.extractall(modules)
+    sys.path.insert(0, modules)
+    import filch_main
+    import filch_sought
 
-            logging.basicConfig(level=setup["log"])
-    except Ending as error:
-        sys.exit("filch: %s" % error)
+    global sought
+    sought = filch_sought
+    if setup["log"] is not None:
+        import logging
+
+        logging.basicConfig(level=setup["log"])
     answers.write(b'{"worker":1,"ahead":true}\n')
     answers.flush()
     functions = Functions(home)

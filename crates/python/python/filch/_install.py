@@ -1,0 +1,162 @@
+"""Installs the packages that a worker's node lacks. It travels beside the worker."""
+
+import fcntl
+import hashlib
+import json
+import os
+import re
+import shutil
+import sys
+
+#: A worker says this if its node lacks packages, and the program that waits shows it.
+INSTALLS = "installs packages, which may take a while:"
+#: It says this if that fails.
+CANNOT = "filch: cannot install packages on this node; pip says why above"
+#: Exit code for what is missing on a node: other nodes get the call, and it fails only if none can run it.
+LACKS = 127
+#: Environments of packages that a node keeps, unless more are in use.
+ENVIRONMENTS = 16
+#: Longest text for packages, in characters.
+LINE = 80
+
+
+def provide(setup: dict) -> None:
+    """Makes the packages that the program asks for importable, or ends the worker."""
+    options = [line for line in setup["packages"] if line.startswith("-")]
+    lacking = [line for line in setup["packages"] if not is_there(line)]
+    if lacking:
+        sys.path.insert(0, environment(options + lacking, True, setup["wheels"]))
+    if not all(map(is_there, setup["requirements"])):
+        sys.path.insert(0, environment(setup["requirements"], False, setup["wheels"]))
+
+
+def plain(requirement: str) -> str:
+    """Returns the name of the package that a line for pip begins with, in the form in which equal ones are the same."""
+    return re.sub("[-_.]+", "_", re.split(r"[^\w.-]", requirement, maxsplit=1)[0]).lower()
+
+
+def is_there(requirement: str) -> bool:
+    """Whether the Python of this node has a package, in the right version. pip knows the rules."""
+    if requirement.startswith("-"):
+        return True  # An option of pip.
+    try:
+        from importlib.metadata import version
+
+        name, same, wanted = requirement.partition("==")
+        if same and wanted.replace(".", "").isalnum():
+            return version(name) == wanted
+        from pip._vendor.packaging.requirements import Requirement
+
+        wanted = Requirement(requirement)
+        simple = not (wanted.extras or wanted.url or wanted.marker)
+        return simple and wanted.specifier.contains(version(wanted.name), prereleases=True)
+    except Exception:
+        return False
+
+
+def environment(requirements: list, whole: bool, wheels) -> str:
+    """Returns the directory of packages for these requirements, installed once for each node and kept by their hash. `whole`: they need no others.
+    `wheels`: the job that keeps those of the program, if there is one."""
+    name = hashlib.blake2b(json.dumps([sys.version, sorted(requirements), whole]).encode(), digest_size=16).hexdigest()
+    cache = os.path.join(os.environ["FILCH_CACHE"], "python")
+    done = os.path.join(cache, name)
+    if use(done):
+        return done
+    os.makedirs(cache, exist_ok=True)
+    packages = ", ".join(line for line in requirements if not line.startswith("-"))
+    packages = packages if len(packages) <= LINE else packages[:LINE] + "…"
+    print("filch:", os.environ.get("FILCH_NODE"), INSTALLS, packages, file=sys.stderr, flush=True)
+    with open(os.path.join(cache, "lock"), "w") as lock:
+        fcntl.flock(lock, fcntl.LOCK_EX)
+        if not use(done):
+            prune(cache)
+            install(requirements, whole, wheels, done)
+            use(done)
+    return done
+
+
+def use(place: str) -> bool:
+    """Keeps an environment from being removed as long as this process runs. False if there is none."""
+    try:
+        directory = os.open(place, os.O_RDONLY)
+    except FileNotFoundError:
+        return False
+    fcntl.flock(directory, fcntl.LOCK_SH)  # Never closed.
+    try:
+        os.utime(place)
+        return os.path.samestat(os.fstat(directory), os.stat(place))
+    except FileNotFoundError:
+        return False
+
+
+def prune(cache: str) -> None:
+    """Removes the environments that were not used for the longest time, so that there is room for one more."""
+    places = [entry.path for entry in os.scandir(cache) if entry.is_dir()]
+    places.sort(key=os.path.getmtime, reverse=True)
+    for place in places[ENVIRONMENTS - 1 :]:
+        directory = os.open(place, os.O_RDONLY)
+        try:
+            fcntl.flock(directory, fcntl.LOCK_EX | fcntl.LOCK_NB)
+            shutil.rmtree(place, ignore_errors=True)
+        except BlockingIOError:
+            pass  # A worker uses it.
+        finally:
+            os.close(directory)
+
+
+def install(requirements: list, whole: bool, wheels, place: str) -> None:
+    """Installs packages into a new directory: from the wheels of the program, and if those are not enough, with an index."""
+    import tempfile
+
+    with tempfile.TemporaryDirectory() as near:
+        with open(os.path.join(near, "requirements.txt"), "w") as file:
+            file.write("\n".join(requirements))
+        new = place + ".new"
+        options = ["--no-deps"] * whole + ["--target", new, "-r", file.name]
+        attempts = [options]
+        if wheels and fetch(wheels, set(map(plain, requirements)) if whole else None, near):
+            attempts = [[*options, "--find-links", near, "--no-index"], [*options, "--find-links", near]]
+        shutil.rmtree(new, ignore_errors=True)
+        for attempt in attempts:
+            if pip(attempt, os.path.dirname(place)):
+                return os.rename(new, place)
+            shutil.rmtree(new, ignore_errors=True)
+    print(CANNOT, file=sys.stderr)
+    sys.exit(LACKS)
+
+
+def fetch(job: str, names, to: str) -> bool:
+    """Gets the wheels of a job that are for this kind of machine: those of some packages, or all. Returns whether there are any."""
+    from filch_results import Node
+
+    node, found = Node("node"), False
+    try:
+        for file in json.load(node.ask("/v1/jobs/" + job))["spec"]["groups"][0]["inputs"]:
+            name = os.path.basename(file["path"])
+            if name.endswith(("-any.whl", os.uname().machine + ".whl")) and (names is None or name.partition("-")[0] in names):
+                part = os.path.join(to, "part")
+                with open(part, "wb") as wheel:
+                    shutil.copyfileobj(node.ask("/v1/blobs/%s?job=%s" % (file["blob"], job)), wheel)
+                if os.path.getsize(part) != file["len"]:
+                    raise EOFError(name)
+                os.rename(part, os.path.join(to, name))
+                found = True
+    except Exception:
+        print("filch: the wheels of the program cannot be had, perhaps because its machine is away; trying an index", file=sys.stderr)
+    finally:
+        node.close()
+    return found
+
+
+def pip(options: list, home: str) -> bool:
+    """Runs uv if it is there, else pip. Returns whether the packages are installed."""
+    import pwd
+    import subprocess
+
+    uv = shutil.which("uv")
+    line = [uv, "pip", "install", "--python", sys.executable] if uv else [sys.executable, "-m", "pip", "install", "--no-input"]
+    # Whoever runs the node may have another source of packages. A node without any should say so soon: others may have one.
+    own = os.path.join(pwd.getpwuid(os.getuid()).pw_dir, ".config/pip/pip.conf")
+    env = {"PIP_RETRIES": "1", **({"PIP_CONFIG_FILE": own} if os.path.exists(own) else {}), **os.environ}
+    env.update(HOME=home, UV_NO_CACHE="1", PIP_NO_CACHE_DIR="1", PIP_DISABLE_PIP_VERSION_CHECK="1")
+    return not subprocess.run(line + options, env=env, stdout=2, stdin=subprocess.DEVNULL).returncode
