@@ -107,6 +107,16 @@ class Faults(unittest.TestCase):
         self.assertEqual([call.result() for call in ended], ["over"] * len(ended))
         self.assertIn(len(ended), range(1, 5))
 
+    def test_who_waits_is_told_what_the_slots_are_busy_with(self):
+        node = nodes.Node(self, "--slots", "1")
+        first = node.app().task(wait_for).delay(str(self.file))
+        nodes.until(self, self.count, "a call runs")
+        with self.program("import filch; print(filch.Filch().task(abs).delay(-1).get(60))", node) as waiting:
+            line = waiting.stderr.readline()
+            self.file.touch()
+            self.assertRegex(line, rf"the slots are busy with wait_for\(.*\({first.id[:8]}\)")
+            self.assertEqual(waiting.stdout.read(), "1\n")
+
     def test_who_asks_again_and_again_leaves_the_node_alone(self):
         app = nodes.Node(self, "--slots", "1").app()
         id = app.task(wait_for).delay(str(self.file)).id

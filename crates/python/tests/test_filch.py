@@ -423,6 +423,19 @@ class Mistakes(unittest.TestCase):
                 app.task(function).delay().get(timeout=60)
         self.assertEqual(add.delay(1, 1).get(timeout=60), 2, "the next call is not harmed")
 
+    def test_output_and_stack_outlast_a_time_limit_and_a_crash(self):
+        def stuck(signal):
+            print("so far")
+            os.kill(os.getpid(), signal)
+            time.sleep(600)
+
+        for call in app.task(timeout=5)(stuck).delay(0), app.task(stuck).delay(11):
+            error = call.get(60, propagate=False)
+            self.assertEqual(call.logs(), "so far\n")
+            self.assertRegex(call.logs(stderr=True), r'test_filch.py", line \d+ in stuck')
+            if sys.version_info >= (3, 11):
+                self.assertRegex(error.__notes__[0], r'first:\n  File ".*test_filch.py", line \d+ in stuck$')
+
 
 class Programs(unittest.TestCase):
     """Whole programs in a process of their own."""

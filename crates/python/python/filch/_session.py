@@ -42,6 +42,10 @@ _GATHER = 0.01
 _EACH = 2e-5
 #: Seconds that calls which are on their way to the node may take, when they are to be cancelled.
 _FAREWELL = 5
+#: With this line `faulthandler` begins.
+_STACK = "Stack (most recent call first):\n"
+#: Looks without news after which a program is told what the slots are busy with, and the jobs that are named then.
+_SILENT, _NAMED = 10, 3
 #: Numbers of calls.
 _numbers = itertools.count()
 #: Notified when something was heard of calls. One for all: a hundred thousand would take much memory.
@@ -386,6 +390,17 @@ class Session:
             pass  # The path is too long, or the node is busy.
         return "the call goes on"
 
+    def _tell_of_others(self) -> None:
+        """Says what runs in the cluster, if none of this program's calls does."""
+        try:
+            running = {job: name for job, name, count in self.native.jobs(True) if count}
+        except errors.NodeError:
+            return
+        own = {call.job for call in list(self.calls.values())}
+        if running and own and own.isdisjoint(running):
+            names = [f"{name} ({job[:8]})" for job, name in running.items()][:_NAMED] + ["…"] * (len(running) > _NAMED)
+            _show(f"filch: calls of this program wait; the slots are busy with {', '.join(names)}. `filch cancel JOB` ends a job\n", sys.stderr)
+
     def busy(self) -> bool:
         """Whether the node still has something to do."""
         jobs = subprocess.run([program(), "ls", "--json", "--socket", self.native.socket()], capture_output=True, text=True)
@@ -523,8 +538,12 @@ class Session:
                 self._end(number, what, value, text, more)
 
     def _collect(self) -> None:
+        silent = 0
         while True:
             news = self.native.news(_PACE)
+            silent = 0 if news or not self.calls else silent + 1
+            if silent == _SILENT and self.private is None and not _nested.worker:
+                threading.Thread(target=self._tell_of_others, name="filch-others", daemon=True).start()
             before, self.returned = self.returned, []
             self._hear(news)
             over = self.private is not None and self.private.poll() is not None
@@ -636,15 +655,23 @@ def failure(what: str, value: bytes | None, text: str, stderr: str, call: str) -
     if what == "raised":
         error, texts = pickle.loads(value or b"")
         return raised(error, *texts, text=text, call=call)
-    if what == "late":
-        return _noted(errors.TaskTimeout(text), call and f"the call was {call}")
-    if what == "crashed" and _install.CANNOT in stderr:
-        last = "\n".join(stderr.partition(_install.CANNOT)[0].strip().splitlines()[-5:])
-        return _noted(errors.TaskFailed(f"no node could install the packages:\n{last}"), call and f"the call was {call}")
-    if what == "crashed":
-        last = "\n".join(line for line in stderr.strip().splitlines()[-5:] if line != f"filch: {text}")
-        return _noted(errors.TaskFailed(f"{_crash(text)}: {last}" if last else _crash(text)), call and f"the call was {call}")
+    if what in ("late", "crashed"):
+        return _noted(_stopped(what, text, stderr), call and f"the call was {call}")
     return errors.NodeError(text)
+
+
+def _stopped(what: str, text: str, stderr: str) -> BaseException:
+    """The exception for a call whose worker has ended, with the place where the function was then."""
+    said, _, stack = stderr.partition(_STACK)
+    lines = [line for line in said.splitlines() if line and line not in (f"filch: {text}", _install.CANNOT) and not line.startswith("Fatal Python")]
+    last = "\n".join(lines[-5:])
+    if what == "late":
+        error: BaseException = errors.TaskTimeout(text)
+    else:
+        why = "no node could install the packages" if _install.CANNOT in said else _crash(text)
+        error = errors.TaskFailed(f"{why}: {last}" if last else why)
+    frames = list(itertools.takewhile(lambda line: line.startswith("  ") and "filch_worker.py" not in line, stack.splitlines()))
+    return _noted(error, "\n".join(frames and ["it was here, most recent call first:", *frames]))
 
 
 def raised(error: BaseException | None, trace: str, there: str, node: str, *, text: str = "", call: str = "") -> BaseException:

@@ -14,6 +14,7 @@ the arguments follow, or are in a file.
 Before a result there can be a note for the person who called: NOTED, the length of the text (4 bytes), and the text.
 """
 
+import faulthandler
 import json
 import linecache
 import mmap
@@ -25,6 +26,7 @@ import time
 import traceback
 import types
 import weakref
+from _signal import SIGTERM  # `signal` takes long to import.
 
 #: Results longer than this go through a file.
 LONG = 1 << 20
@@ -610,6 +612,15 @@ def serve(tasks, answers, functions, dumps, draw, memory) -> None:
             retire(lent)
 
 
+def keep_last_words() -> None:
+    """Sees to it that the log has each line at once, and the stack if the worker crashes or is ended."""
+    sys.stdout.reconfigure(line_buffering=True)
+    faulthandler.enable(all_threads=False)
+    faulthandler.register(SIGTERM, all_threads=False, chain=True)
+    # Pools end their processes in this way.
+    os.register_at_fork(after_in_child=lambda: faulthandler.unregister(SIGTERM))
+
+
 def main() -> None:
     home = sys.path[0] = os.getcwd()  # `python -c` would look for modules where a function runs.
     with open(os.path.join(home, "setup.json")) as file:
@@ -643,4 +654,5 @@ def main() -> None:
     answers.flush()
     functions = Functions(home)
     sought.begin()
+    keep_last_words()
     serve(tasks, answers, functions, filch_main.dumps, filch_main.draw, setup["memory"])
