@@ -269,6 +269,48 @@ class Meaning(unittest.TestCase):
             },
         )
 
+    def test_who_changes_a_data_file_is_told(self):
+        self.check(
+            """
+            import near, warnings
+            from filch import Executor
+            with Executor() as pool, warnings.catch_warnings(record=True) as said:
+                print(pool.submit(near.read).result(), len(said))
+                near.file.write_text("a new one")
+                while not said:
+                    pool.submit(near.read).result()
+                pool.submit(near.read).result()
+                print(len(said), "data.txt has changed" in str(said[0].message))
+            """,
+            "old 0\n1 True\n",
+            near="import pathlib\nfile = pathlib.Path(__file__).with_name('data.txt')\ndef read(): return file.read_text()",
+            **{"data.txt": "old"},
+        )
+
+    def test_variables_that_code_does_not_name_are_never_old(self):
+        self.check(
+            """
+            import settings
+            from filch import Executor
+            def named(): return rate
+            def evaluated(text): return eval(text)
+            def looked_up(name): return globals()[name]
+            def of_module(name): return getattr(settings, name, None)
+            with Executor() as pool:
+                call = lambda *args: pool.submit(*args).result()
+                print(call(evaluated, "0"), call(of_module, "more"))
+                rate = 1
+                call(named)
+                for rate in 2, 3:
+                    settings.limit = settings.more = 10 * rate
+                    print(call(evaluated, "rate"), call(settings.get, "limit"), call(of_module, "more"))
+                rate = 4
+                print(call(looked_up, "rate"))
+            """,
+            "0 None\n2 20 20\n3 30 30\n4\n",
+            settings="limit = 1\ndef get(name): return globals()[name]",
+        )
+
     def test_queries_of_a_database_are_not_asked(self):
         self.check(
             """

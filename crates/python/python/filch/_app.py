@@ -236,6 +236,8 @@ class Task(Generic[P, R]):
                 known = self._known
                 if known is None or known.session.over or not known.uses.same():
                     known = self._known = self.declare(_session.session(self.app.socket))
+        if known.data:
+            known.data.look()
         return known
 
     def declare(self, session: _session.Session) -> Declared:
@@ -244,9 +246,9 @@ class Task(Generic[P, R]):
         nodes = self.app.nodes()
         python, private = _python(nodes), session.private is not None
         if _nested.worker:
-            files, uses = _nested.passed_on(self)
+            (files, uses), data = _nested.passed_on(self), None
         else:
-            archive, unpack, calling, words = _pack.modules()
+            archive, calling, words, data = _pack.modules()
             function, uses = _pack.function(self.run, self.name, _pack.head(private, options["env"], words))
             alone = all(node.name == session.native.name for node in nodes)
             wheels = None if alone else _wheels.job(session, self.app.packages, options["requirements"])
@@ -254,7 +256,7 @@ class Task(Generic[P, R]):
                 *_pack.worker(),
                 *self.files,
                 ("modules.zip", archive),
-                ("setup.json", _pack.setup(self.app.packages, options["requirements"], wheels, unpack, session.memory)),
+                ("setup.json", _pack.setup(self.app.packages, options["requirements"], wheels, data is not None, session.memory)),
                 ("call/function", function),
             ]
             if not calling.isdisjoint(uses.words):
@@ -271,7 +273,7 @@ class Task(Generic[P, R]):
         )
         if any(self.app.packages) or options["requirements"]:
             session.tell_of_packages()
-        return Declared(self.app, self.name, session, number, uses, not (uses.draws or self.app.detached or _nested.worker))
+        return Declared(self.app, self.name, session, number, uses, data, not (uses.draws or self.app.detached or _nested.worker))
 
 
 class Declared(NamedTuple):
@@ -282,6 +284,7 @@ class Declared(NamedTuple):
     session: _session.Session
     number: int
     uses: _pickler.Uses
+    data: _pack.DataFiles | None
     #: Whether its calls need nothing but their arguments.
     plain: bool
 

@@ -14,6 +14,7 @@ import re
 import sys
 import threading
 import time
+import warnings
 import zipfile
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from concurrent.futures import Future
@@ -183,17 +184,49 @@ def _named(module: pathlib.Path, changed: int) -> list[pathlib.Path]:
     return found
 
 
+class DataFiles:
+    """The data files of modules as they were packed. Workers keep them so: with new ones they would have to begin anew."""
+
+    def __init__(self, files: Iterable[pathlib.Path]):
+        self.stamps = {file: _stamp(file) for file in map(str, files)}
+        self.next = 0.0
+
+    def look(self) -> None:
+        """Warns once of each that has changed. That takes at most a twentieth of the program's time."""
+        began = time.perf_counter()
+        if began < self.next:
+            return
+        changed = [file for file, stamp in list(self.stamps.items()) if _stamp(file) != stamp]
+        self.next = began + 20 * (time.perf_counter() - began)
+        for file in changed:
+            self.stamps.pop(file, None)
+        if changed:
+            warnings.warn(
+                f"{changed[0]} has changed since it travelled with your modules, and functions may still read the old one. "
+                f"Pass filch.File({changed[0]!r}) as an argument",
+                stacklevel=5,
+            )
+
+
+def _stamp(file: str) -> tuple[int, int, int] | None:
+    try:
+        found = os.stat(file)
+    except OSError:
+        return None
+    return found.st_mtime_ns, found.st_size, found.st_ino
+
+
 class Modules(NamedTuple):
     """The user's own modules as they travel."""
 
     #: A zip archive of them and cloudpickle, the same bytes as long as they do not change.
     archive: bytes
-    #: Whether it has more than sources, so that it must be unpacked.
-    unpack: bool
     #: Names in a function's code with which it may call tasks.
     calling: frozenset[str]
     #: All words in the sources.
     words: frozenset[str]
+    #: What it has besides sources. It must be unpacked then.
+    data: DataFiles | None
 
 
 def modules() -> Modules:
@@ -221,6 +254,7 @@ def _modules(count: tuple[int, int], typed: float) -> Modules:
             f"your own modules are {len(files)} files of {total >> 20} MiB, more than travels with a call; "
             "start your program in a directory that holds less beside it"
         )
+    data = DataFiles(path for name, path in files.items() if not name.endswith((".py", ".pyc")))
     out = io.BytesIO()
     with zipfile.ZipFile(out, "w", zipfile.ZIP_STORED) as archive:
         # Python finds packages without `__init__.py` by their directory.
@@ -228,8 +262,7 @@ def _modules(count: tuple[int, int], typed: float) -> Modules:
             archive.writestr(zipfile.ZipInfo(place, DATE), b"")
         for name, path in sorted(files.items()):
             archive.writestr(zipfile.ZipInfo(name, DATE), path.read_bytes())
-    unpack = not all(name.endswith((".py", ".pyc")) for name in files)
-    return Modules(out.getvalue(), unpack, frozenset(calling), frozenset().union(*map(_words, texts)))
+    return Modules(out.getvalue(), frozenset(calling), frozenset().union(*map(_words, texts)), data if data.stamps else None)
 
 
 @functools.lru_cache(maxsize=MAX_FILES)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import dis
 import functools
 import hashlib
 import io
@@ -14,7 +15,7 @@ import sys
 import time
 import types
 import warnings
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Collection, Iterable
 from concurrent.futures import Future
 from typing import Any, NamedTuple
 
@@ -26,6 +27,11 @@ from ._inside import LOCAL, Inside, contents, is_random
 
 #: Longest text of sources that travels with a function, for its tracebacks.
 MAX_SOURCES = 1 << 20
+#: Functions with which code reads variables that it does not name: those of any module, and those of the one that it passes.
+_INDIRECT = frozenset(["eval", "exec", "globals"])
+_BY_NAME = frozenset(["getattr", "vars"])
+#: Stands among the names in code for all others.
+_ANY = "*"
 #: The code of all functions with `functools.singledispatch`.
 _DISPATCH = functools.singledispatch(len).__code__
 _ATTRIBUTES = ("__name__", "__package__", "__path__", "__file__", "__doc__")
@@ -67,6 +73,8 @@ class _Space:
         #: Whether it is the user's, who may change it at any time.
         self.own = not file or is_own(file)
         self.known: dict[str, _Known] = {}
+        #: Names of those that workers may have.
+        self.sent: set[str] = set()
         attributes = {key: self.variables[key] for key in _ATTRIBUTES if key in self.variables}
         self.place = program(), module.__name__, attributes
 
@@ -116,6 +124,8 @@ class Uses:
         self._names: dict[int, tuple[_Space, dict[str, _Known]]] = {}
         #: Variables of modules: how to read them, their names, and their values.
         self._checks: list[tuple[Callable, list[str], list[Any]]] = []
+        #: Names of variables that must not become more, with their number.
+        self._counted: list[tuple[Collection[str], int]] = []
         self._inside = Inside(None)
         #: Whether there are values whose comparison may take long.
         self._has_data = False
@@ -130,6 +140,11 @@ class Uses:
         if name not in names:
             names[name] = space.look(name)
         return names[name]
+
+    def every(self, names: Collection[str]) -> set[str]:
+        """Returns some names as they are now. It counts as a change when they become more."""
+        self._counted.append((names, len(names)))
+        return set(names)
 
     def note(self, names: Iterable[str], *places: str) -> None:
         """Adds names that code has, and modules."""
@@ -154,6 +169,9 @@ class Uses:
         """Whether all of it is as it was. Each call asks, so this takes few steps."""
         for get, names, values in self._checks:
             if not all(map(operator.is_, map(get, names), values)):
+                return False
+        for names, count in self._counted:
+            if len(names) != count:
                 return False
         for read, module, value in self._settings:
             if read(module) != value:
@@ -198,7 +216,7 @@ class Uses:
         seen: set[tuple[str, str]] = set()
         while True:
             near = [module for module in _imports.own() if not self.words.isdisjoint(module.__name__.split("."))]
-            new = {(module.__name__, name) for module in near for name in self.names & vars(module).keys()} - seen
+            new = {(module.__name__, name) for module in near for name in self._named(module)} - seen
             if not new:
                 return found
             seen |= new
@@ -228,6 +246,12 @@ class Uses:
                         found.setdefault(place, {})[name] = known.version, dumps(_Attribute(home, name, value) if home else value, uses=self)
                     except Exception:
                         pass
+
+    def _named(self, module: types.ModuleType) -> set[str]:
+        """Returns the variables of a module that the functions may read."""
+        if _ANY in self.names or _ANY + module.__name__.rpartition(".")[2] in self.names:
+            return self.every(vars(module))
+        return self.names & vars(module).keys()
 
     def versions(self) -> dict[str, str]:
         """Returns the versions of the imported packages that the functions may use."""
@@ -274,7 +298,7 @@ def _words(value: Any) -> tuple[set[str], set[str]]:
         seen.add(id(one))
         parts: Iterable[Any] = ()
         if isinstance(one, types.CodeType):
-            words.update(one.co_names)
+            words.update(_names(one))
             parts = one.co_consts
         elif isinstance(one, type):
             places.update(base.__module__ for base in one.__mro__)
@@ -284,6 +308,16 @@ def _words(value: Any) -> tuple[set[str], set[str]]:
             parts = [getattr(one, name, None) for name in names] + [contents(cell) for cell in getattr(one, "__closure__", None) or ()]
         left += [part for part in parts if isinstance(part, _CODE)]
     return words, places
+
+
+@functools.lru_cache(maxsize=1024)
+def _names(code: types.CodeType) -> tuple[str, ...]:
+    """Returns the names in code. If it makes up others, also `_ANY`, or `_ANY` and `x` for `getattr(x, name)` and `vars(x)`."""
+    if _INDIRECT.isdisjoint(code.co_names) and _BY_NAME.isdisjoint(code.co_names):
+        return code.co_names
+    loaded = [step.argval if step.opname == "LOAD_GLOBAL" else "" for step in dis.get_instructions(code)]
+    owners = [_ANY + owner for first, owner in zip(loaded, loaded[1:]) if first in _BY_NAME and owner]
+    return *code.co_names, *owners, *[_ANY] * (not _INDIRECT.isdisjoint(loaded))
 
 
 def _quoted(code: types.CodeType) -> set[str]:
@@ -384,7 +418,7 @@ class Pickler(cloudpickle.Pickler):
         if kind is types.CodeType:
             make, args = cloudpickle._code_reduce(obj)
             self.uses.files.add(obj.co_filename)
-            self.uses.note(obj.co_names)
+            self.uses.note(_names(obj))
             self.uses.texts.update(text for text in obj.co_consts if isinstance(text, str))
             return make, tuple(obj.co_filename if arg == "<dynamic-code>" else arg for arg in args)
         if kind is types.MethodType or kind is types.BuiltinMethodType:
@@ -435,9 +469,12 @@ class Pickler(cloudpickle.Pickler):
         # So that functions can be pickled on the worker, too, for example by multiprocessing.
         if space.variables.get(func.__qualname__) is func:
             values[func.__qualname__] = func
-        for name in _quoted(func.__code__) & space.variables.keys() - values.keys():
+        named, unnamed = cloudpickle._extract_code_globals(func.__code__), _quoted(func.__code__)
+        if space.own and not _INDIRECT.isdisjoint(named):  # It would find what other functions have brought, however old.
+            unnamed |= self.uses.every(space.sent)
+        for name in unnamed & space.variables.keys() - values.keys():
             values[name] = space.variables[name]
-        for name in cloudpickle._extract_code_globals(func.__code__):
+        for name in named:
             self.uses.add(space, name)
         versions = {name: self.uses.add(space, name).version for name in values}
         self.shared.update(map(id, values.values()))
@@ -451,5 +488,8 @@ class Pickler(cloudpickle.Pickler):
 def dumps(value: Any, protocol: int = 5, buffer_callback: Any = None, uses: Uses | None = None) -> bytes:
     """Pickles any value."""
     with io.BytesIO() as file:
-        Pickler(file, protocol, buffer_callback, uses).dump(value)
+        pickler = Pickler(file, protocol, buffer_callback, uses)
+        pickler.dump(value)
+        for space, names in pickler.uses._names.values():
+            space.sent.update(names)
         return file.getvalue()
