@@ -1,13 +1,14 @@
 """Calls of Python functions beside Celery with Redis, Dask and Ray: same machine, same run.
 
     apt-get install redis-server
-    python3 -m venv /tmp/bench && /tmp/bench/bin/pip install ./crates/python celery redis 'dask[distributed]' ray numpy
-    /tmp/bench/bin/python crates/python/bench.py [filch dask ray celery]
+    python3 -m venv /tmp/bench && /tmp/bench/bin/pip install ./crates/python celery redis 'dask[distributed]' ray numpy pillow
+    /tmp/bench/bin/python crates/python/bench.py [filch dask ray celery graph file thumbnails]
 
-Each system runs in a process of its own, for at most LIMIT seconds. What is not installed is left out.
+Each system runs in a process of its own, for at most LIMIT seconds. What is not installed is left out. The last three are cases for filch alone.
 """
 
 import importlib.util
+import io
 import os
 import pathlib
 import shutil
@@ -18,6 +19,7 @@ import sys
 import tempfile
 import time
 import warnings
+from concurrent.futures import ProcessPoolExecutor
 
 SLOTS = 2
 #: Seconds that a system may take for all its figures. Those that it has until then are printed.
@@ -156,6 +158,66 @@ def measure(system, many):
         yield 1000 * system.first()
 
 
+def graph():
+    """seconds until 100,000 elements through three functions are accepted"""
+    import filch
+
+    one, two, three = (filch.Filch().task(name=name)(same) for name in ("one", "two", "three"))
+    three.delay(two.delay(one.delay(0))).get()
+    began = time.perf_counter()
+    calls = [three.delay(two.delay(one.delay(n))) for n in range(100_000)]
+    yield time.perf_counter() - began
+    assert [call.get() for call in calls] == list(range(100_000))
+
+
+def file():
+    """seconds until the node has 1,000 calls with the same file of 500 MB"""
+    import filch
+
+    task = filch.Filch().task(noop)
+    task.delay().get()
+    with tempfile.NamedTemporaryFile(dir="/var/tmp") as large:
+        for _ in range(500):
+            large.write(os.urandom(1_000_000))
+        large.flush()
+        os.fsync(large.fileno())
+        time.sleep(2.1)  # A file that has just changed is read each time.
+        began = time.perf_counter()
+        calls = [task.delay(filch.File(large.name)) for _ in range(1000)]
+        assert all(call.id for call in calls)
+        yield time.perf_counter() - began
+        task.app.session.cancel_all()
+
+
+def thumbnail(photo):
+    from PIL import Image
+
+    image, small = Image.open(photo), io.BytesIO()
+    image.thumbnail((128, 128))
+    image.save(small, "JPEG")
+    return small.getvalue()
+
+
+def thumbnails():
+    """time for 2,000 thumbnails of files of 200 KB, as a multiple of that of ProcessPoolExecutor"""
+    import filch
+    from PIL import Image
+
+    photo = io.BytesIO()
+    Image.effect_noise((700, 500), 64).convert("RGB").save(photo, "JPEG")
+    with tempfile.TemporaryDirectory() as directory:
+        paths = [pathlib.Path(directory, f"{n}.jpg") for n in range(2000)]
+        for path in paths:
+            path.write_bytes(photo.getvalue() + path.name.encode())  # No two are equal.
+        rates = []
+        for make, photos in (ProcessPoolExecutor, paths), (filch.Executor, [filch.File(path) for path in paths]):
+            with make(SLOTS) as pool:
+                list(pool.map(noop, range(20)))
+                rates.append(rate(1, lambda: list(pool.map(thumbnail, photos))))
+        yield rates[0] / rates[1]
+
+
+CASES = {"graph": (graph, "filch"), "file": (file, "filch"), "thumbnails": (thumbnails, "PIL")}
 HEAD = ["map, calls/s", "one by one, calls/s", "one call, ms", "20 ms calls, % of ideal", "64 MB there and back, ms", "a program with one call, ms"]
 SYSTEMS = {"filch": (Filch, "filch", 100_000), "dask": (Dask, "distributed", 1000), "ray": (Ray, "ray", 2000)}
 SYSTEMS["celery"] = (Celery, "celery", 1000)
@@ -185,17 +247,21 @@ def figures(name):
 
 def main():
     if sys.argv[1:2] == ["--only"]:
-        make, _, many = SYSTEMS[sys.argv[2]]
-        for figure in measure(make(), many):
+        name = sys.argv[2]
+        for figure in CASES[name][0]() if name in CASES else measure(SYSTEMS[name][0](), SYSTEMS[name][2]):
             print("=", show(figure), flush=True)
         return
     signal.signal(signal.SIGTERM, lambda *_: sys.exit(1))  # Ends what was started, too.
     print("| |", " | ".join(HEAD), "|\n|", " | ".join(["---"] * (len(HEAD) + 1)), "|")
-    for name in sys.argv[1:] or SYSTEMS:
-        if not importlib.util.find_spec(SYSTEMS[name][1]) or name == "celery" and not shutil.which("redis-server"):
+    every = {**SYSTEMS, **CASES}
+    for name in sys.argv[1:] or every:
+        if not importlib.util.find_spec(every[name][1]) or name == "celery" and not shutil.which("redis-server"):
             print(f"SKIP {name}: not installed", file=sys.stderr)
             continue
         row = figures(name)
+        if name in CASES:
+            print(f"\n{CASES[name][0].__doc__}:", *row, flush=True)
+            continue
         print(f"| {name} |", " | ".join(row + [""] * (len(HEAD) - len(row))), "|", flush=True)
 
 
