@@ -1,8 +1,9 @@
 //! Calls whose arguments are plain values and results of other calls. They are packed here, and wait here for these results, so that Python has
 //! little to do for each of them. Whatever else can happen is left to Python (`_graph.py`), which gets such a call back.
 
-use std::collections::HashMap;
+use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::{Duration, Instant};
 
 use data_encoding::BASE64;
 use filch_client::{Call, Calls, Ending, News};
@@ -18,6 +19,9 @@ const LINE: usize = 80;
 /// First bytes of data that name results, as in `_worker.py`, and of results that are more than a pickle.
 const ASKED: &[u8] = b"filchask";
 const MARK: &[u8] = b"filch";
+/// Time for which calls whose results are there gather: for each call that the node has, and at most.
+const EACH: Duration = Duration::from_micros(250);
+const MAX_GATHERING: Duration = Duration::from_millis(500);
 
 /// Arguments of a call.
 pub struct Arguments<'py> {
@@ -150,12 +154,15 @@ impl Held {
     }
 }
 
-/// The calls that have no result yet.
+/// The calls that have no result yet. Their numbers count up, so trees find the latest ones in the processor's cache.
 #[derive(Default)]
 pub struct Graph {
     /// For each of them, those that wait for its result.
-    open: HashMap<u64, Vec<u64>>,
-    held: HashMap<u64, Held>,
+    open: BTreeMap<u64, Vec<u64>>,
+    held: BTreeMap<u64, Held>,
+    /// Those whose results are there, and since when.
+    ready: Vec<(Calls, Call)>,
+    since: Option<Instant>,
 }
 
 impl Graph {
@@ -186,8 +193,8 @@ impl Graph {
         Some(None)
     }
 
-    /// Takes the news of a call. Returns which calls are to be sent now, and which ones Python has to look after.
-    pub fn hear(&mut self, news: &News, send: &mut Vec<(Calls, Call)>, back: &mut Vec<Held>) {
+    /// Takes the news of a call. Adds to `back` which calls Python has to look after.
+    pub fn hear(&mut self, news: &News, back: &mut Vec<Held>) {
         let News::Done { id, ending } = news else { return };
         let Some(then) = self.open.remove(id).filter(|then| !then.is_empty()) else { return };
         let result: Option<Arc<str>> = match ending {
@@ -204,9 +211,28 @@ impl Graph {
             if result.is_none() {
                 back.extend(self.held.remove(&number));
             } else if held.uses.iter().all(|(_, result)| result.is_some()) {
-                send.extend(self.held.remove(&number).map(Held::complete));
+                self.ready.extend(self.held.remove(&number).map(Held::complete));
+                self.since.get_or_insert_with(Instant::now);
             }
         }
+    }
+
+    /// Returns the time until `take_ready` has calls, if some gather. They do so as long as the node has more others: results come few at a time,
+    /// and a job for each few would cost more than its calls.
+    pub fn gathers(&self) -> Option<Duration> {
+        let sent = self.open.len().saturating_sub(self.held.len() + self.ready.len());
+        let more = sent.saturating_sub(self.ready.len());
+        let enough = EACH.saturating_mul(u32::try_from(more).unwrap_or(u32::MAX));
+        Some(enough.min(MAX_GATHERING).saturating_sub(self.since?.elapsed()))
+    }
+
+    /// Takes the calls that are to be sent now.
+    pub fn take_ready(&mut self) -> Vec<(Calls, Call)> {
+        if self.gathers().is_none_or(|left| left.as_millis() > 0) {
+            return Vec::new();
+        }
+        self.since = None;
+        std::mem::take(&mut self.ready)
     }
 
     /// Gives back a call that still waits.

@@ -293,11 +293,13 @@ impl Session {
         let timeout = Duration::try_from_secs_f64(timeout).unwrap_or(Duration::ZERO);
         let (news, back) = py.detach(|| {
             let mut receiver = lock(&self.news);
+            let timeout = lock(&self.graph).gathers().map_or(timeout, |left| left.min(timeout));
             let news = self.runtime.block_on(receive(&mut receiver, timeout));
-            let (mut now, mut back) = (Vec::new(), Vec::new());
+            let mut back = Vec::new();
             for one in &news {
-                lock(&self.graph).hear(one, &mut now, &mut back);
+                lock(&self.graph).hear(one, &mut back);
             }
+            let now = lock(&self.graph).take_ready();
             now.into_iter().for_each(|now| self.send(now));
             (news, back)
         });

@@ -187,15 +187,33 @@ class Task(Generic[P, R]):
         return Task(self.app, functools.partial(self.run, instance), name=self.name, **self.options)
 
     @overload  # `async def` functions run to their end.
-    def delay(self: Task[P, Coroutine[Any, Any, T]], *args: Any, **kwargs: Any) -> AsyncResult[T]: ...
+    def delay(self: Task[P, Coroutine[Any, Any, T]], /, *args: Any, **kwargs: Any) -> AsyncResult[T]: ...
     @overload
-    def delay(self, *args: P.args, **kwargs: P.kwargs) -> AsyncResult[R]: ...
+    def delay(self, /, *args: P.args, **kwargs: P.kwargs) -> AsyncResult[R]: ...
     @overload  # With results that are still to come, for which types have no words.
-    def delay(self, *args: Any, **kwargs: Any) -> AsyncResult[R]: ...
+    def delay(self, /, *args: Any, **kwargs: Any) -> AsyncResult[R]: ...
 
-    def delay(self, *args: Any, **kwargs: Any) -> AsyncResult[Any]:
+    def delay(self, /, *args: Any, **kwargs: Any) -> AsyncResult[Any]:
         """Calls the function somewhere in the cluster and returns at once."""
-        return self._call(args, kwargs)
+        app, name, session, function, uses, _, plain = self.known()
+        call = _session.Call()
+        call.unread = name
+        if plain and not kwargs and session.call_plainly(function, name, args, call):
+            return AsyncResult(app, call)
+        luggage = None
+        if not kwargs and not uses.draws and _worker.PLAIN.issuperset(map(type, args)):
+            data = [pickle.dumps((args, {}), 5)]
+        else:
+            luggage = _files.Luggage()
+            token = _files.travelling.set(luggage)
+            try:
+                data = _pack.arguments(args, kwargs, name, draws=uses.draws)
+            finally:
+                _files.travelling.reset(token)
+        session.call(function, data, luggage, call, app.detached, _worker.called(name, args, kwargs))
+        if _nested.worker and not call.wait_sent():  # The worker may end soon.
+            call.result()
+        return AsyncResult(app, call)
 
     def apply_async(
         self, args: Sequence[Any] = (), kwargs: Mapping[str, Any] | None = None, **options: Any
@@ -206,27 +224,7 @@ class Task(Generic[P, R]):
             task = Task(self.app, self.run, name=self.name, **merged)
             task.key = self.key
             return task.apply_async(args, kwargs)
-        return self._call(tuple(args), dict(kwargs or {}))
-
-    def _call(self, args: tuple, kwargs: dict[str, Any]) -> AsyncResult[Any]:
-        known, call = self.known(), _session.Call()
-        call.unread = known.name
-        if known.plain and not kwargs and known.session.call_plainly(known.number, known.name, args, call):
-            return AsyncResult(known.app, call)
-        luggage = None
-        if not kwargs and not known.uses.draws and _worker.PLAIN.issuperset(map(type, args)):
-            data = [pickle.dumps((args, {}), 5)]
-        else:
-            luggage = _files.Luggage()
-            token = _files.travelling.set(luggage)
-            try:
-                data = _pack.arguments(args, kwargs, self.name, draws=known.uses.draws)
-            finally:
-                _files.travelling.reset(token)
-        known.session.call(known.number, data, luggage, call, self.app.detached, _worker.called(self.name, args, kwargs))
-        if _nested.worker and not call.wait_sent():  # The worker may end soon.
-            call.result()
-        return AsyncResult(self.app, call)
+        return self.delay(*args, **(kwargs or {}))
 
     def known(self) -> Declared:
         """Returns the function as it is now. The session learns of it at the first call, and again when what it uses has changed."""

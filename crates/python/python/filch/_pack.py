@@ -298,7 +298,7 @@ def head(private: bool, env: Mapping[str, str], words: frozenset[str]) -> Callab
         environment, zone = _surroundings.environment(named)
         return {
             "program": _pickler.program(), "argv": sys.argv, "environment": {**environment, **env}, "zone": zone,
-            "near": _surroundings.near(), "umask": _surroundings.umask(), "settings": uses.settings(), "versions": uses.versions(),
+            "near": _surroundings.near(), "umask": _surroundings.umask(), "settings": uses.settings, "versions": uses.versions(),
         }
 
     return head

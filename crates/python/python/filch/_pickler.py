@@ -15,6 +15,7 @@ import sys
 import time
 import types
 import warnings
+from _locale import LC_COLLATE, LC_MONETARY, LC_NUMERIC, LC_TIME, setlocale  # Faster than that of `locale`.
 from collections.abc import Callable, Collection, Iterable
 from concurrent.futures import Future
 from typing import Any, NamedTuple
@@ -103,8 +104,10 @@ class Uses:
     def __init__(self, function: bool = False) -> None:
         #: Whether it is one that is sent by itself, not an argument.
         self.function = function
-        self.environment: dict | None = None
-        #: What the program has set in modules: how to read it, the module, and the value.
+        self._surroundings: tuple = ()
+        #: What the program has set in modules, by their names.
+        self.settings: dict[str, Any] = {}
+        #: The same without `_ALWAYS`: how to read it, the module, and the value.
         self._settings: list[tuple[Callable, types.ModuleType, Any]] = []
         self.files: set[str] = set()
         #: The tasks that it names, by their key.
@@ -153,12 +156,14 @@ class Uses:
 
     def close(self, function: Any) -> None:
         """Nothing more is used than what `function` has used so far."""
-        self.environment = dict(_variables())
+        limit, locale, filters, environment = _surroundings()
+        self._surroundings = limit, locale, list(filters), dict(environment)
         used = [name for name in _worker.SETTINGS if name in sys.modules and (name in _ALWAYS or name in self.words)]
-        self._settings = [(_worker.SETTINGS[name][0], sys.modules[name], _worker.SETTINGS[name][0](sys.modules[name])) for name in used]
+        self.settings = {name: _worker.SETTINGS[name][0](sys.modules[name]) for name in used}
+        self._settings = [(_worker.SETTINGS[name][0], sys.modules[name], self.settings[name]) for name in used if name not in _ALWAYS]
         self._inside = Inside(function)
         for space, names in self._names.values():
-            if space.own:
+            if space.own and names:
                 self._checks.append((space.variables.get, list(names), [known.value for known in names.values()]))
                 for known in names.values():
                     self._inside.add(known.inside)
@@ -176,7 +181,7 @@ class Uses:
         for read, module, value in self._settings:
             if read(module) != value:
                 return False
-        if self.environment is not None and self.environment != _variables():
+        if self._surroundings and self._surroundings != _surroundings():
             return False
         if not self._has_data:
             return self._inside.same()
@@ -204,10 +209,6 @@ class Uses:
                 "`Executor.map` compares once for all calls, and an initializer can load it on the workers",
                 stacklevel=7,
             )
-
-    def settings(self) -> dict[str, Any]:
-        """Returns what the program has set in modules, by their names."""
-        return {module.__name__: value for _, module, value in self._settings}
 
     def imported(self) -> dict[str, dict[str, tuple[int, bytes]]]:
         """Returns the variables of the user's imported modules that the functions may name and the program has changed, with their versions. What
@@ -331,9 +332,10 @@ def _quoted(code: types.CodeType) -> set[str]:
     return names
 
 
-def _variables() -> Any:
-    """Returns the environment in a form that is compared quickly."""
-    return getattr(os.environ, "_data", os.environ)
+def _surroundings() -> tuple:
+    """Returns the settings of `_ALWAYS` and the environment, in a form that is compared quickly."""
+    locale = setlocale(LC_COLLATE), setlocale(LC_TIME), setlocale(LC_NUMERIC), setlocale(LC_MONETARY)
+    return sys.getrecursionlimit(), locale, warnings.filters, getattr(os.environ, "_data", os.environ)
 
 
 #: Generators of random numbers, and what their numbers on workers follow from.

@@ -108,8 +108,8 @@ def _set_filters(module, value: list) -> None:
 
 
 def _locale(module) -> tuple:
-    """Returns what matters to Python, but not the kinds of characters: those are of UTF-8. Each call asks, and the original function is faster."""
-    read = module._setlocale
+    """Returns what matters to Python, but not the kinds of characters: those are of UTF-8."""
+    read = module.setlocale
     return read(module.LC_COLLATE), read(module.LC_TIME), read(module.LC_NUMERIC), read(module.LC_MONETARY)
 
 
