@@ -212,7 +212,7 @@ def thumbnails():
         rates = []
         for make, photos in (ProcessPoolExecutor, paths), (filch.Executor, [filch.File(path) for path in paths]):
             with make(SLOTS) as pool:
-                list(pool.map(noop, range(20)))
+                list(pool.map(thumbnail, photos[:20]))
                 rates.append(rate(1, lambda: list(pool.map(thumbnail, photos))))
         yield rates[0] / rates[1]
 

@@ -26,7 +26,7 @@ _CHUNK = 4096
 _TOGETHER = 0.05
 #: With fewer calls each travels alone, so that every machine gets some.
 _FEW = 64
-#: Calls that travel alone to find out how long one takes, seconds until more of them follow, and seconds until all others travel alone, too.
+#: Calls that travel alone to find out how long one takes, seconds until more of them follow, and seconds from which on they follow without a pause.
 _FIRST = 8
 _MORE = 0.05
 _UNKNOWN = 0.5
@@ -280,19 +280,17 @@ def _size(sent: collections.deque, send: Callable[[list[tuple]], futures.Future]
     ended: set[futures.Future] = set()
     running: set[futures.Future] = set()
     until = time.monotonic() + _UNKNOWN
-    while not seconds and time.monotonic() < until:
+    while not seconds:
         if not ended:
             alone = [send([call]) for call in itertools.islice(calls, max(_FIRST, len(sent)))]
             if not alone:
-                break
+                return 1, calls
             sent.extend(alone)
             running.update(alone)
-        ended, running = futures.wait(running, _MORE, futures.FIRST_COMPLETED)
+        ended, running = futures.wait(running, _MORE if time.monotonic() < until else 0, futures.FIRST_COMPLETED)
         # Those that have imported modules took longer than others will.
         seconds = [took for future in ended if not future.cancelled() and not future.exception() and (took := future.result()[3]) is not None]
     rest = list(calls)
-    if not seconds:
-        return 1, iter(rest)
     return max(1, min(_CHUNK, -(-len(rest) // 32), int(_TOGETHER / max(min(seconds), 1e-6)))), iter(rest)
 
 
