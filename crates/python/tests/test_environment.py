@@ -158,6 +158,13 @@ class Environment(unittest.TestCase):
             with self.assertRaisesRegex(errors.TaskFailed, r"(?s)no node could install.*no route"):
                 where.apply_async(on="n0").get(LIMIT)
 
+    def test_a_call_says_how_many_machines_keep_it(self):
+        one = self.cluster(None, None)
+        for copies, expected in (None, 2), (1, 1):
+            job = one.app().task(copies=copies)(abs).delay(-1).id.partition(":")[0]
+            shown = subprocess.run([program(), "show", job, "--socket", one.socket], capture_output=True, text=True).stdout
+            self.assertRegex(shown, rf"copies +\d of {expected}")
+
     def test_executors_have_an_environment(self):
         wheel(self.dir, "filchtest", "1.5")
         file = self.dir / "requirements.txt"

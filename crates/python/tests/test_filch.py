@@ -1,7 +1,9 @@
 """What `docs/python.md` promises, against a private node or the one that FILCH_SOCKET names."""
 
 import asyncio
+import contextlib
 import importlib
+import io
 import json
 import os
 import pathlib
@@ -422,6 +424,14 @@ class Mistakes(unittest.TestCase):
             with self.assertRaisesRegex(filch.TaskFailed, text):
                 app.task(function).delay().get(timeout=60)
         self.assertEqual(add.delay(1, 1).get(timeout=60), 2, "the next call is not harmed")
+
+    def test_the_log_has_the_traceback(self):
+        call = app.task(lambda n: 1 / n).delay(0)
+        call.get(60, propagate=False)
+        self.assertRegex(call.logs(stderr=True), r"(?s)<lambda>\(0\) on .*\nTraceback.*ZeroDivisionError")
+        with contextlib.redirect_stderr(io.StringIO()) as said, filch.Executor() as pool:
+            self.assertIsInstance(pool.submit(lambda: 1 / 0).exception(60), ZeroDivisionError)
+        self.assertEqual(said.getvalue(), "")
 
     def test_output_and_stack_outlast_a_time_limit_and_a_crash(self):
         def stuck(signal):

@@ -524,7 +524,7 @@ class Session:
                 _show(value.decode(errors="replace"), sys.stdout)
                 for line in list(self.told):
                     text = text.removeprefix(f"{line}\n")
-                _show(text, sys.stderr)
+                _show(text.partition(_worker.RAISED)[0], sys.stderr)  # The program gets the exception itself.
             elif what == "value" and value[:8] not in _worker.MARKS and type(calls.get(number)) is Call and not self.lent:
                 # The same as below, in fewer steps.
                 pending = calls.pop(number)

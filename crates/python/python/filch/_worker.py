@@ -55,6 +55,8 @@ forked = False
 KEPT = 32
 #: The files of the function that runs, and what is known of its surroundings.
 running = None
+#: Begins the traceback at the end of a call's log.
+RAISED = "filch: an exception ended "
 #: Longest text for a call, in characters.
 LINE = 80
 #: Types whose values have short texts, and modules with others.
@@ -482,6 +484,16 @@ def described(error: BaseException, dumps, function, args=(), kwargs={}) -> tupl
     return None, texts
 
 
+def logged(description: tuple) -> tuple:
+    """Writes what `described` says into the log, for `filch logs`, and returns it."""
+    trace, made, node = description[1]
+    try:
+        print("%s%s on %s\n%s" % (RAISED, made or "the call", node, trace), end="", file=sys.stderr)
+    except Exception:  # The function has closed it.
+        pass
+    return description
+
+
 def finished(result):
     """Returns the result of a function, or of its coroutine."""
     if isinstance(result, types.CoroutineType):
@@ -585,13 +597,13 @@ def serve(tasks, answers, functions, dumps, draw, memory) -> None:
                 note = notes.pop().encode()
                 parts = [NOTED + struct.pack("<I", len(note)) + note + parts[0]]
         except (KeyboardInterrupt, SystemExit) as error:
-            parts = [dumps(described(error, dumps, function, *(given or ())[:2]))]
+            parts = [dumps(logged(described(error, dumps, function, *(given or ())[:2])))]
             answer.update(ok=False, error=repr(error))
         except BaseException as error:
             if type(error).__module__ == "filch_results":  # An earlier call has failed in this way.
                 parts = [error.packed]
             else:
-                parts = [dumps(described(hinted(error), dumps, function, *(given or ())[:2]))]
+                parts = [dumps(logged(described(hinted(error), dumps, function, *(given or ())[:2])))]
             answer.update(ok=False, error=("%s: %s" % (type(error).__name__, error))[:500])
         for stream in (sys.stdout, sys.stderr):
             try:
