@@ -15,7 +15,7 @@ from concurrent.futures import CancelledError, wait
 from unittest import mock
 
 import nodes
-from filch import AsyncResult, Executor, Node, NodeError, _app, _worker
+from filch import AsyncResult, Executor, Node, NodeError, _app, _install
 from filch._session import program as filch
 
 
@@ -106,6 +106,16 @@ class Faults(unittest.TestCase):
         ended = [call for call in calls if wait([call], nodes.LIMIT).done and not call.cancelled()]
         self.assertEqual([call.result() for call in ended], ["over"] * len(ended))
         self.assertIn(len(ended), range(1, 5))
+
+    def test_who_waits_is_told_what_the_slots_are_busy_with(self):
+        node = nodes.Node(self, "--slots", "1")
+        first = node.app().task(wait_for).delay(str(self.file))
+        nodes.until(self, self.count, "a call runs")
+        with self.program("import filch; print(filch.Filch().task(abs).delay(-1).get(60))", node) as waiting:
+            line = waiting.stderr.readline()
+            self.file.touch()
+            self.assertRegex(line, rf"the slots are busy with wait_for\(.*\({first.id[:8]}\)")
+            self.assertEqual(waiting.stdout.read(), "1\n")
 
     def test_who_asks_again_and_again_leaves_the_node_alone(self):
         app = nodes.Node(self, "--slots", "1").app()
@@ -291,7 +301,7 @@ class Faults(unittest.TestCase):
 
     def test_a_node_keeps_a_bounded_number_of_environments(self):
         with tempfile.TemporaryDirectory() as cache:
-            places = [os.path.join(cache, str(n)) for n in range(_worker.ENVIRONMENTS + 3)]
+            places = [os.path.join(cache, str(n)) for n in range(_install.ENVIRONMENTS + 3)]
             for age, place in enumerate(places):
                 os.mkdir(place)
                 os.utime(place, (1e9 - age, 1e9 - age))
@@ -300,9 +310,9 @@ class Faults(unittest.TestCase):
             import fcntl
 
             fcntl.flock(oldest, fcntl.LOCK_SH)
-            _worker.prune(cache)
+            _install.prune(cache)
             left = {int(name) for name in os.listdir(cache)}
-            self.assertEqual(left, {*range(_worker.ENVIRONMENTS - 1), len(places) - 1}, "the latest, and the one in use")
+            self.assertEqual(left, {*range(_install.ENVIRONMENTS - 1), len(places) - 1}, "the latest, and the one in use")
 
 
 if __name__ == "__main__":

@@ -15,7 +15,7 @@ from concurrent.futures import CancelledError, Future
 from concurrent.futures import TimeoutError as FutureTimeout
 from typing import TYPE_CHECKING, Any, Generic, NamedTuple, ParamSpec, TypeVar, overload
 
-from . import _environment, _files, _habits, _main, _nested, _pack, _pickler, _progress, _session, _surroundings, _worker, errors
+from . import _environment, _files, _habits, _main, _nested, _pack, _pickler, _progress, _session, _surroundings, _wheels, _worker, errors
 
 P = ParamSpec("P")
 R = TypeVar("R", covariant=True)
@@ -24,6 +24,7 @@ T = TypeVar("T")
 #: Seconds that a result may take from the node to this program.
 _ON_ITS_WAY = 10
 _MAX_RETRIES = 65_535
+_MAX_COPIES = 8
 #: Length of a job's id.
 _DIGITS = 64
 #: What the node says of a task that is over, and the same in Celery's words.
@@ -87,7 +88,7 @@ class Filch:
     def task(self, function: Callable[P, R], /) -> Task[P, R]: ...
     @overload
     def task(
-        self, /, *, name: str | None = ..., retries: int = ..., timeout: float | None = ..., priority: int = ...,
+        self, /, *, name: str | None = ..., retries: int = ..., timeout: float | None = ..., priority: int = ..., copies: int | None = ...,
         requirements: Iterable[str] = ..., env: Mapping[str, str] | None = ..., cpus: int = ..., memory: int | str = ...,
         gpus: float = ..., resources: Mapping[str, int] = ..., on: str | Iterable[str] = ..., not_on: str | Iterable[str] = ...,
     ) -> Callable[[Callable[P, R]], Task[P, R]]: ...
@@ -97,6 +98,7 @@ class Filch:
 
         `retries`: further attempts after an exception. `timeout`: seconds that an attempt may take. `priority`: higher goes first.
         `requirements`: packages that the workers install once, such as `["pillow>=11"]`. `env`: variables of their environment.
+        `copies`: machines that keep a call; 1 is enough for what can be done again.
 
         `cpus=4`, `memory="8GB"`, `gpus=0.5`, `resources={"licence": 1}`: what a call needs of its machine while it runs. `on`, `not_on`:
         labels or names of machines.
@@ -135,22 +137,24 @@ class Task(Generic[P, R]):
 
     def __init__(
         self, app: Filch, function: Callable[P, R], *, name: str | None = None, retries: int = 0,
-        timeout: float | None = None, priority: int = 0, requirements: Iterable[str] = (),
+        timeout: float | None = None, priority: int = 0, copies: int | None = None, requirements: Iterable[str] = (),
         env: Mapping[str, str] | None = None, **unknown: Any,
     ):
         if not callable(function):
             raise TypeError(f"a task is a function, not {function!r}")
         needs = {name: unknown.pop(name) for name in _NEEDS if name in unknown}
         for option in unknown:
-            raise _habits.option(option, ["name", "retries", "timeout", "priority", "requirements", "env", *_NEEDS])
+            raise _habits.option(option, ["name", "retries", "timeout", "priority", "copies", "requirements", "env", *_NEEDS])
         if not isinstance(retries, int) or not 0 <= retries <= _MAX_RETRIES:
             raise ValueError(f"retries={retries!r}: expected a number from 0 to {_MAX_RETRIES}")
+        if copies is not None and (not isinstance(copies, int) or not 1 <= copies <= _MAX_COPIES):
+            raise ValueError(f"copies={copies!r}: expected a number from 1 to {_MAX_COPIES}")
         functools.update_wrapper(self, function)
         self.app = app
         self.run = function
         self.name = name or getattr(function, "__qualname__", None) or type(function).__name__
         self.options: dict[str, Any] = dict(
-            retries=retries, timeout=None if timeout is None else float(timeout), priority=int(priority),
+            retries=retries, timeout=None if timeout is None else float(timeout), priority=int(priority), copies=copies,
             requirements=tuple(requirements), env=dict(env or {}), **needs,
         )
         self._known: Declared | None = None
@@ -183,15 +187,33 @@ class Task(Generic[P, R]):
         return Task(self.app, functools.partial(self.run, instance), name=self.name, **self.options)
 
     @overload  # `async def` functions run to their end.
-    def delay(self: Task[P, Coroutine[Any, Any, T]], *args: Any, **kwargs: Any) -> AsyncResult[T]: ...
+    def delay(self: Task[P, Coroutine[Any, Any, T]], /, *args: Any, **kwargs: Any) -> AsyncResult[T]: ...
     @overload
-    def delay(self, *args: P.args, **kwargs: P.kwargs) -> AsyncResult[R]: ...
+    def delay(self, /, *args: P.args, **kwargs: P.kwargs) -> AsyncResult[R]: ...
     @overload  # With results that are still to come, for which types have no words.
-    def delay(self, *args: Any, **kwargs: Any) -> AsyncResult[R]: ...
+    def delay(self, /, *args: Any, **kwargs: Any) -> AsyncResult[R]: ...
 
-    def delay(self, *args: Any, **kwargs: Any) -> AsyncResult[Any]:
+    def delay(self, /, *args: Any, **kwargs: Any) -> AsyncResult[Any]:
         """Calls the function somewhere in the cluster and returns at once."""
-        return self._call(args, kwargs)
+        app, name, session, function, uses, _, plain = self.known()
+        call = _session.Call()
+        call.unread = name
+        if plain and not kwargs and session.call_plainly(function, name, args, call):
+            return AsyncResult(app, call)
+        luggage = None
+        if not kwargs and not uses.draws and _worker.PLAIN.issuperset(map(type, args)):
+            data = [pickle.dumps((args, {}), 5)]
+        else:
+            luggage = _files.Luggage()
+            token = _files.travelling.set(luggage)
+            try:
+                data = _pack.arguments(args, kwargs, name, draws=uses.draws)
+            finally:
+                _files.travelling.reset(token)
+        session.call(function, data, luggage, call, app.detached, _worker.called(name, args, kwargs))
+        if _nested.worker and not call.wait_sent():  # The worker may end soon.
+            call.result()
+        return AsyncResult(app, call)
 
     def apply_async(
         self, args: Sequence[Any] = (), kwargs: Mapping[str, Any] | None = None, **options: Any
@@ -202,27 +224,7 @@ class Task(Generic[P, R]):
             task = Task(self.app, self.run, name=self.name, **merged)
             task.key = self.key
             return task.apply_async(args, kwargs)
-        return self._call(tuple(args), dict(kwargs or {}))
-
-    def _call(self, args: tuple, kwargs: dict[str, Any]) -> AsyncResult[Any]:
-        known, call = self.known(), _session.Call()
-        call.unread = known.name
-        if known.plain and not kwargs and known.session.call_plainly(known.number, known.name, args, call):
-            return AsyncResult(known.app, call)
-        luggage = None
-        if not kwargs and not known.uses.draws and _worker.PLAIN.issuperset(map(type, args)):
-            data = [pickle.dumps((args, {}), 5)]
-        else:
-            luggage = _files.Luggage()
-            token = _files.travelling.set(luggage)
-            try:
-                data = _pack.arguments(args, kwargs, self.name, draws=known.uses.draws)
-            finally:
-                _files.travelling.reset(token)
-        known.session.call(known.number, data, luggage, call, self.app.detached, _worker.called(self.name, args, kwargs))
-        if _nested.worker and not call.wait_sent():  # The worker may end soon.
-            call.result()
-        return AsyncResult(self.app, call)
+        return self.delay(*args, **(kwargs or {}))
 
     def known(self) -> Declared:
         """Returns the function as it is now. The session learns of it at the first call, and again when what it uses has changed."""
@@ -232,22 +234,27 @@ class Task(Generic[P, R]):
                 known = self._known
                 if known is None or known.session.over or not known.uses.same():
                     known = self._known = self.declare(_session.session(self.app.socket))
+        if known.data:
+            known.data.look()
         return known
 
     def declare(self, session: _session.Session) -> Declared:
         """Tells the session of the function as it is now."""
         options = self.options
-        python, private = _python(self.app.nodes()), session.private is not None
+        nodes = self.app.nodes()
+        python, private = _python(nodes), session.private is not None
         if _nested.worker:
-            files, uses = _nested.passed_on(self)
+            (files, uses), data = _nested.passed_on(self), None
         else:
-            archive, unpack, calling, words = _pack.modules()
+            archive, calling, words, data = _pack.modules()
             function, uses = _pack.function(self.run, self.name, _pack.head(private, options["env"], words))
+            alone = all(node.name == session.native.name for node in nodes)
+            wheels = None if alone else _wheels.job(session, self.app.packages, options["requirements"])
             files = [
                 *_pack.worker(),
                 *self.files,
                 ("modules.zip", archive),
-                ("setup.json", _pack.setup(self.app.packages, options["requirements"], unpack, session.memory)),
+                ("setup.json", _pack.setup(self.app.packages, options["requirements"], wheels, data is not None, session.memory)),
                 ("call/function", function),
             ]
             if not calling.isdisjoint(uses.words):
@@ -259,11 +266,12 @@ class Task(Generic[P, R]):
         name, program = f"{self.app.name}.{self.name}" if self.app.name else self.name, _surroundings.program()
         number = session.native.function(
             (name, program), [python, *_flags(), "-c", "import filch_worker; filch_worker.main()", program], sorted(env.items()), files,
-            options["retries"], options["timeout"], options["priority"], self.prints, self.app.detached, list(_needs(options)),
+            options["retries"], options["timeout"], options["priority"], options["copies"], self.prints, self.app.detached,
+            list(_needs(options)),
         )
         if any(self.app.packages) or options["requirements"]:
             session.tell_of_packages()
-        return Declared(self.app, self.name, session, number, uses, not (uses.draws or self.app.detached or _nested.worker))
+        return Declared(self.app, self.name, session, number, uses, data, not (uses.draws or self.app.detached or _nested.worker))
 
 
 class Declared(NamedTuple):
@@ -274,6 +282,7 @@ class Declared(NamedTuple):
     session: _session.Session
     number: int
     uses: _pickler.Uses
+    data: _pack.DataFiles | None
     #: Whether its calls need nothing but their arguments.
     plain: bool
 
