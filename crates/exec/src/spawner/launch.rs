@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use filch_types::manifest::Launch;
 use filch_types::text;
-use rustix::fs::{Access, Mode};
+use rustix::fs::{Access, Mode, OFlags};
 use rustix::io::{Errno, retry_on_intr};
 use rustix::pipe::{PipeFlags, SpliceFlags, fcntl_setpipe_size, pipe_with, splice};
 use rustix::process::{getpriority_process, setpriority_process};
@@ -123,7 +123,7 @@ fn start(run: &Run, stdout: BorrowedFd<'_>, stderr: BorrowedFd<'_>) -> Result<i3
         let (out, err) = out.map_err(|e| fault("cannot pass on the output files", e))?;
         let input = match &run.stdin {
             Input::Empty => Ok(Stdio::null()),
-            Input::File(path) => File::open(path.path()).map(Stdio::from),
+            Input::File(path) => open_input(path.path()).map(Stdio::from),
             Input::Part { path, at, len } => {
                 File::open(path.path()).and_then(|file| feed(file, *at, *len)).map(Stdio::from)
             }
@@ -143,6 +143,14 @@ fn start(run: &Run, stdout: BorrowedFd<'_>, stderr: BorrowedFd<'_>) -> Result<i3
         }
     }
     Err(Refusal::Fault("cannot start".to_owned()))
+}
+
+/// Opens a file or a named pipe for standard input. Does not wait for a writer: the node that wrote to the pipe may be dead.
+fn open_input(path: &Path) -> io::Result<OwnedFd> {
+    let flags = OFlags::RDONLY | OFlags::NONBLOCK | OFlags::CLOEXEC;
+    let input = rustix::fs::open(path, flags, Mode::empty())?;
+    rustix::fs::fcntl_setfl(&input, OFlags::empty())?;
+    Ok(input)
 }
 
 /// Returns a pipe with a part of a file. The system passes on what it has in memory without a copy. Ends with
@@ -294,6 +302,16 @@ mod tests {
         assert_eq!(code("/bin/sh"), 0);
         assert_eq!(code("/"), 126);
         assert_eq!(code("./none"), 127);
+    }
+
+    #[test]
+    fn the_pipe_of_a_dead_node_is_an_empty_input() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("tasks");
+        rustix::fs::mkfifoat(rustix::fs::CWD, &path, Mode::RWXU).unwrap();
+        let input = open_input(&path).unwrap();
+        assert!(!rustix::fs::fcntl_getfl(&input).unwrap().contains(OFlags::NONBLOCK));
+        assert_eq!(File::from(input).read(&mut [0]).unwrap(), 0);
     }
 
     #[test]
