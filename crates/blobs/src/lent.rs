@@ -96,22 +96,26 @@ impl BlobStore {
         self.inner.state().lent.values().any(|lent| lent.take == Take::Lend)
     }
 
-    /// Makes those blobs of a job durable here that were put with [`Take::Lend`].
+    /// Makes those blobs of a job durable here that were put with [`Take::Lend`]. One for which there is no room stays lent.
     pub fn own(&self, job: JobId) -> Result<(), PutError> {
         // Nobody needs the copies of a node that keeps nothing.
         if !self.has_lent() || filch_disk::is_brief() {
             return Ok(());
         }
         let held = self.inner.index.held(job).map_err(|e| self.inner.index_error(&e))?;
-        let target = {
-            let mut state = self.inner.state();
+        let lent = {
+            let state = self.inner.state();
             let mut held: HashSet<BlobId> = held.into_iter().map(|(id, _)| id).collect();
             held.extend(pending_holds(&state, |other| other == job));
             let lent = |id: &BlobId| state.lent.get(id).is_some_and(|l| l.take == Take::Lend);
             held.retain(lent);
-            held.into_iter().for_each(|id| state.own(id));
-            state.seq
+            held
         };
+        // They are copied before the sync, which is for all blobs and must not fail because of one.
+        for id in lent {
+            self.with_room(|| self.inner.copy_if_room(id))?;
+        }
+        let target = self.inner.state().seq;
         Ok(self.inner.flush_to(target)?)
     }
 
@@ -283,6 +287,18 @@ impl Inner {
             self.sync_later(due);
         }
         Ok(Some(id))
+    }
+
+    /// Copies a lent blob into the store, unless that would fill the disk.
+    fn copy_if_room(&self, id: BlobId) -> Result<(), PutError> {
+        let (Some(entry), lent) = (self.locate(id), self.state().lent.get(&id).cloned()) else {
+            return Ok(());
+        };
+        // Holes need no room.
+        let blocks =
+            lent.and_then(|lent| lent.file().metadata().ok()).map_or(0, |meta| meta.blocks());
+        self.check_disk(entry.len.min(blocks.saturating_mul(512)))?;
+        self.bring_in(id, &entry).map_err(|e| self.put_error(&self.layout.file(id), entry.len, e))
     }
 
     /// Copies a lent blob into the store. One that was changed is dropped as damaged. Returns an error if

@@ -4,7 +4,7 @@ use std::collections::HashMap;
 use std::io;
 use std::path::Path;
 
-use filch_disk::is_full;
+use filch_disk::{Space, is_full};
 use filch_types::{BlobId, JobId};
 
 use crate::error::PutError;
@@ -66,7 +66,16 @@ impl BlobStore {
 impl Inner {
     /// Refuses `need` more bytes if these would use up the reserve.
     pub(crate) fn check_room(&self, need: u64) -> Result<(), PutError> {
-        match self.space() {
+        self.check(need, self.space())
+    }
+
+    /// The same for bytes that the quota has counted already.
+    pub(crate) fn check_disk(&self, need: u64) -> Result<(), PutError> {
+        self.check(need, filch_disk::space(&self.layout.root))
+    }
+
+    fn check(&self, need: u64, space: Option<Space>) -> Result<(), PutError> {
+        match space {
             Some(space) if space.free < need.saturating_add(self.reserve) => {
                 Err(self.full(need, space.free))
             }

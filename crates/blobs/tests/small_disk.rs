@@ -40,6 +40,24 @@ fn small_disk() -> Option<PathBuf> {
 }
 
 #[test]
+fn a_lent_file_that_does_not_fit_keeps_nothing_else_from_the_disk() {
+    on_a_small_disk("inside_lend_too_much");
+}
+
+#[test]
+fn inside_lend_too_much() {
+    let Some(dir) = small_disk() else { return };
+    let (store, path) = (open(&dir), dir.join("input"));
+    std::fs::write(&path, bytes(1, 7_000_000)).expect("write");
+    let lent = store.put_file(&path, Take::Lend).expect("lend");
+    store.retain(job(1), &[lent.id]).expect("retain");
+    assert!(store.own(job(1)).expect_err("no room").is_full());
+    let small = store.put_bytes(b"small").expect("put");
+    store.sync(&[small.id]).expect("sync");
+    assert!(store.read(lent.id, lent.len).expect("read") == bytes(1, 7_000_000));
+}
+
+#[test]
 fn it_fills_up_and_is_freed_again() {
     on_a_small_disk("inside_fill_and_free");
 }

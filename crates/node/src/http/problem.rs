@@ -56,6 +56,12 @@ pub fn of_client(e: &ClientError) -> Problem {
     match e {
         ClientError::Spec(why) => Problem::new(Code::SpecInvalid).detail(why),
         ClientError::UnknownJob => Problem::new(Code::NoSuchJob),
+        // This node has no room for the inputs, and has dropped the job.
+        ClientError::Copies { have: 0, why, .. }
+            if let Some((_, rest)) = why.split_once("the disk is full: ") =>
+        {
+            disk_full(rest)
+        }
         ClientError::Copies { .. } => Problem::new(Code::TooFewCopies).detail(e).hint(
             "nothing is lost: submit again to continue, with fewer --copies if nodes are missing",
         ),
