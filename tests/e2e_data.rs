@@ -92,3 +92,22 @@ fn data_of_a_node_that_runs_no_tasks_can_be_had() {
     c.nodes.iter().for_each(|node| transcript(node, &[(get, "1\n2\n")]));
     c.down();
 }
+
+#[test]
+fn each_copy_that_a_put_names_is_one() {
+    let mut c = Cluster::of(
+        &[0, 0].map(|slots| NodeOptions { slots: Some(slots), ..NodeOptions::default() }),
+    );
+    let put =
+        |copies| format!("filch data put big --copies {copies} | cut -d, -f2 | cut -d' ' -f2");
+    transcript(
+        &c.nodes[0],
+        &[("seq 900000 > big", ""), (&put(1), "1\n"), (&put(2), "2\n"), (&put(2), "")],
+    );
+    transcript(&c.nodes[0], &[("seq 900001 > big", ""), (&put(2), "2\n")]);
+    c.nodes.iter_mut().for_each(Node::kill);
+    std::fs::remove_file(c.nodes[0].work().join("big")).unwrap();
+    c.nodes[0].start();
+    c.nodes[0].ready();
+    transcript(&c.nodes[0], &[("filch data get big >/dev/null; tail -n 1 big", "900001\n")]);
+}

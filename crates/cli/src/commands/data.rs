@@ -219,6 +219,8 @@ async fn put(
     };
     if let (Some((data, job)), Some((known, _))) = (newest, &known)
         && known.blob == file.blob
+        // A put that has failed, or had fewer copies, is none to rely on.
+        && job.copies >= copies.unwrap_or(job.want_copies)
     {
         cx.say(format_args!("{name} has not changed since version {}", data.version));
         cx.print(job, |_| String::new())?;
@@ -226,6 +228,7 @@ async fn put(
     }
     let version = newest.map_or(1, |(data, _)| data.version.saturating_add(1));
     let (before, sources) = known.map(|(file, nodes)| (file.blob, nodes)).unzip();
+    let before = before.filter(|before| *before != file.blob);
     let place = format!("{name}{end}");
     let data = NamedData { name, version, bytes: file.len, before };
     let mut spec = spec(place, &file, data.clone(), cx).await?;

@@ -132,10 +132,10 @@ impl Holder {
         if items_have_inputs(&manifest) {
             self.hold_items(job, &manifest, from, &step).await?;
         }
-        if manifest.k > 1 {
+        if manifest.k > 1 && manifest.spec.data.is_none() {
             return Ok(());
         }
-        // No other node has to have the inputs before the job is accepted.
+        // No other node has to have the inputs before the job is accepted, or they are named data, which outlive their file.
         let store = self.store.clone();
         blocking(move || Ok(store.own(job)?)).await
     }
