@@ -45,6 +45,17 @@ fn files(dice: &mut Dice) -> Line {
     line
 }
 
+/// Tasks read a file that stays where its owner has it, and that nodes pass on to each other. The owner may write to it meanwhile.
+fn large(dice: &mut Dice) -> Line {
+    let (last, tasks) = (dice.between(1_300_000, 1_600_000), dice.between(2, 8));
+    let edit = dice.pick(&["true", "echo edited > large"]).unwrap_or_default();
+    let text = format!(
+        "seq {last} > large && job=$(filch submit -q --retries 50 'tail -n {{}} large | sed -n 1p' ::: $(seq {tasks})) && {edit} &&
+        filch wait -k $job && rm large"
+    );
+    Line::prints(text, lines((0..tasks).map(|n| last - n)))
+}
+
 /// Tasks read pieces of a file, or of a pipe.
 fn pieces(dice: &mut Dice) -> Line {
     let text = lines(1..=dice.log_between(1000, 300_000));
@@ -157,8 +168,9 @@ fn fetch(dice: &mut Dice) -> Line {
 }
 
 type Draw = fn(&mut Dice) -> Line;
-const KINDS: [Draw; 11] =
-    [files, pieces, retries, failure, seconds, thousands, steps, tree, cancel, delete, fetch];
+const KINDS: [Draw; 12] = [
+    files, large, pieces, retries, failure, seconds, thousands, steps, tree, cancel, delete, fetch,
+];
 
 /// Gives a command to another node, once that runs.
 const ELSEWHERE: &str = r#"elsewhere() {
