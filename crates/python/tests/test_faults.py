@@ -228,7 +228,8 @@ class Faults(unittest.TestCase):
                 from test_faults import wait_for
                 call = Filch(detached={detached}).task(wait_for).delay({str(self.file)!r})
                 print(call.id, flush=True)
-                time.sleep(600)
+                for _ in range(6000):  # Python notices a signal that comes just before a sleep only after it.
+                    time.sleep(0.1)
                 """,
                 node,
             )
