@@ -111,10 +111,14 @@ class Cluster(unittest.TestCase):
         url = server.stdout.readline().split()[-1]
         nodes.until(self, lambda: answers(url), "the page answers")
 
+        # If photos came no faster than one machine works, the others would get none.
+        photos = [b"no photo" if n == 7 else photo((2000, 1500 + n)) for n in range(60)]
+        first = ["--socket", self.nodes[0].socket]
+        subprocess.run([program(), "pause", *first], check=True, capture_output=True)
+
         def upload():
-            for n in range(60):
-                name = f"{url}/photos/me/{n}.jpg"
-                urllib.request.urlopen(name, b"no photo" if n == 7 else photo((2000, 1500 + n)), timeout=120).close()
+            for n, one in enumerate(photos):
+                urllib.request.urlopen(f"{url}/photos/me/{n}.jpg", one, timeout=120).close()
 
         sender = threading.Thread(target=upload)
         sender.start()
@@ -132,6 +136,7 @@ class Cluster(unittest.TestCase):
                 done[event["name"]] = event
                 if len(done) == 15:
                     self.nodes[2].kill()
+                    subprocess.run([program(), "resume", *first], check=True, capture_output=True)
         self.assertIn("cannot identify image", done.pop("7.jpg")["error"])
         self.assertEqual(len(done), 59)
         self.assertTrue(all(base64.b64decode(event["image"]).startswith(b"\xff\xd8") for event in done.values()))
