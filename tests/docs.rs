@@ -280,7 +280,7 @@ impl Names {
 /// The form of an output: the same for each run.
 fn form(text: &str, simulated: bool) -> String {
     static NUMBER: LazyLock<Regex> = LazyLock::new(|| Regex::new(r"\d+(\.\d+)?").unwrap());
-    static VARIES: LazyLock<[(Regex, &str); 12]> = LazyLock::new(|| {
+    static VARIES: LazyLock<[(Regex, &str); 13]> = LazyLock::new(|| {
         [
             // The load of a machine, which others hear a moment later.
             (
@@ -290,7 +290,9 @@ fn form(text: &str, simulated: bool) -> String {
             (r"\b[0-9a-f]{8,64}\b", "ID"),
             (r"\b12D3\w+", "PEER"),
             (r"\d{4}-\d\d-\d\dT[\d:.]+Z", "DATE"),
-            (r"\b\d+(\.\d+)? ?([KMGT]i?B|B|us|ms|s|min|h)\b", "AMOUNT"),
+            // What is `now` on a fast machine is `1m ago` on one that waits for its disk.
+            (r" {2,}(now|\d\w+ ago)\b", "  WHEN"),
+            (r"\b(\d+(\.\d+)? ?([KMGT]i?B|B|us|ms|s|min|h)|(\d+(h|ms|m|s))+)\b", "AMOUNT"),
             (r"\b\d+%", "SHARE"),
             (r"process \d+", "process N"),
             (r"ExecStart=/\S+", "ExecStart=PROGRAM"),
@@ -314,6 +316,12 @@ fn form(text: &str, simulated: bool) -> String {
         if simulated { NUMBER.replace_all(&line, "N").into_owned() } else { line }
     });
     lines.collect()
+}
+
+#[test]
+fn times_have_one_form_however_slow_the_machine_is() {
+    let fast = form("laptop   4s ago  now        laptop\nid  3s  took 2.5 s", false);
+    assert_eq!(form("laptop   1m ago  2s ago     laptop\nid  1m  took 1m12s", false), fast);
 }
 
 /// Moves the line about the copies of a job to the front, or removes it if `other` has none.
