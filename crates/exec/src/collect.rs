@@ -57,11 +57,11 @@ pub(crate) fn collect(
 ) -> Result<(), CollectError> {
     let missing = || CollectError::missing(path);
     let (dir, fd) = workspace.opened().ok_or_else(missing)?;
-    let (mut file, len, mode) = open(fd, from).map_err(|_| missing())?;
+    let (file, len, mode) = open(fd, from).map_err(|_| missing())?;
     let inline = inline_left(output);
     let content = if len <= inline as u64 {
-        let mut bytes = Vec::with_capacity(inline.min(len as usize + 1));
-        file.read_to_end(&mut bytes).map_err(|_| missing())?;
+        let mut bytes = vec![0; len as usize];
+        (&file).read_exact(&mut bytes).map_err(|_| missing())?;
         Content::Inline(bytes)
     } else {
         drop(file);

@@ -129,10 +129,9 @@ fn make_directories(dir: &Path, path: &str) -> std::io::Result<()> {
     let mut at = dir.to_owned();
     for part in path.split('/').filter(|part| !part.is_empty()) {
         at.push(text::to_path(part));
-        match fs::create_dir(&at) {
-            Ok(()) => fs::set_permissions(&at, Permissions::from_mode(0o755))?,
-            Err(e) if e.kind() == ErrorKind::AlreadyExists && at.is_dir() => {}
-            Err(e) => return Err(e),
+        if !at.is_dir() {
+            fs::create_dir(&at)?;
+            fs::set_permissions(&at, Permissions::from_mode(0o755))?;
         }
     }
     Ok(())

@@ -4,11 +4,9 @@ use std::env::consts::ARCH;
 use std::ffi::OsStr;
 use std::fs::File;
 use std::io::{self, Read};
-use std::os::fd::{BorrowedFd, OwnedFd};
+use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::os::unix::ffi::OsStrExt;
-use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
-use std::process::{Command, Stdio};
 use std::time::Duration;
 
 use filch_types::manifest::Launch;
@@ -18,6 +16,7 @@ use rustix::io::{Errno, retry_on_intr};
 use rustix::pipe::{PipeFlags, SpliceFlags, fcntl_setpipe_size, pipe_with, splice};
 use rustix::process::{getpriority_process, setpriority_process};
 
+use super::process::Image;
 use super::proto::{Input, Run};
 
 /// The reason why a program was not started.
@@ -100,10 +99,8 @@ fn enter(dir: &str, shared_by: Option<&str>) -> Result<(), Refusal> {
 
 /// Starts the program in the present directory.
 fn start(run: &Run, stdout: BorrowedFd<'_>, stderr: BorrowedFd<'_>) -> Result<i32, Refusal> {
-    let (name, args) = run
-        .argv
-        .split_first()
-        .ok_or_else(|| Refusal::NotRun(NOT_FOUND, "no program".to_owned()))?;
+    let name =
+        run.argv.first().ok_or_else(|| Refusal::NotRun(NOT_FOUND, "no program".to_owned()))?;
     let path = run
         .env
         .iter()
@@ -112,37 +109,27 @@ fn start(run: &Run, stdout: BorrowedFd<'_>, stderr: BorrowedFd<'_>) -> Result<i3
         .map(|(_, v)| v.os().as_bytes())
         .unwrap_or_default();
     let program = find(name, path)?;
-    // With an explicit path and nothing else, the standard library uses posix_spawn.
-    let mut command = Command::new(program);
-    let args = args.iter().map(|arg| text::to_path(arg).into_owned().into_os_string());
-    command.arg0(&*text::to_path(name)).args(args).process_group(0).env_clear();
-    command.envs(run.env.iter().map(|(k, v)| (k, v.os())));
-    for tries in 0.. {
-        let out = stdout.try_clone_to_owned();
-        let out = out.and_then(|out| Ok((out, stderr.try_clone_to_owned()?)));
-        let (out, err) = out.map_err(|e| fault("cannot pass on the output files", e))?;
-        let input = match &run.stdin {
-            Input::Empty => Ok(Stdio::null()),
-            Input::File(path) => open_input(path.path()).map(Stdio::from),
-            Input::Part { path, at, len } => {
-                File::open(path.path()).and_then(|file| feed(file, *at, *len)).map(Stdio::from)
+    let refused = |e| refusal(name, program.as_os_str(), &e);
+    let argv = run.argv.iter().map(|word| text::to_bytes(word).into_owned());
+    let env = run.env.iter().map(|(name, value)| (name.as_str(), value.os()));
+    let image = Image::new(program.as_os_str(), argv, env).map_err(refused)?;
+    let stdin = match &run.stdin {
+        Input::Empty => File::open("/dev/null").map(OwnedFd::from),
+        Input::File(path) => open_input(path.path()),
+        Input::Part { path, at, len } => File::open(path.path()).and_then(|f| feed(f, *at, *len)),
+        Input::Unreadable => File::options().write(true).open("/dev/null").map(OwnedFd::from),
+    };
+    let stdin = stdin.map_err(|e| fault("cannot open its input", e))?;
+    let start = || image.start([stdin.as_fd(), stdout, stderr]);
+    for _ in 0..BUSY_TRIES {
+        match start() {
+            Err(e) if e.kind() == io::ErrorKind::ExecutableFileBusy => {
+                std::thread::sleep(BUSY_WAIT)
             }
-            Input::Unreadable => File::options().write(true).open("/dev/null").map(Stdio::from),
-        };
-        let input = input.map_err(|e| fault("cannot open its input", e))?;
-        command.stdin(input).stdout(out).stderr(err);
-        match command.spawn() {
-            Ok(child) => {
-                return i32::try_from(child.id())
-                    .map_err(|_| Refusal::Fault("no process id".to_owned()));
-            }
-            Err(e) if e.kind() == io::ErrorKind::ExecutableFileBusy && tries < BUSY_TRIES => {
-                std::thread::sleep(BUSY_WAIT);
-            }
-            Err(e) => return Err(refusal(name, command.get_program(), &e)),
+            started => return started.map_err(refused),
         }
     }
-    Err(Refusal::Fault("cannot start".to_owned()))
+    start().map_err(refused)
 }
 
 /// Opens a file or a named pipe for standard input. Does not wait for a writer: the node that wrote to the pipe may be dead.

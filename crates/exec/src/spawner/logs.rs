@@ -46,13 +46,15 @@ pub(super) struct Pipe {
     writer: PipeWriter,
     /// Bytes that were read and are not in the file yet.
     held: Vec<u8>,
+    /// True if something came since the last task began.
+    used: bool,
 }
 
 impl Pipe {
     pub(super) fn new() -> io::Result<Self> {
         let (reader, writer) = io::pipe()?;
         rustix::fs::fcntl_setfl(&reader, OFlags::NONBLOCK)?;
-        Ok(Self { reader, writer, held: Vec::new() })
+        Ok(Self { reader, writer, held: Vec::new(), used: false })
     }
 
     /// Moves what is in the pipe to the end of the file. Returns the number of bytes.
@@ -76,6 +78,7 @@ impl Pipe {
                 Err(e) => return Err(e),
             }
         }
+        self.used |= moved > 0;
         Ok(moved)
     }
 }
@@ -152,9 +155,13 @@ pub(super) struct Logs<'a> {
 }
 
 impl<'a> Logs<'a> {
-    pub(super) fn new(out: Log<'a>, err: Log<'a>) -> Self {
+    pub(super) fn new(mut out: Log<'a>, mut err: Log<'a>) -> Self {
         let now = Instant::now();
-        Self { out, err, next: now + FAST, seen: 0, awake: now + PAUSE, full: None }
+        // The end of a pause wakes this process, too: that pays only for tasks that print.
+        let pipes = [&mut out.pipe, &mut err.pipe].into_iter().flatten();
+        let prints = pipes.fold(false, |any, pipe| any | std::mem::take(&mut pipe.used));
+        let awake = if prints { now + PAUSE } else { now };
+        Self { out, err, next: now + FAST, seen: 0, awake, full: None }
     }
 
     /// Copies new output and checks the logs when it is time. Returns false if the disk is full.

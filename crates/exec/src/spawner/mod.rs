@@ -10,6 +10,7 @@ mod inherited;
 mod launch;
 mod logs;
 mod meter;
+mod process;
 pub(crate) mod proto;
 pub(crate) mod record;
 mod supervise;
@@ -90,6 +91,7 @@ fn serve() -> io::Result<()> {
     let mut recorder = Recorder::create(&dir)?;
     let mut pipes = [Pipe::new()?, Pipe::new()?];
     let group = Group::enter();
+    let mut inherited = None;
     loop {
         let run = match link.frames.next::<ToSpawner>()? {
             Some(ToSpawner::Run(run)) => run,
@@ -100,7 +102,8 @@ fn serve() -> io::Result<()> {
             None if link.fill()? => continue,
             None => return Ok(()),
         };
-        let before = Inherited::now()?;
+        // The node sets the limits of this process before it sends the first task.
+        let before = inherited.map_or_else(Inherited::now, Ok)?;
         match supervise::run(&run, &mut link, &mut recorder, &mut pipes, group.as_ref())? {
             Next::Go(FromSpawner::Done(done)) => {
                 let altered = before != Inherited::now()?;
@@ -109,6 +112,7 @@ fn serve() -> io::Result<()> {
             Next::Go(reply) => link.send(&reply)?,
             Next::End(reply) => return reply.map_or(Ok(()), |r| link.send(&r)),
         }
+        inherited = Some(before);
     }
 }
 
@@ -120,16 +124,18 @@ fn settle() -> io::Result<()> {
     rustix::process::set_child_subreaper(Some(rustix::process::getpid()))?;
     rustix::process::umask(Mode::WGRP | Mode::WOTH);
     for signal in 1..32 {
-        if ![libc::SIGKILL, libc::SIGSTOP, libc::SIGPIPE].contains(&signal) {
+        if ![libc::SIGKILL, libc::SIGSTOP].contains(&signal) {
             // SAFETY: this installs no handler, it only restores the default; there is one thread.
             unsafe { libc::signal(signal, libc::SIG_DFL) };
         }
     }
-    // The output of a task that exceeds the limit on files is an error, and does not end this process.
+    // A write beyond the limit on files or into a closed pipe is an error, and does not end this process.
     // Programs start with the default again, which they would not if the signal were ignored.
     extern "C" fn nothing(_: i32) {}
-    // SAFETY: the handler does nothing, so it may run at any time.
-    unsafe { libc::signal(libc::SIGXFSZ, nothing as *const () as libc::sighandler_t) };
+    for signal in [libc::SIGXFSZ, libc::SIGPIPE] {
+        // SAFETY: the handler does nothing, so it may run at any time, also in a process that is being started.
+        unsafe { libc::signal(signal, nothing as *const () as libc::sighandler_t) };
+    }
     // Neither this process nor its tasks may get file descriptors that the node inherited.
     let open: Vec<i32> = std::fs::read_dir("/proc/self/fd")?
         .filter_map(|fd| fd.ok()?.file_name().to_str()?.parse().ok())

@@ -1,0 +1,133 @@
+//! Makes a process and executes a program in it, with five system calls. `posix_spawn` of glibc, which the standard library
+//! uses, makes 140: it asks for the handler of each signal. The spawner's own handlers do nothing, so that is not needed.
+
+use std::collections::BTreeMap;
+use std::ffi::{CString, OsStr, c_char, c_int, c_void};
+use std::io;
+use std::mem::MaybeUninit;
+use std::os::fd::{AsRawFd, BorrowedFd, RawFd};
+use std::os::unix::ffi::OsStrExt;
+use std::sync::atomic::{AtomicI32, Ordering};
+
+use rustix::process::{Pid, WaitOptions, waitpid};
+
+/// Stack of the new process until it executes the program. It has room for the frame of a signal.
+#[repr(align(16))]
+struct Stack(#[expect(dead_code, reason = "only its address is used")] [u8; 32 * 1024]);
+
+/// A program with its arguments and environment, in the form that the system takes.
+pub(super) struct Image {
+    program: CString,
+    argv: Vec<CString>,
+    env: Vec<CString>,
+}
+
+/// What the new process reads from the memory of this one, and where it leaves its error.
+struct Shared {
+    program: *const c_char,
+    argv: Vec<*const c_char>,
+    env: Vec<*const c_char>,
+    streams: [RawFd; 3],
+    errno: AtomicI32,
+}
+
+impl Image {
+    /// Of variables with one name, the last one counts. Fails if anything has a NUL byte.
+    pub(super) fn new<'a>(
+        program: &OsStr,
+        argv: impl Iterator<Item = Vec<u8>>,
+        env: impl Iterator<Item = (&'a str, &'a OsStr)>,
+    ) -> io::Result<Self> {
+        let variable = |(name, value): (&str, &OsStr)| {
+            CString::new([name.as_bytes(), b"=", value.as_bytes()].concat())
+        };
+        Ok(Self {
+            program: CString::new(program.as_bytes())?,
+            argv: argv.map(CString::new).collect::<Result<_, _>>()?,
+            env: BTreeMap::from_iter(env).into_iter().map(variable).collect::<Result<_, _>>()?,
+        })
+    }
+
+    /// Starts the program as the leader of a new process group, and returns its process id. `streams` become its stdin,
+    /// stdout and stderr; none of them may be one of those here.
+    pub(super) fn start(&self, streams: [BorrowedFd<'_>; 3]) -> io::Result<i32> {
+        let list =
+            |all: &[CString]| all.iter().map(|s| s.as_ptr()).chain([std::ptr::null()]).collect();
+        let shared = Shared {
+            program: self.program.as_ptr(),
+            argv: list(&self.argv),
+            env: list(&self.env),
+            streams: streams.map(|fd| fd.as_raw_fd()),
+            errno: AtomicI32::new(0),
+        };
+        let mut stack = MaybeUninit::<Stack>::uninit();
+        let top = stack.as_mut_ptr().wrapping_add(1).cast();
+        let flags = libc::CLONE_VM | libc::CLONE_VFORK | libc::SIGCHLD;
+        // SAFETY: this thread waits until the child has executed the program or has ended, so `stack` and `shared`
+        // outlive their use, and nobody else uses this thread's `errno` meanwhile.
+        let pid = unsafe { libc::clone(child, top, flags, (&raw const shared).cast_mut().cast()) };
+        if pid < 0 {
+            return Err(io::Error::last_os_error());
+        }
+        match shared.errno.load(Ordering::Acquire) {
+            0 => Ok(pid),
+            errno => {
+                rustix::io::retry_on_intr(|| waitpid(Pid::from_raw(pid), WaitOptions::empty()))?;
+                Err(io::Error::from_raw_os_error(errno))
+            }
+        }
+    }
+}
+
+/// Runs in the new process, in the memory of its parent: it must not allocate, lock or unwind.
+extern "C" fn child(shared: *mut c_void) -> c_int {
+    // SAFETY: `Image::start` passes a `Shared` whose pointers lead to strings, and to lists that end with a null.
+    // All functions here are plain system calls.
+    unsafe {
+        let shared = &*shared.cast::<Shared>();
+        let mut streams = shared.streams.iter().zip(0..);
+        if libc::setpgid(0, 0) == 0 && streams.all(|(fd, to)| libc::dup2(*fd, to) == to) {
+            libc::execve(shared.program, shared.argv.as_ptr(), shared.env.as_ptr());
+        }
+        shared.errno.store(*libc::__errno_location(), Ordering::Release);
+        libc::_exit(127)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::fs::File;
+    use std::io::Read;
+    use std::os::fd::AsFd;
+
+    use super::*;
+
+    fn image(argv: &[&str], env: &[(&str, &str)]) -> io::Result<Image> {
+        let env = env.iter().map(|(name, value)| (*name, OsStr::new(value)));
+        Image::new(argv[0].as_ref(), argv.iter().map(|word| word.as_bytes().to_vec()), env)
+    }
+
+    #[test]
+    fn a_program_gets_its_words_variables_streams_and_a_group_of_its_own() {
+        let line =
+            "read -r _ _ _ _ group _ < /proc/$$/stat; echo $1 $A $((group - $$)); cat; echo e >&2";
+        let image = image(&["/bin/sh", "-c", line, "sh", "x"], &[("A", "1"), ("A", "2")]).unwrap();
+        let (null, (mut reader, writer)) = (File::open("/dev/null").unwrap(), io::pipe().unwrap());
+        let pid = image.start([null.as_fd(), writer.as_fd(), writer.as_fd()]).unwrap();
+        drop(writer);
+        let mut said = String::new();
+        reader.read_to_string(&mut said).unwrap();
+        assert_eq!(said, "x 2 0\ne\n");
+        waitpid(Pid::from_raw(pid), WaitOptions::empty()).unwrap();
+    }
+
+    #[test]
+    fn a_program_that_cannot_start_is_an_error_and_leaves_no_process() {
+        let null = File::open("/dev/null").unwrap();
+        let started = image(&["/no/such/program"], &[]).unwrap().start([null.as_fd(); 3]);
+        assert_eq!(started.unwrap_err().kind(), io::ErrorKind::NotFound);
+        // Not every kernel has this list.
+        assert_eq!(std::fs::read_to_string("/proc/thread-self/children").unwrap_or_default(), "");
+        assert!(image(&["/bin/true"], &[("A", "a\0b")]).is_err());
+    }
+}
