@@ -1,10 +1,12 @@
 """Results as arguments of other calls, and programs that end before their calls."""
 
+import os
 import pathlib
 import subprocess
 import sys
 import tempfile
 import textwrap
+import time
 import unittest
 from array import array
 from concurrent import futures
@@ -42,6 +44,29 @@ def write(text):
     return File("note.txt")
 
 
+def stays_away(test, app):
+    """Checks that a long result which another call needs is not unpickled here before `get`."""
+    with tempfile.TemporaryDirectory() as directory:
+        gate, mark = pathlib.Path(directory, "gate"), pathlib.Path(directory, "read by %d" % os.getpid())
+
+        def make():
+            class Witness:
+                def __reduce__(self):
+                    return eval, ("open(%r %% __import__('os').getpid(), 'w').close()" % f"{directory}/read by %d",)
+
+            while not gate.exists():
+                time.sleep(0.01)
+            return "x" * 2_000_000, Witness()
+
+        long = app.task(make).delay()
+        length = app.task(lambda pair: len(pair[0])).delay(long)
+        gate.touch()
+        test.assertEqual(length.get(LIMIT), 2_000_000)
+        test.assertEqual((long.status, mark.exists()), ("SUCCESS", False))
+        test.assertEqual((long.get(LIMIT), mark.exists()), (("x" * 2_000_000, None), True))
+        test.assertIs(long.get(), long.get())
+
+
 class Arguments(unittest.TestCase):
     def test_a_result_stands_anywhere_in_the_arguments(self):
         one, two = add.delay(1), add.delay(2)
@@ -75,6 +100,9 @@ class Arguments(unittest.TestCase):
         for _ in range(2):
             self.assertEqual(length.delay(long, text).get(LIMIT), (1_000_000, 1.5, 2_000_000))
         self.assertEqual(read.delay(write.delay("hello")).get(LIMIT), "hello")
+
+    def test_a_long_result_comes_to_the_program_only_if_it_asks(self):
+        stays_away(self, app)
 
     def test_a_call_ends_like_the_first_one_that_it_needs(self):
         failed = fail.delay("no paper")
@@ -136,6 +164,9 @@ class Ends(unittest.TestCase):
         self.assertEqual(caught.exception.__cause__.call, "fail('no ink')")
         # What another program has called is an argument, too.
         self.assertEqual(app.task(lambda a: a[0]).delay(app.result(ids[0])).get(LIMIT), 1)
+
+    def test_a_long_result_comes_to_the_program_only_if_it_asks(self):
+        stays_away(self, self.node.app())
 
     def test_a_forked_process_gets_the_results_too(self):
         out = self.program("""

@@ -20,7 +20,7 @@ import tempfile
 import threading
 import time
 import weakref
-from collections.abc import Iterable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from concurrent.futures import Future, wait
 from typing import TYPE_CHECKING, Any, TextIO
 
@@ -74,6 +74,8 @@ class Pending:
     uses: Sequence[Pending] = ()
     #: Whether only this program has the result, not the node.
     is_here = False
+    #: Whether another call has this one's result as an argument.
+    needed = False
     #: Where workers find the result, once somebody has asked.
     kept: Any = None
     #: Where it waits for them. It can be sent before they are there.
@@ -100,6 +102,8 @@ class Call(Pending, Future):
     _exception = None
     #: Whether it has what lets threads wait for it.
     _shared = False
+    #: Reads a long result, as long as only other calls have wanted it.
+    _read: Callable[[], Any] | None = None
     __init__ = object.__init__  # type: ignore[assignment]
 
     @property
@@ -128,9 +132,15 @@ class Call(Pending, Future):
         return self._state != "RUNNING"
 
     def result(self, timeout: float | None = None) -> Any:
-        if self._state == "FINISHED" and self._exception is None:
-            return self._result
-        return super().result(timeout)
+        if self._state != "FINISHED" or self._exception is not None:
+            super().result(timeout)
+        read = self._read
+        if read:
+            value = read()
+            with _sharing:
+                if self._read:  # Of two threads, the first one counts.
+                    self._result, self._read = value, None
+        return self._result
 
 
 #: Held while it is decided whether threads can wait for a call. Nothing else is locked meanwhile.
@@ -260,6 +270,8 @@ class Session:
             return False
         if needs:
             call.session = self
+            for used in call.uses:
+                used.needed = True
         if self.over:
             self._lose_node()
         return True
@@ -285,6 +297,7 @@ class Session:
 
         for call in uses:
             call.unread = None  # Who reads the result of this call hears of it.
+            call.needed = True
         pending.uses = uses
         pending.session = self
         self.graph.hold(_graph.Held(pending, uses, send))
@@ -482,6 +495,8 @@ class Session:
             pending.is_here = True
         if pending and what == "cancelled":
             _cancel(pending.future)
+        elif isinstance(pending, Call) and pending.needed and (path or what == "file"):
+            self._leave(pending, path or text)
         elif pending:
             if what == "file":
                 pending.kept = str(pending.job), pending.task
@@ -493,6 +508,23 @@ class Session:
         if pending and self.memory and what != "value":
             # It may have written a result before it was stopped.
             _worker.remove(f"{self.memory}/{pending.job}-{pending.task}")
+
+    def _leave(self, call: Call, path: str) -> None:
+        """Completes a call whose long result other calls need. It stays in its file until this program asks for it."""
+        place, is_here = (str(call.job), call.task), call.is_here
+
+        def read() -> Any:
+            try:
+                return _worker.read(path)
+            except FileNotFoundError:
+                if is_here:
+                    raise errors.NodeError("the result is gone: the node of this program has ended") from None
+                return self.follow(*place).future.result()
+
+        call.kept, call._read = {"file": path} if is_here else place, read
+        if is_here:
+            weakref.finalize(call, _worker.remove, path).atexit = False
+        call.settle(None)
 
     def _lose_node(self) -> None:
         """Ends all calls, for the private node has ended. The next call gets another session, with another node."""
