@@ -49,6 +49,12 @@ fn a_job_has_the_version_that_was_there_whatever_comes_later() {
     b.shell("filch run --data hg19 -- true")
         .run()
         .refused(2, &["there are no data `hg19`", "filch data ls"]);
+    a.shell("seq 5 > hg38.fa; filch data put hg38.fa --name hg38; filch run --data hg38@2 --data hg38@3 true")
+        .run()
+        .expect(2)
+        .tells(&["only one version"]);
+    let collect = "mkdir new; cd new; filch map --collect --data hg38 'echo {} | tee -a $FILCH_DATA/hg38 > made' ::: 1; ls -A";
+    transcript(b, &[(collect, "made\n")]);
     a.shell("filch data put hg38.fa --name a/b")
         .run()
         .refused(2, &["`a/b` cannot be the name of data"]);
@@ -110,4 +116,38 @@ fn each_copy_that_a_put_names_is_one() {
     c.nodes[0].start();
     c.nodes[0].ready();
     transcript(&c.nodes[0], &[("filch data get big >/dev/null; tail -n 1 big", "900001\n")]);
+}
+
+#[test]
+fn of_two_versions_that_were_put_at_once_none_is_taken_by_chance() {
+    let mut c = Cluster::start(2);
+    for (here, away) in [(0, 1), (1, 0)] {
+        c.nodes[away].kill();
+        c.nodes[here].kill();
+        c.nodes[here].restart();
+        let put = c.nodes[here].shell(&format!("echo {here} > x; filch data put x")).run().ok();
+        assert!(put.text().starts_with("x@1: "), "{put:?}");
+        put.tells(&["did not answer"]);
+        c.nodes[here].kill();
+        c.nodes[away].restart();
+    }
+    c.nodes[1].restart();
+    c.meshed();
+    let (n, read) = (&c.nodes[0], "filch run --data x -- sh -c 'cat $FILCH_DATA/x'");
+    n.shell(read).run().refused(2, &["`x` are 2 versions", "put the right one again"]);
+    transcript(n, &[("filch data put x | cut -d: -f1", "x@2\n"), (read, "0\n")]);
+    c.down();
+}
+
+#[test]
+fn a_put_that_fails_adds_no_version() {
+    let config = |more: &str| format!("{more}[timing]\nsubmit = \"5s\"\n");
+    let small = NodeOptions { config: config("disk = \"20MB\"\n"), ..NodeOptions::default() };
+    let c = Cluster::of(&[NodeOptions { config: config(""), ..NodeOptions::default() }, small]);
+    let n = &c.nodes[0];
+    n.shell("echo 1 > x; filch data put x --copies 1").run().ok();
+    let put = n.shell("head -c 30000000 /dev/urandom > x; filch data put x --copies 2").run();
+    put.expect(4).tells(&["nothing was added", "--copies"]);
+    transcript(n, &[("filch run --data x -- sh -c 'cat $FILCH_DATA/x'", "1\n")]);
+    c.down();
 }

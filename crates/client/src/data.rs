@@ -29,13 +29,12 @@ pub struct Versions {
 }
 
 impl Versions {
-    /// Returns the versions that a text names: the newest if it is empty, those with this number, or the one whose job has an id that begins so.
+    /// Returns the versions that a text names: those with the highest number if it is empty, those with this number, or the one whose job has an
+    /// id that begins so. Two nodes that put at the same time give their versions the same number.
     pub fn named(&self, version: &str) -> Vec<&Version> {
-        if version.is_empty() {
-            return self.all.first().into_iter().collect();
-        }
+        let newest = self.all.first().filter(|_| version.is_empty()).map(|(data, _)| data.version);
         let is = |(data, job): &&Version| {
-            data.version.to_string() == version
+            newest.or(version.parse().ok()) == Some(data.version)
                 || version.len() >= 4 && job.job.to_string().starts_with(version)
         };
         self.all.iter().filter(is).collect()

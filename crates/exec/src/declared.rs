@@ -7,6 +7,7 @@ use std::fs::File;
 use std::io::{self, Cursor};
 use std::path::{Component, Path, PathBuf};
 
+use filch_types::manifest::DATA_DIR;
 use filch_types::ranges::Range;
 use filch_types::result::OutFile;
 use filch_types::template::{Part, Template};
@@ -40,7 +41,9 @@ impl Declared {
         let mut all = Self::default();
         for (output, path) in outputs.iter().zip(&paths.outputs) {
             if output.is_changes() {
-                let inputs = paths.inputs.iter().map(|p| if p == "." { "" } else { p });
+                // Named data do not come from the submitter's directory, so they never go there.
+                let inputs = paths.inputs.iter().filter(|path| !path.starts_with(DATA_DIR));
+                let inputs = inputs.map(|p| if p == "." { "" } else { p });
                 all.changes = Some(inputs.map(|path| text::to_path(path).into_owned()).collect());
                 all.written = written(task, &paths)?;
             } else if let Some(output) = anywhere(output, paths.inputs.len()) {

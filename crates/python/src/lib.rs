@@ -3,6 +3,7 @@
 
 mod graph;
 mod kept;
+mod news;
 
 use std::collections::HashMap;
 use std::path::PathBuf;
@@ -12,36 +13,32 @@ use std::time::Duration;
 
 use filch_client::api::files::StoredBlob;
 use filch_client::api::routes::MAX_PAGE;
-use filch_client::api::{Code, JobState, Member, TaskCause, TaskState};
+use filch_client::api::{Code, JobState, Member, TaskState};
 use filch_client::needs::Needs;
 use filch_client::types::items::DATA;
 use filch_client::types::manifest::InFile;
 use filch_client::types::{BlobId, JobId, Mode, NodeId};
-use filch_client::{Call, Calls, Client, ClientError, Ending, Function, News, Streams};
+use filch_client::{Call, Calls, Client, ClientError, Function, News, Streams};
 use pyo3::exceptions::PyValueError;
 use pyo3::prelude::*;
-use pyo3::types::{PyBytes, PyString, PyTuple};
+use pyo3::types::{PyBytes, PyTuple};
 use pyo3::{import_exception, intern};
 use tokio::io::AsyncReadExt;
 use tokio::runtime::Runtime;
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinHandle;
-use tokio::time::Instant;
 
-use graph::{Arguments, Graph, Held};
+use graph::{Arguments, Graph};
+use news::{WAITING, line, receive, returned};
 
 import_exception!(filch.errors, NodeError);
 
-/// Maximum number of news that wait to be read.
-const WAITING: usize = 65_536;
 /// Time between two looks for signals such as that of Ctrl-C.
 const SIGNALS: Duration = Duration::from_millis(200);
 /// Time that the node gets to hear that the program ends.
 const FAREWELL: Duration = Duration::from_secs(2);
 /// Time between two attempts to say that the program is there.
 const AGAIN: Duration = Duration::from_millis(500);
-/// Time that the news of sent calls wait for results.
-const TOGETHER: Duration = Duration::from_millis(3);
 
 /// Runs requests to their end, which may be a minute away if the node is. Ctrl-C ends them.
 fn finish<T: Send>(
@@ -447,16 +444,19 @@ impl Session {
         }
         Ok(())
     }
-}
 
-impl Session {
     /// Returns named data of the cluster, such as `hg38` or `hg38@2`, and the nodes that have them.
     async fn named(&self, text: &str) -> Result<(InFile, Vec<NodeId>), ClientError> {
         let (name, version) = text.split_once('@').unwrap_or((text, ""));
         let found = self.client.versions(Some(name)).await?;
-        let file = match found.named(version).first() {
-            Some((_, job)) => self.client.file_of(job.job).await?,
-            None => None,
+        let file = match found.named(version)[..] {
+            [] => None,
+            [(_, job)] => self.client.file_of(job.job).await?,
+            _ => {
+                let why =
+                    format!("two nodes have put `{text}` at once; see `filch data log {name}`");
+                return Err(std::io::Error::other(why).into());
+            }
         };
         file.ok_or_else(|| {
             let why = format!("there are no data `{text}`; `filch data ls` lists the names");
@@ -506,82 +506,8 @@ async fn attend(client: Client, mut stay: watch::Receiver<()>) {
     }
 }
 
-/// Waits up to `timeout` for news. Short calls end soon after they were sent, and Python gets both
-/// news at once, which saves a change of the thread.
-async fn receive(from: &mut mpsc::Receiver<News>, timeout: Duration) -> Vec<News> {
-    let mut news = Vec::new();
-    let mut until = Instant::now() + timeout;
-    loop {
-        let known = news.len();
-        let more = tokio::time::timeout_at(until, from.recv_many(&mut news, WAITING)).await;
-        let only_sent = news[known..].iter().all(|n| matches!(n, News::Sent { .. }));
-        if !only_sent || !matches!(more, Ok(1..)) {
-            return news;
-        }
-        if known == 0 {
-            until = Instant::now() + TOGETHER;
-        }
-    }
-}
-
 fn input(path: String, blob: BlobId, len: u64, mode: Mode) -> InFile {
     InFile { path, blob, len, mode, moved: false }
-}
-
-/// Returns news about a call for Python: its number, the event, and details. `last` is the job that
-/// was named last: its calls share the text.
-fn line<'py>(
-    py: Python<'py>,
-    news: News,
-    last: &mut Option<(JobId, Bound<'py, PyString>)>,
-) -> PyResult<Bound<'py, PyTuple>> {
-    let empty = intern!(py, "");
-    match news {
-        News::Sent { id, job, task } => {
-            let text = match last {
-                Some((known, text)) if *known == job => text.clone(),
-                _ => last.insert((job, PyString::new(py, &job.to_string()))).1.clone(),
-            };
-            (id, intern!(py, "sent"), None::<u8>, text, task).into_pyobject(py)
-        }
-        News::Printed { id, stdout, stderr } => {
-            let stderr = String::from_utf8_lossy(&stderr).into_owned();
-            (id, "printed", PyBytes::new(py, &stdout), stderr, empty).into_pyobject(py)
-        }
-        News::Done { id, ending: Ending::Value(value) } => {
-            (id, intern!(py, "value"), PyBytes::new(py, &value), empty, empty).into_pyobject(py)
-        }
-        News::Done { id, ending } => {
-            let (what, value, text, stderr) = failed(ending);
-            (id, what, value.map(|v| PyBytes::new(py, &v)), text, stderr).into_pyobject(py)
-        }
-    }
-}
-
-/// Returns news of a call that Python has to look after: its number, "back", its data, the call in a line, and its function.
-fn returned(py: Python<'_>, held: Held) -> PyResult<Bound<'_, PyTuple>> {
-    let Call { id, made, data, .. } = held.call;
-    (id, intern!(py, "back"), PyBytes::new(py, &data), made, held.function).into_pyobject(py)
-}
-
-/// Describes an ending that has no short value: the event, the value, a text, and what the call wrote
-/// to stderr.
-fn failed(ending: Ending) -> (&'static str, Option<Vec<u8>>, String, String) {
-    match ending {
-        Ending::Value(value) => ("value", Some(value), String::new(), String::new()),
-        Ending::File(path) => ("file", None, path.to_string_lossy().into_owned(), String::new()),
-        Ending::Failed(TaskCause::Cancelled, ..) | Ending::Cancelled => {
-            ("cancelled", None, String::new(), String::new())
-        }
-        Ending::Failed(TaskCause::TimedOut, _, stderr) => {
-            ("late", None, "its time limit passed".into(), stderr)
-        }
-        Ending::Failed(cause, value, stderr) if value.is_empty() => {
-            ("crashed", None, cause.to_string(), stderr)
-        }
-        Ending::Failed(cause, value, stderr) => ("raised", Some(value), cause.to_string(), stderr),
-        Ending::Lost(e) => ("lost", None, e.to_string(), String::new()),
-    }
 }
 
 fn id(text: &str) -> PyResult<JobId> {

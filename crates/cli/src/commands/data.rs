@@ -5,19 +5,19 @@ use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
 use clap::{Args, Subcommand};
-use filch_api::{IngestedFile, JobSummary, SubmitRequest};
+use filch_api::{IngestedFile, JobSummary, NodeRef, SubmitRequest};
 use filch_client::{ClientError, Version, Versions};
 use filch_types::manifest::{DATA_DIR, Group, InFile, JobSpec, NamedData, Program};
-use filch_types::{NodeId, Output, limits};
+use filch_types::{JobId, NodeId, limits};
 
 use super::fetch::{self, FetchArgs};
-use super::submit::copied;
+use super::submit::copies_of;
 use crate::context::Context;
 use crate::error::Error;
 use crate::follow::Progress;
 use crate::render::table::table;
 use crate::render::words::{self, age, bytes, tame};
-use crate::submit::{send, utf8};
+use crate::submit::{Pending, send, utf8};
 
 /// Keep files and directories in the cluster, under a name and in versions
 ///
@@ -107,11 +107,8 @@ pub(crate) async fn run(args: DataArgs, cx: &mut Context) -> Result<u8, Error> {
 async fn versions(cx: &Context, name: Option<&str>) -> Result<Versions, Error> {
     let found = cx.client.versions(name).await?;
     if !found.away.is_empty() {
-        let away: Vec<String> = found.away.iter().map(words::node).collect();
-        cx.say(format_args!(
-            "{} did not answer: versions that only they keep are missing",
-            away.join(", ")
-        ));
+        let away = words::names(&found.away);
+        cx.warn(format_args!("{away} did not answer: versions that only they keep are missing"));
     }
     Ok(found)
 }
@@ -142,7 +139,9 @@ async fn one(cx: &Context, text: &str) -> Result<Version, Error> {
             let ids = ids.collect::<Vec<_>>().join(" or ");
             Err(Error::usage(
                 format!("`{text}` are {} versions", some.len()),
-                &format!("two nodes have added one at the same time; say {ids}"),
+                &format!(
+                    "two nodes have added one at the same time; say {ids}, or put the right one again"
+                ),
             ))
         }
     }
@@ -169,11 +168,19 @@ pub(super) async fn inputs(
     cx: &Context,
     names: &[String],
 ) -> Result<Vec<(InFile, Vec<NodeId>)>, Error> {
-    let mut out = Vec::new();
+    let mut out: Vec<(InFile, Vec<NodeId>)> = Vec::new();
     for name in names {
         let (_, job) = one(cx, name).await?;
         let (file, nodes) = content(cx, &job).await?;
-        out.push((InFile { path: format!("{DATA_DIR}{}", file.path), moved: true, ..file }, nodes));
+        let file = InFile { path: format!("{DATA_DIR}{}", file.path), moved: true, ..file };
+        let place = |file: &InFile| file.path.trim_end_matches('/').to_owned();
+        if out.iter().any(|(other, _)| place(other) == place(&file) && *other != file) {
+            return Err(Error::usage(
+                format!("--data {name}: a job can have only one version of these data"),
+                "get the other one with `filch data get`, and send it along with -i",
+            ));
+        }
+        out.push((file, nodes));
     }
     Ok(out)
 }
@@ -209,17 +216,18 @@ async fn put(
     let last = Path::new(&path).file_name().unwrap_or_default().to_string_lossy();
     let name = name.unwrap_or_else(|| last.into_owned());
     checked(&name)?;
-    let before = versions(cx, Some(&name)).await?.all;
+    let before = versions(cx, Some(&name)).await?;
     let end = if Path::new(&path).is_dir() { "/" } else { "" };
     let file = read(cx, format!("{path}{end}")).await?;
-    let newest = before.first();
+    let (newest, only) = (before.all.first(), before.named("").len() == 1);
     let known = match newest {
         Some((_, job)) => content(cx, job).await.ok(),
         None => None,
     };
     if let (Some((data, job)), Some((known, _))) = (newest, &known)
         && known.blob == file.blob
-        // A put that has failed, or had fewer copies, is none to rely on.
+        && only
+        // A put that was interrupted, or had fewer copies, is none to rely on.
         && job.copies >= copies.unwrap_or(job.want_copies)
     {
         cx.say(format_args!("{name} has not changed since version {}", data.version));
@@ -242,13 +250,25 @@ async fn put(
         read_ms: None,
         copies,
     };
-    let (job, holders) = copied(send(cx, request).await?, cx).await?;
+    let (job, holders) = kept(send(cx, request).await?, cx).await?;
     let answer = serde_json::json!({ "job": job, "data": data, "holders": holders });
     cx.print(&answer, |_| {
         let (size, copies) = (bytes(data.bytes), words::copies(&holders));
         format!("{}@{}: {size}, {copies}\n", data.name, data.version)
     })?;
     Ok(0)
+}
+
+/// Waits for the copies of a new version. If they cannot be made, removes it: the one before stays the newest.
+async fn kept(pending: Pending, cx: &Context) -> Result<(JobId, Vec<NodeRef>), Error> {
+    let job = pending.submission.job;
+    match copies_of(pending, cx).await {
+        Err(ClientError::Problem(problem)) if cx.client.delete(job).await.is_ok() => {
+            let hint = "nothing was added; make room on the nodes or start them, or ask for fewer --copies";
+            Err(ClientError::Problem(Box::new(problem.hint(hint))).into())
+        }
+        kept => Ok(kept?),
+    }
 }
 
 /// Reads a file or directory into the store of the node.
@@ -261,19 +281,17 @@ async fn read(cx: &Context, path: String) -> Result<IngestedFile, Error> {
     file?.ok_or_else(|| ClientError::Lost("before the file was read".into()).into())
 }
 
-/// Returns the job that keeps the data. Its only task runs here, where the file is, and leaves it as its output.
+/// Returns the job that keeps the data. Its only task does nothing; it runs here, so that no further node fetches the file for it.
 async fn spec(
     place: String,
     file: &IngestedFile,
     data: NamedData,
     cx: &Context,
 ) -> Result<JobSpec, Error> {
-    let output = Output::parse(&format!("?{place}"))
-        .map_err(|e| Error::usage(e.to_string(), "choose another --name"))?;
     let input =
         InFile { path: place, blob: file.blob, len: file.len, mode: file.mode, moved: true };
     let program = Program::Handler { name: "noop".to_owned(), args: Vec::new() };
-    let mut group = Group { inputs: vec![input], outputs: vec![output], ..Group::new(program) };
+    let mut group = Group { inputs: vec![input], ..Group::new(program) };
     group.nodes.on = vec![cx.client.node().await?.name];
     let name = format!("{}@{}", data.name, data.version);
     Ok(JobSpec { name, groups: vec![group], data: Some(data), ..JobSpec::default() })

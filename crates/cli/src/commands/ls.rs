@@ -32,8 +32,7 @@ pub(crate) async fn run(args: LsArgs, cx: &mut Context) -> Result<u8, Error> {
     let jobs = cx.client.jobs(Some(args.limit), args.state, args.calls).await?;
     cx.print_all(&jobs.jobs, text::jobs)?;
     if jobs.jobs.is_empty() && !jobs.away.is_empty() {
-        let away: Vec<String> = jobs.away.iter().map(words::node).collect();
-        let away = away.join(", ");
+        let away = words::names(&jobs.away);
         cx.warn(format_args!(
             "{away} did not answer: jobs that only they keep are not in this list"
         ));

@@ -4,6 +4,7 @@ use std::path::Path;
 
 use clap::Args;
 use filch_api::{NodeRef, SubmitLine};
+use filch_client::ClientError;
 use filch_types::JobId;
 use serde_json::json;
 
@@ -114,10 +115,20 @@ pub(crate) async fn accepted(pending: Pending, cx: &mut Context) -> Result<u8, E
 }
 
 /// Waits for the copies. Returns the nodes that have one.
-pub(crate) async fn copied(
+pub(crate) async fn copied(pending: Pending, cx: &Context) -> Result<(JobId, Vec<NodeRef>), Error> {
+    let job = pending.submission.job.short();
+    Ok(copies_of(pending, cx).await.inspect_err(|_| {
+        cx.say(format_args!(
+            "job {job} is not accepted; `filch show {job}` says whether this node keeps it"
+        ));
+    })?)
+}
+
+/// Does the same, and says nothing if the job is not accepted.
+pub(super) async fn copies_of(
     mut pending: Pending,
     cx: &Context,
-) -> Result<(JobId, Vec<NodeRef>), Error> {
+) -> Result<(JobId, Vec<NodeRef>), ClientError> {
     let mut progress = Progress::copying(cx);
     loop {
         match pending.next().await {
@@ -132,11 +143,7 @@ pub(crate) async fn copied(
             Ok(_) => {}
             Err(error) => {
                 progress.finish();
-                let job = pending.submission.job.short();
-                cx.say(format_args!(
-                    "job {job} is not accepted; `filch show {job}` says whether this node keeps it"
-                ));
-                return Err(error.into());
+                return Err(error);
             }
         }
     }

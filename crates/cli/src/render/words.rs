@@ -15,6 +15,12 @@ pub(crate) fn node(node: &NodeRef) -> String {
     if node.name.is_empty() { node.id.short() } else { node.name.clone() }
 }
 
+/// Returns the names of nodes as a list, each once: a machine that was set up again is a new node of the old name.
+pub(crate) fn names(nodes: &[NodeRef]) -> String {
+    let names: std::collections::BTreeSet<String> = nodes.iter().map(node).collect();
+    Vec::from_iter(names).join(", ")
+}
+
 /// Returns a text like `3 copies (a, b, c); survives the loss of any 2`.
 pub(crate) fn copies(holders: &[NodeRef]) -> String {
     let names: Vec<String> = holders.iter().map(node).collect();

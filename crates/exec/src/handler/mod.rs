@@ -155,7 +155,9 @@ impl HandlerRunner {
         let args = attempt.task.expand(args, &paths)?;
         let host = &*self.info.host;
         let mut dir = None;
-        if attempt.task.has_files() {
+        // The task that keeps named data has them as its input, and nobody would read a copy.
+        let unread = name == "noop" && paths.outputs.is_empty();
+        if attempt.task.has_files() && !unread {
             let made = attempt.workspace.work().map(std::path::Path::to_owned);
             let made =
                 made.map_err(|e| Fault::lasting(format!("cannot make a task's directory: {e}")))?;

@@ -26,7 +26,10 @@ pub async fn find(app: &App, wanted: Wanted) -> Result<Found, Fail> {
     }
     let mut call = app.driver.call(move |client| Input::Find { client, wanted }).await?;
     match call.next().await? {
-        Reply::Found(found) => Ok(found),
+        Reply::Found(mut found) => {
+            found.away.extend(missed(app).await);
+            Ok(found)
+        }
         Reply::Refused(e) => Err(Fail(of_client(&e))),
         other => Err(Fail(internal(format_args!("an unexpected reply to a search: {other:?}")))),
     }
@@ -105,12 +108,10 @@ async fn no_such(app: &App, text: &str, found: &Found) -> Fail {
         return Fail(Problem::new(Code::JobDeleted).detail(format_args!("`{text}`")));
     }
     let p = Problem::new(Code::NoSuchJob);
-    let mut away = found.away.clone();
-    away.extend(missed(app).await);
-    if away.is_empty() {
+    if found.away.is_empty() {
         return Fail(p.detail(format_args!("`{text}`")).hint("`filch ls` shows all jobs"));
     }
-    let away = app.names.of(&away).await;
+    let away = app.names.of(&found.away).await;
     let names = names(&away);
     let p = p.detail(format_args!("`{text}` is not known to any node that can be reached"));
     Fail(p.hint(format!("{names} did not answer and may know it: ask again when they are back")))

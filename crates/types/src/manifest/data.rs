@@ -38,10 +38,12 @@ impl NamedData {
         else {
             return false;
         };
-        let ([input], [output]) = (&inputs[..], &outputs[..]) else { return false };
+        let [input] = &inputs[..] else { return false };
+        // Earlier programs named the input as an output, too.
+        let input_again = Output::parse(&format!("?{}", input.path)).ok();
         Self::is_name(&self.name)
             && name == "noop"
             && input.path.strip_suffix('/').unwrap_or(&input.path) == self.name
-            && Output::parse(&format!("?{}", input.path)).is_ok_and(|known| known == *output)
+            && outputs.iter().all(|output| Some(output) == input_again.as_ref())
     }
 }

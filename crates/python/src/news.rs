@@ -1,0 +1,93 @@
+//! News of calls, in the form in which Python gets them.
+
+use std::time::Duration;
+
+use filch_client::api::TaskCause;
+use filch_client::types::JobId;
+use filch_client::{Call, Ending, News};
+use pyo3::intern;
+use pyo3::prelude::*;
+use pyo3::types::{PyBytes, PyString, PyTuple};
+use tokio::sync::mpsc;
+use tokio::time::Instant;
+
+use crate::graph::Held;
+
+/// Maximum number of news that wait to be read.
+pub const WAITING: usize = 65_536;
+/// Time that the news of sent calls wait for results.
+const TOGETHER: Duration = Duration::from_millis(3);
+
+/// Waits up to `timeout` for news. Short calls end soon after they were sent, and Python gets both
+/// news at once, which saves a change of the thread.
+pub async fn receive(from: &mut mpsc::Receiver<News>, timeout: Duration) -> Vec<News> {
+    let mut news = Vec::new();
+    let mut until = Instant::now() + timeout;
+    loop {
+        let known = news.len();
+        let more = tokio::time::timeout_at(until, from.recv_many(&mut news, WAITING)).await;
+        let only_sent = news[known..].iter().all(|n| matches!(n, News::Sent { .. }));
+        if !only_sent || !matches!(more, Ok(1..)) {
+            return news;
+        }
+        if known == 0 {
+            until = Instant::now() + TOGETHER;
+        }
+    }
+}
+
+/// Returns news about a call for Python: its number, the event, and details. `last` is the job that
+/// was named last: its calls share the text.
+pub fn line<'py>(
+    py: Python<'py>,
+    news: News,
+    last: &mut Option<(JobId, Bound<'py, PyString>)>,
+) -> PyResult<Bound<'py, PyTuple>> {
+    let empty = intern!(py, "");
+    match news {
+        News::Sent { id, job, task } => {
+            let text = match last {
+                Some((known, text)) if *known == job => text.clone(),
+                _ => last.insert((job, PyString::new(py, &job.to_string()))).1.clone(),
+            };
+            (id, intern!(py, "sent"), None::<u8>, text, task).into_pyobject(py)
+        }
+        News::Printed { id, stdout, stderr } => {
+            let stderr = String::from_utf8_lossy(&stderr).into_owned();
+            (id, "printed", PyBytes::new(py, &stdout), stderr, empty).into_pyobject(py)
+        }
+        News::Done { id, ending: Ending::Value(value) } => {
+            (id, intern!(py, "value"), PyBytes::new(py, &value), empty, empty).into_pyobject(py)
+        }
+        News::Done { id, ending } => {
+            let (what, value, text, stderr) = failed(ending);
+            (id, what, value.map(|v| PyBytes::new(py, &v)), text, stderr).into_pyobject(py)
+        }
+    }
+}
+
+/// Returns news of a call that Python has to look after: its number, "back", its data, the call in a line, and its function.
+pub fn returned(py: Python<'_>, held: Held) -> PyResult<Bound<'_, PyTuple>> {
+    let Call { id, made, data, .. } = held.call;
+    (id, intern!(py, "back"), PyBytes::new(py, &data), made, held.function).into_pyobject(py)
+}
+
+/// Describes an ending that has no short value: the event, the value, a text, and what the call wrote
+/// to stderr.
+fn failed(ending: Ending) -> (&'static str, Option<Vec<u8>>, String, String) {
+    match ending {
+        Ending::Value(value) => ("value", Some(value), String::new(), String::new()),
+        Ending::File(path) => ("file", None, path.to_string_lossy().into_owned(), String::new()),
+        Ending::Failed(TaskCause::Cancelled, ..) | Ending::Cancelled => {
+            ("cancelled", None, String::new(), String::new())
+        }
+        Ending::Failed(TaskCause::TimedOut, _, stderr) => {
+            ("late", None, "its time limit passed".into(), stderr)
+        }
+        Ending::Failed(cause, value, stderr) if value.is_empty() => {
+            ("crashed", None, cause.to_string(), stderr)
+        }
+        Ending::Failed(cause, value, stderr) => ("raised", Some(value), cause.to_string(), stderr),
+        Ending::Lost(e) => ("lost", None, e.to_string(), String::new()),
+    }
+}
