@@ -396,3 +396,42 @@ fn what_tasks_print_while_the_disk_is_full_is_not_lost() {
     assert_eq!(n.filch(["run", "--", "echo", "on"]).run().ok().text(), "on\n");
     c.down();
 }
+
+#[test]
+fn a_copy_that_does_not_fit_keeps_no_other_tasks_away() {
+    if !possible("a_copy_that_does_not_fit_keeps_no_other_tasks_away") {
+        return;
+    }
+    let config = "[timing]\nsubmit = \"3s\"\n".to_owned();
+    let c =
+        Cluster::of(&[NodeOptions { slots: Some(0), config, ..NodeOptions::default() }, small(24)]);
+    let n = &c.nodes[0];
+    write_files(&n.work(), [("big".to_owned(), 32 << 20)]);
+    // The job stays, and the small node is asked for its copy again and again.
+    n.shell("filch submit --copies 2 --on n0 -i big -- true").run().expect(4);
+    assert_eq!(n.filch(["run", "--", "echo", "small"]).run().ok().text(), "small\n");
+}
+
+#[test]
+fn finished_jobs_make_room_for_the_directory_of_a_task() {
+    let Some(c) = with_disk("finished_jobs_make_room_for_the_directory_of_a_task", 64) else {
+        return;
+    };
+    let n = &c.nodes[0];
+    write_files(&n.work(), [("in".to_owned(), 15 << 20)]);
+    for (line, said) in [
+        ("filch run -i in -- wc -c in", "15728640 in\n"),
+        (
+            "filch run -o small 'head -c 30000000 /dev/zero > large && wc -c < large | tee small'",
+            "30000000\n",
+        ),
+    ] {
+        n.shell(
+            "filch prune --yes; filch map -o {} 'head -c 10000000 /dev/urandom > {}' ::: a b c",
+        )
+        .run()
+        .ok();
+        assert_eq!(n.shell(line).run().ok().text(), said);
+    }
+    c.down();
+}

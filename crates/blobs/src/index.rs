@@ -14,9 +14,9 @@ use crate::{FORMAT, MAX_BLOB};
 
 const CACHE_BYTES: usize = 4 << 20;
 
-/// Rows "blobs", "bytes" and "epoch".
+/// Rows "blobs" and "bytes".
 const META: TableDefinition<'static, &'static str, u64> = TableDefinition::new("meta");
-/// Blobs by id: length, epoch, pack, and offset in the pack. Those with a file of their own have pack 0.
+/// Blobs by id: length, minute of the last put, pack, and offset in the pack. Those with a file of their own have pack 0.
 const BLOBS: TableDefinition<'static, Id, (u64, u64, u32, u64)> = TableDefinition::new("blobs");
 const PACKS: TableDefinition<'static, u32, (u64, u64)> = TableDefinition::new("packs");
 /// Holds by job, then blob.
@@ -47,12 +47,12 @@ fn encode(entry: &Entry) -> (u64, u64, u32, u64) {
         Place::Packed { pack, offset } => (pack, offset),
         Place::File => (0, 0),
     };
-    (entry.len, entry.epoch, pack, offset)
+    (entry.len, entry.stored, pack, offset)
 }
 
-fn decode((len, epoch, pack, offset): (u64, u64, u32, u64)) -> Option<Entry> {
+fn decode((len, stored, pack, offset): (u64, u64, u32, u64)) -> Option<Entry> {
     let place = if pack == 0 { Place::File } else { Place::Packed { pack, offset } };
-    (len <= MAX_BLOB).then_some(Entry { len, epoch, place })
+    (len <= MAX_BLOB).then_some(Entry { len, stored, place })
 }
 
 /// Returns the directory to move away if the index cannot be used: the ledger names blobs of the
@@ -126,8 +126,7 @@ impl Index {
         self.read(|txn| {
             let meta = txn.open_table(META)?;
             let get = |key| Ok::<_, redb::Error>(meta.get(key)?.map_or(0, |v| v.value()));
-            let totals =
-                Totals { blobs: get("blobs")?, bytes: get("bytes")?, epoch: get("epoch")? };
+            let totals = Totals { blobs: get("blobs")?, bytes: get("bytes")? };
             let mut packs = Vec::new();
             for row in txn.open_table(PACKS)?.iter()? {
                 let (number, row) = row?;
@@ -225,7 +224,7 @@ impl Index {
         })
     }
 
-    /// Returns the blobs that were stored before epoch `before` and that no job holds.
+    /// Returns the blobs that were stored before the minute `before` and that no job holds.
     pub(crate) fn unheld(&self, before: u64) -> Result<Vec<BlobId>, redb::Error> {
         self.read(|txn| {
             let holders = txn.open_table(HOLDERS)?;
@@ -233,7 +232,7 @@ impl Index {
             for row in txn.open_table(BLOBS)?.iter()? {
                 let (id, row) = row?;
                 let id = *id.value();
-                if decode(row.value()).is_none_or(|e| e.epoch < before)
+                if decode(row.value()).is_none_or(|e| e.stored < before)
                     && holders.range(all_of(&id))?.next().is_none()
                 {
                     found.push(BlobId(id));
@@ -282,7 +281,6 @@ impl Index {
             let mut meta = txn.open_table(META)?;
             meta.insert("blobs", batch.totals.blobs)?;
             meta.insert("bytes", batch.totals.bytes)?;
-            meta.insert("epoch", batch.totals.epoch)?;
             Ok(())
         })
     }

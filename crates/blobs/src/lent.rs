@@ -18,7 +18,7 @@ use crate::error::{PutError, SyncError};
 use crate::layout::{Temp, create_new, make_dir};
 use crate::parallel::{Span, hash_large};
 use crate::retain::pending_holds;
-use crate::state::{Change, Entry, Place, State};
+use crate::state::{Change, Entry, Place, State, minute};
 use crate::store::{BlobStore, Inner, Take};
 
 /// Time between two looks for somebody who waits to write to a file with lent parts: at first, and after `CALM`.
@@ -275,8 +275,8 @@ impl Inner {
             .and_then(|()| std::os::unix::fs::symlink(&lent.source.path, &note));
         moved.map_err(|e| self.put_error(&note, 0, e))?;
         state.was_hashed(id);
-        let (epoch, due) = (state.totals.epoch, Instant::now() + self.later);
-        let entry = Entry { len: lent.len, epoch, place: Place::File };
+        let (stored, due) = (minute(), Instant::now() + self.later);
+        let entry = Entry { len: lent.len, stored, place: Place::File };
         let take = lent.take;
         state.lent.insert(id, lent);
         if take == Take::Lend {
@@ -378,18 +378,19 @@ impl Inner {
         }
         let source = self.source(&file, &meta)?;
         let mut state = self.state();
-        let epoch = state.totals.epoch;
+        let stored = minute();
         state.lent.insert(id, Lent { source, at, len, take: Take::Lend });
-        state.add_lent(id, Entry { len, epoch, place: Place::File });
+        state.add_lent(id, Entry { len, stored, place: Place::File });
         Ok(true)
     }
 
-    /// Returns the lent blobs that no job holds and that were last stored before this epoch.
+    /// Returns the lent blobs that no job holds and that were last stored before this minute.
     pub(crate) fn unheld_lent(&self, before: u64) -> Result<Vec<BlobId>, redb::Error> {
         let old: Vec<BlobId> = {
             let state = self.state();
             let late = state.lent.keys().filter(|id| state.is_late(**id));
-            let old = |id: &&BlobId| self.locate_in(&state, **id).is_some_and(|e| e.epoch < before);
+            let old =
+                |id: &&BlobId| self.locate_in(&state, **id).is_some_and(|e| e.stored < before);
             late.filter(old).copied().collect()
         };
         self.index.without_holder(old)
@@ -408,8 +409,8 @@ impl Inner {
         make_dir(&self.layout.shard(id))?;
         std::fs::rename(&temp.path, path)?;
         let mut state = self.state();
-        let epoch = state.totals.epoch;
-        state.add(id, Entry { len, epoch, place: Place::File });
+        let stored = minute();
+        state.add(id, Entry { len, stored, place: Place::File });
         Ok(())
     }
 }

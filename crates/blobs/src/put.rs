@@ -17,12 +17,15 @@ use crate::flush::MAX_PENDING;
 use crate::layout::{Temp, create_new, make_dir};
 use crate::lent::LEAST;
 use crate::parallel::{Span, hash_large};
-use crate::state::{Entry, Place, State};
+use crate::state::{Entry, Place, State, minute};
 use crate::store::{BlobStore, Inner, Take};
 use crate::{MAX_BLOB, PACKED_MAX};
 
 /// Number of bytes that are copied at a time.
 pub(crate) const COPY_BUFFER: usize = 256 * 1024;
+
+/// Maximum number of blobs that are spared for a job that has not come yet. They take 40 MB of memory.
+const MAX_OFFERED: usize = 1 << 20;
 
 impl BlobStore {
     /// Stores bytes. The blob is visible at once and durable after `sync`.
@@ -137,17 +140,20 @@ impl Inner {
         }
         self.check_room(len)?;
         let place = self.append(&mut state, id, bytes)?;
-        let epoch = state.totals.epoch;
-        state.add(id, Entry { len, epoch, place });
+        let stored = minute();
+        state.add(id, Entry { len, stored, place });
         Ok(())
     }
 
-    /// Returns true if the blob is here; if so, it now counts as put in this epoch.
+    /// Returns true if the blob is here; if so, it counts as put now.
     pub(crate) fn refresh(&self, state: &mut State, id: BlobId, take: Take) -> bool {
         let Some(entry) = self.locate_in(state, id) else { return false };
-        let epoch = state.totals.epoch;
-        if entry.epoch != epoch {
-            state.touch(id, Entry { epoch, ..entry });
+        let stored = minute();
+        if state.offered.len() < MAX_OFFERED {
+            state.offered.insert(id, stored);
+        }
+        if entry.stored != stored {
+            state.touch(id, Entry { stored, ..entry });
         }
         if !matches!(take, Take::Later | Take::Lend) {
             state.own(id);
@@ -241,8 +247,8 @@ impl Inner {
             .and_then(|()| std::fs::rename(outboard, self.layout.outboard(id)))
             .and_then(|()| std::fs::rename(data, self.layout.file(id)));
         moved.map_err(|e| self.put_error(data, len, e))?;
-        let epoch = state.totals.epoch;
-        let entry = Entry { len, epoch, place: Place::File };
+        let stored = minute();
+        let entry = Entry { len, stored, place: Place::File };
         state.was_hashed(id);
         let due = Instant::now() + self.later;
         if take != Take::Later || filch_disk::is_brief() {

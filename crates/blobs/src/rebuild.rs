@@ -16,7 +16,7 @@ use crate::index::{Index, Loaded, data_dir};
 use crate::layout::Layout;
 use crate::packs::{self, HEADER};
 use crate::read::hash;
-use crate::state::{Batch, Change, Entry, PackStat, Place, Totals};
+use crate::state::{Batch, Change, Entry, PackStat, Place, Totals, minute};
 
 /// Number of rows of large blobs per transaction.
 const BATCH: usize = 1024;
@@ -181,7 +181,7 @@ impl Scan<'_> {
     }
 
     fn commit(&self, batch: Batch) -> Result<(), OpenError> {
-        let totals = Totals { blobs: self.rebuilt.blobs, bytes: self.rebuilt.bytes, epoch: 0 };
+        let totals = Totals { blobs: self.rebuilt.blobs, bytes: self.rebuilt.bytes };
         self.index.commit(&Batch { totals, ..batch }).map_err(|e| self.failed(e))
     }
 
@@ -191,5 +191,5 @@ impl Scan<'_> {
 }
 
 fn entry(len: u64, place: Place) -> Entry {
-    Entry { len, epoch: 0, place }
+    Entry { len, stored: minute(), place }
 }

@@ -16,7 +16,7 @@ use filch_types::BlobId;
 
 use crate::packs::{self, HEADER};
 use crate::parallel::{Span, hash_large};
-use crate::state::{Entry, Place, State};
+use crate::state::{Entry, Place, State, minute};
 use crate::store::Inner;
 
 /// Maximum number of bytes of large blobs that are read for this at a start: some seconds.
@@ -85,8 +85,8 @@ impl Inner {
             return Ok(false);
         }
         let mut state = self.state();
-        let epoch = state.totals.epoch;
-        state.add(id, Entry { len, epoch, place: Place::File });
+        let stored = minute();
+        state.add(id, Entry { len, stored, place: Place::File });
         Ok(true)
     }
 
@@ -137,9 +137,9 @@ impl Inner {
             if self.locate_in(state, record.id).is_some() {
                 continue;
             }
-            let (len, epoch) = (blob.len() as u64, state.totals.epoch);
+            let (len, stored) = (blob.len() as u64, minute());
             let place = Place::Packed { pack: number, offset: record.range.start as u64 };
-            state.add(record.id, Entry { len, epoch, place });
+            state.add(record.id, Entry { len, stored, place });
             live += len + HEADER;
             end = record.range.end as u64;
         }

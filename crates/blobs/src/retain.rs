@@ -1,8 +1,9 @@
 //! Holds of jobs on blobs, and the removal of blobs without holds.
 
-use std::collections::{BTreeMap, HashMap, HashSet};
+use std::collections::{BTreeMap, HashSet};
 use std::fs::File;
 use std::ops::Range;
+use std::os::unix::fs::MetadataExt;
 use std::sync::Arc;
 
 use filch_disk::{only_full, remove};
@@ -11,7 +12,7 @@ use rustix::fs::{FallocateFlags, fallocate};
 
 use crate::error::{PutError, SyncError};
 use crate::packs::HEADER;
-use crate::state::{Change, Entry, HoldChange, Place, State};
+use crate::state::{Change, Entry, HoldChange, Place, State, minute};
 use crate::store::{BlobStore, Inner};
 
 /// Minimum size of a pack that is rewritten when half of it is unused.
@@ -43,7 +44,8 @@ impl BlobStore {
         Ok(())
     }
 
-    /// Ends the holds of a job durably and removes the blobs that no other job holds. Returns their
+    /// Ends the holds of a job durably and removes the blobs that no other job holds, except those that were
+    /// stored again for a job that has not come yet: a sweep removes them if it never does. Returns their
     /// total size. Works on a full disk too; the rows are then removed by the next sync that finds
     /// room.
     pub fn release(&self, job: JobId) -> Result<u64, PutError> {
@@ -58,25 +60,20 @@ impl BlobStore {
         Ok(freed)
     }
 
-    /// Removes blobs without holds that were last stored before the previous sweep, and partial
-    /// transfers without progress since then. Call this at long intervals. Returns the total size
-    /// of the blobs.
-    pub fn sweep(&self) -> Result<u64, PutError> {
+    /// Removes blobs without holds that were last stored so many minutes ago, give or take one, and partial
+    /// transfers without progress since then. Younger ones may be on their way into a job. Reads the whole
+    /// index. Returns the total size of the blobs.
+    pub fn sweep(&self, minutes: u64) -> Result<u64, PutError> {
         let round = self.inner.commit_lock();
         self.inner.flush_if_room()?;
-        let epoch = {
-            let mut state = self.inner.state();
-            state.seq += 1;
-            state.totals.epoch += 1;
-            state.totals.epoch
-        };
-        let unheld = self.inner.index.unheld(epoch - 1);
-        let lent = self.inner.unheld_lent(epoch - 1);
+        let before = (minute() + 1).saturating_sub(minutes);
+        self.inner.state().offered.retain(|_, stored| *stored >= before);
+        let (unheld, lent) = (self.inner.index.unheld(before), self.inner.unheld_lent(before));
         let mut ids = unheld.map_err(|e| self.inner.index_error(&e))?;
         ids.extend(lent.map_err(|e| self.inner.index_error(&e))?);
         let freed = self.inner.free(ids, None)?;
         drop(round);
-        self.inner.sweep_partials();
+        self.inner.sweep_partials(before);
         self.inner.tidy()?;
         Ok(freed)
     }
@@ -119,7 +116,7 @@ impl Inner {
             // together are complete.
             let held = pending_holds(&state, |other| Some(other) != job);
             for id in ids {
-                if held.contains(&id) {
+                if held.contains(&id) || state.offered.contains_key(&id) {
                     continue;
                 }
                 if let Some(entry) = self.locate_in(&state, id) {
@@ -259,19 +256,16 @@ impl Inner {
         Ok(())
     }
 
-    /// Removes partial transfers without progress since the last sweep.
-    fn sweep_partials(&self) {
+    /// Removes partial transfers without progress since a minute.
+    fn sweep_partials(&self, before: u64) {
         let Ok(dir) = std::fs::read_dir(self.layout.partials()) else { return };
-        let mut state = self.state();
-        let before = std::mem::take(&mut state.stale);
-        let mut seen = HashMap::new();
+        let state = self.state();
         for path in dir.flatten().map(|e| e.path()) {
             let Some(id) = path.file_name().and_then(|n| n.to_str()?.parse::<BlobId>().ok()) else {
                 continue;
             };
-            let len = path.metadata().map_or(0, |m| m.len());
-            if state.receiving.contains_key(&id) || before.get(&path) != Some(&len) {
-                seen.insert(path, len);
+            let written = path.metadata().map_or(0, |meta| meta.mtime().unsigned_abs() / 60);
+            if state.receiving.contains_key(&id) || written >= before {
                 continue;
             }
             for path in [path, self.layout.partial_outboard(id), self.layout.partial_len(id)] {
@@ -280,6 +274,5 @@ impl Inner {
                 }
             }
         }
-        state.stale = seen;
     }
 }

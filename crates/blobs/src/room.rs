@@ -47,18 +47,19 @@ impl BlobStore {
         Ok(sizes)
     }
 
+    /// Asks for room for so many bytes beside the reserve, and waits. Returns true if it is there now.
+    pub fn ask_for_room(&self, need: u64) -> bool {
+        self.inner.on_full.get().is_some_and(|make| make(need.saturating_add(self.inner.reserve)))
+    }
+
     /// Runs `put`, and repeats it if the disk was full and room was made.
     pub(crate) fn with_room<T>(
         &self,
         put: impl Fn() -> Result<T, PutError>,
     ) -> Result<T, PutError> {
-        match (put(), self.inner.on_full.get()) {
-            (Err(PutError::Full { need, reserve, .. }), Some(make_room))
-                if make_room(need.saturating_add(reserve)) =>
-            {
-                put()
-            }
-            (done, _) => done,
+        match put() {
+            Err(PutError::Full { need, .. }) if self.ask_for_room(need) => put(),
+            done => done,
         }
     }
 }

@@ -2,7 +2,6 @@
 
 use std::collections::{BTreeMap, HashMap, HashSet, VecDeque};
 use std::fs::File;
-use std::path::PathBuf;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
@@ -21,12 +20,17 @@ pub(crate) enum Place {
     File,
 }
 
+/// Returns the minutes since 1970. A finer time would cost a write of the index for each blob that is stored again.
+pub(crate) fn minute() -> u64 {
+    std::time::UNIX_EPOCH.elapsed().map_or(0, |time| time.as_secs() / 60)
+}
+
 /// A stored blob.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Entry {
     pub(crate) len: u64,
-    /// Number of sweeps before the blob was last stored.
-    pub(crate) epoch: u64,
+    /// [`minute`] in which the blob was last stored.
+    pub(crate) stored: u64,
     pub(crate) place: Place,
 }
 
@@ -76,8 +80,6 @@ pub(crate) struct PackStat {
 pub(crate) struct Totals {
     pub(crate) blobs: u64,
     pub(crate) bytes: u64,
-    /// Number of sweeps so far.
-    pub(crate) epoch: u64,
 }
 
 /// The pack to which blobs are appended.
@@ -133,6 +135,8 @@ pub(crate) struct State {
     pub(crate) holds: Vec<(u64, HoldChange)>,
     /// Number of index rows that `holds` amounts to.
     pub(crate) hold_rows: usize,
+    /// Blobs that were here and were stored again, with the [`minute`], until a job holds them.
+    pub(crate) offered: HashMap<BlobId, u64>,
     /// Earlier versions of blobs.
     pub(crate) versions: HashMap<BlobId, BlobId>,
     pub(crate) totals: Totals,
@@ -151,8 +155,6 @@ pub(crate) struct State {
     pub(crate) relayed: HashSet<BlobId>,
     /// Length and number of verified bytes of unfinished transfers.
     pub(crate) leftovers: HashMap<BlobId, (u64, u64)>,
-    /// The partial files that the last sweep saw, with their length at that time.
-    pub(crate) stale: HashMap<PathBuf, u64>,
     /// Large blobs whose bytes were hashed lately, with the time.
     pub(crate) hashed: VecDeque<(Instant, BlobId)>,
     /// Set if a blob was lent before this process, and its file was changed since.
@@ -171,6 +173,9 @@ impl State {
     pub(crate) fn record_hold(&mut self, change: HoldChange) {
         self.seq += 1;
         self.hold_rows += change.rows();
+        if let HoldChange::Retain(_, ids) = &change {
+            ids.iter().for_each(|id| _ = self.offered.remove(id));
+        }
         self.holds.push((self.seq, change));
     }
 
@@ -198,7 +203,7 @@ impl State {
         self.pending.insert(id, (LATE, Change::Put(entry)));
     }
 
-    /// Notes that a blob was stored once more in this epoch. One that becomes durable later still does.
+    /// Notes that a blob was stored once more. One that becomes durable later still does.
     pub(crate) fn touch(&mut self, id: BlobId, entry: Entry) {
         match self.pending.get_mut(&id) {
             Some((LATE, change)) => *change = Change::Put(entry),

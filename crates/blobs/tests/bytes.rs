@@ -54,7 +54,7 @@ fn exercise(dir: &Path) -> Result<(), OpenError> {
     }
     let _ = store.sync(&[]);
     let _ = store.release(job(1));
-    let _ = store.sweep();
+    let _ = store.sweep(0);
     Ok(())
 }
 

@@ -206,8 +206,8 @@ fn an_input_that_no_job_wants_is_let_go() {
     let (_, blob) = input(&it);
     it.store.let_go(job(1)).unwrap();
     it.store.sync(&[]).unwrap();
-    it.store.sweep().unwrap();
+    it.store.sweep(10).unwrap();
     assert!(it.store.has(blob.id), "a job may be on its way");
-    it.store.sweep().unwrap();
+    it.store.sweep(0).unwrap();
     assert!(!it.store.has(blob.id) && !it.store.has_lent());
 }

@@ -148,9 +148,9 @@ fn who_holds_a_blob_has_to_be_said_again() {
     let store = open(dir.path());
     store.retain(job(2), &ids[..2]).expect("retain");
     store.sync(&ids[..2]).expect("sync");
-    store.sweep().expect("sweep");
-    assert!(ids.iter().all(|id| store.has(*id)), "nothing goes with the first sweep");
-    store.sweep().expect("sweep");
+    store.sweep(10).expect("sweep");
+    assert!(ids.iter().all(|id| store.has(*id)), "all count as new");
+    store.sweep(0).expect("sweep");
     assert!(store.has(ids[0]) && store.has(ids[1]) && !store.has(ids[2]));
 }
 

@@ -186,17 +186,28 @@ fn puts_go_on_while_packs_are_rewritten() {
 }
 
 #[test]
-fn a_sweep_takes_what_nobody_wanted_for_a_whole_interval() {
+fn what_was_stored_again_for_the_next_job_outlives_the_last_one() {
+    let f = Fixture::new();
+    let both = [put(&f, 1, 100), put(&f, 2, LARGE)];
+    f.store.retain(job(1), &both).expect("retain");
+    f.store.sync(&both).expect("sync");
+    assert_eq!([put(&f, 1, 100), put(&f, 2, LARGE)], both);
+    assert_eq!(f.store.release(job(1)).expect("release"), 0);
+    f.store.retain(job(2), &both[..1]).expect("retain");
+    assert_eq!(f.store.release(job(2)).expect("release"), 100, "that job has come and gone");
+    assert_eq!(f.store.sweep(0).expect("sweep"), LARGE as u64, "this one never came");
+}
+
+#[test]
+fn a_sweep_takes_what_nobody_has_wanted_for_so_long() {
     let mut f = Fixture::new();
     let (orphan, kept, fresh) = (put(&f, 1, 100), put(&f, 2, LARGE), put(&f, 3, 300));
     f.store.retain(job(1), &[kept]).expect("retain");
     f.store.sync(&[orphan, kept, fresh]).expect("sync");
-    assert_eq!(f.store.sweep().expect("sweep"), 0, "it may still be on its way into a job");
+    assert_eq!(f.store.sweep(10).expect("sweep"), 0, "it may still be on its way into a job");
     f = f.reopen();
-    assert_eq!(put(&f, 3, 300), fresh, "put again");
-    assert_eq!(f.store.sweep().expect("sweep"), 100);
-    assert_eq!((f.store.has(orphan), f.store.has(kept), f.store.has(fresh)), (false, true, true));
-    assert_eq!(f.store.sweep().expect("sweep"), 300);
+    assert_eq!(f.store.sweep(10).expect("sweep"), 0, "neither sweeps nor starts make it older");
+    assert_eq!(f.store.sweep(0).expect("sweep"), 400);
     f = f.reopen();
     assert_eq!((f.store.has(orphan), f.store.has(kept), f.store.has(fresh)), (false, true, false));
 }
@@ -210,12 +221,15 @@ fn a_sweep_takes_transfers_that_stand_still() {
     let mut receiver = b.store.receive(id, 2 * LARGE as u64).expect("receive");
     receiver.feed(&mut &wire[..LARGE]).expect_err("cut off");
     let partials = || std::fs::read_dir(b.root().join("partial")).expect("dir").count();
-    for _ in 0..3 {
-        b.store.sweep().expect("sweep");
-        assert_eq!(partials(), 3, "somebody receives it");
-    }
+    b.store.sweep(0).expect("sweep");
+    assert_eq!(partials(), 3, "somebody receives it");
     drop(receiver);
-    b.store.sweep().expect("sweep");
+    b.store.sweep(10).expect("sweep");
+    assert_eq!(partials(), 3, "it may go on");
+    let partial = std::fs::File::open(b.root().join("partial").join(id.to_string())).expect("open");
+    let earlier = std::time::SystemTime::now() - std::time::Duration::from_secs(600);
+    partial.set_modified(earlier).expect("set its time");
+    b.store.sweep(10).expect("sweep");
     assert_eq!(partials(), 0);
     let mut receiver = b.store.receive(id, 2 * LARGE as u64).expect("receive");
     assert_eq!(receiver.offset(), 0);

@@ -103,8 +103,7 @@ fn inside_fill_and_free() {
             }
         }
         store.release(job(round as u8)).expect("release on a full disk");
-        store.sweep().expect("sweep");
-        store.sweep().expect("sweep");
+        store.sweep(0).expect("sweep");
         kept.clear();
         assert_eq!(store.usage().blobs, 0, "round {round}");
     }

@@ -79,7 +79,14 @@ pub enum Input {
     ClosureHeld(JobId),
     /// The input closure of the job could not be had now: no provider, disk full. The core tries
     /// again later.
-    ClosureFailed(JobId, String),
+    ClosureFailed {
+        /// The job.
+        job: JobId,
+        /// The reason, for people.
+        why: String,
+        /// True if the own disk has no room for it.
+        full: bool,
+    },
     /// Progress of `FetchClosure`, bytes held.
     ClosureProgress(JobId, u64),
     /// A blob of the job's inputs was found missing or damaged: this node is no holder until it is fetched again.
@@ -90,8 +97,11 @@ pub enum Input {
     RowsLost(JobId),
     /// The answer to `Output::ReadFacts`.
     FactsRead(JobId, Vec<(FactId, SignedFact)>),
-    /// The own disk had no room for a blob: for a while nothing more is asked for, and others are told.
-    DiskFull,
+    /// The own disk had no room for a blob: for a while no further copies are taken, and others are told.
+    DiskFull {
+        /// True if the blob was only too large for the room that there is. If not, no tasks are asked for either.
+        tasks_fit: bool,
+    },
     /// All blobs of the fetch are durably held.
     Fetched(FetchId),
     /// The same, but results that name them have files that their job does not declare: which, with the reason.
@@ -412,6 +422,9 @@ pub enum ClientError {
     /// The disk is full.
     #[error("the local disk is full: {0}")]
     DiskFull(String),
+    /// An input of a new job is on no node. The job is dropped.
+    #[error("the job was not started, because an input is gone: {0}")]
+    InputMissing(String),
     /// Nobody who could do it answered.
     #[error("no node that keeps the job answered")]
     Unreachable,

@@ -37,7 +37,11 @@ fn s10_who_calls_again_and_again_causes_no_more_looks_for_inputs_that_nobody_has
     a.peer(1);
     let (_, out) = a.ask(1, Request::Replicate(with_input()));
     assert!(fetches(&out));
-    a.give(Input::ClosureFailed(with_input().job(), "no provider".into()));
+    a.give(Input::ClosureFailed {
+        job: with_input().job(),
+        why: "no provider".into(),
+        full: false,
+    });
     for _ in 0..10 {
         assert!(!fetches(&a.ask(1, Request::Replicate(with_input())).1));
     }
@@ -64,7 +68,7 @@ fn l4_who_never_found_the_inputs_of_a_job_says_that_it_does_not_know_it() {
     };
     for times in 1..=3 {
         assert!(knows(&mut a), "it looked {times} times");
-        a.give(Input::ClosureFailed(job, "no provider".into()));
+        a.give(Input::ClosureFailed { job, why: "no provider".into(), full: false });
         assert!(times == 3 || looks(&mut a));
     }
     assert!(!knows(&mut a));

@@ -450,7 +450,7 @@ fn s5_a_job_that_is_on_disk_is_not_forgotten_when_its_input_rots_before_the_ack(
     let out = a.give(Input::ClosureHeld(job));
     a.commit_all(&out);
     a.give(Input::ClosureLost(job));
-    let out = a.give(Input::ClosureFailed(job, "no provider".into()));
+    let out = a.give(Input::ClosureFailed { job, why: "no provider".into(), full: false });
     assert!(a.node.job(job).is_some(), "it may have results and pins");
     assert!(!out.iter().any(|o| matches!(o, Output::Reply(_, Reply::Refused(_)))));
 }

@@ -41,6 +41,8 @@ pub trait Host: Send + Sync {
     /// store. The node has fetched the blob before; the parent directory exists, and `dest` does
     /// not.
     fn place(&self, file: &InFile, dest: &Path) -> Result<(), HostError>;
+    /// Tells the node that an attempt has found the disk full. It may make room for the next one.
+    fn lacked_room(&self) {}
     /// Returns the path of the file in which the node keeps an input, for reading only. `None` if the
     /// input has no file of its own; then it can be placed.
     fn path(&self, _blob: BlobId) -> Result<Option<PathBuf>, HostError> {

@@ -272,7 +272,10 @@ impl World {
                 let blobs = self.info(job).map(|i| i.closure.clone()).unwrap_or_default();
                 // A blob may have been released or dropped as damaged meanwhile.
                 if !blobs.iter().all(|b| self.hosts[h].shelf.sync(b.id)) {
-                    return self.feed(h, Input::ClosureFailed(job, "a blob went away".into()));
+                    return self.feed(
+                        h,
+                        Input::ClosureFailed { job, why: "a blob went away".into(), full: false },
+                    );
                 }
                 if self.closure_durable(h, job) {
                     self.hosts[h].rotten.remove(&job);
@@ -297,7 +300,9 @@ impl World {
 
     fn fetch_failed(&mut self, h: usize, fetch: Fetch, why: &str) {
         match fetch.what {
-            FetchFor::Closure(job) => self.feed(h, Input::ClosureFailed(job, why.into())),
+            FetchFor::Closure(job) => {
+                self.feed(h, Input::ClosureFailed { job, why: why.into(), full: false })
+            }
             FetchFor::Blobs(id) => self.feed(h, Input::FetchFailed(id, why.into())),
             FetchFor::Launch(slot, launch) => self.staged(h, slot, launch, false),
             FetchFor::Ahead(tasks) => {

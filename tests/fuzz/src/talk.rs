@@ -318,7 +318,7 @@ impl Talk {
             }
             Some(Wanted::Commit(ticket, _)) => Input::CommitFailed(ticket, why()),
             Some(Wanted::Closure(job)) if well => Input::ClosureHeld(job),
-            Some(Wanted::Closure(job)) => Input::ClosureFailed(job, why()),
+            Some(Wanted::Closure(job)) => Input::ClosureFailed { job, why: why(), full: false },
             Some(Wanted::Blobs(fetch)) if well => Input::Fetched(fetch),
             Some(Wanted::Blobs(fetch)) => Input::FetchFailed(fetch, why()),
         };

@@ -392,8 +392,10 @@ impl Following<'_> {
                 self.printer.progress.copies(have, want, missing_bytes, eta_ms);
             }
             Ok(_) => {}
-            // The node has no room for the job itself, and has dropped it.
-            Err(ClientError::Problem(problem)) if problem.code == Code::DiskFull => {
+            // The node has no room for the job itself or lacks an input, and has dropped it.
+            Err(ClientError::Problem(problem))
+                if matches!(problem.code, Code::DiskFull | Code::Refused) =>
+            {
                 return Err(ClientError::Problem(problem).into());
             }
             Err(error) => {

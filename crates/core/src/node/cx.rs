@@ -47,6 +47,8 @@ pub(super) struct Cx {
     /// Why this node takes no tasks, if it does not.
     pause: Option<Pause>,
     disk_full_until: Timestamp,
+    /// Time until which no tasks are asked for, because the disk has no room for them either.
+    no_tasks_until: Timestamp,
     pub timers: Timers,
     pub effects: Effects,
     pub peers: Peers,
@@ -88,6 +90,7 @@ impl Cx {
             load: None,
             pause: None,
             disk_full_until: Timestamp::default(),
+            no_tasks_until: Timestamp::default(),
             counters: Counters::default(),
         }
     }
@@ -158,9 +161,13 @@ impl Cx {
     pub fn disk_is_full(&self) -> bool {
         self.now < self.disk_full_until
     }
-    /// Has this node look for work again when the disk may have room.
-    pub fn seek_when_disk_has_room(&mut self) {
-        self.timers.sooner(Timer::Seek, self.disk_full_until);
+    /// Returns whether the disk had no room for tasks a moment ago. If so, this node looks for work again when it may have.
+    pub fn waits_for_room(&mut self) -> bool {
+        let waits = self.now < self.no_tasks_until;
+        if waits {
+            self.timers.sooner(Timer::Seek, self.no_tasks_until);
+        }
+        waits
     }
 
     /// Sets the time. Returns whether the process stood still since the last call.
@@ -191,9 +198,13 @@ impl Cx {
         self.timers.pop(self.now).map(|(_, timer)| timer)
     }
 
-    pub fn on_disk_full(&mut self) {
-        tracing::warn!("the disk is full: nothing new is taken for a while");
+    /// Notes that a write was refused. A copy that is too large is asked for again and again, and must not keep all tasks away.
+    pub fn on_disk_full(&mut self, tasks_fit: bool) {
         self.disk_full_until = self.now + filch_types::time::Span::secs(10);
+        if !tasks_fit {
+            tracing::warn!("the disk is full: nothing new is taken for a while");
+            self.no_tasks_until = self.disk_full_until;
+        }
     }
 
     /// Returns a random number in `0..n`, or 0 for `n = 0`.

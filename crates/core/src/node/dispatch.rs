@@ -170,7 +170,7 @@ impl Node {
     }
 
     pub(super) fn on_commit_failed(&mut self, ticket: Ticket, why: &str) {
-        self.cx.on_disk_full();
+        self.cx.on_disk_full(false);
         for then in self.cx.committed(ticket) {
             self.follow_failed(then, why);
         }

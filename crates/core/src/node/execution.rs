@@ -149,8 +149,7 @@ impl Node {
     /// node itself included.
     fn seek(&mut self, ids: &[JobId], all: Survey) -> bool {
         let slots = self.cx.slots.len() as u64;
-        if self.cx.disk_is_full() {
-            self.cx.seek_when_disk_has_room();
+        if self.cx.waits_for_room() {
             return false;
         }
         let mut look = Look { slots, all, served: 0, wake: None };

@@ -119,8 +119,8 @@ impl Node {
         job.begin_holding(&mut self.cx);
     }
 
-    pub(super) fn on_closure_failed(&mut self, id: JobId, why: &str) {
-        let refused = |job: &mut Box<Job>| job.on_closure_failed(why, &mut self.cx);
+    pub(super) fn on_closure_failed(&mut self, id: JobId, why: &str, full: bool) {
+        let refused = |job: &mut Box<Job>| job.on_closure_failed(why, full, &mut self.cx);
         if self.jobs.get_mut(&id).is_some_and(refused) {
             self.forget_unaccepted(id);
         }

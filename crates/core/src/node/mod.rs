@@ -87,7 +87,7 @@ impl Node {
             Input::Committed(t) => self.on_committed(t),
             Input::CommitFailed(t, why) => self.on_commit_failed(t, &why),
             Input::ClosureHeld(j) => self.at(j, Job::on_closure_held),
-            Input::ClosureFailed(j, why) => self.on_closure_failed(j, &why),
+            Input::ClosureFailed { job, why, full } => self.on_closure_failed(job, &why, full),
             Input::ClosureProgress(j, bytes) => {
                 self.at(j, |job, cx| job.on_closure_progress(bytes, cx))
             }
@@ -95,7 +95,7 @@ impl Node {
             Input::ResultsLost(j, facts) => self.at(j, |job, cx| job.on_results_lost(facts, cx)),
             Input::RowsLost(j) => self.at(j, Job::on_rows_lost),
             Input::FactsRead(j, facts) => self.at(j, |job, cx| job.on_facts_read(facts, cx)),
-            Input::DiskFull => self.cx.on_disk_full(),
+            Input::DiskFull { tasks_fit } => self.cx.on_disk_full(tasks_fit),
             Input::Fetched(f) => self.on_fetched(f, Vec::new()),
             Input::Refused(f, results) => self.on_fetched(f, results),
             Input::FetchFailed(f, _why) => self.on_fetch_failed(f, false),

@@ -70,6 +70,9 @@ impl Runner for CommandRunner {
     fn run(&mut self, attempt: &mut Attempt<'_>) -> Verdict {
         let verdict = self.attempt(attempt);
         attempt.workspace.clean();
+        if verdict.is_err() && self.shortages != filch_disk::shortages() {
+            self.info.host.lacked_room();
+        }
         if attempt.task.stdin().is_some() {
             let _ = std::fs::remove_file(self.info.dir.join(STDIN));
         }

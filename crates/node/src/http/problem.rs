@@ -56,18 +56,15 @@ pub fn of_client(e: &ClientError) -> Problem {
     match e {
         ClientError::Spec(why) => Problem::new(Code::SpecInvalid).detail(why),
         ClientError::UnknownJob => Problem::new(Code::NoSuchJob),
-        // This node has no room for the inputs, and has dropped the job.
-        ClientError::Copies { have: 0, why, .. }
-            if let Some((_, rest)) = why.split_once("the disk is full: ") =>
-        {
-            disk_full(rest)
-        }
         ClientError::Copies { .. } => Problem::new(Code::TooFewCopies).detail(e).hint(
             "nothing is lost: submit again to continue, with fewer --copies if nodes are missing",
         ),
         ClientError::Refused(Refusal::Draining) => Problem::new(Code::Draining),
         ClientError::Refused(why) => Problem::new(Code::Refused).detail(why),
         ClientError::DiskFull(why) => disk_full(why),
+        ClientError::InputMissing(_) => {
+            Problem::new(Code::Refused).detail(e).hint("submit it again")
+        }
         ClientError::Unreachable => Problem::new(Code::Unreachable)
             .detail("none of the nodes that keep the job can be reached"),
     }
@@ -76,7 +73,8 @@ pub fn of_client(e: &ClientError) -> Problem {
 /// Returns the problem of a full disk; `why` is the message of the node that has it.
 pub fn disk_full(why: &str) -> Problem {
     let problem = Problem::new(Code::DiskFull);
-    let detail = why.strip_prefix(&problem.title).map_or(why, |rest| rest.trim_start_matches(": "));
+    let detail =
+        why.split_once(&problem.title).map_or(why, |(_, rest)| rest.trim_start_matches(": "));
     problem
         .detail(detail)
         .hint("`filch prune` removes finished jobs; or free some space there in another way: the node goes on by itself")

@@ -9,3 +9,4 @@ pub mod result_batches;
 pub mod retention;
 pub mod rights;
 pub mod scrub;
+pub mod sweep;

@@ -23,6 +23,7 @@ use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
+use super::sweep::{MINUTES_IN_NEED, sweep};
 use crate::clock::Clock;
 use crate::delivery::Deliveries;
 use crate::tools::Tools;
@@ -38,7 +39,7 @@ const PACE: Duration = Duration::from_secs(3600);
 const SETTLE: Duration = Duration::from_secs(1);
 /// Factor by which jobs stay longer if nobody has fetched their results.
 const UNFETCHED: u32 = 3;
-/// Number of bytes that should be free before a new job begins, as long as there are old jobs to
+/// Number of bytes that should be free when a job begins or has ended, as long as there are old jobs to
 /// remove. On a small disk, one part in `PART` is enough.
 const WANTED: u64 = 1 << 30;
 const PART: u64 = 10;
@@ -54,6 +55,8 @@ const ANSWER: Duration = Duration::from_millis(500);
 const READING: Duration = Duration::from_secs(10);
 /// The same after the start of this node. Commands wait for a minute until it is back.
 const RETURN: Duration = Duration::from_secs(90);
+/// Least time between two sweeps for want of room.
+const SWEEP: Duration = Duration::from_secs(30);
 /// Time limit for the removal of a job.
 const PATIENCE: Duration = Duration::from_secs(30);
 
@@ -116,6 +119,8 @@ pub struct Keeper {
     short: Notify,
     /// Lock that lets only one caller make room at a time.
     making: tokio::sync::Mutex<()>,
+    /// Time of the last sweep for want of room.
+    swept: Mutex<Option<Instant>>,
 }
 
 impl Keeper {
@@ -144,6 +149,7 @@ impl Keeper {
             news: Notify::new(),
             short: Notify::new(),
             making: tokio::sync::Mutex::default(),
+            swept: Mutex::default(),
         }))
     }
 
@@ -374,6 +380,7 @@ impl Keeper {
                     // Other jobs may end at the same moment.
                     let _ = tokio::time::timeout(SETTLE, ending.cancelled()).await;
                     self.note_news();
+                    self.short.notify_one();
                 }
             }
         }
@@ -406,17 +413,33 @@ impl Keeper {
             self.short.notify_one();
             return Ok(());
         }
-        if self.make_room(wanted).await || free >= LEAST {
+        if self.needs(wanted).await || free >= LEAST {
             return Ok(());
         }
         let (free, least) = (Size(free), Size(LEAST));
         Err(format!("{} has {free} free, and a new job needs {least}", dir.display()))
     }
 
+    /// Makes `want` bytes free for a write that is refused otherwise: by finished jobs, and then by what no job holds. Returns whether it did.
+    pub async fn needs(&self, want: u64) -> bool {
+        if self.make_room(want).await {
+            return true;
+        }
+        {
+            let mut swept = self.swept.lock();
+            if swept.is_some_and(|at| at.elapsed() < SWEEP) {
+                return false;
+            }
+            *swept = Some(Instant::now());
+        }
+        sweep(&self.tools, MINUTES_IN_NEED).await;
+        self.make_room(want).await
+    }
+
     /// Gives up copies of finished jobs whose results were fetched until `want` bytes are free on the disk: first those that nobody
     /// has used for the longest time, those that can be retried last, and small ones only if the others are not enough. Gives up none if
     /// that cannot be reached.
-    pub async fn make_room(&self, want: u64) -> bool {
+    async fn make_room(&self, want: u64) -> bool {
         let free = || self.tools.store.usage().free;
         let _one = loop {
             match tokio::time::timeout(LOOK, self.making.lock()).await {

@@ -77,11 +77,24 @@ impl Host for StoreHost {
     }
 
     fn place(&self, file: &InFile, dest: &Path) -> Result<(), HostError> {
-        let placed = self.store.place(file.blob, dest, 0o600);
+        let place = || self.store.place(file.blob, dest, 0o600);
+        let placed = match place() {
+            Err(ReadError::Io { source, .. })
+                if filch_disk::is_full(&source) && self.store.ask_for_room(file.len) =>
+            {
+                place()
+            }
+            placed => placed,
+        };
         placed.map_err(|e| self.unread(file.blob, &e, format!("{}: {e}", file.path)))?;
         // The umask of this process must not matter.
         std::fs::set_permissions(dest, Permissions::from_mode(file.mode.bits()))
             .map_err(|e| HostError::Io(format!("{}: {e}", file.path)))
+    }
+
+    fn lacked_room(&self) {
+        // Nobody knows what the task needs. The next attempt finds twice as much.
+        self.store.ask_for_room(self.store.usage().free.saturating_mul(2));
     }
 
     fn path(&self, blob: BlobId) -> Result<Option<PathBuf>, HostError> {

@@ -93,7 +93,8 @@ impl Jobs {
                     if e.missing.is_some() {
                         me.tools.held.lack(job, e.to_string());
                     }
-                    me.tools.inbox.push(Input::ClosureFailed(job, e.to_string()));
+                    let (why, full) = (e.to_string(), e.kind == Kind::Full);
+                    me.tools.inbox.push(Input::ClosureFailed { job, why, full });
                 }
             }
         });
@@ -149,7 +150,9 @@ impl Jobs {
 
     fn full(&self, e: &TransferError) {
         if e.kind == Kind::Full {
-            self.tools.inbox.push(Input::DiskFull);
+            let store = &self.holder.store;
+            let tasks_fit = store.usage().free >= 2 * store.reserve();
+            self.tools.inbox.push(Input::DiskFull { tasks_fit });
         }
     }
 

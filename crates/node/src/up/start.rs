@@ -2,7 +2,7 @@
 
 use std::mem::take;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use filch_core::Node;
 use filch_net::{Members, Net, NetConfig, NetEvent};
@@ -37,10 +37,10 @@ use crate::process::rlimits;
 use crate::process::shutdown::Down;
 use crate::process::stats::Stats;
 use crate::store::data_dir::{self, DataDir};
-use crate::store::lent_inputs;
 use crate::store::result_batches::Packs;
 use crate::store::retention::Keeper;
 use crate::store::scrub::{self, Scrub};
+use crate::store::{lent_inputs, sweep};
 use crate::tasks::failures::Reasons;
 use crate::tasks::live_output::Live;
 use crate::tools::Tools;
@@ -48,10 +48,6 @@ use crate::transfer::facts::Facts;
 use crate::transfer::jobs::Jobs;
 use crate::transfer::stage::Stager;
 use crate::transfer::{Fetcher, OverNetwork, Server};
-
-/// Time between two sweeps of blobs that no job needs. Such a blob stays for one to two of these
-/// periods.
-const SWEEP: Duration = Duration::from_secs(3600);
 
 /// Puts together what most parts of the node use.
 fn tools(
@@ -217,7 +213,7 @@ fn start_keeper(
     let keeper = Keeper::new(tools.clone(), deliveries.clone(), config.keep)?;
     let (maker, runtime) = (Arc::downgrade(&keeper), tools.runtime.clone());
     tools.store.on_full(Box::new(move |want| {
-        maker.upgrade().is_some_and(|keeper| runtime.block_on(keeper.make_room(want)))
+        maker.upgrade().is_some_and(|keeper| runtime.block_on(keeper.needs(want)))
     }));
     tokio::spawn(keeper.clone().run());
     Ok(keeper)
@@ -229,7 +225,7 @@ fn start_upkeep(config: &Config, tools: &Arc<Tools>) -> Result<(), UpError> {
         let note = tools.reader.meta(scrub::KEY)?;
         tokio::spawn(Scrub { tools: tools.clone(), period }.run(note));
     }
-    tokio::spawn(sweep(tools.clone()));
+    tokio::spawn(sweep::watch(tools.clone()));
     tokio::spawn(lent_inputs::watch(tools.clone()));
     Ok(())
 }
@@ -274,19 +270,6 @@ async fn start_net(
     }
     net.listen = config.listen.clone();
     Ok(filch_net::start(net).await?)
-}
-
-/// Removes blobs that no job needs and notes the time, once in each `SWEEP`.
-async fn sweep(tools: Arc<Tools>) {
-    while tokio::time::timeout(SWEEP, tools.ending.cancelled()).await.is_err() {
-        tools.passed.note(&tools.disk);
-        let store = tools.store.clone();
-        match tokio::task::spawn_blocking(move || store.sweep()).await {
-            Ok(Ok(bytes)) => tracing::info!(bytes, "swept blobs that no job needs"),
-            Ok(Err(e)) => tracing::warn!(%e, "blobs that no job needs cannot be swept"),
-            Err(_) => return,
-        }
-    }
 }
 
 fn serve(

@@ -119,9 +119,7 @@ pub async fn a_damaged_blob_index_is_made_again() {
         let store = blobs_of(dir.path()).await;
         assert_eq!(store.rebuilt(), None);
         let before = store.usage().blobs;
-        for _ in 0..3 {
-            store.sweep().unwrap();
-        }
+        store.sweep(0).unwrap();
         assert_eq!(store.usage().blobs, before);
     }
 }

@@ -21,7 +21,7 @@ const MAX_STARVED: u32 = 5;
 impl Job {
     /// Handles a closure that could not be had. Returns whether the job is to be forgotten: its submitter lacks an input, and
     /// nothing was promised.
-    pub fn on_closure_failed(&mut self, why: &str, cx: &mut Cx) -> bool {
+    pub fn on_closure_failed(&mut self, why: &str, full: bool, cx: &mut Cx) -> bool {
         tracing::debug!(job = ?self.id, why, "the inputs could not be had");
         self.replication.fetching = false;
         self.replication.starved = self.replication.starved.saturating_add(1);
@@ -29,10 +29,8 @@ impl Job {
             self.manifest.owner == cx.me && !self.replication.held() && !self.facts.recorded();
         // A job that is on disk may have results and pins already: forgetting it could make a second value final (S5).
         if let Some(s) = self.replication.submission.take_if(|_| own) {
-            let want = self.manifest.k;
-            for c in s.clients {
-                cx.refuse_client(c, ClientError::Copies { have: 0, want, why: why.to_owned() });
-            }
+            let error = if full { ClientError::DiskFull } else { ClientError::InputMissing };
+            s.clients.into_iter().for_each(|c| cx.refuse_client(c, error(why.to_owned())));
             return true;
         }
         let again = self.closure_pause(cx);
