@@ -5,7 +5,7 @@ use filch_types::{JobId, Resources};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-use crate::{Counts, Delay, ExcludedNode, JobState, NodeRef, Trouble};
+use crate::{Counts, Delay, ExcludedNode, JobState, NodeFault, NodeRef};
 
 /// The answer to `GET /v1/jobs/{id}/explain`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
@@ -21,7 +21,7 @@ pub struct Explanation {
     pub waits: Vec<Wait>,
     /// A problem on the nodes that try the job's tasks, if there is one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub trouble: Option<Trouble>,
+    pub trouble: Option<NodeFault>,
     /// Nodes that get no tasks of the job for now because all their tasks failed.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub excluded: Vec<ExcludedNode>,
@@ -90,7 +90,7 @@ pub enum WaitsFor {
     /// A node that can run the job.
     Offer {
         /// Ability that no node has: `command`, `handler:NAME`, `divisible:NAME`.
-        ability: String,
+        capability: String,
     },
     /// Room on the disk of a node. `trouble` says which one.
     Disk,

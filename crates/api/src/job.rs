@@ -338,7 +338,7 @@ pub struct JobDetail {
     pub delay: Option<Delay>,
     /// A problem on the nodes that try the job's tasks, if there is one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub trouble: Option<Trouble>,
+    pub trouble: Option<NodeFault>,
     /// Nodes that get no tasks of the job for now because all their tasks failed.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub excluded: Vec<ExcludedNode>,
@@ -347,7 +347,7 @@ pub struct JobDetail {
 /// Describes tasks that are tried again, because a node could not run them or could not keep their
 /// output.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-pub struct Trouble {
+pub struct NodeFault {
     /// Index of one of these tasks in the job. Absent if they did not start.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub task: Option<u32>,

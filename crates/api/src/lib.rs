@@ -35,9 +35,9 @@ pub use files::{
 };
 pub use job::{
     Awaited, CallsRequest, Counts, Delay, Delivery, DownAnswer, DownRequest, ExcludedNode,
-    FetchLine, FetchRequest, JobDetail, JobList, JobSummary, Missing, MissingCopy, Prunable,
-    PruneList, Removed, RetryRequest, RevokeAnswer, Role, Spared, SubmitLine, SubmitRequest,
-    TaskPage, TaskRow, TaskState, Trouble,
+    FetchLine, FetchRequest, JobDetail, JobList, JobSummary, Missing, MissingCopy, NodeFault,
+    Prunable, PruneList, Removed, RetryRequest, RevokeAnswer, Role, Spared, SubmitLine,
+    SubmitRequest, TaskPage, TaskRow, TaskState,
 };
 pub use node::{
     Disk, ExcludedFrom, ForgetRequest, Forgotten, Member, MemberList, MemberState, NodeInfo,

@@ -5,7 +5,7 @@ use filch_types::activity::{self, SlotTask, Stretch};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-use crate::{JobSummary, Member, NodeRef, TaskState, Trouble, Used, Wait};
+use crate::{JobSummary, Member, NodeFault, NodeRef, TaskState, Used, Wait};
 
 /// A line of `GET /v1/overview`.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, ToSchema)]
@@ -64,7 +64,7 @@ pub struct JobNow {
     pub left_ms: Option<u64>,
     /// A problem on the nodes that try the job's tasks, if there is one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub trouble: Option<Trouble>,
+    pub trouble: Option<NodeFault>,
     /// Why tasks wait, most tasks first. Only for a job of which no task runs.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub waits: Vec<Wait>,

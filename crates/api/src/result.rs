@@ -7,8 +7,8 @@ use utoipa::ToSchema;
 
 use crate::usage::Used;
 use crate::{
-    Counts, Delay, Delivery, ExcludedNode, JobState, NodeRef, Problem, TaskCause, TaskState,
-    Trouble,
+    Counts, Delay, Delivery, ExcludedNode, JobState, NodeFault, NodeRef, Problem, TaskCause,
+    TaskState,
 };
 
 /// Bytes: as text if they are UTF-8, as base64 otherwise, or as the id of a blob if there are many.
@@ -217,7 +217,7 @@ pub enum ResultLine {
         delay: Option<Delay>,
         /// A problem on the nodes that try the job's tasks, if there is one.
         #[serde(default, skip_serializing_if = "Option::is_none")]
-        trouble: Option<Trouble>,
+        trouble: Option<NodeFault>,
         /// Nodes that get no tasks of the job for now because all their tasks failed.
         #[serde(default, skip_serializing_if = "Vec::is_empty")]
         excluded: Vec<ExcludedNode>,

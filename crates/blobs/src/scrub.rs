@@ -61,7 +61,7 @@ pub struct Scrubbed {
 }
 
 /// The result of checking one blob.
-enum Look {
+enum Checked {
     Good,
     /// The budget was used up at this position.
     Until(u64),
@@ -92,7 +92,7 @@ impl BlobStore {
             let before = done.bytes;
             let looked = self.inner.look(id, &entry, offset, budget - spent, &mut done.bytes);
             spent += (done.bytes - before).max(LEAST);
-            if let Ok(Look::Until(offset)) = looked {
+            if let Ok(Checked::Until(offset)) = looked {
                 done.next = Some(ScrubCursor { blob: id, offset });
                 continue;
             }
@@ -121,13 +121,13 @@ impl Inner {
         offset: u64,
         most: u64,
         bytes: &mut u64,
-    ) -> Result<Look, ReadError> {
+    ) -> Result<Checked, ReadError> {
         match entry.place {
             Place::Packed { pack, offset } => {
                 let path = self.layout.pack(pack);
                 forget(&path, offset, entry.len);
                 *bytes += entry.len;
-                let read = self.read_packed(id, entry).map(|_| Look::Good);
+                let read = self.read_packed(id, entry).map(|_| Checked::Good);
                 forget(&path, offset, entry.len);
                 read
             }
@@ -150,7 +150,7 @@ impl Inner {
         from: u64,
         most: u64,
         bytes: &mut u64,
-    ) -> Result<Look, ReadError> {
+    ) -> Result<Checked, ReadError> {
         let mut pieces = Pieces::open(self, id, *entry, from..entry.len)?;
         let mut at = from;
         while let Some((step, leaf)) = pieces.next(self)? {
@@ -158,11 +158,11 @@ impl Inner {
                 at += leaf.len() as u64;
                 *bytes += leaf.len() as u64;
                 if at - from >= most && at < entry.len {
-                    return Ok(Look::Until(at));
+                    return Ok(Checked::Until(at));
                 }
             }
         }
-        Ok(Look::Good)
+        Ok(Checked::Good)
     }
 }
 

@@ -21,7 +21,7 @@ fn stages(w: &mut World) -> (JobId, JobId) {
     let second = w.submit(5, JobSpec { after: vec![first], ..spec(4) });
     w.pass_ms(1_000);
     assert!(w.launched.iter().all(|(_, l)| l.job == first), "nothing of the second starts");
-    assert_eq!((seen(w, second).counts.waiting, seen(w, second).state), (4, JobState::Active));
+    assert_eq!((seen(w, second).counts.blocked, seen(w, second).state), (4, JobState::Active));
     (first, second)
 }
 

@@ -17,14 +17,14 @@ use crate::host::Host;
 pub(crate) const LONG: u64 = 1024 * 1024;
 
 /// Complete output of a task to stdout or stderr.
-pub(crate) enum Printed<'a> {
+pub(crate) enum CapturedOutput<'a> {
     /// Short output.
     Bytes(Vec<u8>),
     /// Long output: the whole file, which may be moved away.
     File(&'a Path),
 }
 
-impl Printed<'_> {
+impl CapturedOutput<'_> {
     /// Reads `len` bytes, at most `LONG`. Bytes that are missing because the task has shortened its
     /// own output are zero.
     pub(crate) fn read(file: &File, mut from: u64, len: u64) -> io::Result<Self> {
@@ -48,9 +48,9 @@ impl Printed<'_> {
     pub(crate) fn keep(self, host: &dyn Host, output: &TaskOutput) -> Result<Stream, Fault> {
         let inline = collect::inline_left(output);
         let kept = match self {
-            Printed::Bytes(bytes) if bytes.len() <= inline => Content::Inline(bytes),
-            Printed::Bytes(bytes) => host.keep_bytes(bytes, inline)?,
-            Printed::File(path) => host.keep(path, inline)?,
+            CapturedOutput::Bytes(bytes) if bytes.len() <= inline => Content::Inline(bytes),
+            CapturedOutput::Bytes(bytes) => host.keep_bytes(bytes, inline)?,
+            CapturedOutput::File(path) => host.keep(path, inline)?,
         };
         Ok(Stream { total: kept.len(), kept })
     }

@@ -16,7 +16,7 @@ const OPTIONS: MatchOptions = MatchOptions {
 };
 
 /// Component of a pattern.
-enum Part {
+enum Component {
     Name(Name),
     /// `**`.
     Any,
@@ -24,7 +24,7 @@ enum Part {
 
 /// A pattern for paths in a task's directory.
 pub(crate) struct Pattern {
-    parts: Vec<Part>,
+    parts: Vec<Component>,
     /// Path that matches literally, for a file whose name contains wildcards.
     literal: String,
 }
@@ -33,8 +33,8 @@ impl Pattern {
     /// Parses a pattern. An invalid one matches only a file with exactly this name.
     pub(crate) fn new(pattern: &str, literal: &str) -> Self {
         let part = |text: &str| match text {
-            "**" => Ok(Part::Any),
-            _ => Name::new(text).map(Part::Name),
+            "**" => Ok(Component::Any),
+            _ => Name::new(text).map(Component::Name),
         };
         let parts = pattern.split('/').map(part).collect::<Result<_, _>>().unwrap_or_default();
         Self { parts, literal: literal.to_owned() }
@@ -62,15 +62,15 @@ impl Pattern {
     }
 }
 
-fn look(parts: &[Part], names: &[&str]) -> Pick {
+fn look(parts: &[Component], names: &[&str]) -> Pick {
     match (parts.split_first(), names.split_first()) {
         (None, None) => Pick::Take,
         (None, Some(_)) => Pick::Skip,
         (Some(_), None) => Pick::Enter,
-        (Some((Part::Name(part), parts)), Some((name, names))) => {
+        (Some((Component::Name(part), parts)), Some((name, names))) => {
             if part.matches_with(name, OPTIONS) { look(parts, names) } else { Pick::Skip }
         }
-        (Some((Part::Any, rest)), Some((name, behind))) => {
+        (Some((Component::Any, rest)), Some((name, behind))) => {
             let here = if rest.is_empty() { Pick::Take } else { look(rest, names) };
             // As in a shell, hidden directories are not searched.
             if name.starts_with('.') { here } else { here.max(look(parts, behind)) }

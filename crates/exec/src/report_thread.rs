@@ -28,12 +28,12 @@ struct Bag {
 }
 
 #[derive(Default)]
-pub(crate) struct Courier {
+pub(crate) struct ReportThread {
     bag: Mutex<Bag>,
     wake: Condvar,
 }
 
-impl Courier {
+impl ReportThread {
     /// Announces that a slot has results that may have to wait for a long task.
     pub(crate) fn arm(&self) {
         let mut bag = lock(&self.bag);
@@ -42,7 +42,7 @@ impl Courier {
             self.wake.notify_one();
         }
     }
-    /// Sends a report soon, from the courier's thread.
+    /// Sends a report soon, from this thread.
     pub(crate) fn send(&self, report: Report) {
         lock(&self.bag).reports.push(report);
         self.wake.notify_one();
@@ -73,7 +73,7 @@ impl Courier {
             drop(bag);
             reports.into_iter().for_each(sink);
             let now = Instant::now();
-            let waiting = slots.iter().filter(|s| lock(&s.outbox).flush_due(now, sink)).count();
+            let waiting = slots.iter().filter(|s| lock(&s.results).flush_due(now, sink)).count();
             if closing {
                 return;
             }

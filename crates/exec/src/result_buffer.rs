@@ -20,7 +20,7 @@ pub(crate) type Sink = Box<dyn Fn(Report) + Send + Sync>;
 /// The results of one slot's batch that were not reported yet. Reports are sent under its lock, so
 /// they keep their order.
 #[derive(Default)]
-pub(crate) struct Outbox {
+pub(crate) struct ResultBuffer {
     launch: u64,
     runs: Vec<ResultRun>,
     /// Time of the last run in nanoseconds, because the microseconds of single no-ops would all be
@@ -30,7 +30,7 @@ pub(crate) struct Outbox {
     since: Option<Instant>,
 }
 
-impl Outbox {
+impl ResultBuffer {
     /// Adds a result that took the time `took`. Returns true if it is the first waiting one, so
     /// that somebody must send it in time.
     pub(crate) fn push(
@@ -127,7 +127,7 @@ mod tests {
         let seen = Arc::new(Mutex::new(Vec::new()));
         let to = seen.clone();
         let sink: Sink = Box::new(move |r| to.lock().unwrap().push(r));
-        let mut out = Outbox::default();
+        let mut out = ResultBuffer::default();
         let now = Instant::now();
         let took = Duration::from_nanos(400);
         assert!(out.push(7, ok(0), took, now, &sink));

@@ -11,8 +11,8 @@ use crate::batch::{Batch, LiveStream, Running};
 use crate::command::link::Stopper;
 use crate::control::{Live, LiveFile};
 use crate::lock::lock;
-use crate::result_buffer::Outbox;
-use crate::slot_history::Track;
+use crate::result_buffer::ResultBuffer;
+use crate::slot_history::SlotHistory;
 use crate::stopped::Stopped;
 use crate::times::{GroupKey, Times};
 
@@ -93,8 +93,8 @@ pub(crate) enum Next {
 /// The shared state of a slot.
 pub(crate) struct Slot {
     pub(crate) number: u16,
-    pub(crate) outbox: Mutex<Outbox>,
-    pub(crate) track: Mutex<Track>,
+    pub(crate) results: Mutex<ResultBuffer>,
+    pub(crate) history: Mutex<SlotHistory>,
     pub(crate) stopped_output: Mutex<Stopped>,
     inner: Mutex<Inner>,
     wake: Condvar,
@@ -108,8 +108,8 @@ impl Slot {
     pub(crate) fn new(number: u16) -> Self {
         Self {
             number,
-            outbox: Mutex::default(),
-            track: Mutex::default(),
+            results: Mutex::default(),
+            history: Mutex::default(),
             stopped_output: Mutex::default(),
             inner: Mutex::default(),
             wake: Condvar::new(),

@@ -12,9 +12,9 @@ const KEPT: usize = 120;
 
 /// Stretches of one slot, oldest first: tasks of one job that ran one after another.
 #[derive(Debug, Default)]
-pub(crate) struct Track(VecDeque<Stretch>);
+pub(crate) struct SlotHistory(VecDeque<Stretch>);
 
-impl Track {
+impl SlotHistory {
     /// Adds a task that ended. Short tasks of the same job become one stretch.
     pub(crate) fn add(&mut self, task: Stretch) {
         if let Some(last) = self.0.back_mut()
@@ -51,8 +51,8 @@ mod tests {
 
     #[test]
     fn short_tasks_join_and_long_ones_stand_alone() {
-        let mut track = Track::default();
-        let add = |track: &mut Track, job: u8, from, to, failed| {
+        let mut track = SlotHistory::default();
+        let add = |track: &mut SlotHistory, job: u8, from, to, failed| {
             let job = JobId([job; 32]);
             track.add(Stretch { slot: 0, job, task: 0, tasks: 1, failed, from, to });
         };

@@ -135,14 +135,14 @@ impl HandshakeError {
 
 /// The state that a handshake needs.
 #[derive(Clone)]
-pub(crate) struct Gate {
+pub(crate) struct HandshakeState {
     pub own: NodeId,
     pub key: ClusterKey,
     pub members: Arc<Members>,
     pub limit: Duration,
 }
 
-impl Gate {
+impl HandshakeState {
     /// Proves this node's membership and verifies the peer's, within the time limit.
     pub async fn pass<S>(&self, io: &mut S, role: Role, peer: NodeId) -> Result<(), HandshakeError>
     where
@@ -254,9 +254,14 @@ mod tests {
     const A: NodeId = NodeId([1; 32]);
     const B: NodeId = NodeId([2; 32]);
 
-    fn gate(own: NodeId, key: u8) -> Gate {
+    fn gate(own: NodeId, key: u8) -> HandshakeState {
         let members = Arc::new(Members::open(&[0; 32]));
-        Gate { own, key: ClusterKey::new(&[key; 32]), members, limit: Duration::from_secs(5) }
+        HandshakeState {
+            own,
+            key: ClusterKey::new(&[key; 32]),
+            members,
+            limit: Duration::from_secs(5),
+        }
     }
 
     #[tokio::test]
@@ -276,8 +281,8 @@ mod tests {
     }
 
     async fn meet(
-        a: Gate,
-        b: Gate,
+        a: HandshakeState,
+        b: HandshakeState,
         b_as_seen: NodeId,
     ) -> (Result<(), HandshakeError>, Result<(), HandshakeError>) {
         let (x, y) = tokio::io::duplex(8192);

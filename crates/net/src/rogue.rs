@@ -14,7 +14,7 @@ use tokio::sync::mpsc::Receiver;
 
 use crate::behaviour::{MESSAGES, REQUESTS};
 use crate::counters::Counters;
-use crate::membership::{ClusterKey, Gate};
+use crate::membership::{ClusterKey, HandshakeState};
 use crate::{Command, Net, NetConfig, NetEvent, NetLimits, address, start, transport};
 
 const KEY: [u8; 32] = [3; 32];
@@ -33,7 +33,7 @@ impl Rogue {
         let own = keypair.public().to_peer_id();
         let id = address::node_id(&own).unwrap();
         let members = std::sync::Arc::new(crate::Members::open(&[9; 32]));
-        let gate = Gate { own: id, key: ClusterKey::new(&KEY), members, limit: LIMIT };
+        let gate = HandshakeState { own: id, key: ClusterKey::new(&KEY), members, limit: LIMIT };
         let limits = NetLimits::default();
         let transport =
             transport::build(&keypair, gate, &limits, Arc::new(Counters::default())).unwrap();

@@ -18,7 +18,7 @@ use crate::config::{NetConfig, NetError};
 use crate::counters::Counters;
 use crate::driver::{Driver, Inbound};
 use crate::handle::{Net, NetEvent, Shared};
-use crate::membership::{ClusterKey, Gate};
+use crate::membership::{ClusterKey, HandshakeState};
 use crate::messages;
 use crate::streams::{self, BlobStream, Opener, Permits};
 use crate::transport;
@@ -104,7 +104,7 @@ fn build_swarm(
 ) -> Result<Swarm<Behaviour>, NetError> {
     let key = ClusterKey::new(&config.cluster_key);
     let members = config.members.clone();
-    let gate = Gate { own, key, members, limit: config.limits.handshake };
+    let gate = HandshakeState { own, key, members, limit: config.limits.handshake };
     let transport = transport::build(keypair, gate, &config.limits, counters)?;
     let behaviour = Behaviour::new(keypair, config)?;
     let swarm_config = swarm::Config::with_tokio_executor().with_idle_connection_timeout(IDLE);

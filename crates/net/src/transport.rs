@@ -27,12 +27,12 @@ use crate::address::{node_id, tcp_socket};
 use crate::admission::{Admission, Source};
 use crate::config::{NetError, NetLimits};
 use crate::counters::Counters;
-use crate::membership::{Gate, HandshakeError, Role};
+use crate::membership::{HandshakeError, HandshakeState, Role};
 use crate::mux::Yamux;
 
 pub(crate) fn build(
     keypair: &Keypair,
-    gate: Gate,
+    gate: HandshakeState,
     limits: &NetLimits,
     counters: Arc<Counters>,
 ) -> Result<Boxed<(PeerId, StreamMuxerBox)>, NetError> {
@@ -109,7 +109,7 @@ impl<O: 'static> Transport for Guarded<O> {
 #[derive(Clone)]
 struct Secure {
     noise: noise::Config,
-    gate: Gate,
+    gate: HandshakeState,
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -172,7 +172,7 @@ fn buffered<C: AsyncRead>(socket: C) -> BufReader<C> {
 }
 
 async fn pass<S>(
-    gate: &Gate,
+    gate: &HandshakeState,
     peer: PeerId,
     mut io: S,
     role: Role,

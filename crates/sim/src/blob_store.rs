@@ -55,7 +55,7 @@ pub struct Partial {
 
 /// The blobs of one node.
 #[derive(Clone, Debug, Default)]
-pub struct Shelf {
+pub struct BlobStore {
     blobs: BTreeMap<BlobId, Blob>,
     wanted: BTreeMap<JobId, BTreeSet<BlobId>>,
     partial: BTreeMap<BlobId, Partial>,
@@ -65,7 +65,7 @@ pub struct Shelf {
     dropped: BTreeSet<BlobId>,
 }
 
-impl Shelf {
+impl BlobStore {
     /// Stores a blob for a job. It is durable at once or after `sync`.
     pub fn put(&mut self, job: JobId, id: BlobId, len: u64, durable: bool) {
         self.put_bytes(job, id, len, Print::of(id), durable);
@@ -187,23 +187,23 @@ mod tests {
     #[test]
     fn rot_is_silent_until_somebody_reads() {
         let (job, id) = (JobId::default(), BlobId::of(b"x"));
-        let mut shelf = Shelf::default();
-        shelf.put(job, id, 10, true);
-        assert_eq!(shelf.read(id), Read::Bytes(Print::of(id)));
-        assert!(shelf.rot(id) && !shelf.rot(id));
-        assert!(shelf.has(id) && !shelf.intact(id) && !shelf.durable(id));
-        assert_eq!((shelf.read(id), shelf.read(id)), (Read::Damaged, Read::Absent));
+        let mut blob_store = BlobStore::default();
+        blob_store.put(job, id, 10, true);
+        assert_eq!(blob_store.read(id), Read::Bytes(Print::of(id)));
+        assert!(blob_store.rot(id) && !blob_store.rot(id));
+        assert!(blob_store.has(id) && !blob_store.intact(id) && !blob_store.durable(id));
+        assert_eq!((blob_store.read(id), blob_store.read(id)), (Read::Damaged, Read::Absent));
     }
 
     #[test]
     fn a_crash_may_tear_what_was_on_its_way() {
         let (job, id) = (JobId::default(), BlobId::of(b"x"));
-        let mut shelf = Shelf::default();
-        shelf.interrupt(id, 6);
-        shelf.interrupt(id, 4);
-        shelf.crash(|| true);
-        assert_eq!(shelf.partial(id), Some(Partial { len: 6, torn: true }));
-        shelf.put(job, id, 10, false);
-        assert_eq!(shelf.partial(id), None);
+        let mut blob_store = BlobStore::default();
+        blob_store.interrupt(id, 6);
+        blob_store.interrupt(id, 4);
+        blob_store.crash(|| true);
+        assert_eq!(blob_store.partial(id), Some(Partial { len: 6, torn: true }));
+        blob_store.put(job, id, 10, false);
+        assert_eq!(blob_store.partial(id), None);
     }
 }

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 
 use filch_types::{BlobRef, FactId, JobId, StoreId};
 
-use crate::blob_store::Shelf;
+use crate::blob_store::BlobStore;
 use crate::clock::Clock;
 use crate::disk::Disk;
 use crate::fault::{DiskAfter, Fault, Planned};
@@ -83,10 +83,10 @@ impl World {
         }
         for BlobRef { id: blob, len } in under_way {
             let came = self.streams.blobs.below(len.max(1));
-            self.hosts[h].shelf.interrupt(blob, came);
+            self.hosts[h].blob_store.interrupt(blob, came);
         }
         let mut dice = self.streams.disk.clone();
-        self.hosts[h].shelf.crash(|| dice.one_in(2));
+        self.hosts[h].blob_store.crash(|| dice.one_in(2));
         self.streams.disk = dice;
         self.history.forgetful |= disk != DiskAfter::Kept;
         self.lose_disk(h, disk);
@@ -121,7 +121,7 @@ impl World {
                 let store = StoreId(self.streams.churn.bytes());
                 let host = &mut self.hosts[h];
                 host.disk = Disk { full: host.disk.full, slow: host.disk.slow, ..Disk::default() };
-                host.shelf = Shelf::default();
+                host.blob_store = BlobStore::default();
                 host.store = store;
                 host.boot = 0;
                 host.rotten.clear();

@@ -118,7 +118,7 @@ impl World {
             given.unwrap_or_else(|| load::spec(self.options.seed, plan, &job, &mut self.known));
         for filch_types::BlobRef { id: blob, len } in blobs {
             // The client stores its files before it submits.
-            self.hosts[h].shelf.put(pending(plan), blob, len, false);
+            self.hosts[h].blob_store.put(pending(plan), blob, len, false);
         }
         let client = self.call(h, Purpose::Submit(plan));
         let now_ms = EPOCH_MS + self.now / 1000;
@@ -182,7 +182,7 @@ impl World {
         match (call.purpose, reply) {
             (Purpose::Submit(plan), Reply::Accepted { job, holders }) => {
                 self.submitted(h, call, job);
-                self.hosts[h].shelf.release(pending(plan));
+                self.hosts[h].blob_store.release(pending(plan));
                 self.clients.jobs.entry(plan).or_default().accepted = true;
                 self.history.accepted.entry(job).or_insert(Accepted { at: self.now, holders });
                 for action in 0..self.options.jobs[plan].then.len() {
@@ -234,7 +234,7 @@ impl World {
         self.clients.jobs.entry(plan).or_default().job = Some(job);
         if let Some(info) = self.info(job) {
             for filch_types::BlobRef { id: blob, .. } in &info.closure {
-                self.hosts[h].shelf.retain(job, *blob);
+                self.hosts[h].blob_store.retain(job, *blob);
             }
         }
     }

@@ -3,7 +3,7 @@
 use filch_core::Input;
 use filch_types::{BlobId, BlobRef, FactBody, FactId, JobId};
 
-use crate::blob_store::{Print, Read, Shelf};
+use crate::blob_store::{BlobStore, Print, Read};
 use crate::world::{Do, World};
 
 impl World {
@@ -31,7 +31,7 @@ impl World {
         let blobs: Vec<_> =
             self.info(job).map(|i| i.closure.iter().map(|b| b.id).collect()).unwrap_or_default();
         let Some(blob) = self.streams.churn.pick(&blobs) else { return false };
-        if !self.hosts[h].shelf.durable(blob) || !self.hosts[h].shelf.rot(blob) {
+        if !self.hosts[h].blob_store.durable(blob) || !self.hosts[h].blob_store.rot(blob) {
             return false;
         }
         self.note(|| format!("blob {blob:?} of {job:?} rots at n{h}"));
@@ -71,7 +71,11 @@ impl World {
         let Some((job, fact, blob)) = self.streams.churn.pick(&found) else { return false };
         let shared = self.known.facts.iter().any(|(f, i)| *f != fact && i.closure.contains(&blob));
         let input = self.known.jobs.values().any(|i| i.closure.iter().any(|b| b.id == blob));
-        if shared || input || !self.hosts[h].shelf.durable(blob) || !self.hosts[h].shelf.rot(blob) {
+        if shared
+            || input
+            || !self.hosts[h].blob_store.durable(blob)
+            || !self.hosts[h].blob_store.rot(blob)
+        {
             return false;
         }
         self.note(|| format!("blob {blob:?} of {fact:?} of {job:?} rots at n{h}"));
@@ -84,7 +88,7 @@ impl World {
     /// Records that a fact on this disk names damaged blobs, which nobody has noticed yet.
     pub(crate) fn decays(&mut self, h: usize, job: JobId, fact: &FactId) {
         let Some(info) = self.known.facts.get(fact).cloned() else { return };
-        if info.closure.iter().any(|b| self.hosts[h].shelf.rotted(*b)) {
+        if info.closure.iter().any(|b| self.hosts[h].blob_store.rotted(*b)) {
             // The fact may be in the list already, from an earlier process.
             self.hosts[h].decayed.insert(*fact);
             let delay = self.streams.rows.between(1_000, 10_000_000);
@@ -101,7 +105,7 @@ impl World {
         keeps
             && !host.frozen
             && host.disk.image.has_sound_fact(job, fact)
-            && blobs.is_some_and(|b| b.iter().all(|b| host.shelf.durable(*b)))
+            && blobs.is_some_and(|b| b.iter().all(|b| host.blob_store.durable(*b)))
     }
 
     /// Adds nodes to the core so that for every fact with damaged blobs one of them has intact
@@ -139,7 +143,7 @@ impl World {
     pub(crate) fn scrub(&mut self, h: usize, job: JobId) {
         let blobs = self.info(job).map(|i| i.closure.clone()).unwrap_or_default();
         for BlobRef { id: blob, .. } in blobs {
-            if self.hosts[h].shelf.read(blob) == Read::Damaged {
+            if self.hosts[h].blob_store.read(blob) == Read::Damaged {
                 self.hosts[h].rotten.insert(job);
             }
         }
@@ -160,9 +164,11 @@ impl World {
             else {
                 continue;
             };
-            let gone = |b: &BlobId, shelf: &mut Shelf| shelf.read(*b) != Read::Bytes(Print::of(*b));
-            let shelf = &mut self.hosts[h].shelf;
-            let blobs: Vec<_> = info.fact.closure().filter(|b| gone(&b.id, shelf)).collect();
+            let gone = |b: &BlobId, blob_store: &mut BlobStore| {
+                blob_store.read(*b) != Read::Bytes(Print::of(*b))
+            };
+            let blob_store = &mut self.hosts[h].blob_store;
+            let blobs: Vec<_> = info.fact.closure().filter(|b| gone(&b.id, blob_store)).collect();
             // The blobs are dropped in any case. The core is told only if it has a fact that names
             // them.
             if !blobs.is_empty() && self.hosts[h].disk.image.has_fact(job, &id) {
@@ -179,7 +185,10 @@ impl World {
     pub(crate) fn misses_results(&mut self, h: usize) {
         let host = &self.hosts[h];
         let here = |f: &FactId| {
-            self.known.facts.get(f).is_none_or(|i| i.closure.iter().all(|b| host.shelf.durable(*b)))
+            self.known
+                .facts
+                .get(f)
+                .is_none_or(|i| i.closure.iter().all(|b| host.blob_store.durable(*b)))
         };
         // A helper also has the blobs of its own results until they are delivered.
         let kept = host
@@ -194,7 +203,8 @@ impl World {
 
     pub(crate) fn scrub_after_start(&mut self, h: usize) {
         let host = &self.hosts[h];
-        let named = |k: &crate::disk::Kept| host.decayed.iter().any(|f| k.facts.contains_key(f));
+        let named =
+            |k: &crate::disk::JobRecords| host.decayed.iter().any(|f| k.facts.contains_key(f));
         let jobs: Vec<JobId> =
             host.disk.image.jobs.iter().filter(|(_, k)| named(k)).map(|(j, _)| *j).collect();
         for job in jobs {

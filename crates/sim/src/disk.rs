@@ -12,7 +12,7 @@ use crate::rng::Dice;
 
 /// The durable records of one job.
 #[derive(Clone, Debug, Default)]
-pub struct Kept {
+pub struct JobRecords {
     pub manifest: Option<Arc<SignedManifest>>,
     /// True if `Record::Held` was committed.
     pub held: bool,
@@ -30,7 +30,7 @@ pub struct Kept {
 /// All durable records of a ledger, as `filch-ledger` promises to replay them.
 #[derive(Clone, Debug, Default)]
 pub struct Image {
-    pub jobs: BTreeMap<JobId, Kept>,
+    pub jobs: BTreeMap<JobId, JobRecords>,
 }
 
 impl Image {
@@ -60,7 +60,7 @@ impl Image {
             }
             Record::Round(_, round) => kept.round = kept.round.max(*round),
             Record::Forget(_, f) => {
-                *kept = Kept { tombstone: Some(Arc::new(f.clone())), ..Kept::default() }
+                *kept = JobRecords { tombstone: Some(Arc::new(f.clone())), ..JobRecords::default() }
             }
             Record::Drop(_) => {}
         }

@@ -227,7 +227,7 @@ impl World {
         }
         let (id, len) = (BlobId::of(&bytes), bytes.len() as u64);
         self.known.parts.insert(id, bytes);
-        self.hosts[h].shelf.put(job, id, len, false);
+        self.hosts[h].blob_store.put(job, id, len, false);
         Content::Blob(BlobRef { id, len })
     }
 

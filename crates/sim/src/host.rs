@@ -6,7 +6,7 @@ use filch_core::{Input, Launch, LaunchId, Node};
 use filch_types::wire::Unfinished;
 use filch_types::{BlobId, JobId, MachineId, NodeId, Outcome, ResultRun, StoreId};
 
-use crate::blob_store::{Print, Shelf};
+use crate::blob_store::{BlobStore, Print};
 use crate::clock::Clock;
 use crate::disk::Disk;
 use crate::options::NodeOptions;
@@ -175,7 +175,7 @@ pub struct Host {
     pub backlog: VecDeque<Input>,
     pub disk: Disk,
     /// The blobs.
-    pub shelf: Shelf,
+    pub blob_store: BlobStore,
     pub slots: Vec<Slot>,
     /// While above 0, no task can be started.
     pub sick: u32,

@@ -59,7 +59,6 @@ pub mod divide;
 #[warn(missing_docs)]
 pub mod fault;
 mod fed;
-mod finders;
 pub mod history;
 pub mod host;
 mod hostile;

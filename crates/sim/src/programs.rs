@@ -156,7 +156,7 @@ impl World {
     pub(crate) fn read_blob(&self, id: BlobId) -> Option<Arc<[u8]>> {
         self.hosts
             .iter()
-            .any(|h| h.is_up() && h.shelf.has(id))
+            .any(|h| h.is_up() && h.blob_store.has(id))
             .then(|| self.programs.content(id))
             .flatten()
     }

@@ -56,7 +56,8 @@ impl World {
         let full = self.hosts[h].disk.full > 0;
         // If a blob of a group was found damaged and dropped meanwhile, it cannot be synced, and
         // only that group is refused.
-        let gone = |w: &Self, p: &Pending| p.blobs.iter().any(|b| w.hosts[h].shelf.was_dropped(*b));
+        let gone =
+            |w: &Self, p: &Pending| p.blobs.iter().any(|b| w.hosts[h].blob_store.was_dropped(*b));
         let refused: Vec<bool> = group.iter().map(|p| full || gone(self, p)).collect();
         for (pending, _) in group.iter().zip(&refused).filter(|(_, refused)| !**refused) {
             self.make_durable(h, pending);
@@ -76,7 +77,7 @@ impl World {
     /// Makes a group durable: first its blobs, then its records (P1).
     pub(crate) fn make_durable(&mut self, h: usize, pending: &Pending) {
         for blob in &pending.blobs {
-            if !self.hosts[h].shelf.sync(*blob) {
+            if !self.hosts[h].blob_store.sync(*blob) {
                 let text = format!(
                     "n{h} commits {:?} with a blob that is not here: {blob:?}",
                     pending.ticket
@@ -104,7 +105,7 @@ impl World {
         self.known.decoded(job, &manifest);
         let blobs = self.info(job).map(|i| i.closure.clone()).unwrap_or_default();
         for blob in &blobs {
-            self.hosts[h].shelf.retain(job, blob.id);
+            self.hosts[h].blob_store.retain(job, blob.id);
         }
         self.fetch(h, FetchFor::Closure(job), job, blobs, from);
     }
@@ -131,9 +132,9 @@ impl World {
     ) {
         let number = self.fetch_number().0;
         let host = &mut self.hosts[h];
-        let missing = blobs.iter().filter(|b| !host.shelf.has(b.id)).copied().collect();
+        let missing = blobs.iter().filter(|b| !host.blob_store.has(b.id)).copied().collect();
         for blob in &blobs {
-            host.shelf.retain(job, blob.id);
+            host.blob_store.retain(job, blob.id);
         }
         let all = blobs.iter().map(|b| b.id).collect();
         let fetch =
@@ -169,14 +170,19 @@ impl World {
         let full = self.hosts[h].disk.full > 0;
         let sound = |p: &usize| !full && !fetch.liars.contains(p) && self.stream(h, *p);
         let source = from.into_iter().filter(sound).find_map(|p| {
-            let has: Vec<_> =
-                fetch.missing.iter().filter(|b| self.hosts[p].shelf.has(b.id)).copied().collect();
+            let has: Vec<_> = fetch
+                .missing
+                .iter()
+                .filter(|b| self.hosts[p].blob_store.has(b.id))
+                .copied()
+                .collect();
             (!has.is_empty()).then_some((p, has))
         });
         let Some((peer, blobs)) = source.filter(|_| fetch.steps < MAX_STEPS) else {
             return self.fetch_failed(h, fetch, if full { "no room" } else { "no provider" });
         };
-        let here = |b: &BlobRef| self.hosts[h].shelf.partial(b.id).map_or(0, |p| p.len.min(b.len));
+        let here =
+            |b: &BlobRef| self.hosts[h].blob_store.partial(b.id).map_or(0, |p| p.len.min(b.len));
         let bytes = blobs.iter().map(|b| b.len - here(b)).sum();
         let clog = self.net.clogs.get(&(peer, h)).copied().unwrap_or(0);
         let delay = self.links.transfer(peer, h, bytes) + clog;
@@ -211,7 +217,7 @@ impl World {
     fn broke_off(&mut self, h: usize, blobs: &[BlobRef]) {
         let Some(&BlobRef { id: blob, len }) = blobs.first() else { return };
         let came = self.streams.blobs.below(len.max(1));
-        self.hosts[h].shelf.interrupt(blob, came);
+        self.hosts[h].blob_store.interrupt(blob, came);
     }
 
     /// Stores a blob that arrived. Returns false if its bytes were wrong.
@@ -225,25 +231,25 @@ impl World {
     ) -> bool {
         let Read::Bytes(sent) = self.read_checked(peer, blob) else { return false };
         self.seen(&Seen::Served { host: peer, to: h, blob, print: sent });
-        let torn = self.hosts[h].shelf.partial(blob).is_some_and(|p| p.torn);
+        let torn = self.hosts[h].blob_store.partial(blob).is_some_and(|p| p.torn);
         if torn {
             // The transfer starts again from the beginning.
-            self.hosts[h].shelf.discard(blob);
+            self.hosts[h].blob_store.discard(blob);
             return false;
         }
         if sent != Print::of(blob) {
             fetch.liars.insert(peer);
             return false;
         }
-        self.hosts[h].shelf.put_bytes(fetch.job, blob, len, sent, false);
+        self.hosts[h].blob_store.put_bytes(fetch.job, blob, len, sent, false);
         true
     }
 
     /// Reads a blob with a check. A damaged one is dropped, and the core is told.
     pub(crate) fn read_checked(&mut self, h: usize, blob: BlobId) -> Read {
-        let read = self.hosts[h].shelf.read(blob);
+        let read = self.hosts[h].blob_store.read(blob);
         if read == Read::Damaged {
-            let named = |k: &crate::disk::Kept| {
+            let named = |k: &crate::disk::JobRecords| {
                 k.facts
                     .keys()
                     .any(|f| self.known.facts.get(f).is_some_and(|i| i.closure.contains(&blob)))
@@ -271,7 +277,7 @@ impl World {
             FetchFor::Closure(_) => {
                 let blobs = self.info(job).map(|i| i.closure.clone()).unwrap_or_default();
                 // A blob may have been released or dropped as damaged meanwhile.
-                if !blobs.iter().all(|b| self.hosts[h].shelf.sync(b.id)) {
+                if !blobs.iter().all(|b| self.hosts[h].blob_store.sync(b.id)) {
                     return self.feed(
                         h,
                         Input::ClosureFailed { job, why: "a blob went away".into(), full: false },
@@ -288,7 +294,7 @@ impl World {
                 self.feed(h, Input::ClosureHeld(job));
             }
             FetchFor::Blobs(id) => {
-                if !fetch.all.iter().all(|b| self.hosts[h].shelf.sync(*b)) {
+                if !fetch.all.iter().all(|b| self.hosts[h].blob_store.sync(*b)) {
                     return self.feed(h, Input::FetchFailed(id, "a blob went away".into()));
                 }
                 self.feed(h, Input::Fetched(id));
@@ -313,7 +319,7 @@ impl World {
 
     /// Releases the blobs of a job and cancels its fetches.
     pub(crate) fn release(&mut self, h: usize, job: JobId) {
-        self.hosts[h].shelf.release(job);
+        self.hosts[h].blob_store.release(job);
         let open: Vec<u64> =
             self.hosts[h].fetches.iter().filter(|(_, f)| f.job == job).map(|(n, _)| *n).collect();
         for n in open {

@@ -243,7 +243,7 @@ impl World {
             None => self.outcome(h, job, running.index, attempt, &work, running.fails),
         };
         for blob in outcome.output().blobs() {
-            self.hosts[h].shelf.put(job, blob.id, blob.len, false);
+            self.hosts[h].blob_store.put(job, blob.id, blob.len, false);
         }
         let now = self.now;
         let end = End::Done { value: value_of(&outcome), success: outcome.is_success() };

@@ -21,7 +21,7 @@ pub struct Counts {
     /// All tasks.
     pub total: u64,
     /// Tasks that wait for another group or another job.
-    pub waiting: u64,
+    pub blocked: u64,
     /// Tasks that can be granted.
     pub queued: u64,
     /// Tasks granted to a node: queued or executing there, or with a result on its way.
@@ -42,7 +42,7 @@ impl Counts {
     /// Adds the tasks of another job.
     pub fn add(&mut self, other: &Counts) {
         self.total += other.total;
-        self.waiting += other.waiting;
+        self.blocked += other.blocked;
         self.queued += other.queued;
         self.leased += other.leased;
         self.running += other.running;

@@ -59,12 +59,12 @@ pub(crate) async fn wanting(cx: &Context, job: &JobDetail) -> Result<Option<Stri
         return Ok(None);
     }
     let nodes = cx.client.nodes().await?.nodes;
-    let takers = nodes.iter().filter(|n| n.alive && n.slots > 0);
-    let takers: Vec<_> = takers
+    let capable = nodes.iter().filter(|n| n.alive && n.slots > 0);
+    let capable: Vec<_> = capable
         .map(|n| Candidate { capabilities: &n.capabilities, has: &n.has, load: n.load })
         .collect();
     let groups = job.spec.iter().flat_map(|spec| &spec.groups);
-    let why = groups.into_iter().find_map(|g| unmet(&g.resources, &g.nodes, &takers));
+    let why = groups.into_iter().find_map(|g| unmet(&g.resources, &g.nodes, &capable));
     if let Some(why) = why {
         let job = job.summary.job.short();
         let why = words::unmet(&why);

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use filch_api::{ExcludedNode, Trouble};
+use filch_api::{ExcludedNode, NodeFault};
 use filch_client::Update;
 use filch_types::NodeId;
 
@@ -37,7 +37,7 @@ impl Troubles {
         }
     }
 
-    fn trouble(&mut self, trouble: Option<&Trouble>) -> Option<String> {
+    fn trouble(&mut self, trouble: Option<&NodeFault>) -> Option<String> {
         let t = trouble.filter(|t| self.reasons.len() < TOLD && !self.reasons.contains(&t.why))?;
         self.reasons.push(t.why.clone());
         Some(format!("filch: {}", words::trouble(t)))
@@ -58,7 +58,7 @@ mod tests {
     fn each_reason_is_told_once() {
         let node = serde_json::json!({"id": "ab".repeat(32), "name": "attic"});
         let full = serde_json::json!({"task": 3, "node": node, "why": "the disk is full", "tries": 1, "limit": 5});
-        let mut trouble: Trouble = serde_json::from_value(full).unwrap();
+        let mut trouble: NodeFault = serde_json::from_value(full).unwrap();
         let mut all = Troubles::default();
         let text = "filch: task 3 came back from attic (try 1 of 5): the disk is full";
         assert_eq!(all.trouble(Some(&trouble)).as_deref(), Some(text));

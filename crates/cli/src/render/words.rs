@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use filch_api::{
-    Awaited, Counts, Delay, ExcludedNode, JobState, NodeRef, Removed, Stranger, Trouble, Twins,
+    Awaited, Counts, Delay, ExcludedNode, JobState, NodeFault, NodeRef, Removed, Stranger, Twins,
     Unreached, WaitsFor,
 };
 use filch_types::Resources;
@@ -44,7 +44,7 @@ pub(crate) fn delay(delay: &Delay) -> String {
 }
 
 /// Returns a text like `task 3 came back from attic (try 2 of 5): the disk is full`.
-pub(crate) fn trouble(t: &Trouble) -> String {
+pub(crate) fn trouble(t: &NodeFault) -> String {
     let (node, why) = (tame(&node(&t.node), 30), tame(&t.why, 300));
     match (t.task, t.limit) {
         (Some(task), Some(limit)) => {
@@ -67,7 +67,7 @@ pub(crate) fn waits_for(reason: &WaitsFor) -> String {
         WaitsFor::Limit { at_once } => {
             format!("for others to end, as at most {at_once} run at once (-j)")
         }
-        WaitsFor::Offer { ability } => match ability.split_once(':') {
+        WaitsFor::Offer { capability } => match capability.split_once(':') {
             Some((_, name)) => format!("for a node with the function `{}`", tame(name, 60)),
             None => "for a node that runs commands".into(),
         },

@@ -88,7 +88,7 @@ impl Job {
             succeeded: self.facts.fold().succeeded(),
             failed: self.facts.fold().failed(),
             finals: self.facts.fold().pins().len(),
-            waiting: self.facts.fold().waiting().len(),
+            blocked: self.facts.fold().waiting().len(),
             cancelled: self.facts.fold().skipped().len(),
             ..Counts::default()
         };
@@ -99,10 +99,10 @@ impl Job {
         }
         let ended = c.succeeded + c.failed + c.cancelled;
         if matches!(self.state, JobState::Cancelled | JobState::Deleted) {
-            c.waiting = 0;
+            c.blocked = 0;
             c.cancelled = total.saturating_sub(c.succeeded + c.failed);
         } else {
-            let open = total.saturating_sub(ended + c.waiting);
+            let open = total.saturating_sub(ended + c.blocked);
             let begun = self.facts.fold().tree().rooted().len();
             let (leased, running) = match (self.stewardship.steward(), self.sync.summary()) {
                 (Some(s), _) => (s.leased() + begun, s.running() + begun),

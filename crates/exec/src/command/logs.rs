@@ -15,7 +15,7 @@ use rustix::fs::FallocateFlags;
 use super::{pipe, room};
 use crate::control::{Live, LiveFile};
 use crate::dirs::{leads_to, remove_tree};
-use crate::output_capture::{self, LONG, Printed};
+use crate::output_capture::{self, CapturedOutput, LONG};
 use crate::spawner::proto::Written;
 
 /// The part of each task begins at a multiple of this size, so that everything before it can be cut
@@ -68,12 +68,12 @@ impl Log {
     }
 
     /// Returns the part of a task.
-    pub(super) fn take(&self, part: Written) -> io::Result<Printed<'_>> {
+    pub(super) fn take(&self, part: Written) -> io::Result<CapturedOutput<'_>> {
         if part.bytes > LONG {
             self.cut(part)?;
-            return Ok(Printed::File(&self.path));
+            return Ok(CapturedOutput::File(&self.path));
         }
-        Printed::read(&self.file, part.from, part.bytes)
+        CapturedOutput::read(&self.file, part.from, part.bytes)
     }
 
     /// Reduces the file to the part of the last task. The file system cuts off everything before it
@@ -134,7 +134,7 @@ mod tests {
         log.file.write_all_at(&text, log.end).unwrap();
         let part = Written { from: log.end, bytes: text.len() as u64 };
         assert!(
-            matches!(log.take(part), Ok(Printed::File(path)) if fs::read(path).unwrap() == text)
+            matches!(log.take(part), Ok(CapturedOutput::File(path)) if fs::read(path).unwrap() == text)
         );
         assert!(!log.reusable(part) && !log.path.exists(), "nor does it stay");
     }

@@ -24,7 +24,7 @@ use crate::host::Host;
 use crate::journal::Journal;
 use crate::live::{self, Look};
 use crate::lock::lock;
-use crate::report_thread::Courier;
+use crate::report_thread::ReportThread;
 use crate::result_buffer::Sink;
 use crate::shortage;
 use crate::slot::{Ask, Queued, Slot};
@@ -42,7 +42,7 @@ struct Shared {
     executors: Vec<Arc<dyn Executor>>,
     sink: Sink,
     slots: Vec<Arc<Slot>>,
-    courier: Courier,
+    report_thread: ReportThread,
     times: Times,
     reuse: bool,
     journal: Journal,
@@ -111,7 +111,7 @@ impl Exec {
             executors,
             sink: report,
             slots,
-            courier: Courier::default(),
+            report_thread: ReportThread::default(),
             times: Times::default(),
             reuse,
             journal,
@@ -126,8 +126,14 @@ impl Exec {
         threads
             .others
             .push(spawn("filch-trash", move || dirs::empty(&waste)).map_err(ExecError::Thread)?);
-        let courier = shared.clone();
-        let body = move || courier.courier.run(&courier.slots, &courier.times, &courier.sink);
+        let report_thread = shared.clone();
+        let body = move || {
+            report_thread.report_thread.run(
+                &report_thread.slots,
+                &report_thread.times,
+                &report_thread.sink,
+            )
+        };
         threads.others.push(spawn("filch-report", body).map_err(ExecError::Thread)?);
         let (open, closed) = mpsc::channel();
         let memory = shared.clone();
@@ -195,7 +201,7 @@ impl Exec {
     pub fn split(&self, launch: u64, ask: u64, least: Duration) {
         let call = Ask { id: ask, least };
         if !self.shared.slots.iter().any(|s| s.split(launch, call)) {
-            self.shared.courier.send(Report::Split { launch, ask, part: None });
+            self.shared.report_thread.send(Report::Split { launch, ask, part: None });
         }
     }
 
@@ -230,7 +236,7 @@ impl Exec {
         let most = MAX_STRETCHES / slots.len().max(1);
         let mut ended = Vec::new();
         for slot in slots {
-            ended.extend(lock(&slot.track).since(since, most));
+            ended.extend(lock(&slot.history).since(since, most));
         }
         ended.sort_unstable_by_key(|s| s.to);
         let now = Instant::now();
@@ -294,7 +300,7 @@ impl Exec {
             self.shared.slots.iter().for_each(|s| s.kill());
             stuck = self.shared.wait_ended(KILL_WAIT);
         }
-        self.shared.courier.close();
+        self.shared.report_thread.close();
         let threads = std::mem::take(&mut *lock(&self.threads));
         if stuck > 0 {
             // A slot that does not end keeps the trash open, too. These threads end with the
@@ -309,7 +315,7 @@ impl Exec {
     }
 
     fn bounce(&self, batch: Batch, why: &str) {
-        self.shared.courier.send(Report::Bounced {
+        self.shared.report_thread.send(Report::Bounced {
             launch: batch.launch,
             tasks: batch.tasks,
             why: why.to_owned(),

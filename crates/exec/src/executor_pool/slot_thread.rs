@@ -156,7 +156,7 @@ impl SlotThread {
                 }
             }
         }
-        lock(&self.slot.outbox).flush(&shared.sink);
+        lock(&self.slot.results).flush(&shared.sink);
     }
 
     /// Returns what a task has come to; a fault of this machine if it was ended because that had no memory left.
@@ -169,7 +169,7 @@ impl SlotThread {
         )))
     }
 
-    /// Returns the time at which a task that begins now has to end. The courier looks from time to time
+    /// Returns the time at which a task that begins now has to end. The report thread looks from time to time
     /// at a limit that depends on other tasks.
     fn deadline(&self, batch: &Batch, began: Instant) -> Option<Instant> {
         let (number, group, _) = batch.manifest.spec.locate(batch.tasks.lo)?;
@@ -177,7 +177,7 @@ impl SlotThread {
             Timeout::Ms(ms) => began.checked_add(Duration::from_millis(ms)),
             Timeout::Percent(percent) => {
                 self.slot.set_percent(percent, (batch.job, number));
-                self.shared.courier.arm();
+                self.shared.report_thread.arm();
                 None
             }
         }
@@ -189,7 +189,15 @@ impl SlotThread {
             || self.slot.is_stopped();
         let [from, to] = [from, to].map(|at| since_zero(self.shared.zero, at));
         let (slot, failed) = (self.slot.number, u32::from(!well));
-        lock(&self.slot.track).add(Stretch { slot, job, task: index, tasks: 1, failed, from, to });
+        lock(&self.slot.history).add(Stretch {
+            slot,
+            job,
+            task: index,
+            tasks: 1,
+            failed,
+            from,
+            to,
+        });
     }
 
     /// Reports a task that this node could not run.
@@ -218,10 +226,10 @@ impl SlotThread {
         now: Instant,
     ) {
         let run = ResultRun { used, ..ResultRun::one(index, batch.attempt, 0, outcome) };
-        let first = lock(&self.slot.outbox).push(batch.launch, run, took, now, &self.shared.sink);
+        let first = lock(&self.slot.results).push(batch.launch, run, took, now, &self.shared.sink);
         // The last result is sent at the end of the batch.
         if first && index + 1 < batch.tasks.hi {
-            self.shared.courier.arm();
+            self.shared.report_thread.arm();
         }
     }
 
@@ -264,7 +272,7 @@ impl SlotThread {
         for ask in self.slot.close_asks() {
             (self.shared.sink)(Report::Split { launch: batch.launch, ask: ask.id, part: None });
         }
-        lock(&self.slot.outbox).bounce(batch.launch, Range::new(lo, hi), why, &self.shared.sink);
+        lock(&self.slot.results).bounce(batch.launch, Range::new(lo, hi), why, &self.shared.sink);
     }
 
     fn all_unusable(&self, batch: &Batch, e: &Unusable) {
@@ -277,7 +285,7 @@ impl SlotThread {
                 .map_or_else(|| failed(Cause::Handler(e.to_string()), ""), |p| unusable(p, e));
             self.finish(batch, index, (outcome, Usage::default()), Duration::ZERO, Instant::now());
         }
-        lock(&self.slot.outbox).flush(&self.shared.sink);
+        lock(&self.slot.results).flush(&self.shared.sink);
     }
 }
 

@@ -14,7 +14,7 @@ use filch_types::manifest::Program;
 use filch_types::{Outcome, TaskOutput};
 
 use crate::executor::{Attempt, Executor, Fault, Runner, SlotInfo, Verdict};
-use crate::output_capture::Printed;
+use crate::output_capture::CapturedOutput;
 use crate::outputs;
 use crate::stage_inputs;
 use crate::stop::Stop;
@@ -174,7 +174,7 @@ impl HandlerRunner {
             return Err(Stop::Handler(why));
         }
         let mut output = TaskOutput::default();
-        output.stdout = Printed::Bytes(value).keep(host, &output)?;
+        output.stdout = CapturedOutput::Bytes(value).keep(host, &output)?;
         Ok(outputs::conclude(&attempt.task, &paths, attempt.workspace, host, output)?)
     }
 }

@@ -17,7 +17,7 @@ use super::logs::{Log, Logs, Pipe};
 use super::meter::Meter;
 use super::proto::{Done, Ended, FromSpawner, Raw, Run, Status, ToSpawner};
 use super::record::{Recorder, since_boot};
-use super::writers::{Kept, Writer};
+use super::writers::{KeptFiles, Writer};
 use super::{Link, Next, open_log};
 use crate::procs::{self, Proc};
 use crate::shortage::size;
@@ -286,7 +286,7 @@ impl Task<'_> {
     fn writer(&self) -> Option<Writer> {
         let logs = [self.logs.out.target(), self.logs.err.target()];
         let outputs = self.run.outputs.as_deref().unwrap_or_default();
-        Kept::new(self.run.dir.path(), logs, outputs).writer()
+        KeptFiles::new(self.run.dir.path(), logs, outputs).writer()
     }
 
     /// Waits for all processes as long as one of them may still write. A process without open

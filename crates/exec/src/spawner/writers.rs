@@ -22,7 +22,7 @@ use crate::procs::{self, Proc};
 const MAX_FILES: usize = 4096;
 
 /// Files that are kept of a task.
-pub(super) struct Kept {
+pub(super) struct KeptFiles {
     /// Device and inode of stdout and stderr.
     logs: [(u64, u64); 2],
     dir: PathBuf,
@@ -43,7 +43,7 @@ impl fmt::Display for Writer {
     }
 }
 
-impl Kept {
+impl KeptFiles {
     /// Creates the search for a task in `dir` with `logs` as its stdout and stderr.
     pub(super) fn new(dir: &Path, logs: [BorrowedFd<'_>; 2], outputs: &[String]) -> Self {
         #[allow(clippy::unnecessary_cast)] // its types differ between systems

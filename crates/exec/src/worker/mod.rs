@@ -23,7 +23,7 @@ use crate::command::env;
 use crate::executor::{Attempt, Executor, Fault, Runner, SlotInfo, Verdict};
 use crate::executor_pool::clip;
 use crate::host::Host;
-use crate::output_capture::{Printed, unread};
+use crate::output_capture::{CapturedOutput, unread};
 use crate::outputs;
 use crate::spawner::proto::{Input, Raw, Run};
 use crate::stage_inputs;
@@ -245,7 +245,7 @@ impl WorkerRunner {
     ) -> Result<Outcome, Stop> {
         let mut output = self.output()?;
         output.value = match &answer.file {
-            None => Printed::Bytes(value).keep(&*self.info.host, &output)?.kept,
+            None => CapturedOutput::Bytes(value).keep(&*self.info.host, &output)?.kept,
             Some(name) => {
                 let mut file = TaskOutput::default();
                 let taken =

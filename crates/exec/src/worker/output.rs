@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use crate::control::LiveFile;
-use crate::output_capture::{self, LONG, Printed};
+use crate::output_capture::{self, CapturedOutput, LONG};
 
 /// File for stdout or stderr.
 pub(super) struct Output {
@@ -44,16 +44,16 @@ impl Output {
 
     /// Returns the output of the task and its total length. Of a very long output, returns the head
     /// and the tail. The output of the next task begins here.
-    pub(super) fn take(&mut self) -> io::Result<Printed<'_>> {
+    pub(super) fn take(&mut self) -> io::Result<CapturedOutput<'_>> {
         let (len, to) = (self.len()?, self.to.take());
         let end = to.filter(|to| *to >= self.from).map_or(len, |to| to.min(len));
         // A program that truncates its own output writes from the beginning.
         let from = if end < self.from { 0 } else { self.from };
         let printed = if end - from > LONG {
             output_capture::copy(&self.file, from, end - from, &self.long)?;
-            Printed::File(&self.long)
+            CapturedOutput::File(&self.long)
         } else {
-            Printed::read(&self.file, from, end - from)?
+            CapturedOutput::read(&self.file, from, end - from)?
         };
         self.from = end;
         // What the next task has written already must stay.

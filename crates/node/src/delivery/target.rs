@@ -117,7 +117,7 @@ impl Target {
         }
         place.make(&file.content, |temp| {
             let made = self.fill(&place, temp, file)?;
-            let there = |place: &Place| place.holds(&file.content);
+            let there = |place: &TargetFile| place.holds(&file.content);
             self.put(&place, &file.content, &there, &|place| place.finish(&made, temp, file))
         })
     }
@@ -140,7 +140,7 @@ impl Target {
             if place.has(&file) {
                 return Ok(self.same(&place));
             }
-            let there = |place: &Place| place.holds(&file.content);
+            let there = |place: &TargetFile| place.holds(&file.content);
             self.put(&place, &file.content, &there, &|place| place.finish(&made, temp, &file))
         })
     }
@@ -149,10 +149,10 @@ impl Target {
     /// here since the job was submitted stays: the new one gets a name beside it that nothing else has.
     fn put(
         &self,
-        place: &Place,
+        place: &TargetFile,
         content: &Content,
-        there: &dyn Fn(&Place) -> bool,
-        rename: &dyn Fn(&Place) -> Result<Written, DeliverError>,
+        there: &dyn Fn(&TargetFile) -> bool,
+        rename: &dyn Fn(&TargetFile) -> Result<Written, DeliverError>,
     ) -> Result<Written, DeliverError> {
         if !self.changed(place) {
             let written = rename(place)?;
@@ -187,7 +187,7 @@ impl Target {
     }
 
     /// Notes that the file is as the job wants it.
-    fn same(&self, place: &Place) -> Written {
+    fn same(&self, place: &TargetFile) -> Written {
         if let (Ok(stat), true) = (place.stat(), self.read_ms != u64::MAX) {
             self.stamps.note(&stat, self.read_ms);
         }
@@ -236,13 +236,13 @@ impl Target {
     }
 
     /// Returns true if this job has written the file, and nobody has changed it since.
-    fn is_own(&self, place: &Place) -> bool {
+    fn is_own(&self, place: &TargetFile) -> bool {
         place.stat().is_ok_and(|stat| self.stamps.last(&stat) == Some(self.read_ms))
     }
 
     /// Returns true if this file has changed here since the job read its inputs, and not by this job
     /// or an earlier one.
-    fn changed(&self, place: &Place) -> bool {
+    fn changed(&self, place: &TargetFile) -> bool {
         let Ok(stat) = place.stat() else { return false };
         let last = self.stamps.last(&stat);
         let foreign = self.only_adds_files && last.is_none();
@@ -253,7 +253,7 @@ impl Target {
     /// Makes a symbolic link. Later writes do not go through it.
     pub fn link(&mut self, path: &str, to: &Path) -> Result<Written, DeliverError> {
         let place = self.place(path)?;
-        let there = |place: &Place| {
+        let there = |place: &TargetFile| {
             let there = readlinkat(&place.dir, &*place.name, Vec::new());
             there.is_ok_and(|there| there.as_bytes() == to.as_os_str().as_encoded_bytes())
         };
@@ -283,13 +283,13 @@ impl Target {
     }
 
     /// Finds the place for a file. Makes its directory if necessary.
-    fn place(&mut self, path: &str) -> Result<Place, DeliverError> {
+    fn place(&mut self, path: &str) -> Result<TargetFile, DeliverError> {
         let path = paths::normalise(path)?;
         let (parent, name) = path.rsplit_once('/').unwrap_or(("", &path));
         let name = text::to_bytes(name).into_owned();
         let dir = self.enter(&path, parent)?;
         let rights = Rights::within(dir.as_fd(), self.umask);
-        Ok(Place { path, dir, name, rights })
+        Ok(TargetFile { path, dir, name, rights })
     }
 
     /// Opens the parent directory step by step and makes missing directories. Fails at a symbolic
@@ -333,7 +333,7 @@ impl Target {
     }
 
     /// Writes the content of `file` to the new file `temp`.
-    fn fill(&self, place: &Place, temp: &str, file: &OutFile) -> Result<File, DeliverError> {
+    fn fill(&self, place: &TargetFile, temp: &str, file: &OutFile) -> Result<File, DeliverError> {
         match &file.content {
             Content::Inline(bytes) => {
                 let mut made = place.create(temp, file.mode)?;
@@ -368,7 +368,7 @@ impl Target {
     }
 }
 
-struct Place {
+struct TargetFile {
     /// Normalised path of the file.
     path: String,
     /// The open directory, and the name in it.
@@ -377,7 +377,7 @@ struct Place {
     rights: Rights,
 }
 
-impl Place {
+impl TargetFile {
     fn failed(&self, e: impl std::fmt::Display) -> DeliverError {
         DeliverError::new(&self.path, e)
     }

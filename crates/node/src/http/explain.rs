@@ -73,7 +73,7 @@ fn reasons(view: &JobView, waits: &Waits, slot: &WaitsFor) -> Vec<Wait> {
         Some(same) => same.tasks += tasks,
         None => all.push(Wait { tasks, reason }),
     };
-    let mut rest = c.waiting;
+    let mut rest = c.blocked;
     for wait in &waits.groups {
         let tasks = wait.tasks.min(rest);
         rest -= tasks;
@@ -86,7 +86,7 @@ fn reasons(view: &JobView, waits: &Waits, slot: &WaitsFor) -> Vec<Wait> {
     add(rest, awaited.map_or(slot.clone(), |(job, _)| WaitsFor::Job { job: *job }));
     let limit = view.manifest.as_ref().and_then(|m| m.spec.limits.as_ref()?.at_once);
     let free = match (&waits.lacking, limit) {
-        (Some(ability), _) => WaitsFor::Offer { ability: ability.clone() },
+        (Some(capability), _) => WaitsFor::Offer { capability: capability.clone() },
         _ if matches!(slot, WaitsFor::Disk | WaitsFor::Input) => slot.clone(),
         _ if waits.nobody_grants => WaitsFor::Steward,
         (None, Some(at_once)) if c.leased >= u64::from(at_once) => WaitsFor::Limit { at_once },

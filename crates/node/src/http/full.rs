@@ -24,7 +24,7 @@ pub fn there(p: &PeerView) -> bool {
 /// another one if none with slots has room.
 pub async fn disk(app: &App, view: &JobView) -> Option<(NodeId, String)> {
     let c = view.counts;
-    let stands = c.running == 0 && c.waiting + c.queued + c.leased > 0;
+    let stands = c.running == 0 && c.blocked + c.queued + c.leased > 0;
     let has_slots = app.config.slots > 0;
     let read = move |n: &Node| {
         if here(n) {

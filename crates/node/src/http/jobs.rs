@@ -44,7 +44,7 @@ pub fn counts(c: &view::Counts) -> Counts {
         succeeded: c.succeeded,
         failed: c.failed,
         running: c.running,
-        waiting: c.waiting + c.queued + c.leased.saturating_sub(c.running),
+        waiting: c.blocked + c.queued + c.leased.saturating_sub(c.running),
         cancelled: c.cancelled,
         finals: c.finals,
     }

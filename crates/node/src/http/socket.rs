@@ -64,7 +64,7 @@ impl Drop for SocketFiles {
 }
 
 /// Path, with the socket that is bound there.
-struct Place {
+struct BoundSocket {
     path: PathBuf,
     listener: Option<UnixListener>,
     /// True if the reason why there is no socket was logged.
@@ -73,7 +73,7 @@ struct Place {
 
 /// Accepts connections on all sockets of the node.
 pub struct Sockets {
-    places: Vec<Place>,
+    places: Vec<BoundSocket>,
     files: Arc<Mutex<Files>>,
     look: Interval,
 }
@@ -88,9 +88,9 @@ impl Sockets {
         let files = Arc::new(Mutex::new(Files::default()));
         let guard = SocketFiles(files.clone());
         let listener = Some(listen(asked, &mut files.lock())?);
-        let mut places = vec![Place { path: asked.to_owned(), listener, complained: false }];
+        let mut places = vec![BoundSocket { path: asked.to_owned(), listener, complained: false }];
         if home != asked {
-            places.push(Place { path: home.to_owned(), listener: None, complained: false });
+            places.push(BoundSocket { path: home.to_owned(), listener: None, complained: false });
         }
         let mut look = tokio::time::interval(LOOK);
         look.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -128,7 +128,7 @@ impl Sockets {
 }
 
 /// Returns the next connection on any of the sockets.
-async fn next(places: &[Place]) -> io::Result<(UnixStream, SocketAddr)> {
+async fn next(places: &[BoundSocket]) -> io::Result<(UnixStream, SocketAddr)> {
     std::future::poll_fn(|cx| {
         let listeners = places.iter().filter_map(|place| place.listener.as_ref());
         let mut accepted = listeners.map(|listener| listener.poll_accept(cx));

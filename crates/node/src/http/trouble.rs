@@ -1,6 +1,6 @@
 //! Finds out why tasks of a job are not done although nodes try.
 
-use filch_api::{NodeRef, Trouble};
+use filch_api::{NodeFault, NodeRef};
 use filch_core::view::{Faulted, JobView};
 use filch_types::wire::JobState;
 use filch_types::{Cause, JobId, NodeId, Outcome, limits};
@@ -8,17 +8,17 @@ use filch_types::{Cause, JobId, NodeId, Outcome, limits};
 use super::{App, find, full, input};
 
 /// Returns the reason why nodes tried tasks of a job in vain, if they did.
-pub async fn trouble(app: &App, view: &JobView) -> Option<Trouble> {
+pub async fn trouble(app: &App, view: &JobView) -> Option<NodeFault> {
     if view.state != JobState::Active {
         return None;
     }
     if let Some((node, why)) = full::disk(app, view).await {
         let node = app.names.one(node).await;
-        return Some(Trouble { task: None, node, why, tries: 0, limit: None });
+        return Some(NodeFault { task: None, node, why, tries: 0, limit: None });
     }
     if let Some(why) = lost_input(app, view).await {
         let node = app.names.one(app.net.id()).await;
-        return Some(Trouble { task: None, node, why, tries: 0, limit: None });
+        return Some(NodeFault { task: None, node, why, tries: 0, limit: None });
     }
     if let Some(fault) = view.faulted
         && let Some((by, why)) = said(app, view.job, fault).await
@@ -28,11 +28,11 @@ pub async fn trouble(app: &App, view: &JobView) -> Option<Trouble> {
             view.manifest.as_ref().and_then(|m| Some(m.spec.locate(fault.task)?.1.retries));
         let limit = u32::try_from(limits::FAULT_BUDGET + usize::from(retries.unwrap_or(0))).ok();
         let node = app.names.one(by).await;
-        return Some(Trouble { task: Some(fault.task), node, why, tries, limit });
+        return Some(NodeFault { task: Some(fault.task), node, why, tries, limit });
     }
     let why = view.blocked_by.clone()?;
     let node = app.names.one(app.net.id()).await;
-    Some(Trouble { task: None, node, why, tries: 0, limit: None })
+    Some(NodeFault { task: None, node, why, tries: 0, limit: None })
 }
 
 /// Returns which input of a job is on no node that is there, and what to do.

@@ -20,7 +20,7 @@ struct Process {
 }
 
 #[derive(Debug)]
-struct Known {
+struct Sightings {
     last: Process,
     /// Names of both processes, and the time at which they were last found to run.
     twins: Option<(Vec<String>, u64)>,
@@ -28,7 +28,7 @@ struct Known {
 
 /// Members by what they last said of themselves. There are as many as the cluster has members.
 #[derive(Default)]
-pub struct Identities(Mutex<HashMap<NodeId, Known>>);
+pub struct Identities(Mutex<HashMap<NodeId, Sightings>>);
 
 impl Identities {
     /// Takes what a member says of itself.
@@ -36,7 +36,7 @@ impl Identities {
         let now = Process { boot: hello.boot, name: hello.name.clone(), machine: hello.machine };
         let mut all = self.0.lock();
         let Some(known) = all.get_mut(&id) else {
-            all.insert(id, Known { last: now, twins: None });
+            all.insert(id, Sightings { last: now, twins: None });
             return;
         };
         // A process that has ended does not speak again after the next one.

@@ -18,7 +18,7 @@ pub use tasks::Tasks;
 use text::Text;
 
 /// State of the core.
-struct Known {
+struct CoreState {
     counters: Counters,
     peers: Vec<PeerView>,
     queued: u64,
@@ -50,7 +50,7 @@ impl Jobs {
                 (0, 0) => &mut jobs.waiting,
             };
             *state += 1;
-            waiting += c.waiting + c.queued + c.leased.saturating_sub(c.running);
+            waiting += c.blocked + c.queued + c.leased.saturating_sub(c.running);
             running += c.running;
             succeeded += c.succeeded;
             failed += c.failed;
@@ -70,7 +70,7 @@ pub(crate) async fn metrics(app: &App) -> Result<(&'static str, String), DriverE
     let me = app.net.id();
     let mut known = app
         .driver
-        .read(move |n| Known {
+        .read(move |n| CoreState {
             counters: n.counters(),
             peers: n.peers(),
             queued: n.queued(),
@@ -95,7 +95,7 @@ fn seconds(us: u64) -> f64 {
     us as f64 / 1e6
 }
 
-fn tasks_here(text: &mut Text, app: &App, known: &Known) {
+fn tasks_here(text: &mut Text, app: &App, known: &CoreState) {
     let (tasks, running) = (&app.stats.tasks, app.exec.running());
     text.gauge("filch_slots", "Tasks that can run here at the same time", app.config.slots);
     text.gauge("filch_tasks_running", "Tasks that run here now", running.len());
@@ -114,7 +114,7 @@ fn tasks_here(text: &mut Text, app: &App, known: &Known) {
     text.counter("filch_task_written_bytes_total", help, tasks.written.get());
 }
 
-fn cluster(text: &mut Text, known: &Known) {
+fn cluster(text: &mut Text, known: &CoreState) {
     let nodes = ("filch_nodes", "gauge", "Members as this node sees them, itself included");
     let alive = known.peers.iter().filter(|p| p.alive).count();
     let shut_down = known.peers.iter().filter(|p| !p.alive && p.draining).count();
@@ -171,7 +171,7 @@ fn this_process(text: &mut Text, app: &App) {
 }
 
 /// Adds what helps to find faults of filch itself.
-fn inside(text: &mut Text, app: &App, known: &Known) {
+fn inside(text: &mut Text, app: &App, known: &CoreState) {
     let c = &known.counters;
     for (name, help, value) in [
         ("tasks_stolen", "Tasks taken from other nodes", c.stolen),

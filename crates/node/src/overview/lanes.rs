@@ -91,10 +91,10 @@ impl Lanes {
 
 /// Connections to the other nodes.
 #[derive(Default)]
-pub struct Lines(BTreeMap<NodeId, Known>);
+pub struct Lines(BTreeMap<NodeId, KnownLanes>);
 
 #[derive(Default)]
-struct Known {
+struct KnownLanes {
     line: Option<Line>,
     /// Time of the node's clock up to which everything is known here.
     since: u64,
@@ -145,7 +145,7 @@ impl Lines {
     }
 }
 
-impl Known {
+impl KnownLanes {
     async fn ask(&mut self, app: &SharedApp, id: NodeId) -> Option<Activity> {
         if self.line.is_none() {
             self.line = app.live.line(id).await;

@@ -32,11 +32,11 @@ impl Pack {
 pub struct Packs {
     reader: Arc<dyn LedgerReader>,
     /// Packs in the order of their last use, the latest one at the end.
-    kept: Mutex<Kept>,
+    kept: Mutex<Cache>,
 }
 
 #[derive(Default)]
-struct Kept {
+struct Cache {
     bytes: usize,
     /// Id, size in encoded form, decoded form.
     packs: Vec<(FactId, usize, Arc<Pack>)>,

@@ -31,7 +31,7 @@ pub struct Tried {
     /// True if the provider said of all these that it does not have them.
     pub absent: bool,
     pub hint: Option<Hint>,
-    pub error: Option<Trouble>,
+    pub error: Option<AnswerError>,
 }
 
 /// How the blob can be had.
@@ -52,7 +52,7 @@ pub struct How {
     pub since: Since,
 }
 
-pub enum Trouble {
+pub enum AnswerError {
     /// Another provider may help.
     Provider(String),
     /// No provider can help.
@@ -86,7 +86,7 @@ pub async fn ask(
         let mut answers = Answers { store, since: how.since, helpers, left, hint: None };
         let error = match asked {
             Ok(()) => answers.take(&counts, from, &mut queue),
-            Err(e) => Some(Trouble::Provider(e.to_string())),
+            Err(e) => Some(AnswerError::Provider(e.to_string())),
         };
         let Answers { mut left, hint, .. } = answers;
         left.extend(queue.into_iter().map(|(blob, _)| blob));
@@ -128,7 +128,12 @@ struct Answers {
 
 impl Answers {
     /// Receives the blobs of `queue`.
-    fn take(&mut self, stats: &Stats, from: &mut dyn Read, queue: &mut Queue) -> Option<Trouble> {
+    fn take(
+        &mut self,
+        stats: &Stats,
+        from: &mut dyn Read,
+        queue: &mut Queue,
+    ) -> Option<AnswerError> {
         while let Some((blob, receiver)) = queue.pop_front() {
             let head = frame::read_head(from);
             let taken = match head {
@@ -148,7 +153,7 @@ impl Answers {
                 }
                 Ok(Head::Here(found) | Head::Changes(found)) if found != blob.len => {
                     self.left.push(blob);
-                    return Some(Trouble::Provider(format!(
+                    return Some(AnswerError::Provider(format!(
                         "blob {:?} has {found} bytes there, {} were expected",
                         blob.id, blob.len
                     )));
@@ -160,14 +165,14 @@ impl Answers {
                 Ok(Head::Changes(_)) => self.changes(receiver, from),
                 Err(e) => {
                     self.left.push(blob);
-                    return Some(Trouble::Provider(e.to_string()));
+                    return Some(AnswerError::Provider(e.to_string()));
                 }
             };
             if let Err(e) = taken {
                 self.left.push(blob);
                 return Some(match e {
-                    ReceiveError::Put(e) => Trouble::Own(e.into()),
-                    e => Trouble::Provider(e.to_string()),
+                    ReceiveError::Put(e) => AnswerError::Own(e.into()),
+                    e => AnswerError::Provider(e.to_string()),
                 });
             }
             stats.blobs_fetched.add(1);

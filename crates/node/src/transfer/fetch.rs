@@ -13,7 +13,7 @@ use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 
-use super::answers::{Hint, How, Stream, Trouble, ask};
+use super::answers::{AnswerError, Hint, How, Stream, ask};
 use super::closure::blocking;
 use super::flights::{Flights, Want};
 use super::helpers::Helpers;
@@ -237,8 +237,8 @@ impl Fetcher {
             chunk = tried.left;
             progress(before.saturating_sub(chunk.iter().map(|b| b.len).sum()));
             match tried.error {
-                Some(Trouble::Own(e)) => return Err(e),
-                Some(Trouble::Provider(why)) => {
+                Some(AnswerError::Own(e)) => return Err(e),
+                Some(AnswerError::Provider(why)) => {
                     self.peers.blame(provider, &self.stats, &why);
                     absent = false;
                     refusals.no_answer(provider, format!("{provider:?}: {why}"));

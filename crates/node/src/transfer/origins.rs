@@ -15,10 +15,10 @@ pub type Again = Arc<dyn Fn() + Send + Sync>;
 
 /// Files by the blob that they were when they came.
 #[derive(Default)]
-pub struct Origins(Mutex<Known>);
+pub struct Origins(Mutex<KnownOrigins>);
 
 #[derive(Default)]
-struct Known {
+struct KnownOrigins {
     files: HashMap<BlobId, Again>,
     /// The blobs in the order in which they came.
     order: VecDeque<BlobId>,

@@ -27,7 +27,7 @@ use crate::transfer::Lists;
 use crate::transfer::stage::HeldJobs;
 
 /// Parts of the node that keep data on the disk.
-pub(super) struct Kept {
+pub(super) struct Stores {
     pub store: BlobStore,
     pub host: Arc<StoreHost>,
     pub lists: Arc<Lists>,
@@ -43,7 +43,7 @@ pub(super) struct Kept {
     pub gpu_memory: u64,
 }
 
-impl Kept {
+impl Stores {
     /// Opens everything and loads the ledger into the core. Removes what an earlier run left
     /// behind.
     pub fn open(

@@ -11,7 +11,7 @@ use tokio::net::TcpListener;
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 
-use super::kept::Kept;
+use super::kept::Stores;
 use super::{Ready, RunningNode};
 use crate::clock::Clock;
 use crate::cluster_key::ClusterKey;
@@ -52,7 +52,7 @@ use crate::transfer::{Fetcher, OverNetwork, Server};
 /// Puts together what most parts of the node use.
 fn tools(
     config: &Config,
-    kept: &Kept,
+    kept: &Stores,
     net: Net,
     inbox: Arc<Inbox>,
     stats: Arc<Stats>,
@@ -117,7 +117,7 @@ impl RunningNode {
         let metrics = metrics::serve::bind(config.metrics).await?;
 
         let (inbox, stats) = (Arc::default(), Arc::default());
-        let (mut kept, node) = Kept::open(&config, &mut dir, machine, keys, (&inbox, &stats))?;
+        let (mut kept, node) = Stores::open(&config, &mut dir, machine, keys, (&inbox, &stats))?;
         let remembered = Remembered::new(kept.disk.clone(), kept.reader.meta(members::KEY)?);
         let passed = Passed::new(kept.reader.meta(elapsed::KEY)?);
         passed.note(&kept.disk);
@@ -183,7 +183,7 @@ impl RunningNode {
 /// Starts the thread that owns the core, with the parts that carry out its outputs.
 fn start_core(
     node: Node,
-    kept: &Kept,
+    kept: &Stores,
     tools: &Arc<Tools>,
     deliveries: &Arc<Deliveries>,
     keeper: &Arc<Keeper>,

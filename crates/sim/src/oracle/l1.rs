@@ -65,7 +65,7 @@ fn view(world: &World, h: usize, job: JobId) -> Option<filch_core::view::JobView
 fn exact(world: &World, h: usize, job: JobId) -> Result<(), String> {
     let (Some(view), Some(info)) = (view(world, h, job), world.info(job)) else { return Ok(()) };
     let c = view.counts;
-    if c.waiting + c.queued + c.leased + c.succeeded + c.failed + c.cancelled != c.total {
+    if c.blocked + c.queued + c.leased + c.succeeded + c.failed + c.cancelled != c.total {
         return Err(format!("n{h}: counts of {job:?} do not add up: {c:?}"));
     }
     if world.history.revoke_asked.contains_key(&job) {

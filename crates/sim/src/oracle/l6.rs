@@ -23,7 +23,8 @@ impl Oracle for L6 {
             }
             for h in (0..world.hosts.len()).filter(up) {
                 let host = &world.hosts[h];
-                let blobs = host.shelf.of_job(*job).filter(|b| host.shelf.has(*b)).count();
+                let blobs =
+                    host.blob_store.of_job(*job).filter(|b| host.blob_store.has(*b)).count();
                 if blobs > 0 {
                     return Some(format!("n{h} still has {blobs} blobs of the deleted {job:?}"));
                 }

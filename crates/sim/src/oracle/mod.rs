@@ -12,6 +12,7 @@ mod l5;
 mod l6;
 mod l7;
 mod l8;
+mod l9;
 mod parts;
 mod s1;
 mod s10;

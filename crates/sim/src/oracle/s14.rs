@@ -26,7 +26,8 @@ fn rests(world: &World, h: usize, job: JobId, id: &FactId, disks: &Disks) -> Res
         return Ok(());
     }
     // Damage that nobody has noticed is not the node's fault.
-    let fine = |b| host.shelf.durable(b) || host.shelf.rotted(b) || host.decayed.contains(id);
+    let fine =
+        |b| host.blob_store.durable(b) || host.blob_store.rotted(b) || host.decayed.contains(id);
     if let Some(b) = info.closure.iter().find(|b| !fine(**b)) {
         return Err(format!("n{h} keeps {id:?} of {job:?} without its blob {b:?}"));
     }
@@ -66,7 +67,7 @@ fn holds(world: &World, h: usize, job: JobId) -> Result<(), String> {
     for id in facts {
         let blobs = world.known.facts.get(id).into_iter().flat_map(|f| f.closure.iter());
         if let Some(b) =
-            blobs.copied().find(|b| !host.shelf.durable(*b) && !host.decayed.contains(id))
+            blobs.copied().find(|b| !host.blob_store.durable(*b) && !host.decayed.contains(id))
         {
             return Err(format!("n{h} holds {job:?} and keeps {id:?} without its blob {b:?}"));
         }

@@ -52,7 +52,7 @@ struct Visible {
 /// Returns whether a node's disk has a pack with all its blobs.
 fn has(world: &World, p: usize, job: JobId, pack: &FactId) -> bool {
     let host = &world.hosts[p];
-    let blobs = |f: &Arc<FactInfo>| f.closure.iter().all(|b| host.shelf.durable(*b));
+    let blobs = |f: &Arc<FactInfo>| f.closure.iter().all(|b| host.blob_store.durable(*b));
     host.disk.image.has_fact(job, pack) && world.known.facts.get(pack).is_some_and(blobs)
 }
 

@@ -236,7 +236,7 @@ impl S5 {
                 .known
                 .facts
                 .get(&run.pack)
-                .is_some_and(|f| f.closure.iter().all(|b| host.shelf.durable(*b)));
+                .is_some_and(|f| f.closure.iter().all(|b| host.blob_store.durable(*b)));
             // The blobs may be damaged without anybody having noticed.
             let blobs = blobs || host.decayed.contains(&run.pack);
             if !(kept.facts.contains_key(&run.pack) || host.perished.contains(&run.pack)) || !blobs

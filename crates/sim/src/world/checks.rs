@@ -107,13 +107,13 @@ impl World {
         self.known
             .jobs
             .get(&job)
-            .is_some_and(|j| j.closure.iter().all(|b| self.hosts[h].shelf.durable(b.id)))
+            .is_some_and(|j| j.closure.iter().all(|b| self.hosts[h].blob_store.durable(b.id)))
     }
     /// Returns whether all missing input blobs of a job are only damaged without anybody having
     /// noticed.
     pub fn rot_alone(&self, h: usize, job: JobId) -> bool {
-        let shelf = &self.hosts[h].shelf;
-        let fine = |b| shelf.durable(b) || shelf.rotted(b);
+        let blob_store = &self.hosts[h].blob_store;
+        let fine = |b| blob_store.durable(b) || blob_store.rotted(b);
         self.hosts[h].rotten.contains(&job)
             || self.known.jobs.get(&job).is_some_and(|j| j.closure.iter().all(|b| fine(b.id)))
     }

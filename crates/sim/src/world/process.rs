@@ -60,9 +60,9 @@ impl World {
         }
         let known: Vec<JobId> = node.jobs().into_iter().map(|j| j.job).collect();
         // Blobs for jobs that the ledger does not know are left over from a crash.
-        for job in host.shelf.jobs() {
+        for job in host.blob_store.jobs() {
             if !known.contains(&job) && !crate::clients::is_pending(job) {
-                host.shelf.abandon(job);
+                host.blob_store.abandon(job);
             }
         }
         host.node = Some(node);

@@ -177,7 +177,7 @@ impl Speculation {
         to: Option<NodeId>,
         kept: &RangeSet,
         beat: Span,
-        job: &Known<'_>,
+        job: &JobProgress<'_>,
     ) -> Option<Range> {
         if self.given.len() >= limits::MAX_COPIES
             || self.spent.run_count() >= limits::MAX_COPIES_EVER
@@ -211,14 +211,14 @@ impl Speculation {
 }
 
 /// Parts of the job's state that show whether tasks straggle.
-struct Known<'a> {
+struct JobProgress<'a> {
     spec: &'a JobSpec,
     fold: &'a Fold,
     pace: &'a Pace,
     leased: &'a Leases,
 }
 
-impl Known<'_> {
+impl JobProgress<'_> {
     fn straggles(&self, begun: &Begun, w: NodeId, age_us: u64) -> bool {
         let tasks = begun.tasks;
         let Some((n, group, _)) = self.spec.locate(tasks.lo) else { return false };
@@ -319,7 +319,7 @@ impl Job {
     pub fn wants_speculation(&self, cx: &Cx) -> bool {
         let steward = self.stewardship.steward.as_ref().filter(|s| s.may_speculate());
         let Some(s) = steward else { return false };
-        let known = Known {
+        let known = JobProgress {
             spec: &self.manifest.spec,
             fold: self.facts.fold(),
             pace: &self.stewardship.pace,
@@ -342,7 +342,7 @@ impl Job {
         let free = idle > 0 && self.state == JobState::Active;
         let (kept, _) = self.kept_from(to, cx);
         let s = self.stewardship.steward.as_mut().filter(|s| free && s.may_speculate())?;
-        let known = Known {
+        let known = JobProgress {
             spec: &self.manifest.spec,
             fold: self.facts.fold(),
             pace: &self.stewardship.pace,

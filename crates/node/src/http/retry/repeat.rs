@@ -111,7 +111,7 @@ pub fn retry(
         let list = group.tasks.list().and_then(|_| lists.next()).map(Reader::new).transpose()?;
         let mut new = Vec::new();
         for (each, chosen) in parts(group, *range, tasks, &ranges, &went) {
-            let part = Part { group, range: *range, list: &list, each, chosen: &chosen };
+            let part = RepeatedGroup { group, range: *range, list: &list, each, chosen: &chosen };
             let index = u16::try_from(out.spec.groups.len()).unwrap_or(u16::MAX);
             part.add(&mut out, &ranges, &went, left, look)?;
             new.push((index, chosen));
@@ -151,7 +151,7 @@ fn parts(
 }
 
 /// Repeated tasks of one old group that become one new group.
-struct Part<'a> {
+struct RepeatedGroup<'a> {
     group: &'a Group,
     range: Range,
     list: &'a Option<Reader<&'a Vec<u8>>>,
@@ -160,7 +160,7 @@ struct Part<'a> {
     chosen: &'a RangeSet,
 }
 
-impl Part<'_> {
+impl RepeatedGroup<'_> {
     fn add(
         &self,
         out: &mut Retry,

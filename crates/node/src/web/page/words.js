@@ -60,7 +60,7 @@ export function waitsFor(reason) {
     case "limit": return `for others to end, as at most ${number(r.at_once)} run at once`;
     case "room": return "for room on a machine, as each needs much";
     case "node": return `for a machine that can run them${r.why.short ? `: a task needs ${resource(r.why.short.resource, r.why.short.needs)}` : r.why.labels ? ` (${r.why.labels})` : ", as all that could are paused or in use"}`;
-    case "offer": return r.ability.includes(":") ? `for a machine with the function ${r.ability.split(":")[1]}` : "for a machine that runs commands";
+    case "offer": return r.capability.includes(":") ? `for a machine with the function ${r.capability.split(":")[1]}` : "for a machine that runs commands";
     default: return "for a machine to hand them out, which takes some seconds";
   }
 }
