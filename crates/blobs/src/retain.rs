@@ -36,6 +36,18 @@ impl BlobStore {
         self.inner.index.holding().map_err(|e| self.inner.index_error(&e))
     }
 
+    /// Returns a function that says whether a job holds a blob that is not here; also if that cannot be found out. It reads
+    /// the index, and does not keep the store open.
+    pub fn lacks(&self) -> impl Fn(JobId) -> bool + Send + Sync + use<> {
+        let inner = Arc::downgrade(&self.inner);
+        move |job| {
+            let Some(store) = inner.upgrade().map(|inner| Self { inner }) else { return false };
+            let pending = pending_holds(&store.inner.state(), |j| j == job);
+            let Ok(held) = store.inner.index.held(job) else { return true };
+            !held.into_iter().map(|(id, _)| id).chain(pending).all(|id| store.has(id))
+        }
+    }
+
     /// Ends the holds of a job, and leaves its blobs where they are: a sweep removes those that no job
     /// holds by then. Durable after the next `sync`.
     pub fn let_go(&self, job: JobId) -> Result<(), PutError> {

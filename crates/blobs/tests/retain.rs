@@ -199,6 +199,17 @@ fn what_was_stored_again_for_the_next_job_outlives_the_last_one() {
 }
 
 #[test]
+fn only_a_job_that_holds_a_missing_blob_lacks_something() {
+    let f = Fixture::new();
+    let (here, missing) = (put(&f, 1, 100), BlobId::of(b"elsewhere"));
+    f.store.retain(job(1), &[here]).expect("retain");
+    f.store.retain(job(2), &[here, missing]).expect("retain");
+    assert_eq!([job(1), job(2)].map(f.store.lacks()), [false, true]);
+    f.store.sync(&[here]).expect("sync");
+    assert_eq!([job(1), job(2)].map(f.store.lacks()), [false, true]);
+}
+
+#[test]
 fn a_sweep_takes_what_nobody_has_wanted_for_so_long() {
     let mut f = Fixture::new();
     let (orphan, kept, fresh) = (put(&f, 1, 100), put(&f, 2, LARGE), put(&f, 3, 300));

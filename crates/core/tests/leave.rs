@@ -3,7 +3,7 @@
 use filch_core::io::ClientId;
 use filch_core::view::Role;
 use filch_core::{Input, Reply};
-use filch_types::{JobId, NodeId};
+use filch_types::{JobId, Load, NodeId};
 
 use crate::common::*;
 
@@ -57,6 +57,28 @@ fn a_copy_goes_from_one_node_only_and_another_node_replaces_it() {
     w.pass_ms(400_000);
     let after = keepers(&w, job);
     assert!(after.len() == 3 && !after.contains(&id(1)), "{after:?}");
+}
+
+/// Lets a node say that so much of its disk of 1,000 MB is free.
+fn has_free(w: &mut World, n: u8, megabytes: u64) {
+    let load = Load { disk: 1000 << 20, disk_free: megabytes << 20, ..Load::default() };
+    w.input(id(n), Input::Load(load));
+}
+
+#[test]
+fn a_finished_job_drives_out_no_other_and_a_member_without_room_holds_nobody_back() {
+    let (mut w, job) = done(3);
+    assert!(leaves(&mut w, 3, job));
+    // All forget that it has left, so it is a member again.
+    (1..=3).for_each(|n| w.kill(n));
+    (1..=3).for_each(|n| w.restart(n, 2));
+    has_free(&mut w, 3, 150);
+    w.pass_ms(400_000);
+    assert_eq!(keepers(&w, job), [id(1), id(2)]);
+    assert!(leaves(&mut w, 2, job));
+    has_free(&mut w, 3, 250);
+    w.pass_ms(400_000);
+    assert_eq!(keepers(&w, job), [id(1), id(3)]);
 }
 
 #[test]

@@ -1,10 +1,10 @@
 //! Damaged or missing blobs that a read found: tells the core which inputs and results are
-//! affected. There is no index from blobs to jobs. Damage is rare, and a search through the facts
-//! of all jobs is cheap.
+//! affected. Damage is rare, and a search through the holds and facts of all jobs is cheap.
 
 use std::collections::HashSet;
 use std::sync::Arc;
 
+use filch_blobs::BlobStore;
 use filch_core::Input;
 use filch_core::view::Role;
 use filch_ledger::LedgerReader;
@@ -24,6 +24,8 @@ pub type Lost = Vec<(FactId, Vec<BlobRef>)>;
 pub struct Damage {
     inbox: Arc<Inbox>,
     held: Arc<HeldJobs>,
+    /// Says whether a job holds a blob that is gone.
+    lacks: Box<dyn Fn(JobId) -> bool + Send + Sync>,
     reader: Arc<dyn LedgerReader>,
     driver: DriverHandle,
     runtime: tokio::runtime::Handle,
@@ -47,11 +49,13 @@ impl Damage {
     pub fn new(
         inbox: Arc<Inbox>,
         held: Arc<HeldJobs>,
+        store: &BlobStore,
         reader: Arc<dyn LedgerReader>,
         runtime: tokio::runtime::Handle,
     ) -> Arc<Self> {
         let driver = DriverHandle::new(inbox.clone());
-        Arc::new(Self { inbox, held, reader, driver, runtime, found: Mutex::default() })
+        let lacks = Box::new(store.lacks());
+        Arc::new(Self { inbox, held, lacks, reader, driver, runtime, found: Mutex::default() })
     }
 
     /// Reports that a blob is missing although the node should have it. Can be called from any
@@ -71,9 +75,6 @@ impl Damage {
     }
 
     async fn look(self: Arc<Self>) {
-        for job in self.held.take_all() {
-            self.inbox.push(Input::ClosureLost(job));
-        }
         let keeps = |n: &filch_core::Node| -> Vec<JobId> {
             n.jobs().into_iter().filter(|j| j.role != Role::Observer).map(|j| j.job).collect()
         };
@@ -81,6 +82,9 @@ impl Damage {
         let me = self.clone();
         let looked = tokio::task::spawn_blocking(move || {
             let gone = std::mem::take(&mut *me.found.lock());
+            for job in me.held.take(&me.lacks) {
+                me.inbox.push(Input::ClosureLost(job));
+            }
             jobs.into_iter().for_each(|job| me.look_into(job, &gone));
         });
         if let Err(error) = looked.await {

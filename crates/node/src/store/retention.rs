@@ -53,7 +53,7 @@ const LOOK: Duration = Duration::from_millis(50);
 const ANSWER: Duration = Duration::from_millis(500);
 /// Time between two things that a client reads of a job.
 const READING: Duration = Duration::from_secs(10);
-/// The same after the start of this node. Commands wait for a minute until it is back.
+/// The same after the start of this node, for jobs that had just ended. Commands wait for a minute until it is back.
 const RETURN: Duration = Duration::from_secs(90);
 /// Least time between two sweeps for want of room.
 const SWEEP: Duration = Duration::from_secs(30);
@@ -83,9 +83,7 @@ impl Ended {
     }
     fn from_note(note: &[u8]) -> Option<Self> {
         let (at, rest) = note.split_first_chunk::<8>()?;
-        // Whoever read it when this node ended waits for its return.
-        let (seen, in_use) = (rest == [1], Instant::now() + RETURN);
-        Some(Self { at: u64::from_le_bytes(*at), seen, in_use, noted: true })
+        Some(Self { seen: rest == [1], noted: true, ..Self::at(u64::from_le_bytes(*at)) })
     }
 }
 
@@ -136,6 +134,10 @@ impl Keeper {
             // The count may have begun anew since.
             ended.noted = ended.at <= now;
             ended.at = ended.at.min(now);
+            if Duration::from_millis(now - ended.at) < RETURN * 2 {
+                // Whoever read it when this node ended waits for its return.
+                ended.in_use = Instant::now() + RETURN;
+            }
             Some((key.strip_prefix(PREFIX)?.parse().ok()?, ended))
         });
         let removed = tools.reader.meta(REMOVED)?;

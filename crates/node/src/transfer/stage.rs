@@ -63,9 +63,12 @@ impl HeldJobs {
         self.fed.lock().retain(|(of, _), _| *of != job);
         self.jobs.lock().remove(&job)
     }
-    pub fn take_all(&self) -> Vec<JobId> {
+    /// Removes and returns the jobs that have lost something. `lost` may block.
+    pub fn take(&self, lost: impl Fn(JobId) -> bool) -> Vec<JobId> {
         self.fed.lock().clear();
-        self.jobs.lock().drain().collect()
+        let mut jobs: Vec<JobId> = self.jobs.lock().iter().copied().collect();
+        jobs.retain(|job| lost(*job) && self.jobs.lock().remove(job));
+        jobs
     }
     pub fn has(&self, job: JobId) -> bool {
         self.jobs.lock().contains(&job)

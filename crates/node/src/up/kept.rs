@@ -62,7 +62,7 @@ impl Stores {
         let held = Arc::new(HeldJobs::default());
         let mut ledger = RedbLedger::open(&dir.ledger())?;
         let runtime = tokio::runtime::Handle::current();
-        let damage = Damage::new(inbox.clone(), held.clone(), ledger.reader(), runtime);
+        let damage = Damage::new(inbox.clone(), held.clone(), &store, ledger.reader(), runtime);
         let told = damage.clone();
         store.on_damage(Box::new(move |blob| told.blob(blob)));
         let told = damage.clone();
@@ -103,8 +103,10 @@ impl Stores {
     /// Tells the core what may be lost: if the index of the blobs was rebuilt, no job holds its blobs any more, and
     /// some of them may be missing. Others were in files that somebody has changed.
     pub fn tell_losses(&mut self, inbox: &Inbox) {
-        if self.store.rebuilt().is_some() || self.store.has_lost() {
-            self.held.take_all().into_iter().for_each(|job| inbox.push(Input::ClosureLost(job)));
+        let (rebuilt, lacks) = (self.store.rebuilt().is_some(), self.store.lacks());
+        if rebuilt || self.store.has_lost() {
+            let jobs = self.held.take(|job| rebuilt || lacks(job));
+            jobs.into_iter().for_each(|job| inbox.push(Input::ClosureLost(job)));
             let lost = std::mem::take(&mut self.restored.lost);
             lost.into_iter().for_each(|(job, lost)| inbox.push(Input::ResultsLost(job, lost)));
         }

@@ -83,6 +83,13 @@ impl Peer {
     pub fn has_room(&self) -> bool {
         !self.disk_full && !self.load.as_ref().is_some_and(|load| load.disk_full())
     }
+    /// Returns whether a fifth of the peer's disk, or 2 GiB, is free beside so many bytes, as far as is known. That is twice as much as a node
+    /// keeps free by giving up finished jobs.
+    pub fn can_spare(&self, bytes: u64) -> bool {
+        let spare =
+            |load: &Load| load.disk_free.saturating_sub(bytes) >= (load.disk / 5).min(2 << 30);
+        self.load.as_deref().is_none_or(spare)
+    }
     /// Returns when the peer was last heard from.
     pub fn last_heard(&self) -> Timestamp {
         self.last_heard

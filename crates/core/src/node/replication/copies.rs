@@ -282,6 +282,7 @@ impl Job {
             .iter()
             .copied()
             .filter(|r| *r != me && !self.replication.holders.contains_key(r) && cx.alive(*r))
+            .filter(|r| self.may_get(r, cx))
             .collect();
         let same = |kind: &RequestKind| matches!(kind, RequestKind::Replicate(j) if *j == id);
         let asked: BTreeSet<NodeId> = cx.effects.asked(same).collect();

@@ -79,7 +79,7 @@ impl Node {
 
 impl Job {
     /// Returns whether nothing is left to be done for the job here.
-    fn is_settled_here(&self) -> bool {
+    pub(super) fn is_settled_here(&self) -> bool {
         let fold = self.facts.fold();
         let mut done = fold.done().overlapping(Range::new(0, fold.total()));
         matches!(self.state, JobState::Succeeded | JobState::Failed)
@@ -99,8 +99,23 @@ impl Job {
         let has = |n: &NodeId| self.sync.is_settled(n) && there(n);
         let others: Vec<NodeId> =
             members.iter().copied().filter(|n| *n != cx.me && has(n)).collect();
-        let enough = others.len() >= self.r().min(members.len().saturating_sub(1));
+        let enough = others.len() >= self.r().min(self.keepers_without(cx.me, cx));
         others.into_iter().filter(|_| enough).collect()
+    }
+
+    /// Returns the number of members besides one that keep the job or will. If those without room counted, nodes that are all short of it
+    /// would wait for each other.
+    fn keepers_without(&self, member: NodeId, cx: &Cx) -> usize {
+        let keeps = |n: &&NodeId| self.replication.holders.contains_key(n) || self.may_get(n, cx);
+        self.replication.replicas().iter().filter(|n| **n != member).filter(keeps).count()
+    }
+
+    /// Returns whether a node is to get a copy. That of a job for which nothing is left to be done goes only where there is room to spare:
+    /// elsewhere it would drive out another such job, which would do the same on the next node.
+    pub(super) fn may_get(&self, n: &NodeId, cx: &Cx) -> bool {
+        let spec = &self.manifest.spec;
+        let tight = cx.peers.get(n).is_some_and(|peer| !peer.can_spare(spec.closure_bytes));
+        !tight || spec.data.is_some() || !self.is_settled_here()
     }
 
     /// Says hello to the other members, and compares facts with them: they may be there with everything, and only have had nothing to say since
@@ -122,7 +137,7 @@ impl Job {
         if self.replication.in_name_only() || !self.replication.kept() {
             return cx.refuse(token, Refusal::UnknownJob);
         }
-        let without = members.iter().filter(|n| **n != from).count();
+        let without = self.keepers_without(from, cx);
         let others = self.others_with_everything(cx).into_iter().filter(|n| *n != from).count();
         let enough = others + 1 >= self.r().min(without);
         if members.first() != Some(&cx.me) || !self.is_settled_here() || !enough {
