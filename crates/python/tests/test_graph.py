@@ -1,5 +1,6 @@
 """Results as arguments of other calls, and programs that end before their calls."""
 
+import asyncio
 import os
 import pathlib
 import subprocess
@@ -67,6 +68,15 @@ def stays_away(test, app):
         test.assertIs(long.get(), long.get())
 
 
+def stays_here(test, app):
+    """Checks that calls get a result as it was returned, whatever its length."""
+    count = app.task(len)
+    for length in (10, 50_000, 600_000):
+        made = app.task(lambda length: [*range(length)]).delay(length)
+        del made.get(LIMIT)[5:]
+        test.assertEqual([count.delay(one).get(LIMIT) for one in (made, app.result(made.id))], [length] * 2)
+
+
 class Arguments(unittest.TestCase):
     def test_a_result_stands_anywhere_in_the_arguments(self):
         one, two = add.delay(1), add.delay(2)
@@ -99,10 +109,65 @@ class Arguments(unittest.TestCase):
         length = app.task(lambda values, text: (len(values), values[-1], len(text)))
         for _ in range(2):
             self.assertEqual(length.delay(long, text).get(LIMIT), (1_000_000, 1.5, 2_000_000))
+        text = app.task(lambda: "x" * 2_000_000).delay()
+        text.get(LIMIT)
+        self.assertEqual(length.delay(long, text).get(LIMIT)[2], 2_000_000)
         self.assertEqual(read.delay(write.delay("hello")).get(LIMIT), "hello")
 
     def test_a_long_result_comes_to_the_program_only_if_it_asks(self):
         stays_away(self, app)
+
+    def test_what_the_program_does_to_a_result_stays_there(self):
+        stays_here(self, app)
+
+    def test_a_call_that_waits_gets_its_files_as_they_were(self):
+        with tempfile.TemporaryDirectory() as directory, Executor(max_workers=1) as pool:
+            gate, small, large = (pathlib.Path(directory, name) for name in ("gate", "small", "large"))
+
+            def wait():
+                while not gate.exists():
+                    time.sleep(0.01)
+
+            first, second = app.task(wait).delay(), app.task(lambda _, file: file.read_bytes())
+            pool.submit(wait)
+            large.write_bytes(bytes(2_000_000))
+            calls, changed = [], second.delay(first, File(large))
+            for text in (b"1", b"2"):
+                small.write_bytes(text)
+                calls += [second.delay(first, File(small)).future, pool.submit(File.read_bytes, File(small))]
+            small.unlink()
+            large.write_bytes(bytes(2_000_001))
+            gate.touch()
+            self.assertEqual([call.result(LIMIT) for call in calls], [b"1", b"1", b"2", b"2"])
+            with self.assertRaisesRegex(OSError, "was changed after the call"):
+                changed.get(LIMIT)
+
+    def test_who_cannot_get_a_result_is_told(self):
+        async def stop():
+            return await app.task(lambda: next(iter(()))).delay()
+
+        with self.assertRaisesRegex(RuntimeError, "StopIteration"):
+            asyncio.run(asyncio.wait_for(stop(), LIMIT))
+        slow, told = app.task(lambda: time.sleep(600)).delay(), futures.Future()
+        after = add.delay(slow)
+
+        def wait(_):
+            try:
+                add.delay(1).get()
+            except RuntimeError as error:
+                told.set_result(str(error))
+
+        if not (child := os.fork()):
+            try:
+                after.get(LIMIT)
+            except NodeError as error:
+                os._exit(0 if "forked before" in str(error) else 1)
+            finally:
+                os._exit(1)
+        self.assertEqual(os.waitpid(child, 0)[1], 0)
+        slow.future.add_done_callback(wait)
+        slow.cancel()
+        self.assertIn("a callback cannot wait", told.result(LIMIT))
 
     def test_a_call_ends_like_the_first_one_that_it_needs(self):
         failed = fail.delay("no paper")
@@ -110,6 +175,7 @@ class Arguments(unittest.TestCase):
         with self.assertRaisesRegex(ValueError, "no paper") as caught:
             last.get(LIMIT)
         self.assertEqual(caught.exception.__cause__.call, "fail('no paper')")
+        self.assertEqual(last.id, failed.id)
 
         slow = app.task(lambda: __import__("time").sleep(600)).delay()
         after = add.delay(slow)
@@ -167,6 +233,32 @@ class Ends(unittest.TestCase):
 
     def test_a_long_result_comes_to_the_program_only_if_it_asks(self):
         stays_away(self, self.node.app())
+
+    def test_what_the_program_does_to_a_result_stays_there(self):
+        stays_here(self, self.node.app())
+
+    def test_files_of_calls_that_wait_outlive_the_program_and_leave_nothing(self):
+        with tempfile.TemporaryDirectory() as directory:
+            self.program("""
+                import os, pathlib, tempfile
+                from filch import File
+                os.chdir(%r)
+                os.mkdir("temp")
+                tempfile.tempdir = os.path.abspath("temp")
+                pathlib.Path("in").write_text("early")
+                app.task(lambda _, file, to: file.save(to)).delay(add.delay(1), File("in"), os.path.abspath("out"))
+                os.unlink("in")
+            """ % directory)
+            out = pathlib.Path(directory, "out")
+            nodes.until(self, lambda: out.exists() and out.read_text() == "early", "the call runs")
+            self.assertEqual(os.listdir(f"{directory}/temp"), [])
+
+    def test_commands_take_the_id_of_a_result(self):
+        slow = self.node.app().task(lambda seconds: time.sleep(seconds), name="nap").delay(600)
+        said = [subprocess.run([nodes.program(), verb, slow.id, "--socket", self.node.socket], capture_output=True, text=True) for verb in ("show", "cancel")]
+        self.assertIn("nap(600)", said[0].stdout, said)
+        with self.assertRaises(futures.CancelledError):
+            slow.get(LIMIT)
 
     def test_a_forked_process_gets_the_results_too(self):
         out = self.program("""

@@ -2,7 +2,7 @@
 
 use clap::Args;
 
-use super::find;
+use super::{find, split_call};
 use crate::context::Context;
 use crate::error::Error;
 use crate::render::words;
@@ -31,9 +31,16 @@ pub(crate) async fn run(args: CancelArgs, cx: &mut Context) -> Result<u8, Error>
     // Look up all ids first, so that a mistyped one cancels nothing.
     let mut jobs = Vec::new();
     for id in &args.jobs {
-        jobs.push(find(cx, id).await?);
+        // Single tasks cannot be deleted.
+        let (id, task) = if args.delete { (&**id, None) } else { split_call(id) };
+        jobs.push((find(cx, id).await?, task));
     }
-    for job in jobs {
+    for (job, task) in jobs {
+        if let Some(task) = task {
+            let answer = cx.client.cancel_tasks(job, task, 1).await?;
+            cx.print(&answer, |a| format!("{}:{task} does not run any more\n", a.job.short()))?;
+            continue;
+        }
         let answer =
             if args.delete { cx.client.delete(job).await? } else { cx.client.cancel(job).await? };
         cx.print(&answer, |a| format!("{} {}\n", a.job.short(), a.state.word()))?;

@@ -8,7 +8,7 @@ use filch_api::{Code, TaskState};
 use filch_client::{Chunks, ClientError, Follow, Update};
 use filch_types::JobId;
 
-use super::{find, find_all};
+use super::{find, find_all, split_call};
 use crate::context::Context;
 use crate::error::Error;
 use crate::follow::{Printer, Progress, behind, whole};
@@ -47,11 +47,7 @@ pub(crate) struct LogsArgs {
 }
 
 pub(crate) async fn run(args: LogsArgs, cx: &mut Context) -> Result<u8, Error> {
-    // Results of Python calls have ids like `1a2b3c4d:5`.
-    let (job, number) = match args.job.split_once(':').map(|(job, task)| (job, task.parse())) {
-        Some((job, Ok(task))) if args.task.is_none() => (job, Some(task)),
-        _ => (&*args.job, args.task),
-    };
+    let (job, number) = args.task.map_or(split_call(&args.job), |task| (&args.job, Some(task)));
     if let Some(task) = number {
         let job = find(cx, job).await?;
         return of_task(cx, job, task, &args).await.map(|()| 0);

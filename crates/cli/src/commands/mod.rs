@@ -52,6 +52,12 @@ use crate::context::Context;
 use crate::error::Error;
 use crate::render::words;
 
+/// Splits the id of a result of Python, such as `1a2b3c4d:5`, into job and task.
+fn split_call(id: &str) -> (&str, Option<u32>) {
+    let call = id.split_once(':').and_then(|(job, task)| Some((job, Some(task.parse().ok()?))));
+    call.unwrap_or((id, None))
+}
+
 /// Returns the job with this id or beginning of an id.
 async fn find(cx: &Context, id: &str) -> Result<JobId, Error> {
     check(id)?;

@@ -5,7 +5,7 @@ use clap::builder::{PossibleValuesParser, TypedValueParser};
 use filch_api::{JobDetail, TaskState};
 use filch_client::Values;
 
-use super::calls;
+use super::{calls, find, split_call};
 use crate::context::Context;
 use crate::error::Error;
 use crate::follow::capabilities;
@@ -37,6 +37,12 @@ pub(crate) struct ShowArgs {
 type Wanted = Option<TaskState>;
 
 pub(crate) async fn run(args: ShowArgs, cx: &mut Context) -> Result<u8, Error> {
+    if let (id, Some(task)) = split_call(&args.job) {
+        let job = find(cx, id).await?;
+        let values = load(cx, &cx.client.job(id).await?).await?;
+        let page = cx.client.tasks(job, None, task, Some(1)).await?;
+        return cx.print_all(&page.tasks, |page| text::tasks(page, &values, true)).map(|()| 0);
+    }
     let calls = calls(&cx.client, &args.job).await?;
     if let Some(last) = calls.last() {
         let Some(wanted) = args.tasks else {

@@ -6,7 +6,7 @@ use clap::Args;
 use filch_types::JobId;
 use filch_types::manifest::Group;
 
-use super::{find_all, is_call, warn_not_final};
+use super::{find_all, is_call, split_call, warn_not_final};
 use crate::context::Context;
 use crate::error::Error;
 use crate::follow::{Options, code, follow, outcome, whole};
@@ -40,7 +40,7 @@ pub(crate) struct WaitArgs {
 pub(crate) async fn run(args: WaitArgs, cx: &mut Context) -> Result<u8, Error> {
     let begun = std::time::Instant::now();
     let mut worst = 0;
-    for id in &args.jobs {
+    for (id, _) in args.jobs.iter().map(|id| split_call(id)) {
         if args.timeout.is_some_and(|t| t.is_zero()) {
             for job in find_all(&cx.client.impatient(), id).await? {
                 worst = worst.max(ask(cx, job).await?);

@@ -345,7 +345,9 @@ class AsyncResult(Generic[R]):
             return self._found
         call.unread = None
         if not call.wait_sent():
-            call.future.result()  # It says why the call was not sent.
+            call = call.reason or call
+            if not call.job:
+                call.future.result()  # It says why the call was not sent.
         return str(call.job), call.task
 
     @property
@@ -422,6 +424,8 @@ class AsyncResult(Generic[R]):
         if `propagate` is false."""
         try:
             future = self.future
+            if not future.done():
+                _session.refuse_in_callback()
             error = None if propagate else future.exception(timeout)
             return future.result(timeout) if error is None else error
         except (FutureTimeout, TimeoutError):
@@ -486,7 +490,13 @@ class AsyncResult(Generic[R]):
     def __await__(self) -> Generator[Any, None, R]:
         import asyncio  # Takes longer to import than everything else here.
 
-        return asyncio.wrap_future(self.future).__await__()
+        # Not `wrap_future`, which never ends if the function raises `StopIteration`.
+        future, loop, ended = self.future, asyncio.get_running_loop(), asyncio.Event()
+        future.add_done_callback(lambda _: loop.is_closed() or loop.call_soon_threadsafe(ended.set))
+        yield from ended.wait().__await__()
+        if future.cancelled():
+            raise asyncio.CancelledError
+        return future.result()
 
     def __repr__(self) -> str:
         call = self._call

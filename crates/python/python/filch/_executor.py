@@ -216,6 +216,9 @@ class Executor(futures.Executor):
         finally:
             _files.travelling.reset(token)
 
+        if self._limit != float("inf"):
+            luggage.hold()
+
         def send() -> None:
             call = known.session.call(known.number, data, luggage, future, self._app.detached, made)
             future.withdraw = functools.partial(known.session.withdraw, call.number)

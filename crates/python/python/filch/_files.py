@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import contextvars
 import errno
 import functools
@@ -12,6 +13,7 @@ import pickle
 import shutil
 import sys
 import tempfile
+import weakref
 from typing import Any
 
 
@@ -23,6 +25,35 @@ class Luggage:
         self.files: list[tuple[str, str]] = []
         #: Results that are still to come.
         self.results: list[Any] = []
+        #: Copies of files, which last as long as this, and the state of those that were too large.
+        self._copies = ""
+        self._seen: dict[str, tuple] = {}
+
+    def hold(self) -> None:
+        """Keeps the files as they are now, for a call that is sent later: small ones are copied, and others must stay as they are."""
+        if self._copies or self._seen:
+            return
+        room = MAX_COPIED
+        for number, (place, path) in enumerate(self.files):
+            if not os.path.isabs(path):  # Named data.
+                continue
+            room -= os.path.getsize(path)
+            if room < 0:
+                self._seen[path] = _state(path)
+                continue
+            self._copies = self._copies or remove_with(self, tempfile.mkdtemp(prefix="filch-files-"))
+            self.files[number] = place, shutil.copy(path, os.path.join(self._copies, str(number)))
+
+    def check(self) -> None:
+        """Raises `OSError` if a file has changed since `hold`."""
+        for path, state in self._seen.items():
+            if _state(path) != state:
+                raise OSError(f"{path} was changed after the call, which had to wait, and is too large to be copied: give each call a file of its own")
+
+    def release(self) -> None:
+        """Removes the copies: the node has read them."""
+        if self._copies:
+            shutil.rmtree(self._copies, ignore_errors=True)
 
     def clear(self) -> None:
         """Forgets all, for the arguments are pickled once more."""
@@ -36,6 +67,25 @@ travelling: contextvars.ContextVar[Luggage | None] = contextvars.ContextVar("tra
 
 #: Most files of a directory that travels.
 MAX_FILES = 4000
+#: Most bytes of files that are copied for a call that has to wait.
+MAX_COPIED = 1 << 20
+
+
+def remove_with(owner: Any, path: str) -> str:
+    """Has a file or directory removed when this process does not use `owner` any more. Returns its path."""
+
+    def remove(pid: int) -> None:
+        with contextlib.suppress(OSError):
+            if pid == os.getpid():
+                (shutil.rmtree if os.path.isdir(path) else os.unlink)(path)
+
+    weakref.finalize(owner, remove, os.getpid()).atexit = False  # Calls are still sent then.
+    return path
+
+
+def _state(path: str) -> tuple:
+    found = os.stat(path)
+    return found.st_ino, found.st_size, found.st_ctime_ns
 
 
 class File(os.PathLike[str]):

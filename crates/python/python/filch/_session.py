@@ -22,12 +22,9 @@ import time
 import weakref
 from collections.abc import Callable, Iterable, Sequence
 from concurrent.futures import Future, wait
-from typing import TYPE_CHECKING, Any, TextIO
+from typing import Any, TextIO
 
-from . import _graph, _imports, _install, _nested, _pack, _surroundings, _worker, errors
-
-if TYPE_CHECKING:
-    from . import _files
+from . import _files, _graph, _imports, _install, _nested, _surroundings, _worker, errors
 
 #: Arguments longer than this go through a file.
 _LONG = 1 << 16
@@ -46,6 +43,8 @@ _FAREWELL = 5
 _STACK = "Stack (most recent call first):\n"
 #: Looks without news after which a program is told what the slots are busy with, and the jobs that are named then.
 _SILENT, _NAMED = 10, 3
+#: Name of the thread that hands out results.
+_LISTENER = "filch-results"
 #: Numbers of calls.
 _numbers = itertools.count()
 #: Notified when something was heard of calls. One for all: a hundred thousand would take much memory.
@@ -76,6 +75,10 @@ class Pending:
     is_here = False
     #: Whether another call has this one's result as an argument.
     needed = False
+    #: The result as it came, if the program could change it: short ones themselves, of those in memory the path.
+    packed: bytes | str | None = None
+    #: The call whose end this one shares, without having been sent.
+    reason: Pending | None = None
     #: Where workers find the result, once somebody has asked.
     kept: Any = None
     #: Where it waits for them. It can be sent before they are there.
@@ -86,6 +89,10 @@ class Pending:
 
     def wait_sent(self, timeout: float | None = None) -> bool:
         """Waits until the node has the call, and returns whether it does. A call that could not be sent has an end, but no job."""
+        if self.lost and not self.job:
+            raise errors.NodeError("this process was forked before the call was sent: read `r.id` before the fork, or pass `r.get()`")
+        if not self.job and not self.future.done() and timeout is None:
+            refuse_in_callback()
         if self.session and not self.job:
             self.session.hurry([self])
         with _news:
@@ -133,6 +140,8 @@ class Call(Pending, Future):
 
     def result(self, timeout: float | None = None) -> Any:
         if self._state != "FINISHED" or self._exception is not None:
+            if not self.done():
+                refuse_in_callback()
             super().result(timeout)
         read = self._read
         if read:
@@ -141,6 +150,12 @@ class Call(Pending, Future):
                 if self._read:  # Of two threads, the first one counts.
                     self._result, self._read = value, None
         return self._result
+
+
+def refuse_in_callback() -> None:
+    """Raises an error in the thread that hands out results: none would come while it waits."""
+    if threading.current_thread().name == _LISTENER:
+        raise RuntimeError("a callback cannot wait for a call, because no results arrive while it runs: give that call a callback, too")
 
 
 #: Held while it is decided whether threads can wait for a call. Nothing else is locked meanwhile.
@@ -190,7 +205,7 @@ class Session:
         self.returned: list[str] = []
         #: Calls whose result comes here and could not come a second time, or need not, by job and task.
         self.taken: weakref.WeakValueDictionary[tuple[str, int], Pending] = weakref.WeakValueDictionary()
-        self.listener = threading.Thread(target=self._collect, name="filch-results", daemon=True)
+        self.listener = threading.Thread(target=self._collect, name=_LISTENER, daemon=True)
         self.listener.start()
 
     def call(
@@ -210,8 +225,10 @@ class Session:
                 self.lent[number] = f"{self.memory}/call-{number}"
             else:
                 long = self._file(data)
+        if luggage and luggage.results:
+            luggage.hold()
         self.calls[number] = pending
-        given = number, made, b"" if long else data[0], long, luggage.files if luggage else []
+        given = number, made, b"" if long else data[0], long, luggage
         if luggage and luggage.results:
             # Those of other programs have a place already, and the cluster waits for them.
             found = [result._call if result._call and not result._call.lost else result._place for result in luggage.results]
@@ -247,14 +264,18 @@ class Session:
 
     def _send(self, function: int, given: tuple, after: list[str]) -> None:
         """Gives a call to the node. The cluster begins it when the jobs `after` have ended."""
-        number, _, _, long, _ = given
+        number, made, data, long, luggage = given
         try:
-            self.native.call(function, given, after)
+            if luggage:
+                luggage.check()
+            self.native.call(function, (number, made, data, long, luggage.files if luggage else []), after)
         except BaseException:
             del self.calls[number]
             self._take_back(number)
             raise
         finally:
+            if luggage:
+                luggage.release()
             if long:
                 # The node took it away, if it could.
                 pathlib.Path(long).unlink(missing_ok=True)
@@ -280,17 +301,18 @@ class Session:
         """Sends a call when the results that its arguments name are there."""
         uses = [call for call in found if isinstance(call, Pending)]
         others = [place[0] for place in found if isinstance(place, tuple)]
-        number, made, data, long, files = given
+        number, made, data, long, luggage = given
 
         def send(after: list[str]) -> None:
             pending.session = None
             reason = _graph.failed(uses)
             if reason:
+                pending.reason = reason.reason or reason
                 self._end_with(number, pending, reason.future)
                 return
             try:
                 places = [self._place(call) if isinstance(call, Pending) else call for call in found]
-                self._send(function, (number, made, _worker.asking(places) + data, long, files), sorted({*after, *others}))
+                self._send(function, (number, made, _worker.asking(places) + data, long, luggage), sorted({*after, *others}))
             except Exception as error:
                 pending.future.set_exception(error)
                 self._ended(pending)
@@ -319,14 +341,16 @@ class Session:
     def _place(self, call: Pending) -> Any:
         """Returns where workers find a result: job and task, or for what the node does not have a file in memory. Short ones go along."""
         if call.kept is None and call.future.done():
-            parts = _pack.parts(call.future.result())
-            if sum(map(len, parts)) <= _LONG:
-                call.kept = {"base64": base64.b64encode(b"".join(_worker.joined(parts))).decode()}
-            elif call.is_here:
+            packed = call.packed
+            if packed is None and type(call.future.result()) in _worker.PLAIN:
+                packed = pickle.dumps(call.future.result(), 5)
+            if call.is_here:
+                # The file itself is written to again, and a worker may keep what it has read.
                 path = f"{self.memory}/result-{next(_numbers)}"
-                _worker.write(parts, path)
-                call.kept = {"file": path}
-                weakref.finalize(call, _worker.remove, path).atexit = False
+                shutil.copyfile(packed, path) if isinstance(packed, str) else _worker.write([packed], path)
+                call.kept = {"file": _files.remove_with(call, path)}
+            elif isinstance(packed, bytes) and len(packed) <= _LONG:
+                call.kept = {"base64": base64.b64encode(packed).decode()}
             else:
                 call.kept = str(call.job), call.task
         return call.kept or (str(call.job), call.task)
@@ -521,9 +545,7 @@ class Session:
                     raise errors.NodeError("the result is gone: the node of this program has ended") from None
                 return self.follow(*place).future.result()
 
-        call.kept, call._read = {"file": path} if is_here else place, read
-        if is_here:
-            weakref.finalize(call, _worker.remove, path).atexit = False
+        call.kept, call._read = {"file": _files.remove_with(call, path)} if is_here else place, read
         call.settle(None)
 
     def _lose_node(self) -> None:
@@ -551,7 +573,7 @@ class Session:
             elif what == "back":
                 pending = calls.get(number)
                 if pending is not None:
-                    self._hold(more, (number, text, value, None, []), pending, pending.uses)
+                    self._hold(more, (number, text, value, None, None), pending, pending.uses)
             elif what == "printed":
                 _show(value.decode(errors="replace"), sys.stdout)
                 for line in list(self.told):
@@ -561,7 +583,10 @@ class Session:
                 # The same as below, in fewer steps.
                 pending = calls.pop(number)
                 try:
-                    pending.settle(pickle.loads(value))
+                    result = pickle.loads(value)
+                    if type(result) not in _worker.PLAIN and len(value) <= _LONG:
+                        pending.packed = value
+                    pending.settle(result)
                 except Exception as error:  # It cannot be unpickled here.
                     pending.set_exception(error)
                 if pending.then or pending.uses:
@@ -600,6 +625,7 @@ def _copy(call: Pending) -> Pending:
         return call
     copy = Pending(Future())
     copy.job, copy.task, copy.made, copy.is_here = call.job, call.task, call.made, call.is_here
+    copy.packed, copy.kept, copy.reason = call.packed, call.kept, call  # Its files last as long as it does.
     try:
         copy.future.set_result(_worker.unpack(bytearray().join(_worker.joined(_worker.pack(call.future.result(), pickle.dumps)))))
     except Exception:  # It cannot be pickled here.
@@ -646,9 +672,19 @@ def _complete(pending: Pending, what: str, value: bytes | None, text: str, stder
         if path:
             # Nobody else may find the file, for it is written to again once this value is not used any more.
             own = path + "-read"
-            os.rename(path, own)
-            future.set_result(_worker.read(own, last=True))
+            os.link(path, own)  # With two names, it stays as it is.
+            result = None
+            try:
+                result = _worker.read(own, last=True)
+            finally:
+                # What the program can change may still become an argument.
+                if type(result) not in _worker.PLAIN and (isinstance(pending, Call) or pending.detached):
+                    pending.packed = _files.remove_with(pending, path)
+                else:
+                    _worker.remove(path)
+            future.set_result(result)
         elif what == "value":
+            pending.packed = value if len(value or b"") <= _LONG else None
             future.set_result(_worker.unpack(value or b""))
         elif what == "file":
             future.set_result(_worker.read(text))

@@ -365,7 +365,8 @@ def spare(path: str) -> str:
 def retire(path: str) -> None:
     """Keeps a file in memory that nobody uses any more, for the next long value: to get new memory takes as long as to write to it."""
     try:
-        if forked or os.stat(path).st_size > MAX_SPARE:
+        found = os.stat(path)
+        if forked or found.st_size > MAX_SPARE or found.st_nlink > 1:
             os.unlink(path)
         else:
             os.rename(path, spare(path))
