@@ -410,6 +410,9 @@ fn a_copy_that_does_not_fit_keeps_no_other_tasks_away() {
     // The job stays, and the small node is asked for its copy again and again.
     n.shell("filch submit --copies 2 --on n0 -i big -- true").run().expect(4);
     assert_eq!(n.filch(["run", "--", "echo", "small"]).run().ok().text(), "small\n");
+    // It cannot submit a job with such an input either, and says why.
+    n.shell("filch data put big --copies 1").run().ok();
+    c.nodes[1].shell("filch run --data big true").run().expect(125).tells(&["the disk is full"]);
 }
 
 #[test]
@@ -433,5 +436,35 @@ fn finished_jobs_make_room_for_the_directory_of_a_task() {
         .ok();
         assert_eq!(n.shell(line).run().ok().text(), said);
     }
+    c.down();
+}
+
+#[test]
+fn room_that_is_made_while_a_task_runs_hides_no_write_that_it_has_lost() {
+    let name = "room_that_is_made_while_a_task_runs_hides_no_write_that_it_has_lost";
+    if !possible(name) {
+        return;
+    }
+    let c = Cluster::of(&[NodeOptions { slots: Some(2), ..small(48) }]);
+    let n = &c.nodes[0];
+    let old =
+        job_id(&n.shell("filch submit -o old 'head -c 25000000 /dev/urandom > old'").run().ok());
+    n.succeeded(&old, LONG);
+    let (cut, go) = (c.path("cut"), c.path("go"));
+    let script = format!(
+        "head -c 25000000 /dev/zero > out 2>/dev/null; touch {}; until test -e {}; do sleep 0.01; done",
+        cut.display(),
+        go.display()
+    );
+    let run = n.filch(["run", "-o", "out", "--", "sh", "-c", &script]).start();
+    until("the write is cut", LONG, || check(cut.exists(), ()));
+    n.filch(["cancel", "--delete", &old]).run().ok();
+    until("there is room", LONG, || {
+        let free = rustix::fs::statvfs(n.data()).unwrap();
+        check(free.f_bavail * free.f_frsize > 20_000_000, free.f_bavail)
+    });
+    std::fs::write(&go, "").unwrap();
+    run.wait().ok();
+    assert_eq!(std::fs::metadata(n.work().join("out")).unwrap().len(), 25_000_000);
     c.down();
 }

@@ -17,6 +17,8 @@ use crate::store::{BlobStore, Inner};
 
 /// Minimum size of a pack that is rewritten when half of it is unused.
 const TIDY_FROM: u64 = 4 << 20;
+/// Free bytes below which writes of others may have failed.
+const FULL: u64 = 1 << 20;
 
 impl BlobStore {
     /// Keeps blobs for a job, whether they are in the store already or come later. Durable after
@@ -141,6 +143,11 @@ impl Inner {
             }
         }
         let flushed = self.flush();
+        let is_full = || filch_disk::space(&self.layout.root).is_some_and(|s| s.free < FULL);
+        if !gone.is_empty() && is_full() {
+            // A task may have lost a write to this disk, and will find room when it ends.
+            filch_disk::note_shortage();
+        }
         for (id, entry) in gone.iter().filter(|(_, e)| e.place == Place::File) {
             // Checked under the lock, because the blob may have been stored again meanwhile.
             let mut state = self.state();

@@ -14,6 +14,9 @@ use crate::store::{BlobStore, Inner};
 /// it. Returns true if the room is there now.
 pub type OnFull = Box<dyn Fn(u64) -> bool + Send + Sync>;
 
+/// Number of times that room is made for one write: other writes may take it first.
+const ROUNDS: usize = 8;
+
 impl BlobStore {
     /// Sets the function to call before a write is refused because the disk is full. Only the first
     /// call counts. The function may release jobs.
@@ -57,10 +60,13 @@ impl BlobStore {
         &self,
         put: impl Fn() -> Result<T, PutError>,
     ) -> Result<T, PutError> {
-        match put() {
-            Err(PutError::Full { need, .. }) if self.ask_for_room(need) => put(),
-            done => done,
+        for _ in 0..ROUNDS {
+            match put() {
+                Err(PutError::Full { need, .. }) if self.ask_for_room(need) => {}
+                done => return done,
+            }
         }
+        put()
     }
 }
 

@@ -3,14 +3,18 @@
 use std::path::{Path, PathBuf};
 use std::pin::Pin;
 use std::sync::Arc;
+use std::time::Duration;
 
-use filch_api::{SubmitLine, SubmitRequest};
+use filch_api::{Code, SubmitLine, SubmitRequest};
 use filch_client::{Client, ClientError, Prepared, StepsPlan, Submission, Values};
 use filch_types::JobId;
 
 use crate::context::Context;
 use crate::error::Error;
 use crate::follow::Progress;
+
+/// Time that a line takes from the node. Less than that between two lines about copies.
+const ON_ITS_WAY: Duration = Duration::from_millis(50);
 
 /// Job that the node has given an id.
 pub(crate) struct Submitted {
@@ -60,10 +64,27 @@ impl Pending {
         }
     }
 
+    /// Returns the reason as an error if the node has dropped the job. Waits only for what is on its way.
+    pub(crate) async fn dropped(&mut self) -> Result<(), ClientError> {
+        while let Ok(line) = tokio::time::timeout(ON_ITS_WAY, self.submission.next()).await {
+            match line {
+                Err(error) if is_dropped(&error) => return Err(error),
+                Ok(SubmitLine::Accepted { .. }) | Err(_) => break,
+                Ok(_) => {}
+            }
+        }
+        Ok(())
+    }
+
     /// Leaves it to others to say that the node is away.
     pub(crate) fn silent(self) -> Self {
         Self { client: self.client.on_absence(|_| ()), ..self }
     }
+}
+
+/// Returns true if the node has dropped a new job, because it has no room for it or lacks an input.
+pub(crate) fn is_dropped(error: &ClientError) -> bool {
+    matches!(error, ClientError::Problem(p) if matches!(p.code, Code::DiskFull | Code::Refused))
 }
 
 pub(crate) fn working_dir() -> Result<PathBuf, Error> {

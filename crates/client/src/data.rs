@@ -30,11 +30,15 @@ pub struct Versions {
 
 impl Versions {
     /// Returns the versions that a text names: those with the highest number if it is empty, those with this number, or the one whose job has an
-    /// id that begins so. Two nodes that put at the same time give their versions the same number.
+    /// id that begins so. Nodes that put at the same time, or while they are apart, give their versions the same number: if one of those came after
+    /// the highest, it is the newest as well.
     pub fn named(&self, version: &str) -> Vec<&Version> {
-        let newest = self.all.first().filter(|_| version.is_empty()).map(|(data, _)| data.version);
+        let is_twice = |number| self.all.iter().filter(|(d, _)| d.version == number).count() > 1;
+        let newest = self.all.first().filter(|_| version.is_empty());
         let is = |(data, job): &&Version| {
-            newest.or(version.parse().ok()) == Some(data.version)
+            newest.map(|(top, _)| top.version).or(version.parse().ok()) == Some(data.version)
+                || newest.is_some_and(|(_, top)| job.created_ms > top.created_ms)
+                    && is_twice(data.version)
                 || version.len() >= 4 && job.job.to_string().starts_with(version)
         };
         self.all.iter().filter(is).collect()

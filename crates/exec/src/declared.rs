@@ -194,6 +194,10 @@ impl<'a> Checker<'a> {
 
     /// Returns the outputs that a task declares. A task that cannot run declares none.
     pub fn declared(&mut self, task: u32) -> Result<Declared, HostError> {
+        if let Some(data) = &self.manifest.spec.data {
+            // `filch data get` writes them in place of results.
+            return Ok(Declared { paths: vec![data.name.clone().into()], ..Declared::default() });
+        }
         if !self.plan.as_ref().is_some_and(|(group, _)| group.lo <= task && task < group.hi) {
             let Some((n, ..)) = self.manifest.spec.locate(task) else {
                 return Ok(Declared::default());

@@ -169,6 +169,11 @@ impl Workspace {
         }
     }
 
+    /// Removes the directories of an attempt whose last process is dead, and waits for that.
+    pub(crate) fn remove(&mut self) {
+        [self.work.take(), self.temp.take()].into_iter().flatten().for_each(|f| remove(&f.path));
+    }
+
     /// Cleans up after an attempt whose last process is dead.
     pub fn clean(&mut self) {
         for kept in [&mut self.work, &mut self.temp] {

@@ -140,7 +140,7 @@ async fn one(cx: &Context, text: &str) -> Result<Version, Error> {
             Err(Error::usage(
                 format!("`{text}` are {} versions", some.len()),
                 &format!(
-                    "two nodes have added one at the same time; say {ids}, or put the right one again"
+                    "two nodes have added one without knowing of each other; say {ids}, or put the right one again"
                 ),
             ))
         }
@@ -187,10 +187,14 @@ pub(super) async fn inputs(
 
 /// Returns the file of a version, and the nodes that have it.
 async fn content(cx: &Context, job: &JobSummary) -> Result<(InFile, Vec<NodeId>), Error> {
-    cx.client.file_of(job.job).await?.ok_or_else(|| {
+    let found = cx.client.file_of(job.job).await?;
+    found.filter(|(_, nodes)| !nodes.is_empty()).ok_or_else(|| {
         Error::failed(
             format!("no node that answers has `{}`", job.name),
-            "try again when its machines are back",
+            &format!(
+                "try again when its machines are back; if its put was interrupted, put it again or `filch data rm {}`",
+                tame(&job.name, 120)
+            ),
         )
     })
 }

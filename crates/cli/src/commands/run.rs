@@ -5,7 +5,7 @@ use std::io::IsTerminal;
 
 use clap::Args;
 use filch_api::{Delivery, JobState, TaskCause, TaskResult, TaskState};
-use filch_client::{Follow, Plan, Stage, Stdin, Update, Updates};
+use filch_client::{Follow, Plan, Stage, Stdin, Update, Updates, Values};
 use filch_types::JobId;
 
 use super::task_args::TaskArgs;
@@ -16,7 +16,7 @@ use crate::follow::{
 };
 use crate::render::words;
 use crate::stdin::{self, StdinArgs};
-use crate::submit::{Pending, submit};
+use crate::submit::{Pending, Submitted, submit};
 
 /// Run one command on a node of the cluster
 ///
@@ -86,23 +86,37 @@ async fn plan(
 }
 
 /// Follows the job. Without output files, the first visible result is enough.
-async fn results(cx: &Context, pending: Pending, files: bool) -> Result<Updates, Error> {
+async fn results(cx: &Context, pending: &Pending, files: bool) -> Result<Updates, Error> {
     let stage = if files { Stage::Final } else { Stage::Visible };
-    let submit = pending.request;
+    let submit = pending.request.clone();
     let how = Follow { follow: true, stage, submit, ..Follow::default() };
     Ok(cx.client.results(pending.submission.job, &how).await?)
 }
 
-async fn one(args: RunArgs, cx: &mut Context) -> Result<u8, Error> {
-    let (plan, stdin) = plan(args.words, &args.task, args.stdin, cx).await?;
-    let files = args.task.has_outputs();
+async fn one(mut args: RunArgs, cx: &mut Context) -> Result<u8, Error> {
+    let (plan, stdin) = plan(std::mem::take(&mut args.words), &args.task, args.stdin, cx).await?;
     cx.advice = Advice::of(&plan, &args.task);
-    let submitted = submit(cx, plan, Vec::new()).await?;
-    let mut job = submitted.pending.submission.job;
-    let mut updates = results(cx, submitted.pending, files).await?;
+    let Submitted { mut pending, values } = submit(cx, plan, Vec::new()).await?;
+    let ended = to_its_end(&args, stdin, &mut pending, values, cx).await;
+    if ended.is_err() {
+        pending.dropped().await?;
+    }
+    ended
+}
+
+/// Prints what the task prints, and returns its exit code.
+async fn to_its_end(
+    args: &RunArgs,
+    stdin: Stdin,
+    pending: &mut Pending,
+    values: Values,
+    cx: &mut Context,
+) -> Result<u8, Error> {
+    let (files, mut job) = (args.task.has_outputs(), pending.submission.job);
+    let mut updates = results(cx, pending, files).await?;
     cx.signals.watch(job, false)?;
     let mut left = std::pin::pin!(cx.signals.left());
-    let mut printer = Printer::new(cx, job, Some(submitted.values), None, Progress::silent());
+    let mut printer = Printer::new(cx, job, Some(values), None, Progress::silent());
     let mut look = std::pin::pin!(tokio::time::sleep(capabilities::LOOK));
     let mut looked = cx.quiet;
     // Functions, and results as JSON, have their output only at the end.
@@ -158,6 +172,9 @@ async fn one(args: RunArgs, cx: &mut Context) -> Result<u8, Error> {
             }
             Some(Update::Problem(problem)) => return Err(problem.into()),
             Some(Update::End { delivery, state, .. }) => {
+                if state == JobState::Deleted {
+                    pending.dropped().await?;
+                }
                 return Ok(ended(cx, job, exit, (files, delivery), state));
             }
             Some(_) => {}

@@ -18,7 +18,7 @@ use std::path::Path;
 use std::pin::Pin;
 use std::time::Duration;
 
-use filch_api::{Code, Counts, Data, Delivery, JobDetail, JobState, SubmitLine};
+use filch_api::{Counts, Data, Delivery, JobDetail, JobState, SubmitLine};
 use filch_client::{ClientError, Follow, Plan, Update, Updates, Values};
 use filch_types::JobId;
 use filch_types::halt::Ended;
@@ -392,12 +392,7 @@ impl Following<'_> {
                 self.printer.progress.copies(have, want, missing_bytes, eta_ms);
             }
             Ok(_) => {}
-            // The node has no room for the job itself or lacks an input, and has dropped it.
-            Err(ClientError::Problem(problem))
-                if matches!(problem.code, Code::DiskFull | Code::Refused) =>
-            {
-                return Err(ClientError::Problem(problem).into());
-            }
+            Err(error) if crate::submit::is_dropped(&error) => return Err(error.into()),
             Err(error) => {
                 // The job runs on this node nevertheless. Only its copies are missing.
                 self.pending = None;

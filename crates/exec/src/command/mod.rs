@@ -69,10 +69,12 @@ struct CommandRunner {
 impl Runner for CommandRunner {
     fn run(&mut self, attempt: &mut Attempt<'_>) -> Verdict {
         let verdict = self.attempt(attempt);
-        attempt.workspace.clean();
         if verdict.is_err() && self.shortages != filch_disk::shortages() {
+            // The node has to see the room that the attempt had.
+            attempt.workspace.remove();
             self.info.host.lacked_room();
         }
+        attempt.workspace.clean();
         if attempt.task.stdin().is_some() {
             let _ = std::fs::remove_file(self.info.dir.join(STDIN));
         }

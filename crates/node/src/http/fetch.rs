@@ -160,7 +160,8 @@ async fn write(
         return Err(input::not_fetched(app, "output files", &why).await.into());
     }
     let done = done.view();
-    if done.failed == 0 && view.state.is_over() {
+    // Without files, what the tasks have printed is the result, and nobody has got that.
+    if done.files > 0 && done.failed == 0 && view.state.is_over() {
         app.keeper.seen(view.job);
     }
     Ok(done)
