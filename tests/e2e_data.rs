@@ -121,17 +121,15 @@ fn each_copy_that_a_put_names_is_one() {
 #[test]
 fn of_two_versions_that_were_put_at_once_none_is_taken_by_chance() {
     let mut c = Cluster::start(2);
-    for (here, away) in [(0, 1), (1, 0)] {
-        c.nodes[away].kill();
-        c.nodes[here].kill();
+    c.nodes.iter_mut().for_each(Node::kill);
+    for here in [0, 1] {
         c.nodes[here].restart();
         let put = c.nodes[here].shell(&format!("echo {here} > x; filch data put x")).run().ok();
         assert!(put.text().starts_with("x@1: "), "{put:?}");
         put.tells(&["did not answer"]);
         c.nodes[here].kill();
-        c.nodes[away].restart();
     }
-    c.nodes[1].restart();
+    c.nodes.iter_mut().for_each(Node::restart);
     c.meshed();
     let (n, read) = (&c.nodes[0], "filch run --data x -- sh -c 'cat $FILCH_DATA/x'");
     n.shell(read).run().refused(2, &["`x` are 2 versions", "put the right one again"]);
@@ -142,11 +140,11 @@ fn of_two_versions_that_were_put_at_once_none_is_taken_by_chance() {
 #[test]
 fn a_put_that_fails_adds_no_version() {
     let config = |more: &str| format!("{more}[timing]\nsubmit = \"5s\"\n");
-    let small = NodeOptions { config: config("disk = \"20MB\"\n"), ..NodeOptions::default() };
+    let small = NodeOptions { config: config("disk = \"100MB\"\n"), ..NodeOptions::default() };
     let c = Cluster::of(&[NodeOptions { config: config(""), ..NodeOptions::default() }, small]);
     let n = &c.nodes[0];
     n.shell("echo 1 > x; filch data put x --copies 1").run().ok();
-    let put = n.shell("head -c 30000000 /dev/urandom > x; filch data put x --copies 2").run();
+    let put = n.shell("head -c 110000000 /dev/zero > x; filch data put x --copies 2").run();
     put.expect(4).tells(&["nothing was added", "--copies"]);
     transcript(n, &[("filch run --data x -- sh -c 'cat $FILCH_DATA/x'", "1\n")]);
     c.down();

@@ -120,6 +120,7 @@ fn no_sync_waits_for_pieces_of_a_stream() {
     assert!(recorder.take().is_empty());
     // Somebody needs the second one longer.
     assert_eq!(store.put_bytes(&bytes(2, LARGE)).expect("put").id, wanted);
+    store.retain(job(1), &[wanted]).expect("retain");
     store.sync(&[piece, wanted]).expect("sync");
     let log = recorder.take();
     assert!(log.contains(&file_of(dir.path(), wanted)));

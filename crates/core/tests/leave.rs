@@ -66,19 +66,18 @@ fn has_free(w: &mut World, n: u8, megabytes: u64) {
 }
 
 #[test]
-fn a_finished_job_drives_out_no_other_and_a_member_without_room_holds_nobody_back() {
-    let (mut w, job) = done(3);
-    assert!(leaves(&mut w, 3, job));
-    // All forget that it has left, so it is a member again.
-    (1..=3).for_each(|n| w.kill(n));
-    (1..=3).for_each(|n| w.restart(n, 2));
-    has_free(&mut w, 3, 150);
+fn a_finished_job_gets_another_copy_only_where_there_is_room_to_spare() {
+    let (mut w, job) = done(4);
+    let before = keepers(&w, job);
+    let other = (1..=4).find(|n| !before.contains(&id(*n))).expect("three keep it");
+    has_free(&mut w, other, 150);
+    w.pass_ms(60_000);
+    assert!(leaves(&mut w, 1, job));
     w.pass_ms(400_000);
-    assert_eq!(keepers(&w, job), [id(1), id(2)]);
-    assert!(leaves(&mut w, 2, job));
-    has_free(&mut w, 3, 250);
+    assert_eq!(keepers(&w, job), before[1..]);
+    has_free(&mut w, other, 250);
     w.pass_ms(400_000);
-    assert_eq!(keepers(&w, job), [id(1), id(3)]);
+    assert!(keepers(&w, job).contains(&id(other)));
 }
 
 #[test]
