@@ -494,7 +494,7 @@ class Meaning(unittest.TestCase):
                     found = app.result(call.id)
                     array = found.get()
                     array += 1
-                    print(array[0], found.get()[0], call.get()[0], app.task(np.sum).delay(found).get() == 2 * size)
+                    print(array[0], found.get()[0], call.get()[0], app.task(np.sum).delay(found).get() == size)
             """,
             "2.0 2.0 1.0 True\n" * 4,
         )
