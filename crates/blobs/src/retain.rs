@@ -275,7 +275,7 @@ impl Inner {
         Ok(())
     }
 
-    /// Removes partial transfers without progress since a minute.
+    /// Removes partial transfers that were last written before this [`minute`].
     fn sweep_partials(&self, before: u64) {
         let Ok(dir) = std::fs::read_dir(self.layout.partials()) else { return };
         let state = self.state();
