@@ -136,7 +136,7 @@ fn a_batch_job_has_nodes_until_its_end() {
     let c = Cluster::prepare(&[]);
     let bin = batch_system(&lan, c.dir.path());
     let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../examples/deploy/filch.batch");
-    let path = format!("{}:{}", bin.display(), std::env::var("PATH").unwrap_or_default());
+    let path = format!("{}:{}", bin.display(), crate::harness::cmd::path());
     let bare = || {
         Cmd::new(bin.join("on"))
             .args(["0".as_ref(), script.as_os_str()])
@@ -195,7 +195,7 @@ fn a_service_says_whether_its_node_runs() {
     let home = dir.path();
     program(home, "systemctl", SYSTEMCTL);
     program(home, "journalctl", "cat \"$HOME/journal\"");
-    let path = format!("{}:{}", home.display(), std::env::var("PATH").unwrap_or_default());
+    let path = format!("{}:{}", home.display(), crate::harness::cmd::path());
     let filch = |args: &[&str]| {
         let data = home.join("data");
         let cmd = Cmd::new(FILCH).args(args).env("PATH", &path).env("HOME", home);

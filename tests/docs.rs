@@ -219,7 +219,7 @@ impl World {
         let command = self.names.here(&step.command);
         let script = format!("exec 2>&1\n(exit {})\n{command}\n", self.last);
         argv.extend(["bash".into(), "-c".into(), script.into()]);
-        let path = std::env::var("PATH").unwrap_or_default();
+        let path = crate::harness::cmd::path();
         let done = Cmd::new(&argv[0])
             .args(&argv[1..])
             .env("HOME", &home)

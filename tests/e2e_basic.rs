@@ -300,7 +300,7 @@ fn without_greet() -> Cluster {
     std::fs::write(&tool, "#!/bin/sh\nsleep ${2:-0}\necho hello $1\n").unwrap();
     std::fs::set_permissions(&tool, Permissions::from_mode(0o755)).unwrap();
     let two = NodeOptions { slots: Some(2), ..NodeOptions::default() };
-    let path = std::env::var("PATH").unwrap();
+    let path = crate::harness::cmd::path();
     let path = format!("PATH={}:{path}", tools.display());
     let has = NodeOptions { wrap: vec!["env".into(), path.into()], ..two.clone() };
     for options in [two, has.clone(), has] {

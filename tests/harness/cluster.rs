@@ -171,7 +171,7 @@ impl User {
     fn run_by(&self, shell: &str, line: &str) -> Cmd {
         let mut path = Path::new(FILCH).parent().map(OsString::from).unwrap_or_default();
         path.push(":");
-        path.push(std::env::var_os("PATH").unwrap_or_default());
+        path.push(super::cmd::path());
         self.own(Cmd::new(shell).args(["-c", line]).env("PATH", path))
     }
     /// Returns a `filch` command.

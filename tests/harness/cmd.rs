@@ -14,25 +14,43 @@ use rustix::process::{Pid, Signal, kill_process, kill_process_group};
 use super::LONG;
 
 /// Environment variables that a process of a test has from who started the tests.
-const KEPT: [&str; 4] = ["PATH", "TMPDIR", "RUST_BACKTRACE", "LLVM_PROFILE_FILE"];
+const KEPT: [&str; 3] = ["TMPDIR", "RUST_BACKTRACE", "LLVM_PROFILE_FILE"];
+
+/// Returns the `PATH` of who started the tests, without the scripts of pyenv and its like: each node would spend a second on them.
+pub fn path() -> String {
+    let all = std::env::var("PATH").unwrap_or_default();
+    all.split(':').filter(|dir| !dir.ends_with("/shims")).collect::<Vec<_>>().join(":")
+}
+
+/// Returns whether a line of shell can run: it names no Python, or there is one. Says SKIP if not.
+pub fn has_python_for(line: &str) -> bool {
+    let there = |dir: &str| Path::new(dir).join("python3").exists();
+    let can = !line.contains("python3") || path().split(':').any(there);
+    if !can {
+        super::skip(line, "needs python3");
+    }
+    can
+}
 
 /// Returns a command whose process finds what it has in a fresh shell, however the tests were
 /// started: by `nohup`, a service, or a shell with settings of its own.
 pub fn fresh(program: impl AsRef<OsStr>) -> Command {
     let mut command = Command::new(program);
     command.env_clear().envs(KEPT.iter().filter_map(|var| Some((var, std::env::var_os(var)?))));
+    command.env("PATH", path());
     // SAFETY: `settle` only makes system calls, which is allowed between fork and exec.
     unsafe { command.pre_exec(settle) };
     command
 }
 
-/// Restores the default handlers of all signals and the usual umask. The standard library unblocks
-/// all signals itself.
+/// Restores the default handlers of all signals, unblocks them, and sets the usual umask.
 fn settle() -> std::io::Result<()> {
     for signal in 1..32 {
         // SAFETY: this installs no handler. It fails for SIGKILL and SIGSTOP, which have none.
         unsafe { libc::signal(signal, libc::SIG_DFL) };
     }
+    // SAFETY: all zeros are the empty set, and no old one is asked for.
+    unsafe { libc::sigprocmask(libc::SIG_SETMASK, &std::mem::zeroed(), std::ptr::null_mut()) };
     rustix::process::umask(Mode::WGRP | Mode::WOTH);
     Ok(())
 }

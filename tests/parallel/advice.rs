@@ -4,6 +4,7 @@
 use libtest_mimic::Trial;
 
 use crate::harness::Node;
+use crate::harness::cmd::has_python_for;
 use crate::{ONE, bash, new_dir, test};
 
 const FILES: &str = r#"
@@ -54,7 +55,7 @@ const LINES: &[Case] = &[
 
 pub fn tests() -> Vec<Trial> {
     let one = |case: &'static Case| test("advice", case.0, || ONE.with(|node| works(node, case)));
-    LINES.iter().map(one).collect()
+    LINES.iter().filter(|case| has_python_for(case.0)).map(one).collect()
 }
 
 fn works(node: &Node, (line, message, (look, want)): &Case) {

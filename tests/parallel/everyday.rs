@@ -4,6 +4,7 @@ use std::path::Path;
 
 use libtest_mimic::Trial;
 
+use crate::harness::cmd::has_python_for;
 use crate::harness::{LONG, Node, until};
 use crate::{ONE, Shared, TWO, bash, new_dir, test};
 
@@ -378,7 +379,8 @@ fn prepared(shared: &Shared, run: impl FnOnce(&Node, &Path)) {
 pub fn tests() -> Vec<Trial> {
     let mut all = Vec::new();
     for (group, shared) in [("one node", &ONE), ("two nodes", &TWO)] {
-        for (line, want) in LINES.iter().chain(has_convert().then_some(&PHOTOS)) {
+        let lines = LINES.iter().filter(|(line, _)| has_python_for(line));
+        for (line, want) in lines.chain(has_convert().then_some(&PHOTOS)) {
             all.push(test(group, line, move || {
                 prepared(shared, |node, dir| {
                     let done = bash(node, dir, line);
