@@ -117,7 +117,7 @@ fn serve() -> io::Result<()> {
 }
 
 /// Prepares this process for tasks that inherit its properties: own session, default signal
-/// handlers, no open files, usual umask.
+/// handlers, no blocked signal, no open files, usual umask.
 fn settle() -> io::Result<()> {
     // Fails only for a process that leads a session already.
     let _ = rustix::process::setsid();
@@ -129,6 +129,8 @@ fn settle() -> io::Result<()> {
             unsafe { libc::signal(signal, libc::SIG_DFL) };
         }
     }
+    // SAFETY: all zeros are the empty set, and no old one is asked for.
+    unsafe { libc::sigprocmask(libc::SIG_SETMASK, &std::mem::zeroed(), std::ptr::null_mut()) };
     // A write beyond the limit on files or into a closed pipe is an error, and does not end this process.
     // Programs start with the default again, which they would not if the signal were ignored.
     extern "C" fn nothing(_: i32) {}

@@ -173,6 +173,12 @@ fn no_descriptor_leaks() {
 }
 
 fn signals_are_at_their_defaults() {
+    // SAFETY: the set is a local one, and the signal means nothing to this thread and those that it starts.
+    unsafe {
+        let mut set = std::mem::zeroed();
+        libc::sigaddset(&mut set, libc::SIGWINCH);
+        libc::pthread_sigmask(libc::SIG_BLOCK, &set, std::ptr::null_mut());
+    }
     let mut w = World::new();
     let out = w.one(&command(&["grep", "-E", "^(SigBlk|SigIgn)", "/proc/self/status"]).job());
     for line in w.stdout(&out).lines() {
