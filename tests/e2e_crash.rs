@@ -428,3 +428,28 @@ fn a_large_input_is_not_copied_and_stays_as_it_was() {
     assert_eq!(all.lines().collect::<Vec<_>>(), vec![sum.trim(); 5]);
     c.down();
 }
+
+#[test]
+fn inputs_that_a_node_has_lost_before_the_job_was_accepted_are_given_again() {
+    let idle = NodeOptions { slots: Some(0), ..NodeOptions::default() };
+    let mut c = Cluster::of(&[idle, NodeOptions::default()]);
+    std::fs::write(c.nodes[0].work().join("a"), "first\n").unwrap();
+    std::fs::write(c.nodes[0].work().join("b"), "second\n").unwrap();
+    c.nodes[1].signal(Signal::STOP);
+    let submit = c.nodes[0].shell("filch wait $(filch submit --copies 2 cat {} ::: a)").start();
+    let map = c.nodes[0].shell("filch map --copies 2 cat {} ::: b").start();
+    until("both jobs are known", LONG, || {
+        let jobs = c.nodes[0].jobs()?;
+        check(jobs.len() == 2, jobs)
+    });
+    // As if the node had been killed before anything was on its disk.
+    c.nodes[0].kill();
+    c.nodes[1].kill();
+    std::fs::remove_file(c.nodes[0].data().join("ledger.redb")).unwrap();
+    std::fs::remove_dir_all(c.nodes[0].data().join("blobs")).unwrap();
+    c.nodes[1].restart();
+    c.nodes[0].restart();
+    assert_eq!(submit.wait().ok().text(), "first\n");
+    assert_eq!(map.wait().ok().text(), "second\n");
+    c.down();
+}

@@ -332,6 +332,28 @@ fn finished_jobs_go_by_age_or_when_they_are_told_to() {
 }
 
 #[test]
+fn results_that_reached_nobody_are_not_fetched() {
+    let c = Cluster::start(1);
+    let n = &c.nodes[0];
+    let long = job_id(&n.shell("filch submit --array 1-3 'seq 200000'").run().ok());
+    let file = job_id(&n.shell("filch submit -o model 'touch model; echo 0.93'").run().ok());
+    for job in [&long, &file] {
+        n.succeeded(job, LONG);
+    }
+    n.shell(&format!("filch wait {long} | head -n 1")).run().ok();
+    n.shell(&format!("filch wait {file} > /dev/full")).run().tells(&["No space left"]);
+    n.shell("filch run echo lost > /dev/full").run().expect(125);
+    n.filch(["prune", "--yes"]).run().ok();
+    assert_eq!(n.jobs().unwrap().len(), 3);
+    for job in [&long, &file] {
+        n.filch(["wait", job]).run().ok();
+    }
+    n.filch(["prune", "--yes"]).run().ok();
+    assert_eq!(n.jobs().unwrap().len(), 1);
+    c.down();
+}
+
+#[test]
 fn a_prune_spares_what_somebody_may_still_want() {
     let c = Cluster::start(1);
     let n = &c.nodes[0];
@@ -410,6 +432,16 @@ fn a_copy_that_does_not_fit_keeps_no_other_tasks_away() {
     // The job stays, and the small node is asked for its copy again and again.
     n.shell("filch submit --copies 2 --on n0 -i big -- true").run().expect(4);
     assert_eq!(n.filch(["run", "--", "echo", "small"]).run().ok().text(), "small\n");
+    // It keeps small jobs, and is not called full for them.
+    n.shell("filch submit true").run().ok().tells(&["2 copies"]);
+    let nodes = n.filch(["nodes"]).run().ok().text();
+    assert!(!nodes.contains("full"), "{nodes}");
+    // A task that has to run there says what it waits for.
+    let job = job_id(&n.shell("filch submit --copies 1 --on n1 -i big -- true").run().ok());
+    until("the disk is named", LONG, || {
+        let said = n.filch(["explain", &job]).run().ok().text();
+        check(said.contains("the disk is full"), said)
+    });
     // It cannot submit a job with such an input either, and says why.
     n.shell("filch data put big --copies 1").run().ok();
     c.nodes[1].shell("filch run --data big true").run().expect(125).tells(&["the disk is full"]);

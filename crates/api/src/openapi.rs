@@ -126,6 +126,12 @@ fn delete_job() {}
     responses((status = 200, body = RevokeAnswer), (status = 404, body = Problem, content_type = "application/problem+json")))]
 fn cancel() {}
 
+/// Says that the results of a job did not reach anybody, as when stdout could not be written. They do not count as fetched until a
+/// later request has read all of them: the job stays for longer, and does not go for want of room.
+#[utoipa::path(post, path = "/v1/jobs/{id}/unread", tag = "jobs", params(("id" = String, Path, description = "job id or prefix")),
+    responses((status = 204), (status = 404, body = Problem, content_type = "application/problem+json")))]
+fn unread() {}
+
 /// Says why tasks of a job do not run: how many wait, and for what.
 #[utoipa::path(get, path = "/v1/jobs/{id}/explain", tag = "jobs", params(("id" = String, Path, description = "job id or prefix")),
     responses((status = 200, body = Explanation), (status = 404, body = Problem, content_type = "application/problem+json")))]
@@ -276,6 +282,7 @@ fn metrics() {}
         job,
         delete_job,
         cancel,
+        unread,
         explain,
         tasks,
         task,

@@ -46,6 +46,8 @@ pub const RESULTS: &str = "/v1/jobs/{id}/results";
 pub const LOGS: &str = "/v1/jobs/{id}/logs/{task}";
 /// `POST`: cancels a job.
 pub const CANCEL: &str = "/v1/jobs/{id}/cancel";
+/// `POST`: says that the results of a job, though read, did not reach anybody.
+pub const UNREAD: &str = "/v1/jobs/{id}/unread";
 /// `POST`: writes the output files of a job into a directory.
 pub const FETCH: &str = "/v1/jobs/{id}/fetch";
 /// `GET`: streams the events of this node.

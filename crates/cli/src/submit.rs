@@ -5,8 +5,8 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use filch_api::{Code, SubmitLine, SubmitRequest};
-use filch_client::{Client, ClientError, Prepared, StepsPlan, Submission, Values};
+use filch_api::{Code, SubmitLine};
+use filch_client::{Client, ClientError, Prepared, StepsPlan, Submission, Submit, Values};
 use filch_types::JobId;
 
 use crate::context::Context;
@@ -30,7 +30,7 @@ pub(crate) struct Pending {
     /// another id afterwards.
     pub(crate) submission: Submission,
     /// The request, which can be sent again if this is a submit.
-    pub(crate) request: Option<Arc<SubmitRequest>>,
+    pub(crate) request: Option<Arc<Submit>>,
     client: Client,
     /// The same request once more, after the connection was lost.
     again: Option<Pin<Box<Answer>>>,
@@ -39,7 +39,7 @@ pub(crate) struct Pending {
 impl Pending {
     pub(crate) fn new(
         submission: Submission,
-        request: Option<Arc<SubmitRequest>>,
+        request: Option<Arc<Submit>>,
         client: Client,
     ) -> Self {
         Self { submission, request, client, again: None }
@@ -57,7 +57,7 @@ impl Pending {
             match (self.submission.next().await, &self.request) {
                 (Err(ClientError::Lost(_)), Some(request)) if self.client.is_patient() => {
                     let (client, request) = (self.client.clone(), request.clone());
-                    self.again = Some(Box::pin(async move { client.submit(&request).await }));
+                    self.again = Some(Box::pin(async move { client.submit_again(&request).await }));
                 }
                 (line, _) => return line,
             }
@@ -129,13 +129,13 @@ pub(crate) async fn submit(
     let mut progress = Progress::files(cx, plan.input_files() as u64);
     let prepared = plan.prepare(&cx.client, &mut |n| progress.files_read(n)).await;
     progress.finish();
-    let Prepared { mut request, values } = prepared?;
-    request.spec.after = after;
-    Ok(Submitted { pending: send(cx, request).await?, values })
+    let Prepared { mut submit, values } = prepared?;
+    submit.request.spec.after = after;
+    Ok(Submitted { pending: send(cx, submit).await?, values })
 }
 
 /// Sends a submit, and repeats it after a broken connection. The same nonce gives the same job.
-pub(crate) async fn send(cx: &Context, request: SubmitRequest) -> Result<Pending, Error> {
+pub(crate) async fn send(cx: &Context, request: Submit) -> Result<Pending, Error> {
     let (request, client) = (Arc::new(request), cx.client.clone());
     match client.submit(&request).await {
         Ok(submission) => Ok(Pending::new(submission, Some(request), client)),

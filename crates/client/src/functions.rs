@@ -19,6 +19,7 @@ use tokio::sync::mpsc::error::TrySendError;
 
 use crate::needs::Needs;
 use crate::streams::{Following, Streams};
+use crate::submit::{Given, Submit};
 use crate::{Client, ClientError, Follow, JobError, Stage, Update, Updates};
 
 /// Maximum number of calls in one job. The first results should not wait until a long queue is
@@ -267,9 +268,10 @@ impl Sender {
         let short = list.len() <= routes::MAX_CALLS_LIST;
         let request = CallsRequest::new(job, short.then_some(&list));
         if !short {
-            self.streams.client().put_blob(list).await?;
+            self.streams.client().put_blob(list.clone()).await?;
         }
-        let how = Follow { submit: Some(Arc::new(request.job.clone())), ..how() };
+        let submit = Submit { given: vec![Given::List(list)], ..request.job.clone().into() };
+        let how = Follow { submit: Some(Arc::new(submit)), ..how() };
         Ok((self.streams.client().submit_calls(&request, &how).await?, how))
     }
 

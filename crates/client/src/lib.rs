@@ -36,13 +36,14 @@ pub mod needs;
 mod reconnect;
 mod routes;
 mod streams;
+mod submit;
 mod umask;
 mod updates;
 mod values;
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::sync::atomic::AtomicBool;
+use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use account::account;
@@ -60,6 +61,7 @@ pub use job::{
 pub use lines::Lines;
 pub use routes::{Chunks, Ingest, Submission};
 pub use streams::Streams;
+pub use submit::Submit;
 pub use umask::umask;
 pub use updates::{Follow, Stage, Updates};
 pub use values::Values;
@@ -72,6 +74,8 @@ pub struct Client {
     answered: Arc<AtomicBool>,
     /// True if a node was killed here, so that it may soon be back.
     expected: Arc<AtomicBool>,
+    /// Number of times that a request has waited for the node.
+    absences: Arc<AtomicU64>,
     /// Maximum time to wait for a node that has gone away.
     patience: Duration,
     /// True if the id in a request may be mistyped.
@@ -86,6 +90,7 @@ impl Client {
             socket: socket.into().into(),
             answered: Arc::default(),
             expected: Arc::default(),
+            absences: Arc::default(),
             patience: Duration::ZERO,
             shortened: false,
             listener: reconnect::Listener::default(),

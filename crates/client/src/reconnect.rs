@@ -56,6 +56,7 @@ impl Absence {
             self.end(client);
             return Err(e);
         }
+        client.absences.fetch_add(u64::from(e.away().is_empty()), Relaxed);
         let now = Instant::now();
         let until = *self.until.get_or_insert_with(|| {
             let limit = client.limit(&e);

@@ -286,10 +286,6 @@ impl Client {
             inline => Ok(self.data(inline, job).await?.inline.into()),
         }
     }
-    /// Submits a job. Returns as soon as the job has an id.
-    pub async fn submit(&self, request: &SubmitRequest) -> Result<Submission, ClientError> {
-        self.submit_to(routes::JOBS, Body::json(request)?).await
-    }
     /// Runs tasks of a job again that have not succeeded, as a new job. The same tasks with the same files
     /// give the same job.
     pub async fn retry(
@@ -397,6 +393,11 @@ impl Client {
     /// Cancels a job. Returns once the cancellation is durable on the node.
     pub async fn cancel(&self, job: JobId) -> Result<RevokeAnswer, ClientError> {
         self.json(Method::POST, &routes::of(routes::CANCEL, job), Body::Empty).await
+    }
+    /// Tells the node that results of a job were read but did not reach anybody, so that they do not count as fetched.
+    pub async fn unread(&self, job: JobId) -> Result<(), ClientError> {
+        let path = routes::of(routes::UNREAD, job);
+        self.send_once(Method::POST, &path, Body::Empty).await.map(drop)
     }
     /// Cancels `count` tasks of a job. The other tasks go on.
     pub async fn cancel_tasks(

@@ -4,9 +4,7 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
-use filch_api::{
-    CallsRequest, Code, Counts, JobState, ResultLine as Update, SubmitRequest, TaskResult, routes,
-};
+use filch_api::{CallsRequest, Code, Counts, JobState, ResultLine as Update, TaskResult, routes};
 use filch_types::JobId;
 use filch_types::ranges::{Range, RangeSet};
 use hyper::Method;
@@ -14,7 +12,7 @@ use tokio::time::{Instant, sleep_until};
 
 use crate::http::{Body, query};
 use crate::lines::Lines;
-use crate::{Client, ClientError};
+use crate::{Client, ClientError, Submit};
 
 /// Interval of attempts to reach a node that went away.
 const RETRY: Duration = Duration::from_millis(250);
@@ -46,7 +44,7 @@ pub struct Follow {
     /// Tasks whose results are known, so that they are left out.
     pub known: RangeSet,
     /// Request that made the job. It is sent again if the node ended before the job was on its disk.
-    pub submit: Option<Arc<SubmitRequest>>,
+    pub submit: Option<Arc<Submit>>,
 }
 
 /// The results of a job as they arrive.
@@ -131,13 +129,13 @@ impl Updates {
     /// Opens the results again. Submits the job again if the node does not know it.
     async fn open(&mut self) -> Result<Lines<Update>, ClientError> {
         let lines = self.client.open_results(self.job, &self.how).await;
-        let (Err(ClientError::Problem(p)), Some(request)) = (&lines, &self.how.submit) else {
+        let (Err(ClientError::Problem(p)), Some(submit)) = (&lines, &self.how.submit) else {
             return lines;
         };
         if p.code != Code::NoSuchJob {
             return lines;
         }
-        self.job = self.client.submit_once(routes::JOBS, Body::json(&**request)?).await?.job;
+        self.job = self.client.submit_with_inputs(submit).await?.job;
         self.client.open_results(self.job, &self.how).await
     }
 

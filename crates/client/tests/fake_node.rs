@@ -144,7 +144,7 @@ async fn submit_tells_the_id_first_and_the_copies_later() {
     let pieces: Vec<&str> = lines.iter().map(String::as_str).collect();
     let f = fake(vec![chunks(&pieces, true)]);
     let request = request();
-    let mut submission = f.client.submit(&request).await.unwrap();
+    let mut submission = f.client.submit(&request.clone().into()).await.unwrap();
     assert_eq!(submission.job, JobId([7; 32]));
     assert!(matches!(
         submission.next().await.unwrap(),
@@ -273,7 +273,7 @@ async fn a_job_that_the_node_lost_before_it_was_accepted_is_submitted_again() {
         chunks(&[&result(0, 5), &end], true),
     ];
     let f = patient(again);
-    let how = Follow { submit: Some(request().into()), ..follow() };
+    let how = Follow { submit: Some(std::sync::Arc::new(request().into())), ..follow() };
     let mut updates = f.client.results(JobId([7; 32]), &how).await.unwrap();
     assert_eq!(all(&mut updates).await.unwrap(), (vec![(0, 3), (3, 2)], 1, 1));
     assert_eq!(updates.job(), JobId([8; 32]));

@@ -27,7 +27,7 @@ pub async fn keep(
     let (nonce, umask) = (filch_client::nonce()?, Mode::from(0o022));
     let request =
         SubmitRequest { nonce, spec, deliver_to: None, umask, read_ms: None, copies: Some(1) };
-    let mut submission = client.submit(&request).await?;
+    let mut submission = client.submit(&request.into()).await?;
     loop {
         if let SubmitLine::Accepted { job, .. } = submission.next().await? {
             return Ok(job);

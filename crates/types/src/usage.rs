@@ -150,6 +150,19 @@ impl Load {
         self.disk > 0 && self.disk_free < Self::LEAST
     }
 
+    /// Returns whether a node has no room for a job with so many bytes of inputs. `refused` is true if it has just refused a write, which
+    /// may have been a much larger one.
+    pub fn lacks_room(load: Option<&Self>, refused: bool, bytes: u64) -> bool {
+        // Tasks get copies of their inputs.
+        let fits = |load: &Self| load.disk_free.saturating_sub(8 * Self::LEAST) / 2 > bytes;
+        load.is_some_and(Self::disk_full) || refused && !load.is_some_and(fits)
+    }
+
+    /// Returns the bytes that a node keeps free on a disk of this size by giving up finished jobs: a tenth, at most 1 GiB.
+    pub fn kept_free(disk: u64) -> u64 {
+        (disk / 10).min(1 << 30)
+    }
+
     /// Number of free bytes below which a disk counts as full.
     pub const LEAST: u64 = 1 << 20;
 }

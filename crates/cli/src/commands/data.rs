@@ -254,7 +254,7 @@ async fn put(
         read_ms: None,
         copies,
     };
-    let (job, holders) = kept(send(cx, request).await?, cx).await?;
+    let (job, holders) = kept(send(cx, request.into()).await?, cx).await?;
     let answer = serde_json::json!({ "job": job, "data": data, "holders": holders });
     cx.print(&answer, |_| {
         let (size, copies) = (bytes(data.bytes), words::copies(&holders));

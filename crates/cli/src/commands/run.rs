@@ -162,7 +162,8 @@ async fn to_its_end(
             Some(Update::Result(result)) => {
                 match print(&mut printer, &mut live, &result, cx.json).await {
                     Err(e) if files && e.exit() == UNREAD => {}
-                    printed => printed.map_err(|e| unwritten(e, job))?,
+                    Err(e) => return Err(unwritten(cx, e, job).await),
+                    Ok(()) => {}
                 }
                 explain(cx, &result, stdin).await;
                 exit = Some(exit_code(&result));
@@ -300,9 +301,10 @@ async fn unread_while_running(
 }
 
 /// Returns the error for a stdout that cannot be written after the task has run.
-fn unwritten(error: Error, job: JobId) -> Error {
+async fn unwritten(cx: &Context, error: Error, job: JobId) -> Error {
     match error {
         Error::Stdout(e) if e.kind() != BrokenPipe => {
+            let _ = cx.client.unread(job).await;
             let job = job.short();
             let back = format!(
                 "the task has run: `filch logs {job} 0` shows what it printed, `filch fetch {job}` writes its files"

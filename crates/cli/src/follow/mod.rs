@@ -143,7 +143,7 @@ pub(crate) async fn follow(
     keep: Option<(Keep, Option<Plan>)>,
 ) -> Result<u8, Error> {
     let submit = pending.as_ref().and_then(|pending| pending.request.clone());
-    let files = submit.as_ref().is_some_and(|request| request.deliver_to.is_some());
+    let files = submit.as_ref().is_some_and(|submit| submit.request.deliver_to.is_some());
     let how = Follow {
         follow: true,
         ordered: options.keep_order,
@@ -188,6 +188,10 @@ pub(crate) async fn follow(
     f.printer.progress.finish();
     let (job, way_back) = (f.job, cx.signals.way_back());
     cx.signals.over(job);
+    drop(updates);
+    if matches!(ended, Err(Error::Stdout(_))) {
+        let _ = cx.client.unread(job).await;
+    }
     match ended {
         Err(Error::Stdout(e)) if e.kind() == std::io::ErrorKind::BrokenPipe => {
             f.log().into_iter().for_each(Joblog::take_back);

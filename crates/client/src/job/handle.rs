@@ -2,12 +2,10 @@
 
 use std::sync::Arc;
 
-use filch_api::{
-    Counts, Data, JobDetail, JobState, NodeRef, RevokeAnswer, SubmitRequest, TaskResult, TaskState,
-};
+use filch_api::{Counts, Data, JobDetail, JobState, NodeRef, RevokeAnswer, TaskResult, TaskState};
 use filch_types::JobId;
 
-use crate::{Client, ClientError, Follow, Update, Updates};
+use crate::{Client, ClientError, Follow, Submit, Update, Updates};
 
 /// Maximum size of a task's output that `stdout` and `result` return. [`Client::blob`] streams
 /// longer ones.
@@ -18,7 +16,7 @@ const MAX_OUTPUT: usize = 256 * 1024 * 1024;
 pub struct JobHandle {
     pub(super) client: Client,
     pub(super) job: JobId,
-    pub(super) request: Arc<SubmitRequest>,
+    pub(super) request: Arc<Submit>,
 }
 
 impl JobHandle {

@@ -323,7 +323,7 @@ impl JobBuilder {
     /// Sends the job with its files and returns as soon as the job has an id. `JobHandle::accepted`
     /// waits until the job is accepted.
     pub async fn submit(self, client: &Client) -> Result<JobHandle, ClientError> {
-        let request = StepsPlan::from(self.plan()?).prepare(client, &mut |_| ()).await?.request;
+        let request = StepsPlan::from(self.plan()?).prepare(client, &mut |_| ()).await?.submit;
         let submission = client.submit(&request).await?;
         Ok(JobHandle { client: client.clone(), job: submission.job, request: request.into() })
     }

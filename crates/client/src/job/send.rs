@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
-use filch_api::{IngestedFile, StoredBlob, SubmitRequest};
+use filch_api::{IngestedFile, StoredBlob};
 use filch_types::items::{Item, Reader, Writer};
 use filch_types::manifest::{InFile, JobSpec, Program, Stdin as Read};
 use filch_types::{Mode, paths, text};
@@ -11,6 +11,7 @@ use filch_types::{Mode, paths, text};
 use super::JobError;
 use super::plan::{Plan, list_of};
 use super::sharing::Sharing;
+use crate::submit::{Given, Submit};
 use crate::{Client, ClientError, Values};
 
 /// Standard input of each task of a job.
@@ -29,7 +30,7 @@ pub enum Stdin {
 #[derive(Debug)]
 pub struct Prepared {
     /// Request to submit the job.
-    pub request: SubmitRequest,
+    pub submit: Submit,
     /// Values of the tasks.
     pub values: Values,
 }
@@ -37,11 +38,11 @@ pub struct Prepared {
 impl Plan {
     /// Reads the input files into the store of the node, if that sees the same directories. Calls `read`
     /// with the number of files so far.
-    pub async fn read(
+    pub(super) async fn read(
         &self,
         client: &Client,
         read: &mut (dyn FnMut(u64) + Send),
-    ) -> Result<Vec<IngestedFile>, ClientError> {
+    ) -> Result<(Vec<IngestedFile>, Given), ClientError> {
         let files = self.files.paths();
         let here = if files.is_empty() { PathBuf::new() } else { crate::working_dir()? };
         let paths = files.iter().map(|p| here.join(text::to_path(p)));
@@ -57,7 +58,7 @@ impl Plan {
             files.push(file);
             read(files.len() as u64);
         }
-        Ok(files)
+        Ok((files, Given::Files { paths, without }))
     }
 
     /// Returns the absolute path of the directory for output files, if there are any.

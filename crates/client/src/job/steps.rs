@@ -4,6 +4,7 @@
 use std::collections::BTreeSet;
 use std::path::Path;
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 
 use filch_api::SubmitRequest;
 use filch_types::manifest::{Edge, EdgeKind, MAIN};
@@ -15,6 +16,7 @@ use super::implicit_inputs::Steps;
 use super::outputs::{Collision, Outputs};
 use super::plan::Plan;
 use super::{JobBuilder, JobError, Prepared, Tasks};
+use crate::submit::{Given, Submit};
 use crate::{Client, ClientError, Values};
 
 /// A step that another one waits for.
@@ -262,8 +264,10 @@ impl StepsPlan {
         let (mut done, mut copies) = (0, None);
         let priorities: Vec<i16> = self.steps.iter().map(|(step, _)| step.priority).collect();
         let read_ms = Some(crate::now_ms());
+        let (absences, mut given) = (client.absences.load(Relaxed), Vec::new());
         for (step, plan) in self.steps {
-            let files = plan.read(client, &mut |n| read(done + n)).await?;
+            let (files, paths) = plan.read(client, &mut |n| read(done + n)).await?;
+            given.push(paths);
             done += files.len() as u64;
             if !step.internal {
                 deliver_to = deliver_to.or(plan.deliver_to()?);
@@ -272,6 +276,7 @@ impl StepsPlan {
             let (mut spec, list) = plan.spec(&files)?;
             if let Some(list) = &list {
                 client.put_blob(list.clone()).await?;
+                given.push(Given::List(list.clone()));
             }
             lists.extend(list);
             for group in &mut spec.groups {
@@ -296,7 +301,7 @@ impl StepsPlan {
         let values = Values::new(&spec, lists)?;
         let (nonce, umask) = (crate::nonce()?, crate::umask());
         let request = SubmitRequest { nonce, spec, deliver_to, umask, read_ms, copies };
-        Ok(Prepared { request, values })
+        Ok(Prepared { submit: Submit { request, given, absences }, values })
     }
 }
 

@@ -128,9 +128,10 @@ impl Cx {
         new
     }
 
-    /// Returns the load of this machine, as last measured.
+    /// Returns the load of this machine, as last measured. A disk that has just refused small writes has nothing free, whatever it says.
     pub fn load(&self) -> Option<Load> {
-        self.load.as_deref().copied()
+        let load = *self.load.as_deref()?;
+        Some(if self.now < self.no_tasks_until { Load { disk_free: 0, ..load } } else { load })
     }
     /// Returns the bytes of memory that other programs of this machine used when that was last measured.
     pub fn memory_of_others(&self) -> u64 {
@@ -160,6 +161,10 @@ impl Cx {
     /// Returns whether the disk was full a moment ago.
     pub fn disk_is_full(&self) -> bool {
         self.now < self.disk_full_until
+    }
+    /// Returns whether the disk was full a moment ago, and would be so again for a job with so many bytes of inputs.
+    pub fn has_just_refused(&self, bytes: u64) -> bool {
+        self.disk_is_full() && Load::lacks_room(self.load().as_ref(), true, bytes)
     }
     /// Returns whether the disk had no room for tasks a moment ago. If so, this node looks for work again when it may have.
     pub fn waits_for_room(&mut self) -> bool {

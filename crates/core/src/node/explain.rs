@@ -35,7 +35,10 @@ impl Job {
             let fits = |c: &Candidate<'_>| unmet(&group.resources, &group.nodes, &[*c]).is_none();
             ids.iter().zip(&nodes).filter(|(_, c)| fits(c)).map(|(id, _)| *id).collect()
         };
-        let choosy = spec.groups.iter().find(|group| !group.resources.is_plain());
+        let choosy = spec
+            .groups
+            .iter()
+            .find(|group| !group.resources.is_plain() || !group.nodes.on.is_empty());
         let fitting = choosy.map(fitting).unwrap_or_default();
         let unmet = |(n, group): (usize, &Group)| {
             let why = unmet(&group.resources, &group.nodes, &nodes)?;

@@ -63,7 +63,7 @@ impl Node {
         }
         spec.check()?;
         let mut replicas = vec![self.cx.me];
-        replicas.extend(self.cx.place(copies, &spec.sources));
+        replicas.extend(self.cx.place(copies, &spec));
         let k = copies.map_or(replicas.len() as u8, |c| c.clamp(1, limits::MAX_REPLICAS as u8));
         if usize::from(k) > replicas.len() {
             let why = "there are not enough nodes".to_owned();
@@ -90,9 +90,6 @@ impl Node {
         if self.cx.is_draining() {
             return self.cx.refuse(token, Refusal::Draining);
         }
-        if self.cx.disk_is_full() {
-            return self.cx.refuse(token, Refusal::Full("the disk was full a moment ago".into()));
-        }
         if self.jobs.len() >= limits::MAX_JOBS {
             return self.cx.refuse(token, Refusal::Limit("jobs".into()));
         }
@@ -103,6 +100,9 @@ impl Node {
                 return self.cx.refuse(token, Refusal::Invalid(e.to_string()));
             }
         };
+        if self.cx.has_just_refused(manifest.spec.closure_bytes) {
+            return self.cx.refuse(token, Refusal::Full("the disk was full a moment ago".into()));
+        }
         let mut job = Job::new(id, signed, manifest);
         if job.manifest.owner == self.cx.me {
             // Its client may ask for it again.

@@ -162,7 +162,7 @@ async fn write(
     let done = done.view();
     // Without files, what the tasks have printed is the result, and nobody has got that.
     if done.files > 0 && done.failed == 0 && view.state.is_over() {
-        app.keeper.seen(view.job);
+        app.keeper.seen(view.job, Instant::now());
     }
     Ok(done)
 }

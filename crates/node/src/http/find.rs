@@ -19,6 +19,14 @@ const MEETING: Duration = Duration::from_secs(3);
 /// Interval of checks whether it has connected.
 const LOOK: Duration = Duration::from_millis(100);
 
+/// Gives a node that has just started the time to meet so many others.
+pub async fn meet(app: &App, others: usize) {
+    let met = move |n: &filch_core::Node| n.peers().iter().filter(|p| p.alive).count() >= others;
+    while app.started.elapsed() < MEETING && app.driver.read(met).await.is_ok_and(|met| !met) {
+        tokio::time::sleep(LOOK).await;
+    }
+}
+
 /// Searches for jobs on all members that can be reached.
 pub async fn find(app: &App, wanted: Wanted) -> Result<Found, Fail> {
     while app.started.elapsed() < MEETING && is_alone(app).await {

@@ -2,7 +2,7 @@
 
 use filch_core::Node;
 use filch_core::view::{JobView, PeerView};
-use filch_types::{Load, NodeId};
+use filch_types::{Load, Manifest, NodeId};
 
 use super::App;
 
@@ -20,26 +20,29 @@ pub fn there(p: &PeerView) -> bool {
     p.disk_full || is_full(p.load)
 }
 
+/// Returns whether another node has no room for the inputs of a job.
+pub fn for_job(p: &PeerView, manifest: Option<&Manifest>) -> bool {
+    let bytes = manifest.map_or(0, |m| m.spec.closure_bytes);
+    Load::lacks_room(p.load.as_ref(), p.disk_full, bytes)
+}
+
 /// Returns the node whose disk must get room before the job goes on, and the reason: this node, or
-/// another one if none with slots has room.
+/// another one if none that may run its tasks has room.
 pub async fn disk(app: &App, view: &JobView) -> Option<(NodeId, String)> {
     let c = view.counts;
     let stands = c.running == 0 && c.blocked + c.queued + c.leased > 0;
-    let has_slots = app.config.slots > 0;
+    let (has_slots, job, manifest) = (app.config.slots > 0, view.job, view.manifest.clone());
     let read = move |n: &Node| {
         if here(n) {
             return Some(n.id());
         }
-        let mut first = None;
-        if stands && !has_slots {
-            for p in n.peers().into_iter().filter(|p| p.alive && p.slots > 0) {
-                if !there(&p) {
-                    return None;
-                }
-                first.get_or_insert(p.id);
-            }
-        }
-        first
+        let fitting = stands.then(|| n.waits(job).unwrap_or_default())?.fitting;
+        let may = |id: NodeId| fitting.is_empty() || fitting.contains(&id);
+        let mut able = n.peers();
+        able.retain(|p| p.alive && p.slots > 0 && may(p.id));
+        let lacks = |p: &PeerView| for_job(p, manifest.as_deref());
+        let nowhere = !(has_slots && may(n.id())) && able.iter().all(lacks);
+        able.first().map(|p| p.id).filter(|_| nowhere)
     };
     let node = app.driver.read(read).await.ok()??;
     let place = match node == app.net.id() {

@@ -269,6 +269,15 @@ pub async fn cancel(
     revoke(&app, JobState::Active, move |client| Input::RevokeTasks { client, job, tasks }).await
 }
 
+/// `POST /v1/jobs/{id}/unread`.
+pub async fn unread(
+    State(app): State<SharedApp>,
+    Path(id): Path<String>,
+) -> Result<axum::http::StatusCode, Fail> {
+    app.keeper.unread(input::job(&app, &id).await?.job);
+    Ok(axum::http::StatusCode::NO_CONTENT)
+}
+
 /// `DELETE /v1/jobs/{id}`.
 pub async fn delete(
     State(app): State<SharedApp>,

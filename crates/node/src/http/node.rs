@@ -139,8 +139,7 @@ pub async fn members(app: &App) -> Result<MemberList, Fail> {
 
 fn disk(full: bool, load: Option<Load>) -> Disk {
     match load {
-        _ if full => Disk::Full,
-        Some(load) if load.disk_full() => Disk::Full,
+        _ if Load::lacks_room(load.as_ref(), full, 0) => Disk::Full,
         Some(load) if load.disk_nearly_full() => Disk::NearlyFull,
         _ => Disk::Enough,
     }

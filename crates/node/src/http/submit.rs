@@ -10,11 +10,11 @@ use filch_api::{CallsRequest, Code, Problem, SubmitLine, SubmitRequest, routes};
 use filch_core::Input;
 use filch_core::io::Reply;
 use filch_core::view::{JobView, PeerView};
-use filch_types::{JobId, JobSpec, Load, Mode, NodeId};
+use filch_types::{JobId, JobSpec, Mode, NodeId};
 
 use super::ndjson::{self, Gone, Lines};
 use super::problem::{Fail, disk_full, fail, internal, of_client};
-use super::{App, SharedApp, divide, files, input, results};
+use super::{App, SharedApp, divide, files, find, full, input, results};
 use crate::clock::Clock;
 use crate::delivery::Destination;
 use crate::driver::Call;
@@ -71,6 +71,9 @@ async fn start(
     if request.copies.is_some_and(|c| c == 0 || usize::from(c) > filch_types::limits::MAX_REPLICAS)
     {
         return Err(fail(Code::BadRequest, "`copies` must be 1 to 8"));
+    }
+    if let Some(others @ 1..) = request.copies.map(|copies| copies - 1) {
+        find::meet(app, others.into()).await;
     }
     let mut spec = request.spec;
     divide::resolve(&mut spec, app.config.registry.kinds())?;
@@ -242,10 +245,11 @@ async fn copies(
 async fn all_have_it(app: &App, job: JobId) -> Option<Vec<NodeId>> {
     let me = app.net.id();
     let state = move |n: &filch_core::Node| {
-        let full = |load: Option<Load>| load.is_some_and(|load| load.disk_full());
-        let could = |p: &PeerView| p.alive && !p.draining && !p.disk_full && !full(p.load);
+        let view = n.job(job)?;
+        let could =
+            |p: &PeerView| p.alive && !p.draining && !full::for_job(p, view.manifest.as_deref());
         let able: Vec<NodeId> = n.peers().into_iter().filter(could).map(|p| p.id).collect();
-        n.job(job).map(|view| (view.holders, able))
+        Some((view.holders, able))
     };
     let (holders, able) = app.driver.read(state).await.ok().flatten()?;
     let holders: Vec<NodeId> = holders.into_iter().map(|(node, _)| node).collect();

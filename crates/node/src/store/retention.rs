@@ -7,7 +7,7 @@
 //! on keeping theirs; only a job that no other node keeps is removed.
 
 use std::cmp::Reverse;
-use std::collections::{HashMap, HashSet};
+use std::collections::{HashMap, HashSet, VecDeque};
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
@@ -39,10 +39,8 @@ const PACE: Duration = Duration::from_secs(3600);
 const SETTLE: Duration = Duration::from_secs(1);
 /// Factor by which jobs stay longer if nobody has fetched their results.
 const UNFETCHED: u32 = 3;
-/// Number of bytes that should be free when a job begins or has ended, as long as there are old jobs to
-/// remove. On a small disk, one part in `PART` is enough.
-const WANTED: u64 = 1 << 30;
-const PART: u64 = 10;
+/// Number of reports about unread results that are compared with requests which are still being answered.
+const UNREAD: usize = 64;
 /// Number of free bytes below which no job is taken.
 const LEAST: u64 = Load::LEAST;
 /// Number of jobs that are given up at once for want of room, if they are large enough.
@@ -65,8 +63,8 @@ const PATIENCE: Duration = Duration::from_secs(30);
 struct Ended {
     /// Time of the end ([`Passed`]).
     at: u64,
-    /// True if a client has read all results of the job.
-    seen: bool,
+    /// Whether all results of the job have reached somebody; unknown until a client has tried.
+    seen: Option<bool>,
     /// Time until which a client may still read what the results name, such as long outputs.
     in_use: Instant,
     /// True if the ledger has a note of this state.
@@ -76,14 +74,15 @@ struct Ended {
 impl Ended {
     /// Returns the state of a job that has just ended. Somebody may be about to wait for it.
     fn at(at: u64) -> Self {
-        Self { at, seen: false, in_use: Instant::now() + READING, noted: false }
+        Self { at, seen: None, in_use: Instant::now() + READING, noted: false }
     }
     fn to_note(self) -> Vec<u8> {
-        [&self.at.to_le_bytes()[..], &[u8::from(self.seen)]].concat()
+        [&self.at.to_le_bytes()[..], &[self.seen.map_or(0, |seen| 2 - u8::from(seen))]].concat()
     }
     fn from_note(note: &[u8]) -> Option<Self> {
         let (at, rest) = note.split_first_chunk::<8>()?;
-        Some(Self { seen: rest == [1], noted: true, ..Self::at(u64::from_le_bytes(*at)) })
+        let seen = rest.first().filter(|byte| **byte > 0).map(|byte| *byte == 1);
+        Some(Self { seen, noted: true, ..Self::at(u64::from_le_bytes(*at)) })
     }
 }
 
@@ -110,6 +109,8 @@ pub struct Keeper {
     /// Time that a finished job stays; for ever if absent.
     keep: Option<Duration>,
     ended: Mutex<HashMap<JobId, Ended>>,
+    /// The last jobs whose results a client could not pass on, and when it said so.
+    unread: Mutex<VecDeque<(JobId, std::time::Instant)>>,
     removed: Mutex<Removed>,
     /// Notified when a job has ended that is not noted yet.
     news: Notify,
@@ -147,6 +148,7 @@ impl Keeper {
             deliveries,
             keep,
             ended: Mutex::new(ended.collect()),
+            unread: Mutex::default(),
             removed: Mutex::new(removed.unwrap_or_default()),
             news: Notify::new(),
             short: Notify::new(),
@@ -189,12 +191,26 @@ impl Keeper {
         }
     }
 
-    /// Takes note that a client has read all results of a job that is over.
-    pub fn seen(&self, job: JobId) {
+    /// Takes note that a client has read all results of a job that is over, with a request from `begun`.
+    pub fn seen(&self, job: JobId, begun: std::time::Instant) {
         let mut all = self.ended.lock();
-        let ended = all.entry(job).or_insert_with(|| self.ended_now());
+        let in_vain = self.unread.lock().iter().any(|(id, at)| *id == job && *at >= begun);
+        self.set_seen(job, all.entry(job).or_insert_with(|| self.ended_now()), !in_vain);
+    }
+
+    /// Takes note that a client could not pass on results. Requests that are still being answered do not change that.
+    pub fn unread(&self, job: JobId) {
+        let (mut all, mut unread) = (self.ended.lock(), self.unread.lock());
+        unread.truncate(UNREAD - 1);
+        unread.push_front((job, std::time::Instant::now()));
+        if let Some(ended) = all.get_mut(&job) {
+            self.set_seen(job, ended, false);
+        }
+    }
+
+    fn set_seen(&self, job: JobId, ended: &mut Ended, seen: bool) {
         ended.in_use = ended.in_use.max(Instant::now() + READING);
-        if !std::mem::replace(&mut ended.seen, true) {
+        if ended.seen.replace(seen) != Some(seen) {
             ended.noted = true;
             self.note(job, Some(*ended));
         }
@@ -252,7 +268,7 @@ impl Keeper {
                     state: j.state,
                     ended_ms: passed.wall_ms(ended.at),
                     bytes: 0,
-                    fetched: ended.seen || passed_on || self.has_delivered(&j),
+                    fetched: passed_on || ended.seen.unwrap_or_else(|| self.has_delivered(&j)),
                     name: j.name,
                 };
                 let age = Duration::from_millis(passed.now_ms().saturating_sub(ended.at));
@@ -402,7 +418,7 @@ impl Keeper {
     /// Returns how many bytes are free and how many should be.
     fn room(&self) -> Option<(u64, u64)> {
         let space = self.tools.store.space()?;
-        Some((space.free, (space.total / PART).min(WANTED).max(self.tools.store.reserve())))
+        Some((space.free, Load::kept_free(space.total).max(self.tools.store.reserve())))
     }
 
     /// Checks whether there is room for a new job. If there is little, old jobs are removed meanwhile, and if there is none, before.
@@ -518,7 +534,7 @@ mod tests {
 
     #[test]
     fn a_note_says_when_and_whether_seen() {
-        for (at, seen) in [(7, false), (u64::MAX, true)] {
+        for (at, seen) in [(7, None), (8, Some(false)), (u64::MAX, Some(true))] {
             let ended = Ended::from_note(&Ended { seen, ..Ended::at(at) }.to_note()).unwrap();
             assert_eq!((ended.at, ended.seen, ended.noted), (at, seen, true));
         }

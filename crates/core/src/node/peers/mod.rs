@@ -79,15 +79,14 @@ impl Peer {
     pub fn disk_full(&self) -> bool {
         self.disk_full
     }
-    /// Returns whether the peer can keep further jobs, as far as is known of its disk.
-    pub fn has_room(&self) -> bool {
-        !self.disk_full && !self.load.as_ref().is_some_and(|load| load.disk_full())
+    /// Returns whether the peer can keep a job with so many bytes of inputs, as far as is known of its disk.
+    pub fn has_room(&self, bytes: u64) -> bool {
+        !Load::lacks_room(self.load.as_deref(), self.disk_full, bytes)
     }
-    /// Returns whether a fifth of the peer's disk, or 2 GiB, is free beside so many bytes, as far as is known. That is twice as much as a node
-    /// keeps free by giving up finished jobs.
+    /// Returns whether twice as much as the peer keeps free is left beside so many bytes, as far as is known.
     pub fn can_spare(&self, bytes: u64) -> bool {
         let spare =
-            |load: &Load| load.disk_free.saturating_sub(bytes) >= (load.disk / 5).min(2 << 30);
+            |load: &Load| load.disk_free.saturating_sub(bytes) >= 2 * Load::kept_free(load.disk);
         self.load.as_deref().is_none_or(spare)
     }
     /// Returns when the peer was last heard from.

@@ -1,7 +1,7 @@
 //! The owner: submits (P3).
 
 use filch_types::record::Record;
-use filch_types::{NodeId, limits};
+use filch_types::{JobSpec, NodeId, limits};
 
 use crate::ClientError;
 use crate::io::{ClientId, Event, Output, Reply};
@@ -110,15 +110,15 @@ impl Job {
 impl Cx {
     /// Chooses who keeps a new job besides the submitter: live members, on machines as different as
     /// possible. Those that have inputs already come first.
-    pub fn place(&mut self, copies: Option<u8>, sources: &[NodeId]) -> Vec<NodeId> {
+    pub fn place(&mut self, copies: Option<u8>, spec: &JobSpec) -> Vec<NodeId> {
         let mut peers = self.usable_peers();
         let start = self.below(peers.len());
         peers.rotate_left(start);
-        peers.sort_by_key(|peer| !sources.contains(peer));
+        peers.sort_by_key(|peer| !spec.sources.contains(peer));
         // Full disks count only for who wants more copies than there is room for.
-        let has_room = |n: &Cx, p: &NodeId| n.peers.get(p).is_some_and(Peer::has_room);
+        let fits = |peer: &Peer| peer.has_room(spec.closure_bytes);
         let (mut peers, full): (Vec<_>, Vec<_>) =
-            peers.into_iter().partition(|p| has_room(self, p));
+            peers.into_iter().partition(|p| self.peers.get(p).is_some_and(fits));
         let want = usize::from(copies.unwrap_or(3).clamp(1, limits::MAX_REPLICAS as u8)) - 1;
         if copies.is_some() && peers.len() < want {
             peers.extend(full);

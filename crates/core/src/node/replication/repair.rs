@@ -93,7 +93,8 @@ impl Job {
         // Members of R that live but do not hold it yet are on their way, unless their disk is full; or they have said so long ago, to a
         // life of this node before.
         let has_room = |n: &Cx, p: &NodeId| {
-            *p == n.me || n.peers.get(p).is_some_and(Peer::has_room) && self.may_get(p, n)
+            let fits = |peer: &Peer| peer.has_room(self.manifest.spec.closure_bytes);
+            *p == n.me || n.peers.get(p).is_some_and(fits) && self.may_get(p, n)
         };
         let coming = self
             .replication

@@ -114,6 +114,7 @@ struct Reader {
     lost: u64,
     events: Receiver<(u64, Happening)>,
     losses: Losses,
+    begun: Instant,
     told: Instant,
     /// Number of nodes that were reported as excluded. Another one is reported at once.
     excluded: usize,
@@ -150,6 +151,7 @@ impl Reader {
             lost: 0,
             events,
             losses: Losses::default(),
+            begun: Instant::now(),
             told: Instant::now(),
             excluded: 0,
         })
@@ -192,7 +194,7 @@ impl Reader {
                 let written = delivery.as_ref().is_none_or(|d| d.failed == 0);
                 lines.flush().await?;
                 if is_complete && self.is_whole() && written {
-                    self.app.keeper.seen(self.job);
+                    self.app.keeper.seen(self.job, self.begun);
                 }
                 return Ok(lines.now(&ResultLine::End { counts, state, delivery }).await?);
             }

@@ -1,0 +1,81 @@
+//! Submits that give their inputs again if the node may have lost them.
+//!
+//! A node syncs small inputs together with their job. One that is killed before that has lost both.
+
+use std::sync::atomic::Ordering::Relaxed;
+
+use bytes::Bytes;
+use filch_api::{SubmitRequest, routes};
+
+use crate::http::Body;
+use crate::{Client, ClientError, Submission};
+
+/// Request for a job, with the way to give its inputs to the node once more.
+#[derive(Debug, PartialEq, Eq)]
+pub struct Submit {
+    /// The request itself.
+    pub request: SubmitRequest,
+    pub(crate) given: Vec<Given>,
+    /// Number of times that the client had missed its node before it gave the first input.
+    pub(crate) absences: u64,
+}
+
+/// Inputs that were put into the store of the node.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) enum Given {
+    /// Files and directories by absolute path, and what was left out of the directories.
+    Files { paths: Vec<String>, without: Vec<String> },
+    /// A list of tasks.
+    List(Bytes),
+}
+
+impl From<SubmitRequest> for Submit {
+    /// Returns a submit whose inputs cannot be given again.
+    fn from(request: SubmitRequest) -> Self {
+        Self { request, given: Vec::new(), absences: 0 }
+    }
+}
+
+impl Client {
+    /// Submits a job. Returns as soon as the job has an id. The nonce makes sure that a repeated request gives the same job.
+    pub async fn submit(&self, submit: &Submit) -> Result<Submission, ClientError> {
+        self.persist(|| async {
+            match self.absences.load(Relaxed) == submit.absences {
+                true => self.submit_once(routes::JOBS, Body::json(&submit.request)?).await,
+                false => self.submit_with_inputs(submit).await,
+            }
+        })
+        .await
+    }
+
+    /// Submits a job again after the connection was lost before it was accepted.
+    pub async fn submit_again(&self, submit: &Submit) -> Result<Submission, ClientError> {
+        self.persist(|| self.submit_with_inputs(submit)).await
+    }
+
+    /// Gives the inputs again and submits the job, without waiting for a node that is away.
+    pub(crate) async fn submit_with_inputs(
+        &self,
+        submit: &Submit,
+    ) -> Result<Submission, ClientError> {
+        let hasty = self.impatient();
+        for given in &submit.given {
+            // A file that has gone since may still be in the store. If not, the submit says so.
+            if let Some(e) = hasty.give(given).await.err().filter(|e| self.has_left(e)) {
+                return Err(e);
+            }
+        }
+        self.submit_once(routes::JOBS, Body::json(&submit.request)?).await
+    }
+
+    async fn give(&self, given: &Given) -> Result<(), ClientError> {
+        match given {
+            Given::Files { paths, without } => {
+                let mut files = self.ingest(paths).without(without);
+                while files.next().await?.is_some() {}
+            }
+            Given::List(list) => drop(self.put_blob(list.clone()).await?),
+        }
+        Ok(())
+    }
+}
