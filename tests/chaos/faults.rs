@@ -172,7 +172,7 @@ fn damage(user: &User, host: usize, seed: u64, dice: &mut Dice, older: &mut Hash
     let Ok(file) = File::options().read(true).write(true).open(path) else { return };
     let mut len = file.metadata().map_or(0, |m| m.len());
     if path.parent().is_some_and(|dir| dir.ends_with("packs")) {
-        // Short blobs are at the end of a pack before others have them.
+        // Short blobs are at the end of a segment before others have them.
         len = older.insert(path.clone(), len).unwrap_or(0).min(len);
     }
     if len == 0 {

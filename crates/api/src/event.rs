@@ -158,8 +158,8 @@ pub enum EventKind {
     /// Results were damaged on this node's disk, and no other node had their bytes. Their tasks run
     /// again.
     ResultsLost {
-        /// Number of packs of results.
-        packs: u32,
+        /// Number of result batches.
+        result_batches: u32,
     },
     /// The node is going down.
     Draining,

@@ -172,14 +172,14 @@ impl Inner {
         SyncError::Fatal(first)
     }
 
-    /// Syncs packs and files, then the directories that contain them.
+    /// Syncs segments and files, then the directories that contain them.
     fn sync_bytes(&self, batch: &mut Batch) -> io::Result<()> {
         let mut dirs: BTreeSet<PathBuf> = BTreeSet::new();
-        for (number, file) in &batch.sync_packs {
-            self.fsync.file(&self.layout.pack(*number), file)?;
+        for (number, file) in &batch.sync_segments {
+            self.fsync.file(&self.layout.segment(*number), file)?;
         }
-        if batch.new_pack {
-            dirs.insert(self.layout.packs());
+        if batch.new_segment {
+            dirs.insert(self.layout.segments());
         }
         let mut vanished = Vec::new();
         for (id, change) in &batch.changes {

@@ -9,16 +9,16 @@ use filch_disk::{Database, Fresh, OpenError, Reserve, WriteError};
 use filch_types::{BlobId, JobId};
 use redb::{ReadableTable, Table, TableDefinition, TableHandle};
 
-use crate::state::{Batch, Change, Entry, HoldChange, PackStat, Place, Totals};
+use crate::state::{Batch, Change, Entry, HoldChange, Place, SegmentStat, Totals};
 use crate::{FORMAT, MAX_BLOB};
 
 const CACHE_BYTES: usize = 4 << 20;
 
 /// Rows "blobs" and "bytes".
 const META: TableDefinition<'static, &'static str, u64> = TableDefinition::new("meta");
-/// Blobs by id: length, minute of the last put, pack, and offset in the pack. Those with a file of their own have pack 0.
+/// Blobs by id: length, minute of the last put, segment, and offset in the segment. Those with a file of their own have segment 0.
 const BLOBS: TableDefinition<'static, Id, (u64, u64, u32, u64)> = TableDefinition::new("blobs");
-const PACKS: TableDefinition<'static, u32, (u64, u64)> = TableDefinition::new("packs");
+const SEGMENTS: TableDefinition<'static, u32, (u64, u64)> = TableDefinition::new("packs");
 /// Holds by job, then blob.
 const HOLDS: TableDefinition<'static, (Id, Id), ()> = TableDefinition::new("holds");
 /// Holds by blob, then job.
@@ -34,7 +34,7 @@ pub(crate) struct Index {
 #[derive(Debug, Default)]
 pub(crate) struct Loaded {
     pub(crate) totals: Totals,
-    pub(crate) packs: Vec<(u32, PackStat)>,
+    pub(crate) segments: Vec<(u32, SegmentStat)>,
 }
 
 /// Returns the range of all keys that begin with `a`.
@@ -43,15 +43,15 @@ fn all_of(a: &[u8; 32]) -> RangeInclusive<(&[u8; 32], &[u8; 32])> {
 }
 
 fn encode(entry: &Entry) -> (u64, u64, u32, u64) {
-    let (pack, offset) = match entry.place {
-        Place::Packed { pack, offset } => (pack, offset),
+    let (segment, offset) = match entry.place {
+        Place::Segment { segment, offset } => (segment, offset),
         Place::File => (0, 0),
     };
-    (entry.len, entry.stored, pack, offset)
+    (entry.len, entry.stored, segment, offset)
 }
 
-fn decode((len, stored, pack, offset): (u64, u64, u32, u64)) -> Option<Entry> {
-    let place = if pack == 0 { Place::File } else { Place::Packed { pack, offset } };
+fn decode((len, stored, segment, offset): (u64, u64, u32, u64)) -> Option<Entry> {
+    let place = if segment == 0 { Place::File } else { Place::Segment { segment, offset } };
     (len <= MAX_BLOB).then_some(Entry { len, stored, place })
 }
 
@@ -76,7 +76,7 @@ impl Index {
         db.make(FORMAT, |txn| {
             txn.open_table(META)?;
             txn.open_table(BLOBS)?;
-            txn.open_table(PACKS)?;
+            txn.open_table(SEGMENTS)?;
             txn.open_table(HOLDS)?;
             txn.open_table(HOLDERS)?;
             Ok(())
@@ -107,7 +107,7 @@ impl Index {
         let there: Vec<String> = db
             .read(|txn| Ok(txn.list_tables()?.map(|t| t.name().to_owned()).collect()))
             .map_err(|e| OpenError::of(name, e))?;
-        for table in [META.name(), BLOBS.name(), PACKS.name(), HOLDS.name(), HOLDERS.name()] {
+        for table in [META.name(), BLOBS.name(), SEGMENTS.name(), HOLDS.name(), HOLDERS.name()] {
             if !there.iter().any(|t| t == table) {
                 return Err(corrupt(format!("its table `{table}` is missing")));
             }
@@ -127,13 +127,13 @@ impl Index {
             let meta = txn.open_table(META)?;
             let get = |key| Ok::<_, redb::Error>(meta.get(key)?.map_or(0, |v| v.value()));
             let totals = Totals { blobs: get("blobs")?, bytes: get("bytes")? };
-            let mut packs = Vec::new();
-            for row in txn.open_table(PACKS)?.iter()? {
+            let mut segments = Vec::new();
+            for row in txn.open_table(SEGMENTS)?.iter()? {
                 let (number, row) = row?;
                 let (size, dead) = row.value();
-                packs.push((number.value(), PackStat { size, dead, changed: false }));
+                segments.push((number.value(), SegmentStat { size, dead, changed: false }));
             }
-            Ok(Loaded { totals, packs })
+            Ok(Loaded { totals, segments })
         })
     }
 
@@ -271,11 +271,11 @@ impl Index {
             for change in &batch.holds {
                 apply_hold(&mut holds, &mut holders, change)?;
             }
-            let mut packs = txn.open_table(PACKS)?;
-            for (number, stat) in &batch.packs {
+            let mut segments = txn.open_table(SEGMENTS)?;
+            for (number, stat) in &batch.segments {
                 match stat {
-                    Some(stat) => drop(packs.insert(number, (stat.size, stat.dead))?),
-                    None => drop(packs.remove(number)?),
+                    Some(stat) => drop(segments.insert(number, (stat.size, stat.dead))?),
+                    None => drop(segments.remove(number)?),
                 }
             }
             let mut meta = txn.open_table(META)?;

@@ -33,11 +33,11 @@ impl Layout {
     pub(crate) fn index(&self) -> PathBuf {
         self.root.join("index.redb")
     }
-    pub(crate) fn packs(&self) -> PathBuf {
+    pub(crate) fn segments(&self) -> PathBuf {
         self.root.join("packs")
     }
-    pub(crate) fn pack(&self, number: u32) -> PathBuf {
-        self.packs().join(format!("{number:08}"))
+    pub(crate) fn segment(&self, number: u32) -> PathBuf {
+        self.segments().join(format!("{number:08}"))
     }
     pub(crate) fn files(&self) -> PathBuf {
         self.root.join("files")

@@ -14,16 +14,16 @@
 //! ```
 //!
 //! # Durability
-//! `put_*` makes a blob visible in this process, `sync` makes it durable: pack and files are fsynced, then directories, then one
+//! `put_*` makes a blob visible in this process, `sync` makes it durable: segment and files are fsynced, then directories, then one
 //! redb transaction commits the rows of everything put so far. So a row never names bytes that are not on disk, and after a
-//! crash a blob is there whole or not at all: a tail of the pack or a file without a row is cut off or removed at open.
+//! crash a blob is there whole or not at all: a tail of the segment or a file without a row is cut off or removed at open.
 //! Callers that sync at the same time share one round.
 //!
 //! # Trust
 //! Nothing that is read is believed: whole blobs are hashed, streams and transfers are checked piece by piece against the hash
 //! tree before a byte is handed on. What does not match is dropped from the store and reported, so that it is fetched again.
 //! The tree beside a large blob is only a cache, rebuilt from the blob when it does not match. So is the index in the end: one that
-//! is damaged is made again from packs and files, every blob hashed; only who holds what has to be said again.
+//! is damaged is made again from segments and files, every blob hashed; only who holds what has to be said again.
 
 mod changes;
 mod copied;
@@ -32,7 +32,6 @@ mod flush;
 mod index;
 mod layout;
 mod lent;
-mod packs;
 mod parallel;
 mod pieces;
 mod put;
@@ -44,6 +43,7 @@ mod relay;
 mod retain;
 mod room;
 mod scrub;
+mod segments;
 mod state;
 mod store;
 mod tail;
@@ -62,9 +62,9 @@ pub use filch_disk::OpenError;
 
 /// Length of a verified piece in bytes. Transfers start at multiples of it.
 pub const PIECE: u64 = 16 * 1024;
-/// Maximum length of a blob that is packed together with others instead of getting its own file. Up
+/// Maximum length of a blob that shares a segment with others instead of getting its own file. Up
 /// to this length a copy costs less than another fsync, and the blob can be hashed in memory.
-pub const PACKED_MAX: u64 = 1 << 20;
+pub const SMALL_MAX: u64 = 1 << 20;
 /// Maximum length of a blob.
 pub const MAX_BLOB: u64 = 1 << 46;
 /// The version of the format that this build writes.

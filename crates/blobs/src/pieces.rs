@@ -199,8 +199,8 @@ impl Pieces {
             return Err(ReadError::Offset { from, len: entry.len });
         }
         let (data, outboard, rebuilt) = match entry.place {
-            Place::Packed { .. } => {
-                let bytes = store.read_packed(id, &entry)?;
+            Place::Segment { .. } => {
+                let bytes = store.read_small(id, &entry)?;
                 let mut outboard = Vec::new();
                 hash_file(&bytes[..], entry.len, &mut outboard)
                     .map_err(|e| ReadError::io(&store.layout.root, e))?;

@@ -19,7 +19,7 @@ use crate::lent::LEAST;
 use crate::parallel::{Span, hash_large};
 use crate::state::{Entry, Place, State, minute};
 use crate::store::{BlobStore, Inner, Take};
-use crate::{MAX_BLOB, PACKED_MAX};
+use crate::{MAX_BLOB, SMALL_MAX};
 
 /// Number of bytes that are copied at a time.
 pub(crate) const COPY_BUFFER: usize = 256 * 1024;
@@ -40,9 +40,9 @@ impl BlobStore {
 
     fn try_put_bytes(&self, bytes: &[u8]) -> Result<BlobRef, PutError> {
         let len = bytes.len() as u64;
-        if len <= PACKED_MAX {
+        if len <= SMALL_MAX {
             let id = BlobId::of(bytes);
-            self.inner.put_packed(id, bytes)?;
+            self.inner.put_small(id, bytes)?;
             return Ok(BlobRef { id, len });
         }
         self.inner.check_room(len)?;
@@ -65,7 +65,7 @@ impl BlobStore {
         // A file with holes can be longer than its disk. To read it would take hours.
         let has_holes = take == Take::Move && meta.blocks() * 512 < len;
         let disk = filch_disk::space(&self.inner.layout.root).filter(|_| has_holes);
-        let max = disk.map_or(MAX_BLOB, |disk| disk.total.clamp(PACKED_MAX, MAX_BLOB));
+        let max = disk.map_or(MAX_BLOB, |disk| disk.total.clamp(SMALL_MAX, MAX_BLOB));
         if len > max {
             return Err(PutError::TooLarge { len, max });
         }
@@ -78,11 +78,11 @@ impl BlobStore {
         }
         let version = version.filter(|v| v.settles(&file));
         // A file that need not be synced costs less than a copy.
-        let id = if len <= PACKED_MAX && take != Take::Later {
+        let id = if len <= SMALL_MAX && take != Take::Later {
             let bytes = read_small(&mut file, len).map_err(|e| PutError::io(path, e))?;
             let bytes = bytes.ok_or_else(|| PutError::Changed { path: path.to_owned() })?;
             let id = BlobId::of(&bytes);
-            self.inner.put_packed(id, &bytes)?;
+            self.inner.put_small(id, &bytes)?;
             id
         } else {
             // A file with several names is copied: moving one name would leave the others with
@@ -128,7 +128,7 @@ impl Inner {
     }
 
     /// Stores bytes that are known to hash to `id`.
-    pub(crate) fn put_packed(&self, id: BlobId, bytes: &[u8]) -> Result<(), PutError> {
+    pub(crate) fn put_small(&self, id: BlobId, bytes: &[u8]) -> Result<(), PutError> {
         self.relieve()?;
         let len = bytes.len() as u64;
         let mut state = self.state();

@@ -27,7 +27,7 @@ impl BlobStore {
             return Err(ReadError::TooLong { len: entry.len, max });
         }
         if entry.place != Place::File {
-            return self.inner.read_packed(id, &entry);
+            return self.inner.read_small(id, &entry);
         }
         let data = self.inner.open_bytes(id, &entry)?;
         let (file, at) = data.file().ok_or(ReadError::Missing(id))?;
@@ -51,20 +51,20 @@ impl BlobStore {
                 let skip = from % PIECE;
                 let pieces =
                     Box::new(Pieces::open(&self.inner, id, entry, from - skip..entry.len)?);
-                Source::Large { store: self.clone(), pieces, ready: Vec::new(), at: 0, skip }
+                BlobBytes::Large { store: self.clone(), pieces, ready: Vec::new(), at: 0, skip }
             }
-            Place::File => Source::Small(Cursor::default()),
-            Place::Packed { .. } => {
-                let mut bytes = Cursor::new(self.inner.read_packed(id, &entry)?);
+            Place::File => BlobBytes::Small(Cursor::default()),
+            Place::Segment { .. } => {
+                let mut bytes = Cursor::new(self.inner.read_small(id, &entry)?);
                 bytes.set_position(from);
-                Source::Small(bytes)
+                BlobBytes::Small(bytes)
             }
         };
         Ok(BlobReader { source })
     }
 
     /// Returns the path of a large blob's file after a check of its bytes, which is left out if they
-    /// were hashed within the last minute. `None` for a blob that is packed with others. The file
+    /// were hashed within the last minute. `None` for a blob that shares a segment with others. The file
     /// must not be changed, and may be removed at any time.
     pub fn file(&self, id: BlobId) -> Result<Option<PathBuf>, ReadError> {
         let entry = self.entry(id)?;
@@ -90,8 +90,8 @@ impl BlobStore {
     pub fn place(&self, id: BlobId, dest: &Path, mode: u32) -> Result<(), ReadError> {
         let entry = self.entry(id)?;
         match entry.place {
-            Place::Packed { .. } => {
-                let bytes = self.inner.read_packed(id, &entry)?;
+            Place::Segment { .. } => {
+                let bytes = self.inner.read_small(id, &entry)?;
                 let mut file = create(dest, mode)?;
                 file.write_all(&bytes).map_err(|e| abandon(dest, e))
             }
@@ -174,10 +174,10 @@ impl Inner {
 
 /// A reader that checks a blob. See `BlobStore::open_read`.
 pub struct BlobReader {
-    source: Source,
+    source: BlobBytes,
 }
 
-enum Source {
+enum BlobBytes {
     Small(Cursor<Vec<u8>>),
     /// `skip` is the number of bytes of the first piece that were not requested.
     Large {
@@ -192,8 +192,8 @@ enum Source {
 impl Read for BlobReader {
     fn read(&mut self, buf: &mut [u8]) -> io::Result<usize> {
         let (store, pieces, ready, at, skip) = match &mut self.source {
-            Source::Small(bytes) => return bytes.read(buf),
-            Source::Large { store, pieces, ready, at, skip } => (store, pieces, ready, at, skip),
+            BlobBytes::Small(bytes) => return bytes.read(buf),
+            BlobBytes::Large { store, pieces, ready, at, skip } => (store, pieces, ready, at, skip),
         };
         while *at == ready.len() {
             match pieces.next(&store.inner) {

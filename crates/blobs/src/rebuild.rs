@@ -1,4 +1,4 @@
-//! A new index out of what is in packs and files, when the old one is damaged or gone.
+//! A new index out of what is in segments and files, when the old one is damaged or gone.
 //!
 //! A blob is taken over only if its bytes match its hash. The jobs that hold a blob are recorded
 //! nowhere else: the caller that opens a rebuilt store must retain its blobs again before the
@@ -14,9 +14,9 @@ use filch_types::{BlobId, BlobRef};
 
 use crate::index::{Index, Loaded, data_dir};
 use crate::layout::Layout;
-use crate::packs::{self, HEADER};
 use crate::read::hash;
-use crate::state::{Batch, Change, Entry, PackStat, Place, Totals, minute};
+use crate::segments::{self, HEADER};
+use crate::state::{Batch, Change, Entry, Place, SegmentStat, Totals, minute};
 
 /// Number of rows of large blobs per transaction.
 const BATCH: usize = 1024;
@@ -58,12 +58,12 @@ pub(crate) fn open(
     };
     let empty = is_empty(layout).map_err(io)?;
     if !empty {
-        tracing::warn!(path = %path.display(), why, "the blob index is damaged and is rebuilt from all packs and files");
+        tracing::warn!(path = %path.display(), why, "the blob index is damaged and is rebuilt from all segments and files");
     }
     let mut rebuilt = Rebuilt { why, blobs: 0, bytes: 0, damaged: 0 };
     Index::create(root, &path, reserve, |index| {
         let mut scan = Scan { layout, index, rebuilt: &mut rebuilt };
-        scan.packs()?;
+        scan.segments()?;
         scan.files()?;
         // The damaged index is kept for later analysis. If that fails, the store is opened anyway.
         let kept = path.with_extension("damaged");
@@ -84,9 +84,9 @@ pub(crate) fn open(
     Ok((index, loaded, Some(rebuilt)))
 }
 
-/// Returns true if there is neither a pack nor a large blob.
+/// Returns true if there is neither a segment nor a large blob.
 fn is_empty(layout: &Layout) -> io::Result<bool> {
-    let mut names = std::fs::read_dir(layout.packs())?.chain(std::fs::read_dir(layout.files())?);
+    let mut names = std::fs::read_dir(layout.segments())?.chain(std::fs::read_dir(layout.files())?);
     Ok(names.next().is_none())
 }
 
@@ -97,9 +97,9 @@ struct Scan<'a> {
 }
 
 impl Scan<'_> {
-    /// Adds the blobs of all packs, with one transaction per pack.
-    fn packs(&mut self) -> Result<(), OpenError> {
-        let dir = self.layout.packs();
+    /// Adds the blobs of all segments, with one transaction per segment.
+    fn segments(&mut self) -> Result<(), OpenError> {
+        let dir = self.layout.segments();
         let at = |source| OpenError::Io { path: dir.clone(), source };
         let mut numbers = Vec::new();
         for file in std::fs::read_dir(&dir).map_err(at)? {
@@ -108,18 +108,18 @@ impl Scan<'_> {
         }
         numbers.sort_unstable();
         for number in numbers {
-            let path = self.layout.pack(number);
+            let path = self.layout.segment(number);
             let bytes = std::fs::read(&path).map_err(|source| OpenError::Io { path, source })?;
-            self.pack(number, &bytes)?;
+            self.segment(number, &bytes)?;
         }
         Ok(())
     }
 
-    fn pack(&mut self, number: u32, bytes: &[u8]) -> Result<(), OpenError> {
+    fn segment(&mut self, number: u32, bytes: &[u8]) -> Result<(), OpenError> {
         let mut batch = Batch::default();
         let mut here = HashSet::new();
         let mut live = 0;
-        for record in packs::records(number, bytes, 0) {
+        for record in segments::records(number, bytes, 0) {
             let Some(blob) = bytes.get(record.range.clone()).filter(|b| BlobId::of(b) == record.id)
             else {
                 self.rebuilt.damaged += 1;
@@ -132,15 +132,16 @@ impl Scan<'_> {
             }
             let (len, offset) = (blob.len() as u64, record.range.start as u64);
             live += len + HEADER;
-            batch
-                .changes
-                .push((record.id, Change::Put(entry(len, Place::Packed { pack: number, offset }))));
+            batch.changes.push((
+                record.id,
+                Change::Put(entry(len, Place::Segment { segment: number, offset })),
+            ));
             self.count(len);
         }
         let size = bytes.len() as u64;
-        batch.packs.push((
+        batch.segments.push((
             number,
-            Some(PackStat { size, dead: size.saturating_sub(live), changed: false }),
+            Some(SegmentStat { size, dead: size.saturating_sub(live), changed: false }),
         ));
         self.commit(batch)
     }

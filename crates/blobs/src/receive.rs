@@ -14,7 +14,7 @@ use crate::pieces::{Step, Walk};
 use crate::put::COPY_BUFFER;
 use crate::store::{BlobStore, Inner, Take};
 use crate::tail::Tail;
-use crate::{MAX_BLOB, PACKED_MAX};
+use crate::{MAX_BLOB, SMALL_MAX};
 
 /// Maximum number of unfinished transfers whose progress is remembered. Others are checked again when
 /// they continue.
@@ -24,7 +24,7 @@ const MAX_LEFTOVERS: usize = 4096;
 const AHEAD: u64 = 8 << 20;
 
 /// A blob that is being received. There is one receiver per blob at a time. When the receiver of a blob
-/// larger than `PACKED_MAX` is dropped, the verified bytes are kept and the next receiver continues
+/// larger than `SMALL_MAX` is dropped, the verified bytes are kept and the next receiver continues
 /// there, even after a restart.
 pub struct Receiver {
     store: BlobStore,
@@ -85,7 +85,7 @@ impl BlobStore {
             (receiver.at, receiver.sink) = (len, Sink::Present);
             return Ok(receiver);
         }
-        if len > PACKED_MAX {
+        if len > SMALL_MAX {
             let (partial, at) = self.inner.open_partial(id, len)?;
             (receiver.at, receiver.sink) = (at, Sink::Partial(partial));
             receiver.tell();
@@ -250,7 +250,7 @@ impl Receiver {
         let inner = &self.store.inner;
         match &self.sink {
             Sink::Present => return Ok(()),
-            Sink::Memory(bytes) => inner.put_packed(self.id, bytes)?,
+            Sink::Memory(bytes) => inner.put_small(self.id, bytes)?,
             Sink::Partial(_) => {
                 let layout = &inner.layout;
                 inner.adopt(

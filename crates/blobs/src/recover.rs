@@ -14,8 +14,8 @@ use std::sync::Arc;
 use filch_disk::{open_rw, remove};
 use filch_types::BlobId;
 
-use crate::packs::{self, HEADER};
 use crate::parallel::{Span, hash_large};
+use crate::segments::{self, HEADER};
 use crate::state::{Entry, Place, State, minute};
 use crate::store::Inner;
 
@@ -27,7 +27,7 @@ impl Inner {
     /// name.
     pub(crate) fn recover(&self) -> io::Result<()> {
         let trusted = self.layout.whole().exists();
-        self.recover_packs(trusted)?;
+        self.recover_segments(trusted)?;
         let mut known = HashSet::new();
         let mut missing = Vec::new();
         let each = self.index.each(|id, entry| {
@@ -90,17 +90,17 @@ impl Inner {
         Ok(true)
     }
 
-    /// Does the same for packs. What follows the last whole blob is cut off.
-    fn recover_packs(&self, trusted: bool) -> io::Result<()> {
+    /// Does the same for segments. What follows the last whole blob is cut off.
+    fn recover_segments(&self, trusted: bool) -> io::Result<()> {
         let mut state = self.state();
-        for file in std::fs::read_dir(self.layout.packs())? {
+        for file in std::fs::read_dir(self.layout.segments())? {
             let path = file?.path();
             let number = path.file_name().and_then(|n| n.to_str()?.parse::<u32>().ok());
             let Some(number) = number else {
                 remove(&path)?;
                 continue;
             };
-            let stat = state.packs.get(&number).copied();
+            let stat = state.segments.get(&number).copied();
             let size = stat.map_or(0, |stat| stat.size);
             let file = open_rw(&path)?;
             if file.metadata()?.len() > size {
@@ -111,17 +111,17 @@ impl Inner {
                 file.set_len(end)?;
                 if end > size {
                     state.dirty.insert(number, Arc::new(file));
-                    state.new_pack |= stat.is_none();
+                    state.new_segment |= stat.is_none();
                 }
             }
-            if !state.packs.contains_key(&number) {
+            if !state.segments.contains_key(&number) {
                 remove(&path)?;
             }
         }
-        self.reopen_last_pack(&mut state)
+        self.reopen_last_segment(&mut state)
     }
 
-    /// Adds the blobs of a pack beyond its known size. Returns the new size.
+    /// Adds the blobs of a segment beyond its known size. Returns the new size.
     fn take_over_end(
         &self,
         state: &mut State,
@@ -131,20 +131,20 @@ impl Inner {
     ) -> io::Result<u64> {
         let bytes = std::fs::read(path)?;
         let (mut end, mut live) = (size, 0);
-        for record in packs::records(number, &bytes, size) {
+        for record in segments::records(number, &bytes, size) {
             let whole = bytes.get(record.range.clone()).filter(|b| BlobId::of(b) == record.id);
             let Some(blob) = whole else { continue };
             if self.locate_in(state, record.id).is_some() {
                 continue;
             }
             let (len, stored) = (blob.len() as u64, minute());
-            let place = Place::Packed { pack: number, offset: record.range.start as u64 };
+            let place = Place::Segment { segment: number, offset: record.range.start as u64 };
             state.add(record.id, Entry { len, stored, place });
             live += len + HEADER;
             end = record.range.end as u64;
         }
         if end > size {
-            let stat = state.packs.entry(number).or_default();
+            let stat = state.segments.entry(number).or_default();
             stat.dead += (end - size).saturating_sub(live);
             (stat.size, stat.changed) = (end, true);
         }

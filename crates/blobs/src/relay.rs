@@ -11,7 +11,7 @@ use filch_types::BlobId;
 use crate::error::ReadError;
 use crate::pieces::{Step, Walk};
 use crate::store::BlobStore;
-use crate::{PACKED_MAX, PIECE};
+use crate::{PIECE, SMALL_MAX};
 
 /// Time between two looks for more bytes.
 const LOOK: Duration = Duration::from_millis(3);
@@ -26,7 +26,7 @@ impl BlobStore {
         let state = self.inner.state();
         let left = state.leftovers.get(&id).filter(|_| expected);
         let found = state.receiving.get(&id).or(left);
-        found.filter(|(len, at)| *len > PACKED_MAX && (expected || *at > from)).map(|(len, _)| *len)
+        found.filter(|(len, at)| *len > SMALL_MAX && (expected || *at > from)).map(|(len, _)| *len)
     }
 
     /// As [`encode`](Self::encode), for a blob that is on its way here: waits for what has not come. Fails if little comes for five seconds.

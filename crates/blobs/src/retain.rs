@@ -11,11 +11,11 @@ use filch_types::{BlobId, JobId};
 use rustix::fs::{FallocateFlags, fallocate};
 
 use crate::error::{PutError, SyncError};
-use crate::packs::HEADER;
+use crate::segments::HEADER;
 use crate::state::{Change, Entry, HoldChange, Place, State, minute};
 use crate::store::{BlobStore, Inner};
 
-/// Minimum size of a pack that is rewritten when half of it is unused.
+/// Minimum size of a segment that is rewritten when half of it is unused.
 const TIDY_FROM: u64 = 4 << 20;
 /// Free bytes below which writes of others may have failed.
 const FULL: u64 = 1 << 20;
@@ -163,11 +163,11 @@ impl Inner {
         Ok(gone.iter().map(|(_, e)| e.len).sum())
     }
 
-    /// Erases removed blobs in their packs, so that nobody finds deleted data there. The disk gets the room back.
+    /// Erases removed blobs in their segments, so that nobody finds deleted data there. The disk gets the room back.
     fn erase<'a>(&self, gone: impl Iterator<Item = &'a Entry>) {
         let packed = gone.filter_map(|entry| match entry.place {
-            Place::Packed { pack, offset } => {
-                Some((pack, offset.saturating_sub(HEADER), offset.saturating_add(entry.len)))
+            Place::Segment { segment, offset } => {
+                Some((segment, offset.saturating_sub(HEADER), offset.saturating_add(entry.len)))
             }
             Place::File => None,
         });
@@ -180,58 +180,58 @@ impl Inner {
         }
     }
 
-    /// Makes a hole in a pack, where the file system can.
-    fn punch(&self, pack: u32, bytes: Range<u64>) {
+    /// Makes a hole in a segment, where the file system can.
+    fn punch(&self, segment: u32, bytes: Range<u64>) {
         let how = FallocateFlags::PUNCH_HOLE | FallocateFlags::KEEP_SIZE;
-        let file = File::options().write(true).open(self.layout.pack(pack));
+        let file = File::options().write(true).open(self.layout.segment(segment));
         let len = bytes.end - bytes.start;
         if let Err(error) = file.and_then(|file| Ok(fallocate(file, how, bytes.start, len)?)) {
-            tracing::debug!(%error, pack, "a removed blob stays on the disk until its pack is rewritten");
+            tracing::debug!(%error, segment, "a removed blob stays on the disk until its segment is rewritten");
         }
     }
 
-    /// Removes packs of which at least half is unused, after moving the rest.
+    /// Removes segments of which at least half is unused, after moving the rest.
     fn tidy(&self) -> Result<(), PutError> {
         let _round = self.commit_lock();
         let victims = self.take_victims();
-        // These packs do not grow any more. After the flush, the index names all their blobs.
+        // These segments do not grow any more. After the flush, the index names all their blobs.
         if victims.is_empty() || self.flush().is_err() {
             // If there is no room to move anything, the next release tries again.
             return Ok(());
         }
         let mut live: BTreeMap<(u32, u64), (BlobId, Entry)> = BTreeMap::new();
         let each = self.index.each(|id, entry| match entry.place {
-            Place::Packed { pack, offset } if victims.contains(&pack) => {
-                live.insert((pack, offset), (id, entry));
+            Place::Segment { segment, offset } if victims.contains(&segment) => {
+                live.insert((segment, offset), (id, entry));
             }
             _ => {}
         });
         each.map_err(|e| self.index_error(&e))?;
         for (id, entry) in live.values() {
             if let Err(error) = self.relocate(*id, *entry) {
-                tracing::debug!(%error, "the rest of a pack stays where it is for now");
+                tracing::debug!(%error, "the rest of a segment stays where it is for now");
                 return Ok(());
             }
         }
         {
             let mut state = self.state();
-            for pack in &victims {
-                state.packs.remove(pack);
-                state.dirty.remove(pack);
-                state.gone_packs.push(*pack);
+            for segment in &victims {
+                state.segments.remove(segment);
+                state.dirty.remove(segment);
+                state.gone_segments.push(*segment);
             }
             state.seq += 1;
         }
         match self.flush() {
             Ok(()) => {}
-            // The rows are still in the index, so the packs must stay. The next start finds both
+            // The rows are still in the index, so the segments must stay. The next start finds both
             // unchanged.
             Err(SyncError::Full { .. }) => return Ok(()),
             Err(e) => return Err(e.into()),
         }
-        for pack in victims {
-            if let Err(error) = remove(&self.layout.pack(pack)) {
-                tracing::warn!(%error, pack, "a pack that is not needed stays until the next start");
+        for segment in victims {
+            if let Err(error) = remove(&self.layout.segment(segment)) {
+                tracing::warn!(%error, segment, "a segment that is not needed stays until the next start");
             }
         }
         Ok(())
@@ -244,17 +244,21 @@ impl Inner {
             _ if dead >= size => true,
             _ => size >= TIDY_FROM && dead.saturating_mul(2) >= size,
         };
-        let victims: HashSet<u32> =
-            state.packs.iter().filter(|(_, s)| wasteful(s.dead, s.size)).map(|(n, _)| *n).collect();
+        let victims: HashSet<u32> = state
+            .segments
+            .iter()
+            .filter(|(_, s)| wasteful(s.dead, s.size))
+            .map(|(n, _)| *n)
+            .collect();
         if state.current.as_ref().is_some_and(|p| victims.contains(&p.number)) {
             state.current = None;
         }
         victims
     }
 
-    /// Moves a packed blob to the current pack.
+    /// Moves a small blob to the current segment.
     fn relocate(&self, id: BlobId, entry: Entry) -> Result<(), PutError> {
-        let bytes = match self.read_packed(id, &entry) {
+        let bytes = match self.read_small(id, &entry) {
             Ok(bytes) => bytes,
             // The blob was damaged and has been dropped, so there is nothing to move.
             Err(crate::ReadError::Damaged(_) | crate::ReadError::Missing(_)) => return Ok(()),
@@ -262,7 +266,7 @@ impl Inner {
                 return Err(PutError::Io { path, source });
             }
             Err(other) => {
-                return Err(PutError::io(&self.layout.packs(), std::io::Error::other(other)));
+                return Err(PutError::io(&self.layout.segments(), std::io::Error::other(other)));
             }
         };
         self.check_room(entry.len)?;

@@ -123,11 +123,11 @@ impl Inner {
         bytes: &mut u64,
     ) -> Result<Checked, ReadError> {
         match entry.place {
-            Place::Packed { pack, offset } => {
-                let path = self.layout.pack(pack);
+            Place::Segment { segment, offset } => {
+                let path = self.layout.segment(segment);
                 forget(&path, offset, entry.len);
                 *bytes += entry.len;
-                let read = self.read_packed(id, entry).map(|_| Checked::Good);
+                let read = self.read_small(id, entry).map(|_| Checked::Good);
                 forget(&path, offset, entry.len);
                 read
             }

@@ -9,13 +9,13 @@ use std::time::{Duration, Instant};
 use filch_types::{BlobId, JobId};
 
 use crate::lent::{Lent, Source};
-use crate::packs::HEADER;
+use crate::segments::HEADER;
 
 /// The place of a blob's bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Place {
-    /// The blob is in a pack.
-    Packed { pack: u32, offset: u64 },
+    /// The blob is in a segment.
+    Segment { segment: u32, offset: u64 },
     /// The blob has its own file.
     File,
 }
@@ -67,12 +67,12 @@ impl HoldChange {
     }
 }
 
-/// The size of a pack, and how many of its bytes are unused.
+/// The size of a segment, and how many of its bytes are unused.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct PackStat {
+pub(crate) struct SegmentStat {
     pub(crate) size: u64,
     pub(crate) dead: u64,
-    /// True if the pack's row must be updated.
+    /// True if the segment's row must be updated.
     pub(crate) changed: bool,
 }
 
@@ -82,9 +82,9 @@ pub(crate) struct Totals {
     pub(crate) bytes: u64,
 }
 
-/// The pack to which blobs are appended.
+/// The segment to which blobs are appended.
 #[derive(Debug)]
-pub(crate) struct OpenPack {
+pub(crate) struct OpenSegment {
     pub(crate) number: u32,
     pub(crate) file: Arc<File>,
     pub(crate) end: u64,
@@ -96,12 +96,12 @@ pub(crate) struct Batch {
     pub(crate) upto: u64,
     pub(crate) changes: Vec<(BlobId, Change)>,
     pub(crate) holds: Vec<HoldChange>,
-    /// The packs that changed, or `None` for a removed one.
-    pub(crate) packs: Vec<(u32, Option<PackStat>)>,
+    /// The segments that changed, or `None` for a removed one.
+    pub(crate) segments: Vec<(u32, Option<SegmentStat>)>,
     pub(crate) totals: Totals,
-    pub(crate) sync_packs: BTreeMap<u32, Arc<File>>,
-    /// True if a pack was created since the last sync.
-    pub(crate) new_pack: bool,
+    pub(crate) sync_segments: BTreeMap<u32, Arc<File>>,
+    /// True if a segment was created since the last sync.
+    pub(crate) new_segment: bool,
 }
 
 /// Time for which a large blob counts as correct after it was hashed. Disks do not damage data that
@@ -142,13 +142,13 @@ pub(crate) struct State {
     pub(crate) totals: Totals,
     /// Copy of `totals.bytes` for those that do not have the lock.
     pub(crate) bytes: Arc<AtomicU64>,
-    pub(crate) packs: BTreeMap<u32, PackStat>,
-    pub(crate) gone_packs: Vec<u32>,
-    pub(crate) next_pack: u32,
-    pub(crate) current: Option<OpenPack>,
-    /// Packs with bytes that are not synced yet.
+    pub(crate) segments: BTreeMap<u32, SegmentStat>,
+    pub(crate) gone_segments: Vec<u32>,
+    pub(crate) next_segment: u32,
+    pub(crate) current: Option<OpenSegment>,
+    /// Segments with bytes that are not synced yet.
     pub(crate) dirty: BTreeMap<u32, Arc<File>>,
-    pub(crate) new_pack: bool,
+    pub(crate) new_segment: bool,
     /// Unfinished transfers that go on, with length and number of verified bytes in their files.
     pub(crate) receiving: HashMap<BlobId, (u64, u64)>,
     /// Those of them that are sent on as they arrive.
@@ -243,10 +243,10 @@ impl State {
         self.record(id, Change::Gone);
     }
 
-    /// Counts the bytes of a packed blob and its header as unused.
+    /// Counts the bytes of a small blob and its header as unused.
     pub(crate) fn waste(&mut self, entry: &Entry) {
-        if let Place::Packed { pack, .. } = entry.place
-            && let Some(stat) = self.packs.get_mut(&pack)
+        if let Place::Segment { segment, .. } = entry.place
+            && let Some(stat) = self.segments.get_mut(&segment)
         {
             stat.dead = stat.size.min(stat.dead + entry.len + HEADER);
             stat.changed = true;
@@ -275,13 +275,13 @@ impl State {
 
     /// Takes all changes for a sync. They stay visible until `settle`.
     pub(crate) fn batch(&mut self) -> Batch {
-        let mut packs = Vec::new();
-        for (number, stat) in &mut self.packs {
+        let mut segments = Vec::new();
+        for (number, stat) in &mut self.segments {
             if std::mem::take(&mut stat.changed) {
-                packs.push((*number, Some(*stat)));
+                segments.push((*number, Some(*stat)));
             }
         }
-        packs.extend(std::mem::take(&mut self.gone_packs).into_iter().map(|n| (n, None)));
+        segments.extend(std::mem::take(&mut self.gone_segments).into_iter().map(|n| (n, None)));
         let (mut changes, mut totals) = (Vec::with_capacity(self.pending.len()), self.totals);
         for (id, (seq, change)) in &self.pending {
             match change {
@@ -296,10 +296,10 @@ impl State {
             upto: self.seq,
             changes,
             holds: self.holds.iter().map(|(_, change)| change.clone()).collect(),
-            packs,
+            segments,
             totals,
-            sync_packs: std::mem::take(&mut self.dirty),
-            new_pack: std::mem::take(&mut self.new_pack),
+            sync_segments: std::mem::take(&mut self.dirty),
+            new_segment: std::mem::take(&mut self.new_segment),
         }
     }
 
@@ -313,11 +313,11 @@ impl State {
 
     /// Restores the changes of a batch that could not be committed.
     pub(crate) fn unsettle(&mut self, batch: Batch) {
-        for (number, stat) in batch.packs {
-            match (stat, self.packs.get_mut(&number)) {
+        for (number, stat) in batch.segments {
+            match (stat, self.segments.get_mut(&number)) {
                 (Some(_), Some(stat)) => stat.changed = true,
                 (Some(_), None) => {}
-                (None, _) => self.gone_packs.push(number),
+                (None, _) => self.gone_segments.push(number),
             }
         }
     }

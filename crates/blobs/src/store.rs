@@ -161,7 +161,7 @@ impl BlobStore {
         let reserve = options.reserve.unwrap_or((64 << 20).min(total / 50));
         let bytes = Arc::new(AtomicU64::new(loaded.totals.bytes));
         let mut state = State { totals: loaded.totals, bytes: bytes.clone(), ..State::default() };
-        state.packs.extend(loaded.packs);
+        state.segments.extend(loaded.segments);
         let inner = Inner {
             layout,
             index,

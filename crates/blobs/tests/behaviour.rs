@@ -3,7 +3,7 @@
 use std::io::Read;
 use std::os::unix::fs::{MetadataExt, PermissionsExt};
 
-use filch_blobs::{BlobStore, OpenError, PACKED_MAX, PutError, ReadError, SyncError, Take};
+use filch_blobs::{BlobStore, OpenError, PutError, ReadError, SMALL_MAX, SyncError, Take};
 use filch_types::{BlobId, BlobRef};
 
 use crate::common;
@@ -11,7 +11,7 @@ use crate::common::{Fixture, bytes, job, open};
 
 /// Returns lengths around all limits: empty, chunk, piece, packed, large.
 fn lengths() -> Vec<usize> {
-    let packed = PACKED_MAX as usize;
+    let packed = SMALL_MAX as usize;
     vec![
         0,
         1,
@@ -65,7 +65,7 @@ fn what_is_put_is_read_before_and_after_a_sync_and_a_restart() {
 #[test]
 fn the_same_content_is_kept_once_however_often_and_whence_it_comes() {
     let f = Fixture::new();
-    for n in [500, PACKED_MAX as usize + 5] {
+    for n in [500, SMALL_MAX as usize + 5] {
         let b = bytes(1, n);
         let path = f.file("copy", &b);
         let id = f.store.put_bytes(&b).expect("put").id;
@@ -82,13 +82,13 @@ fn the_same_content_is_kept_once_however_often_and_whence_it_comes() {
         f.store.sync(&[id]).expect("sync");
     }
     assert_eq!(f.store.usage().blobs, 2);
-    assert_eq!(f.store.usage().bytes, PACKED_MAX + 505);
+    assert_eq!(f.store.usage().bytes, SMALL_MAX + 505);
 }
 
 #[test]
 fn files_are_copied_or_moved() {
     let f = Fixture::new();
-    for (n, len) in [(1, 10), (2, PACKED_MAX as usize * 2)] {
+    for (n, len) in [(1, 10), (2, SMALL_MAX as usize * 2)] {
         let b = bytes(n, len);
         let copied = f.file("a", &b);
         let id = f.store.put_file(&copied, Take::Copy).expect("put").id;
@@ -107,7 +107,7 @@ fn files_are_copied_or_moved() {
 #[test]
 fn a_moved_file_with_a_second_name_is_copied() {
     let f = Fixture::new();
-    let b = bytes(1, PACKED_MAX as usize * 2);
+    let b = bytes(1, SMALL_MAX as usize * 2);
     let path = f.file("a", &b);
     let other = f.dir.path().join("other");
     std::fs::hard_link(&path, &other).expect("link");
@@ -129,7 +129,7 @@ fn what_is_no_file_is_refused() {
 #[test]
 fn placed_files_are_private_copies_with_the_right_mode() {
     let f = Fixture::new();
-    for (n, len) in [(1, 0), (2, 10), (3, PACKED_MAX as usize * 2)] {
+    for (n, len) in [(1, 0), (2, 10), (3, SMALL_MAX as usize * 2)] {
         let b = bytes(n, len);
         let id = f.store.put_bytes(&b).expect("put").id;
         let (plain, run) = (f.dir.path().join(format!("p{n}")), f.dir.path().join(format!("x{n}")));
@@ -182,7 +182,7 @@ fn a_reserve_that_cannot_be_kept_refuses_puts_and_nothing_else() {
         filch_blobs::Options { reserve: Some(u64::MAX / 2), ..Default::default() },
     )
     .expect("open");
-    for n in [10, PACKED_MAX as usize * 2] {
+    for n in [10, SMALL_MAX as usize * 2] {
         let e = store.put_bytes(&bytes(2, n)).expect_err("full");
         assert!(matches!(e, PutError::Full { need, .. } if need == n as u64), "{e}");
         assert!(e.is_full() && !e.is_fatal());
@@ -227,7 +227,7 @@ fn many_threads_put_sync_and_read_at_once() {
                     }
                     assert_eq!(store.read(id, u64::MAX).expect("read"), b);
                 }
-                let large = bytes(77, PACKED_MAX as usize + 100);
+                let large = bytes(77, SMALL_MAX as usize + 100);
                 let id = store.put_bytes(&large).expect("put").id;
                 store.sync(&[id]).expect("sync");
             });

@@ -4,14 +4,13 @@
 use std::path::Path;
 use std::sync::OnceLock;
 
-use filch_blobs::{BlobStore, OpenError, PACKED_MAX};
+use filch_blobs::{BlobStore, OpenError, SMALL_MAX};
 use filch_types::{BlobId, BlobRef};
 use proptest::prelude::*;
 
 use crate::common::{Fixture, bytes, copy_dir, job, options};
 
-const LENGTHS: [usize; 6] =
-    [0, 10, 5000, 70_000, PACKED_MAX as usize, PACKED_MAX as usize + 70_000];
+const LENGTHS: [usize; 6] = [0, 10, 5000, 70_000, SMALL_MAX as usize, SMALL_MAX as usize + 70_000];
 
 /// Returns a store with a blob of each length, which tests only copy.
 fn sample() -> &'static Fixture {
@@ -76,7 +75,7 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 16, failure_persistence: None, ..ProptestConfig::default() })]
 
     #[test]
-    fn packs_of_arbitrary_bytes(junk in prop::collection::vec(any::<u8>(), 0..100_000)) {
+    fn segments_of_arbitrary_bytes(junk in prop::collection::vec(any::<u8>(), 0..100_000)) {
         let image = image();
         std::fs::write(image.path().join("blobs/packs/00000001"), &junk).expect("write");
         std::fs::write(image.path().join("blobs/packs/00000002"), &junk).expect("write");
@@ -86,7 +85,7 @@ proptest! {
     }
 
     #[test]
-    fn packs_and_files_with_junk_somewhere(
+    fn segments_and_files_with_junk_somewhere(
         junk in prop::collection::vec(any::<u8>(), 1..3000), at in any::<u32>(), which in 0..3
     ) {
         let image = image();

@@ -4,12 +4,12 @@ use std::io::{BufRead, BufReader, Read, Write};
 use std::path::Path;
 use std::process::{Command, Stdio};
 
-use filch_blobs::{BlobStore, PACKED_MAX};
+use filch_blobs::{BlobStore, SMALL_MAX};
 use filch_types::BlobId;
 
 use crate::common::{Fixture, bytes, copy_dir, job, open};
 
-const LARGE: usize = PACKED_MAX as usize + 1;
+const LARGE: usize = SMALL_MAX as usize + 1;
 
 /// Opens an image and checks that all blobs in `synced` are complete, and all others that the store
 /// claims to have.
@@ -135,12 +135,12 @@ fn power_loss_takes_any_part_of_what_was_not_synced() {
                 f.store.put_bytes(&bytes(n, [900, 50_000, LARGE][n as usize % 3])).expect("put").id
             })
             .collect();
-        // … and of later writes any part may exist: longer packs and files of any length.
-        for pack in f.packs() {
+        // … and of later writes any part may exist: longer segments and files of any length.
+        for segment in f.segments() {
             let durable =
-                std::fs::read(image.join("blobs/packs").join(pack.file_name().expect("name")))
+                std::fs::read(image.join("blobs/packs").join(segment.file_name().expect("name")))
                     .unwrap_or_default();
-            let mut later = std::fs::read(&pack).expect("read");
+            let mut later = std::fs::read(&segment).expect("read");
             later.truncate(durable.len() + roll(later.len() - durable.len() + 1));
             for _ in 0..roll(4) {
                 if later.len() > durable.len() {
@@ -148,8 +148,11 @@ fn power_loss_takes_any_part_of_what_was_not_synced() {
                     later[at] ^= 0xff;
                 }
             }
-            std::fs::write(image.join("blobs/packs").join(pack.file_name().expect("name")), later)
-                .expect("write");
+            std::fs::write(
+                image.join("blobs/packs").join(segment.file_name().expect("name")),
+                later,
+            )
+            .expect("write");
         }
         for id in &others {
             let from = f.large(*id);

@@ -3,12 +3,12 @@
 use std::io::Read;
 use std::path::Path;
 
-use filch_blobs::{BlobStore, PACKED_MAX, ReadError};
+use filch_blobs::{BlobStore, ReadError, SMALL_MAX};
 use filch_types::BlobId;
 
 use crate::common::{Fixture, bytes};
 
-const LARGE: usize = 3 * PACKED_MAX as usize + 99;
+const LARGE: usize = 3 * SMALL_MAX as usize + 99;
 
 fn flip(path: &Path, at: usize) {
     let mut bytes = std::fs::read(path).expect("read");
@@ -45,7 +45,7 @@ fn a_flipped_byte_is_found_by_every_way_to_read_and_the_blob_can_come_again() {
             let data = bytes(1, len);
             let id = f.store.put_bytes(&data).expect("put").id;
             f.store.sync(&[id]).expect("sync");
-            let path = if len == LARGE { f.large(id) } else { f.packs()[0].clone() };
+            let path = if len == LARGE { f.large(id) } else { f.segments()[0].clone() };
             flip(&path, len - 7);
             let e = access(&f.store, id, f.dir.path());
             assert!(matches!(e, Some(ReadError::Damaged(d)) if d == id), "{name}: {e:?}");
@@ -117,7 +117,7 @@ fn files_that_are_cut_off_or_gone_are_damage_too() {
                 let f = Fixture::new();
                 let id = f.store.put_bytes(&bytes(1, len)).expect("put").id;
                 f.store.sync(&[id]).expect("sync");
-                let path = if len == LARGE { f.large(id) } else { f.packs()[0].clone() };
+                let path = if len == LARGE { f.large(id) } else { f.segments()[0].clone() };
                 if gone {
                     std::fs::remove_file(&path).expect("remove");
                 } else {

@@ -8,13 +8,13 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, OnceLock};
 use std::time::{Duration, Instant};
 
-use filch_blobs::{BlobStore, Fsync, Options, PACKED_MAX, PutError, SyncError, Take};
+use filch_blobs::{BlobStore, Fsync, Options, PutError, SMALL_MAX, SyncError, Take};
 use filch_types::{BlobId, BlobRef};
 
 use crate::common;
 use crate::common::{bytes, job};
 
-const LARGE: usize = PACKED_MAX as usize + 1;
+const LARGE: usize = SMALL_MAX as usize + 1;
 
 type Hook = Box<dyn Fn(&Path) -> io::Result<()> + Send + Sync>;
 
@@ -85,16 +85,16 @@ fn every_file_and_every_name_that_a_row_needs_is_synced_before_the_row() {
         log.iter().position(|p| *p == path).unwrap_or_else(|| panic!("{path:?} not synced"))
     };
     let file = at(file_of(dir.path(), large));
-    let pack = at(dir.path().join("packs/00000001"));
-    let (shard, files, packs) = (
+    let segment = at(dir.path().join("packs/00000001"));
+    let (shard, files, segments) = (
         at(dir.path().join("files").join(&large.to_string()[..2])),
         at(dir.path().join("files")),
         at(dir.path().join("packs")),
     );
-    assert!(file.max(pack) < shard.min(files).min(packs), "bytes before names");
+    assert!(file.max(segment) < shard.min(files).min(segments), "bytes before names");
     assert_eq!(log.len(), 5, "and nothing else: not one per small blob");
-    let pack_len = dir.path().join("packs/00000001").metadata().expect("meta").len();
-    assert!(recorder.lengths.lock().expect("lengths").values().any(|len| *len == pack_len));
+    let segment_len = dir.path().join("packs/00000001").metadata().expect("meta").len();
+    assert!(recorder.lengths.lock().expect("lengths").values().any(|len| *len == segment_len));
 
     store.sync(&small).expect("sync");
     store.sync(&[large]).expect("sync");
@@ -178,7 +178,7 @@ fn what_is_received_is_synced_like_what_is_put() {
 }
 
 #[test]
-fn a_failed_fsync_is_final_for_files_packs_and_directories() {
+fn a_failed_fsync_is_final_for_files_segments_and_directories() {
     for victim in ["packs/00000001", "files", "packs"] {
         let (dir, recorder, store) = fixture();
         let kept = dir.path().join(victim);
@@ -247,9 +247,9 @@ fn a_retain_that_comes_during_a_release_keeps_the_blob() {
     let (dir, recorder, store) = fixture();
     let ids: Vec<_> = [300, LARGE].map(|n| store.put_bytes(&bytes(1, n)).expect("put").id).to_vec();
     store.retain(job(1), &ids).expect("retain");
-    let (inside, again, pack) = (store.clone(), ids.clone(), dir.path().join("packs/00000001"));
+    let (inside, again, segment) = (store.clone(), ids.clone(), dir.path().join("packs/00000001"));
     let hook: Hook = Box::new(move |path| {
-        if path == pack {
+        if path == segment {
             inside.retain(job(2), &again).expect("retain");
         }
         Ok(())

@@ -1,14 +1,14 @@
-//! Tests that a damaged or missing index is rebuilt from packs and files.
+//! Tests that a damaged or missing index is rebuilt from segments and files.
 
 use std::path::Path;
 
-use filch_blobs::{BlobStore, PACKED_MAX, Rebuilt};
+use filch_blobs::{BlobStore, Rebuilt, SMALL_MAX};
 use filch_types::BlobId;
 
 use crate::common::{Fixture, bytes, job, open};
 
-const LARGE: usize = PACKED_MAX as usize + 7;
-const LENGTHS: [usize; 7] = [0, 1, 900, 70_000, PACKED_MAX as usize, LARGE, 2 * LARGE];
+const LARGE: usize = SMALL_MAX as usize + 7;
+const LENGTHS: [usize; 7] = [0, 1, 900, 70_000, SMALL_MAX as usize, LARGE, 2 * LARGE];
 
 /// Returns a closed store with some blobs, of which one was released.
 fn closed() -> (tempfile::TempDir, Vec<BlobId>) {
@@ -103,23 +103,23 @@ fn an_index_with_a_flipped_byte_never_stops_the_store() {
 fn what_is_damaged_too_is_left_out_and_what_lies_behind_it_is_found() {
     let (dir, ids) = closed();
     let store = open(dir.path());
-    // Blobs after a damaged one in the same pack, and a blob whose content looks like a pack.
-    let packed = std::fs::read(dir.path().join("blobs/packs/00000001")).expect("pack");
+    // Blobs after a damaged one in the same segment, and a blob whose content looks like a segment.
+    let packed = std::fs::read(dir.path().join("blobs/packs/00000001")).expect("segment");
     let mut all = ids.clone();
     all.push(store.put_bytes(&packed[packed.len() - 5000..]).expect("put").id);
     all.push(store.put_bytes(&bytes(50, 5000)).expect("put").id);
     store.retain(job(2), &all).expect("retain");
     store.sync(&all).expect("sync");
     drop(store);
-    let pack = dir.path().join("blobs/packs/00000001");
-    let mut bad = std::fs::read(&pack).expect("pack");
+    let segment = dir.path().join("blobs/packs/00000001");
+    let mut bad = std::fs::read(&segment).expect("segment");
     let needle = bytes(3, LENGTHS[3]);
     let at = bad.windows(64).position(|w| w == &needle[..64]).expect("blob 3");
     bad[at + 10] ^= 1;
     // Damage the header of the next blob.
     let next = at + LENGTHS[3];
     bad[next + 20] ^= 1;
-    std::fs::write(&pack, &bad).expect("write");
+    std::fs::write(&segment, &bad).expect("write");
     let large =
         dir.path().join("blobs/files").join(&ids[2].to_string()[..2]).join(ids[2].to_string());
     let mut file = std::fs::read(&large).expect("large");
@@ -131,7 +131,7 @@ fn what_is_damaged_too_is_left_out_and_what_lies_behind_it_is_found() {
     let told = rebuilt(&store, "damage everywhere");
     assert_eq!(
         told.damaged, 2,
-        "one in the pack and one large one; the third is not known any more: {told:?}"
+        "one in the segment and one large one; the third is not known any more: {told:?}"
     );
     assert!(!store.has(ids[0]) && !store.has(ids[1]) && !store.has(ids[2]));
     assert!(!large.exists(), "a file that is not what it says does not stay");

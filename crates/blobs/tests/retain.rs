@@ -1,11 +1,11 @@
 //! Tests that blobs stay exactly as long as a job needs them.
 
-use filch_blobs::PACKED_MAX;
+use filch_blobs::SMALL_MAX;
 use filch_types::BlobId;
 
 use crate::common::{Fixture, bytes, job};
 
-const LARGE: usize = PACKED_MAX as usize + 1;
+const LARGE: usize = SMALL_MAX as usize + 1;
 
 fn put(f: &Fixture, seed: u64, len: usize) -> BlobId {
     f.store.put_bytes(&bytes(seed, len)).expect("put").id
@@ -39,19 +39,19 @@ fn release_frees_what_no_other_job_retains_also_after_a_restart() {
         assert_eq!(f.store.release(job(2)).expect("release"), 300 + LARGE as u64 + 1);
         let usage = f.store.usage();
         assert_eq!((usage.blobs, usage.bytes), (0, 0));
-        assert!(f.packs().is_empty(), "no pack without a blob");
+        assert!(f.segments().is_empty(), "no segment without a blob");
     }
 }
 
 #[test]
-fn released_blobs_cannot_be_found_in_a_pack_that_stays() {
+fn released_blobs_cannot_be_found_in_a_segment_that_stays() {
     let f = Fixture::new();
     let ids: Vec<_> = (0..6).map(|n| put(&f, n, 5000)).collect();
     f.store.retain(job(1), &[ids[0], ids[2], ids[3], ids[5]]).expect("retain");
     f.store.retain(job(2), &[ids[1], ids[4]]).expect("retain");
     f.store.release(job(1)).expect("release");
-    let pack = std::fs::read(&f.packs()[0]).expect("pack");
-    let found = |n: &u64| bytes(*n, 5000).chunks(50).any(|s| pack.windows(50).any(|w| w == s));
+    let segment = std::fs::read(&f.segments()[0]).expect("segment");
+    let found = |n: &u64| bytes(*n, 5000).chunks(50).any(|s| segment.windows(50).any(|w| w == s));
     assert_eq!((0..6).filter(found).collect::<Vec<_>>(), [1, 4]);
     let (f, later) = (f.reopen(), bytes(9, 5000));
     assert_eq!(f.store.read(ids[4], u64::MAX).expect("read"), bytes(4, 5000));
@@ -88,7 +88,7 @@ fn a_blob_that_was_put_again_survives_the_release() {
 }
 
 #[test]
-fn a_wasteful_pack_is_rewritten_and_what_lives_moves() {
+fn a_wasteful_segment_is_rewritten_and_what_lives_moves() {
     let mut f = Fixture::new();
     let ids: Vec<_> = (0..60).map(|n| put(&f, n, 100_000)).collect();
     let (gone, stay): (Vec<_>, Vec<_>) = ids.iter().enumerate().partition(|(n, _)| n % 3 != 0);
@@ -97,10 +97,10 @@ fn a_wasteful_pack_is_rewritten_and_what_lives_moves() {
     f.store.retain(job(1), &gone).expect("retain");
     f.store.retain(job(2), &stay).expect("retain");
     f.store.sync(&ids).expect("sync");
-    let before = f.packs();
+    let before = f.segments();
     f.store.release(job(1)).expect("release");
-    assert_ne!(f.packs(), before);
-    let sizes: u64 = f.packs().iter().map(|p| p.metadata().expect("meta").len()).sum();
+    assert_ne!(f.segments(), before);
+    let sizes: u64 = f.segments().iter().map(|p| p.metadata().expect("meta").len()).sum();
     assert_eq!(sizes, 2_000_000 + 20 * 48, "only what lives is kept, and its headers");
     for round in 0..2 {
         for id in &stay {
@@ -117,7 +117,7 @@ fn a_wasteful_pack_is_rewritten_and_what_lives_moves() {
 }
 
 #[test]
-fn readers_go_on_while_packs_are_rewritten() {
+fn readers_go_on_while_segments_are_rewritten() {
     let f = Fixture::new();
     let keep: Vec<_> = (0..40).map(|n| put(&f, n, 60_000)).collect();
     f.store.retain(job(200), &keep).expect("retain");
@@ -153,7 +153,7 @@ fn readers_go_on_while_packs_are_rewritten() {
 }
 
 #[test]
-fn puts_go_on_while_packs_are_rewritten() {
+fn puts_go_on_while_segments_are_rewritten() {
     let f = Fixture::new();
     let done = std::sync::atomic::AtomicBool::new(false);
     let put: Vec<BlobId> = std::thread::scope(|s| {

@@ -3,12 +3,12 @@
 use std::path::Path;
 use std::sync::{Arc, Mutex};
 
-use filch_blobs::{PACKED_MAX, ScrubCursor, Scrubbed};
+use filch_blobs::{SMALL_MAX, ScrubCursor, Scrubbed};
 use filch_types::BlobId;
 
 use crate::common::{Fixture, bytes};
 
-const LARGE: usize = 3 * PACKED_MAX as usize + 99;
+const LARGE: usize = 3 * SMALL_MAX as usize + 99;
 
 fn filled() -> (Fixture, Vec<BlobId>) {
     let f = Fixture::new();
@@ -34,7 +34,7 @@ fn walk(f: &Fixture, budget: u64) -> (Scrubbed, u32) {
         // The cursor is converted as for a restart.
         let cursor = ScrubCursor::from_bytes(&cursor.to_bytes()).expect("cursor");
         let part = f.store.scrub(cursor, budget).expect("scrub");
-        assert!(part.bytes < budget + PACKED_MAX, "the budget is kept");
+        assert!(part.bytes < budget + SMALL_MAX, "the budget is kept");
         assert_ne!(part.next, Some(cursor), "it gets on");
         (sum.bytes, sum.blobs) = (sum.bytes + part.bytes, sum.blobs + part.blobs);
         (sum.damaged, sum.unreadable) =
@@ -46,7 +46,7 @@ fn walk(f: &Fixture, budget: u64) -> (Scrubbed, u32) {
 }
 
 #[test]
-fn a_damaged_blob_in_the_middle_of_a_pack_is_found_and_told() {
+fn a_damaged_blob_in_the_middle_of_a_segment_is_found_and_told() {
     let (f, ids) = filled();
     let told: Arc<Mutex<Vec<BlobId>>> = Arc::default();
     let list = told.clone();
@@ -55,7 +55,7 @@ fn a_damaged_blob_in_the_middle_of_a_pack_is_found_and_told() {
         walk(&f, 25_000),
         (Scrubbed { bytes: 400_000, blobs: 40, ..Scrubbed::default() }, 14)
     );
-    rot(&f.packs()[0], &bytes(20, 10_000), 5_000);
+    rot(&f.segments()[0], &bytes(20, 10_000), 5_000);
     let (found, _) = walk(&f, 25_000);
     assert_eq!((found.blobs, found.damaged), (40, 1));
     assert_eq!(*told.lock().expect("list"), [ids[20]]);

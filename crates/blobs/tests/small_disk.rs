@@ -5,7 +5,7 @@ use std::io::Write;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use filch_blobs::{PACKED_MAX, SyncError, Take};
+use filch_blobs::{SMALL_MAX, SyncError, Take};
 use filch_types::{BlobId, BlobRef};
 
 use crate::common::{bytes, job, open};
@@ -65,7 +65,7 @@ fn it_fills_up_and_is_freed_again() {
 #[test]
 fn inside_fill_and_free() {
     let Some(dir) = small_disk() else { return };
-    let lens = [300, 40_000, 5000, PACKED_MAX as usize + 10];
+    let lens = [300, 40_000, 5000, SMALL_MAX as usize + 10];
     let mut store = open(&dir);
     let mut kept: Vec<BlobId> = Vec::new();
     let mut refused = 0;
@@ -132,7 +132,7 @@ fn inside_open() {
 }
 
 #[test]
-fn a_full_disk_has_room_again_though_a_part_of_each_pack_stays() {
+fn a_full_disk_has_room_again_though_a_part_of_each_segment_stays() {
     on_a_small_disk("inside_punch");
 }
 

@@ -3,14 +3,14 @@
 use std::io;
 use std::os::unix::fs::{FileExt, MetadataExt};
 
-use filch_blobs::{PACKED_MAX, PIECE, PutError, ReceiveError, Take};
+use filch_blobs::{PIECE, PutError, ReceiveError, SMALL_MAX, Take};
 use filch_types::{BlobId, BlobRef};
 use proptest::prelude::*;
 use proptest::test_runner::{Config, TestRunner};
 
 use crate::common::{Fixture, bytes};
 
-const PACKED: usize = PACKED_MAX as usize;
+const PACKED: usize = SMALL_MAX as usize;
 
 fn encoded(f: &Fixture, id: BlobId, from: u64) -> Vec<u8> {
     let mut out = Vec::new();

@@ -73,7 +73,7 @@ pub(crate) async fn run(args: DemoArgs, cx: &mut Context) -> Result<u8, Error> {
 
 /// A node of the demo: a private one, which ends with this process. It is killed when this value is
 /// dropped.
-struct Node {
+struct DemoNode {
     name: &'static str,
     process: Child,
     client: Client,
@@ -81,7 +81,7 @@ struct Node {
     results: u64,
 }
 
-impl Node {
+impl DemoNode {
     /// Starts a node that keeps its files below `home`, and waits until it answers.
     async fn start(name: &'static str, home: &Path, bootstrap: &[String]) -> Result<Self, Error> {
         let log = home.join(name);
@@ -125,7 +125,7 @@ async fn play(dir: &Path, cx: &Context) -> Result<u8, Error> {
     keygen::write(&home.path().join("cluster.key"), &key)?;
     let (mut nodes, mut bootstrap) = (Vec::new(), Vec::new());
     for name in NAMES {
-        let node = Node::start(name, home.path(), &bootstrap).await?;
+        let node = DemoNode::start(name, home.path(), &bootstrap).await?;
         bootstrap.extend(node.client.node().await?.addresses);
         nodes.push(node);
     }
@@ -214,7 +214,7 @@ async fn plain(file: &Path) -> Result<Vec<u8>, Error> {
 /// that took the job. Returns what each task printed, and the index of the killed node.
 async fn follow(
     job: &JobHandle,
-    nodes: &mut [Node],
+    nodes: &mut [DemoNode],
     cx: &Context,
 ) -> Result<(BTreeMap<usize, Vec<u8>>, Option<usize>), Error> {
     let (mut results, mut killed) = (BTreeMap::new(), None);
@@ -254,7 +254,7 @@ async fn follow(
 
 /// Prints what each node did, and whether the results are correct.
 async fn tell(
-    nodes: &[Node],
+    nodes: &[DemoNode],
     killed: Option<usize>,
     wrong: usize,
     cx: &Context,

@@ -32,10 +32,10 @@ const MESSAGE: Duration = Duration::from_millis(100);
 
 /// Jobs that a command follows, and what a signal does with them.
 #[derive(Debug)]
-pub(crate) struct Signals(Arc<State>);
+pub(crate) struct Signals(Arc<Watched>);
 
 #[derive(Debug)]
-struct State {
+struct Watched {
     client: Client,
     quiet: bool,
     /// Jobs, with whether some of their copies are still missing.
@@ -50,7 +50,7 @@ struct State {
 impl Signals {
     pub(crate) fn new(client: Client, quiet: bool) -> Self {
         let (jobs, left, listening, ending) = Default::default();
-        Self(Arc::new(State { client, quiet, jobs, left, listening, ending }))
+        Self(Arc::new(Watched { client, quiet, jobs, left, listening, ending }))
     }
 
     /// Adds a job, or notes whether its copies are still missing. The first one replaces what signals do
@@ -92,7 +92,7 @@ impl Signals {
 }
 
 /// Handles SIGINT and SIGTERM from now on.
-fn listen(state: Arc<State>) -> std::io::Result<()> {
+fn listen(state: Arc<Watched>) -> std::io::Result<()> {
     let runtime =
         tokio::runtime::Builder::new_current_thread().enable_io().enable_time().build()?;
     let signals = {
@@ -106,7 +106,7 @@ fn listen(state: Arc<State>) -> std::io::Result<()> {
     std::thread::Builder::new().name("signals".into()).spawn(work).map(drop)
 }
 
-impl State {
+impl Watched {
     fn jobs(&self) -> MutexGuard<'_, BTreeMap<JobId, bool>> {
         self.jobs.lock().unwrap_or_else(PoisonError::into_inner)
     }

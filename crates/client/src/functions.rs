@@ -19,7 +19,7 @@ use tokio::sync::mpsc::error::TrySendError;
 
 use crate::needs::Needs;
 use crate::streams::{Following, Streams};
-use crate::submit::{Given, Submit};
+use crate::submit::{StoredInput, Submit};
 use crate::{Client, ClientError, Follow, JobError, Stage, Update, Updates};
 
 /// Maximum number of calls in one job. The first results should not wait until a long queue is
@@ -270,7 +270,7 @@ impl Sender {
         if !short {
             self.streams.client().put_blob(list.clone()).await?;
         }
-        let submit = Submit { given: vec![Given::List(list)], ..request.job.clone().into() };
+        let submit = Submit { given: vec![StoredInput::List(list)], ..request.job.clone().into() };
         let how = Follow { submit: Some(Arc::new(submit)), ..how() };
         Ok((self.streams.client().submit_calls(&request, &how).await?, how))
     }

@@ -27,10 +27,10 @@ const RETRY: Duration = Duration::from_millis(250);
 
 /// A client whose jobs share streams of results. A job without a stream waits for an event.
 #[derive(Clone, Debug)]
-pub struct Streams(Arc<Shared>);
+pub struct Streams(Arc<OpenStreams>);
 
 #[derive(Debug)]
-struct Shared {
+struct OpenStreams {
     client: Client,
     free: Arc<Semaphore>,
     /// Tells the jobs that have a stream and no news that another one wants it.
@@ -52,7 +52,7 @@ impl Streams {
     /// Creates streams of the node that this client finds.
     pub fn new(client: Client) -> Self {
         let (free, wanted) = (Arc::new(Semaphore::new(OPEN)), Notify::new());
-        Self(Arc::new(Shared { client, free, wanted, followed: Mutex::default() }))
+        Self(Arc::new(OpenStreams { client, free, wanted, followed: Mutex::default() }))
     }
 
     pub(crate) fn client(&self) -> &Client {

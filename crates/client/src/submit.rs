@@ -15,14 +15,14 @@ use crate::{Client, ClientError, Submission};
 pub struct Submit {
     /// The request itself.
     pub request: SubmitRequest,
-    pub(crate) given: Vec<Given>,
+    pub(crate) given: Vec<StoredInput>,
     /// Number of times that the client had missed its node before it gave the first input.
     pub(crate) absences: u64,
 }
 
 /// Inputs that were put into the store of the node.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) enum Given {
+pub(crate) enum StoredInput {
     /// Files and directories by absolute path, and what was left out of the directories.
     Files { paths: Vec<String>, without: Vec<String> },
     /// A list of tasks.
@@ -68,13 +68,13 @@ impl Client {
         self.submit_once(routes::JOBS, Body::json(&submit.request)?).await
     }
 
-    async fn give(&self, given: &Given) -> Result<(), ClientError> {
+    async fn give(&self, given: &StoredInput) -> Result<(), ClientError> {
         match given {
-            Given::Files { paths, without } => {
+            StoredInput::Files { paths, without } => {
                 let mut files = self.ingest(paths).without(without);
                 while files.next().await?.is_some() {}
             }
-            Given::List(list) => drop(self.put_blob(list.clone()).await?),
+            StoredInput::List(list) => drop(self.put_blob(list.clone()).await?),
         }
         Ok(())
     }

@@ -53,7 +53,7 @@ pub struct Updates {
     client: Client,
     job: JobId,
     how: Follow,
-    source: Source,
+    source: Connection,
     /// Tasks whose results have arrived, as long as the node may send them again.
     seen: RangeSet,
     ready: VecDeque<Update>,
@@ -61,7 +61,7 @@ pub struct Updates {
 }
 
 #[derive(Debug)]
-enum Source {
+enum Connection {
     Here(Box<Lines<Update>>),
     Away {
         /// The time at which to give up.
@@ -71,7 +71,7 @@ enum Source {
 }
 
 impl Updates {
-    fn new(client: Client, job: JobId, how: Follow, source: Source) -> Self {
+    fn new(client: Client, job: JobId, how: Follow, source: Connection) -> Self {
         Self {
             client,
             job,
@@ -103,21 +103,21 @@ impl Updates {
                 return Ok(None);
             }
             match &mut self.source {
-                Source::Here(lines) => match lines.next().await {
+                Connection::Here(lines) => match lines.next().await {
                     Ok(Some(line)) => self.take(line)?,
                     Ok(None) => self.lost(ClientError::Lost("before the job's end".into()))?,
                     Err(e) => self.lost(e)?,
                 },
-                Source::Away { until, next } => {
+                Connection::Away { until, next } => {
                     let until = *until;
                     sleep_until(*next).await;
                     match self.open().await {
                         Ok(lines) => {
-                            self.source = Source::Here(Box::new(lines));
+                            self.source = Connection::Here(Box::new(lines));
                             self.ready.push_back(Update::Back);
                         }
                         Err(e) if e.may_pass() && Instant::now() < until => {
-                            self.source = Source::Away { until, next: Instant::now() + RETRY };
+                            self.source = Connection::Away { until, next: Instant::now() + RETRY };
                         }
                         Err(e) => self.end(e)?,
                     }
@@ -145,7 +145,7 @@ impl Updates {
             if let Some(update) = self.ready.pop_front() {
                 return Ok(Some(update));
             }
-            let Source::Here(lines) = &mut self.source else { return Ok(None) };
+            let Connection::Here(lines) = &mut self.source else { return Ok(None) };
             if self.ended {
                 return Ok(None);
             }
@@ -201,7 +201,7 @@ impl Updates {
             return self.end(e);
         }
         let now = Instant::now();
-        self.source = Source::Away { until: now + self.client.patience, next: now };
+        self.source = Connection::Away { until: now + self.client.patience, next: now };
         self.ready.push_back(Update::Away { why: e.why(), away: e.away().to_vec() });
         Ok(())
     }
@@ -233,7 +233,7 @@ impl Client {
         how: &Follow,
     ) -> Result<Updates, ClientError> {
         let sent = self.submit_to(routes::CALLS, Body::json(request)?).await?;
-        let source = Source::Here(Box::new(sent.lines.then()));
+        let source = Connection::Here(Box::new(sent.lines.then()));
         Ok(Updates::new(self.clone(), sent.job, how.clone(), source))
     }
 
@@ -241,10 +241,10 @@ impl Client {
     /// result comes twice; that costs memory for the tasks that came, as ranges.
     pub async fn results(&self, job: JobId, how: &Follow) -> Result<Updates, ClientError> {
         let now = Instant::now();
-        let away = Source::Away { until: now, next: now };
+        let away = Connection::Away { until: now, next: now };
         let mut updates = Updates::new(self.clone(), job, how.clone(), away);
         match updates.open().await {
-            Ok(lines) => updates.source = Source::Here(Box::new(lines)),
+            Ok(lines) => updates.source = Connection::Here(Box::new(lines)),
             Err(e) if self.has_left(&e) => updates.lost(e)?,
             Err(e) => return Err(e),
         }

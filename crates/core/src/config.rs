@@ -49,7 +49,7 @@ pub struct Timing {
     pub lease_worker: Span,
     /// Limit of claims, steals and other small requests: less than `lease`.
     pub request: Span,
-    /// Between resends of outbox packs and of requests to keep a job.
+    /// Between resends of outbox result batches and of requests to keep a job.
     pub resend: Span,
     /// The first resend, to more members of R, of results that somebody waits for and that took no blobs along: whoever has not acked them by then may be dead.
     pub hedge: Span,
@@ -57,10 +57,10 @@ pub struct Timing {
     pub anti_entropy: Span,
     /// Fewer than k live copies for so long start a repair (P12).
     pub repair: Span,
-    /// A pack is sent at the latest so long after its first result.
-    pub pack_flush: Span,
+    /// A result batch is sent at the latest so long after its first result.
+    pub result_batch_flush: Span,
     /// The same while somebody waits at a terminal.
-    pub pack_flush_attended: Span,
+    pub result_batch_flush_attended: Span,
     /// Work to keep queued ahead per node.
     pub ahead: Span,
     /// Shortest and longest pause of an idle node that found nothing.
@@ -132,8 +132,8 @@ impl Default for Timing {
             resend: Span::secs(3),
             anti_entropy: Span::secs(5),
             repair: Span::secs(300),
-            pack_flush: Span::secs(2),
-            pack_flush_attended: Span::millis(100),
+            result_batch_flush: Span::secs(2),
+            result_batch_flush_attended: Span::millis(100),
             ahead: Span::secs(2),
             quiet_min: Span::millis(20),
             quiet_max: Span::secs(2),

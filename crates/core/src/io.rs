@@ -504,12 +504,12 @@ pub enum Event {
     Final(JobId, Vec<PinRun>),
     /// The job reached another state.
     State(JobId, filch_types::wire::JobState),
-    /// The bytes of so many packs were damaged here and nobody had them: their tasks run again.
+    /// The bytes of so many result batches were damaged here and nobody had them: their tasks run again.
     ResultsLost {
         /// The job.
         job: JobId,
-        /// Packs.
-        packs: u32,
+        /// Result batches.
+        result_batches: u32,
     },
     /// Tasks could not be executed here and went back.
     Bounced {

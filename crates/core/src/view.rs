@@ -122,8 +122,8 @@ pub struct Faulted {
     pub tries: usize,
     /// Number of the last such attempt.
     pub attempt: u64,
-    /// The pack that says why.
-    pub pack: FactId,
+    /// The result batch that says why.
+    pub result_batch: FactId,
 }
 
 /// A node on which all tasks of a job failed, while others may be able to run them.
@@ -199,8 +199,8 @@ pub enum Missing {
 pub struct Winner {
     /// The tasks.
     pub tasks: Range,
-    /// The pack that has their result.
-    pub pack: FactId,
+    /// The result batch that has their result.
+    pub result_batch: FactId,
     /// Number of the winning attempt.
     pub attempt: u64,
     /// Whether the tasks succeeded.
@@ -283,8 +283,8 @@ pub struct Counters {
     pub copied: u64,
     /// Tasks taken back as steward.
     pub reclaimed: u64,
-    /// Packs made.
-    pub packs: u64,
+    /// Result batches made.
+    pub result_batches: u64,
     /// Facts stored.
     pub facts: u64,
     /// Inputs refused for breaking a rule.

@@ -30,7 +30,7 @@ fn the_second_stage_starts_though_its_submitter_is_gone() {
     let mut w = World::new(5, 1);
     let (first, second) = stages(&mut w);
     w.kill(5);
-    // Time for the next steward to take the office and to check the first job.
+    // Time for the next steward to become the steward and to check the first job.
     w.pass_ms(12_000);
     assert_eq!(seen(&w, second).after, [(first, None)]);
     w.run_all(1_000);

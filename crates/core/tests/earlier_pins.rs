@@ -10,7 +10,7 @@ use filch_types::{
 };
 
 use crate::common::alone::{Alone, facts, fetch, tickets};
-use crate::common::{id, kept_by, pack, sign, spec};
+use crate::common::{id, kept_by, result_batch, sign, spec};
 
 /// Node 1, the owner of a job that members 2 and 3 keep, is asked to keep it again.
 fn asked(closure_blobs: u32) -> (Alone, JobId, Vec<Output>) {
@@ -26,7 +26,7 @@ fn asked(closure_blobs: u32) -> (Alone, JobId, Vec<Output>) {
 fn result(job: JobId, by: NodeId, task: u32, stdout: Content) -> SignedFact {
     let total = stdout.len();
     let out = TaskOutput { stdout: Stream { kept: stdout, total }, ..TaskOutput::default() };
-    pack(job, by, vec![ResultRun::one(task, 1, 5, Outcome::Success(out))])
+    result_batch(job, by, vec![ResultRun::one(task, 1, 5, Outcome::Success(out))])
 }
 
 fn inline(job: JobId, task: u32) -> SignedFact {
@@ -94,7 +94,8 @@ fn shown() -> (Alone, JobId) {
     a.commit_all(&out);
     let blob = BlobId::of(b"output");
     let old = result(job, id(5), 0, Content::Blob(BlobRef { id: blob, len: 6 }));
-    let pin = sign(job, id(1), FactBody::Pin(vec![PinRun { lo: 0, count: 1, pack: old.id() }]));
+    let pin =
+        sign(job, id(1), FactBody::Pin(vec![PinRun { lo: 0, count: 1, result_batch: old.id() }]));
     let out = tell(&mut a, 2, &[old.clone(), pin.clone()]);
     a.give(Input::FetchFailed(fetch(&out).expect("closure first"), "no provider".into()));
     let out = tell(&mut a, 2, &[inline(job, 0), inline(job, 1)]);
@@ -156,13 +157,13 @@ fn finals(out: &[Output]) -> Vec<PinRun> {
 fn p6_an_owner_that_has_its_pins_again_from_others_says_so_once() {
     let (mut a, job, out) = asked(0);
     a.commit_all(&out);
-    let pack = inline(job, 0);
-    let run = PinRun { lo: 0, count: 1, pack: pack.id() };
+    let result_batch = inline(job, 0);
+    let run = PinRun { lo: 0, count: 1, result_batch: result_batch.id() };
     let pin = |runs: Vec<PinRun>| sign(job, id(1), FactBody::Pin(runs));
-    let out = tell(&mut a, 2, &[pack.clone(), pin(vec![run])]);
+    let out = tell(&mut a, 2, &[result_batch.clone(), pin(vec![run])]);
     assert_eq!(finals(&out), [run]);
     let other = inline(job, 1);
-    let next = PinRun { lo: 1, count: 1, pack: other.id() };
+    let next = PinRun { lo: 1, count: 1, result_batch: other.id() };
     let out = tell(&mut a, 3, &[other, pin(vec![run]), pin(vec![run, next])]);
     assert_eq!(finals(&out), [next], "what is known is no news");
 }
@@ -172,9 +173,13 @@ fn p6_an_owner_that_has_its_pins_again_from_others_says_so_once() {
 fn p9_an_owner_pins_nothing_while_a_pin_of_its_own_comes_back() {
     let (mut a, job, out) = asked(0);
     a.commit_all(&out);
-    let pack = inline(job, 0);
-    tell(&mut a, 2, std::slice::from_ref(&pack));
-    let pin = sign(job, id(1), FactBody::Pin(vec![PinRun { lo: 0, count: 1, pack: pack.id() }]));
+    let result_batch = inline(job, 0);
+    tell(&mut a, 2, std::slice::from_ref(&result_batch));
+    let pin = sign(
+        job,
+        id(1),
+        FactBody::Pin(vec![PinRun { lo: 0, count: 1, result_batch: result_batch.id() }]),
+    );
     let slow = a.tell(2, vec![pin]);
     assert!(pinned(&pass(&mut a, 60)).is_empty());
     assert_eq!(finals(&a.commit_all(&slow)).len(), 1);

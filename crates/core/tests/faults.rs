@@ -31,7 +31,8 @@ fn next(w: &mut World, outcome: Outcome) -> filch_types::NodeId {
 /// Returns why task 0 of a job of node 1 failed.
 fn cause(w: &World, job: JobId) -> Option<Cause> {
     let winner = w.node(1).winners(job, Range::new(0, 1), 1).pop()?;
-    let FactBody::Pack(runs) = w.facts[&(id(1), winner.pack)].decode().unwrap().body else {
+    let FactBody::ResultBatch(runs) = w.facts[&(id(1), winner.result_batch)].decode().unwrap().body
+    else {
         return None;
     };
     match &runs[0].outcome {

@@ -226,12 +226,15 @@ fn p4_a_helper_that_reads_along_gives_up_results_whose_bytes_or_rows_nobody_has(
         a.give(Input::Watch(job));
         let mut out = ends(&mut a, launch, attempt, printed(blob, 9000));
         a.commit_all(&out);
-        let pack = a.node.facts(job)[0];
+        let result_batch = a.node.facts(job)[0];
         out = if rows {
             a.give(Input::RowsLost(job));
             a.give(Input::FactsRead(job, vec![]))
         } else {
-            a.give(Input::ResultsLost(job, vec![(pack, vec![BlobRef { id: blob, len: 9000 }])]))
+            a.give(Input::ResultsLost(
+                job,
+                vec![(result_batch, vec![BlobRef { id: blob, len: 9000 }])],
+            ))
         };
         let mut gone = Vec::new();
         for _ in 0..40 {
@@ -241,7 +244,7 @@ fn p4_a_helper_that_reads_along_gives_up_results_whose_bytes_or_rows_nobody_has(
             gone.extend(records(&out));
             out = a.pass(500);
         }
-        assert!(gone.contains(&Record::Lost(job, pack)), "rows {rows}: {gone:?}");
+        assert!(gone.contains(&Record::Lost(job, result_batch)), "rows {rows}: {gone:?}");
     }
 }
 
@@ -293,7 +296,7 @@ fn p1_results_have_their_manifest_with_them_until_it_is_on_disk() {
 fn p4_rows_that_rot_one_after_the_other_are_all_given_up() {
     let mut a = Alone::new(2);
     let (job, out) = helps(&mut a, Epoch::FIRST, Epoch::FIRST);
-    let mut packs = Vec::new();
+    let mut result_batches = Vec::new();
     let (launch, attempt) = launched(&out).unwrap();
     for (n, outcome) in [failed(1), printed(BlobId([5; 32]), 9000)].into_iter().enumerate() {
         let (launch, attempt) = if n == 0 {
@@ -304,9 +307,9 @@ fn p4_rows_that_rot_one_after_the_other_are_all_given_up() {
         };
         let out = ends(&mut a, launch, attempt, outcome);
         a.commit_all(&out);
-        packs.extend(a.node.facts(job).into_iter().find(|f| !packs.contains(f)));
+        result_batches.extend(a.node.facts(job).into_iter().find(|f| !result_batches.contains(f)));
     }
-    let (first, second) = (packs[0], packs[1]);
+    let (first, second) = (result_batches[0], result_batches[1]);
     let mut gone = Vec::new();
     let mut out = a.give(Input::RowsLost(job));
     // Only the second one is left; it rots while the first one goes.
@@ -337,8 +340,8 @@ fn p5_what_was_delivered_is_owed_no_more_though_a_full_disk_kept_it() {
     let (launch, attempt) = launched(&out).unwrap();
     let out = ends(&mut a, launch, attempt, ok());
     a.commit_all(&out);
-    let pack = a.node.facts(job)[0];
-    let mut out = stored(&mut a, job, vec![pack]);
+    let result_batch = a.node.facts(job)[0];
+    let mut out = stored(&mut a, job, vec![result_batch]);
     let tomb = Response::Nothing { steward: id(1), victims: vec![], state: JobState::Succeeded };
     out.extend(a.pass(5_000));
     for o in &out {
@@ -355,7 +358,7 @@ fn p5_what_was_delivered_is_owed_no_more_though_a_full_disk_kept_it() {
         |r| matches!(r, Request::Manifest(_)),
         Response::Manifest(kept_by(&[1], 1, spec(1))),
     );
-    assert!(records(&a.pass(10_000)).contains(&Record::OutboxDone(job, pack)));
+    assert!(records(&a.pass(10_000)).contains(&Record::OutboxDone(job, result_batch)));
 }
 
 /// Found by a seed of `disks`: two helpers of a job that had gone with all who kept it each took the other for somebody who knows.

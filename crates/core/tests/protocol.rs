@@ -30,9 +30,9 @@ fn stored_to(out: &[Output], n: u8) -> bool {
     out.iter().any(|o| matches!(o, Output::Send(to, Message::Stored { .. }) if *to == id(n)))
 }
 
-fn pack(job: JobId, by: NodeId, lo: u32, count: u32) -> SignedFact {
+fn result_batch(job: JobId, by: NodeId, lo: u32, count: u32) -> SignedFact {
     let run = ResultRun { lo, count, attempt: 1, used: Usage::time(1), outcome: ok() };
-    common::pack(job, by, vec![run])
+    common::result_batch(job, by, vec![run])
 }
 
 fn beat(job: JobId, seen_grant: u64, held: Vec<LeaseRun>) -> Request {
@@ -95,7 +95,7 @@ fn p2_facts_are_acked_only_after_they_are_durable() {
     let mut a = Alone::new(1);
     a.peer(2);
     let (job, _) = a.submit(10, 1);
-    let fact = pack(job, id(2), 0, 10);
+    let fact = result_batch(job, id(2), 0, 10);
     let out = a.tell(2, vec![fact.clone()]);
     assert!(!stored_to(&out, 2));
     assert!(a.tell(2, vec![fact.clone()]).is_empty(), "on its way already");
@@ -115,7 +115,7 @@ fn p5_an_author_hears_that_its_results_are_kept_whoever_brought_them() {
     a.peer(2);
     a.peer(3);
     let (job, _) = a.submit(10, 1);
-    let fact = pack(job, id(2), 0, 10);
+    let fact = result_batch(job, id(2), 0, 10);
     let out = a.tell(3, vec![fact.clone()]);
     a.tell(2, vec![fact]);
     let done = a.commit_all(&out);
@@ -127,7 +127,7 @@ fn p2_a_full_disk_refuses_and_goes_on() {
     let mut a = Alone::new(1);
     a.peer(2);
     let (job, _) = a.submit(10, 1);
-    let fact = pack(job, id(2), 0, 10);
+    let fact = result_batch(job, id(2), 0, 10);
     let out = a.tell(2, vec![fact.clone()]);
     let failed = a.give(Input::CommitFailed(tickets(&out)[0], "full".into()));
     assert!(!stored_to(&failed, 2));
@@ -163,7 +163,7 @@ fn forged_and_unauthorised_facts_are_dropped() {
     let mut a = Alone::new(1);
     a.peer(2);
     let (job, _) = a.submit(10, 1);
-    let mut forged = pack(job, id(2), 0, 10);
+    let mut forged = result_batch(job, id(2), 0, 10);
     forged.sig = Simulated(id(3)).sign(&forged.bytes);
     let alien = sign(job, id(2), FactBody::Lost(vec![(0, 1)]));
     for fact in [forged, alien] {
@@ -281,13 +281,13 @@ fn p9_one_pin_in_flight_and_p6_final_only_after_it_is_durable() {
     let mut a = Alone::new(1);
     a.peer(2);
     let (job, _) = a.submit(10, 1);
-    let first = a.tell(2, vec![pack(job, id(2), 0, 5)]);
+    let first = a.tell(2, vec![result_batch(job, id(2), 0, 5)]);
     let pin = a.commit_all(&first);
     let is_final =
         |out: &[Output]| out.iter().any(|o| matches!(o, Output::Event(Event::Final(..))));
     assert!(!is_final(&pin));
     assert_eq!(tickets(&pin).len(), 1);
-    let second = a.tell(2, vec![pack(job, id(2), 5, 5)]);
+    let second = a.tell(2, vec![result_batch(job, id(2), 5, 5)]);
     let none = a.commit_all(&second);
     assert!(tickets(&none).is_empty(), "the first pin is still in flight");
     let done = a.commit_all(&pin);
@@ -434,7 +434,7 @@ fn restored_records_that_are_damaged_are_ignored() {
     broken.bytes[10] ^= 1;
     let mut node = Node::new(config(1, 1), Box::new(Simulated(id(1))), [0; 32], Timestamp(1));
     node.restore(Record::Manifest(job, broken));
-    let fact = pack(job, id(1), 0, 1);
+    let fact = result_batch(job, id(1), 0, 1);
     node.restore(Record::Fact(job, fact.id(), fact.clone()));
     node.restore(Record::Manifest(job, signed));
     node.restore(Record::Fact(job, filch_types::FactId([0; 32]), fact));
@@ -477,13 +477,14 @@ fn decayed(pinned: bool) -> (Alone, JobId, filch_types::FactId, Vec<Output>) {
     a.peer(1);
     let (job, _) = a.keep(1, kept_by(&[1, 2], 2, spec(1)));
     let blob = BlobId([5; 32]);
-    let pack = result(job, id(1), printed(blob, 9000));
-    let fact = pack.id();
-    let out = a.tell(1, vec![pack]);
+    let result_batch = result(job, id(1), printed(blob, 9000));
+    let fact = result_batch.id();
+    let out = a.tell(1, vec![result_batch]);
     let out = a.give(Input::Fetched(fetch(&out).expect("closure first")));
     a.commit_all(&out);
     if pinned {
-        let body = FactBody::Pin(vec![filch_types::fact::PinRun { lo: 0, count: 1, pack: fact }]);
+        let body =
+            FactBody::Pin(vec![filch_types::fact::PinRun { lo: 0, count: 1, result_batch: fact }]);
         let pin = sign(job, id(1), body);
         let out = a.tell(1, vec![pin]);
         a.commit_all(&out);

@@ -10,7 +10,7 @@ use filch_types::{
 };
 
 use crate::common::alone::{Alone, facts, fetch};
-use crate::common::{World, config, id, left_a_file, ok, pack, printed, spec};
+use crate::common::{World, config, id, left_a_file, ok, printed, result_batch, spec};
 
 #[test]
 fn a_node_whose_results_are_refused_gets_no_more_tasks() {
@@ -44,7 +44,7 @@ fn a_node_whose_results_are_refused_gets_no_more_tasks() {
 
 /// Signs results without the checks of `SignedFact::sign`.
 fn unchecked(job: JobId, by: u8, signer: u8, runs: Vec<ResultRun>) -> SignedFact {
-    let fact = Fact { job, by: id(by), body: FactBody::Pack(runs) };
+    let fact = Fact { job, by: id(by), body: FactBody::ResultBatch(runs) };
     let bytes = codec::encode(&fact, limits::MAX_FACT).unwrap();
     let sig = Simulated(id(signer)).sign(&bytes);
     SignedFact { bytes, sig }
@@ -67,7 +67,7 @@ fn what_breaks_a_rule_or_has_a_wrong_signature_is_a_failed_attempt() {
         // It may have been damaged on its way.
         assert!(facts(&a.tell(2, vec![bad.clone()])).is_empty());
         let out = a.tell(2, vec![bad]);
-        let FactBody::Pack(failed) = &facts(&out)[0] else { panic!("{out:?}") };
+        let FactBody::ResultBatch(failed) = &facts(&out)[0] else { panic!("{out:?}") };
         let Outcome::Failed(Cause::Fault(text), _) = &failed[0].outcome else {
             panic!("{failed:?}")
         };
@@ -89,9 +89,9 @@ fn a_result_whose_bytes_no_node_has_is_a_failed_attempt() {
     let claim = Request::Claim { job, want: 1, idle: 1 };
     let (Response::Grant { runs, .. }, _) = a.ask(2, claim.clone()) else { panic!("a grant") };
     let result = ResultRun::one(0, runs[0].attempt, 5, printed(BlobId([5; 32]), 9000));
-    let out = a.tell(2, vec![pack(job, id(2), vec![result])]);
+    let out = a.tell(2, vec![result_batch(job, id(2), vec![result])]);
     let out = a.give(Input::Absent(fetch(&out).expect("bytes first")));
-    let FactBody::Pack(failed) = &facts(&out)[0] else { panic!("{out:?}") };
+    let FactBody::ResultBatch(failed) = &facts(&out)[0] else { panic!("{out:?}") };
     assert!(matches!(failed[0].outcome, Outcome::Failed(Cause::Fault(_), _)), "{failed:?}");
     a.commit_all(&out);
     assert!(!matches!(a.ask(2, claim).0, Response::Grant { .. }), "others get it");

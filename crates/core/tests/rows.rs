@@ -11,7 +11,7 @@ use crate::common::alone::{Alone, records};
 use crate::common::{World, id, kept_by, ok, result, sign, spec};
 
 fn results(f: &FactBody) -> bool {
-    matches!(f, FactBody::Pack(_))
+    matches!(f, FactBody::ResultBatch(_))
 }
 fn pins(f: &FactBody) -> bool {
     matches!(f, FactBody::Pin(_))
@@ -131,23 +131,23 @@ fn damage_that_is_told_again_and_again_costs_one_reading_at_a_time() {
     w.input(id(2), Input::RowsLost(JobId([7; 32])));
 }
 
-/// Found by seeds of the `disks` profile: it sent the pack that it had no more for ever, and never forgot the job.
+/// Found by seeds of the `disks` profile: it sent the result batch that it had no more for ever, and never forgot the job.
 #[test]
-fn p5_a_pack_that_the_ledger_lost_before_a_start_is_owed_no_more() {
+fn p5_a_result_batch_that_the_ledger_lost_before_a_start_is_owed_no_more() {
     for member in [false, true] {
         let mut a = Alone::new(1);
         let signed = kept_by(&[2, if member { 1 } else { 3 }], 2, spec(10));
-        let (job, pack) = (signed.job(), FactId([5; 32]));
+        let (job, result_batch) = (signed.job(), FactId([5; 32]));
         a.node.restore(Record::Manifest(job, signed));
         if member {
             a.node.restore(Record::Held(job));
         }
-        a.node.restore(Record::Outbox(job, pack));
+        a.node.restore(Record::Outbox(job, result_batch));
         let mut out = a.give(Input::PeerUp(id(2)));
         let more = a.commit_all(&out);
         out.extend(more);
         let records = records(&out);
-        assert!(records.contains(&Record::Lost(job, pack)), "{records:?}");
+        assert!(records.contains(&Record::Lost(job, result_batch)), "{records:?}");
         assert_eq!(
             records.contains(&Record::Drop(job)),
             !member,
@@ -164,7 +164,7 @@ fn l2_a_helper_owes_no_final_result_whose_row_is_gone() {
     let signed = kept_by(&[2, 3], 2, spec(1));
     let job = signed.job();
     let own = result(job, id(1), ok());
-    let body = FactBody::Pin(vec![PinRun { lo: 0, count: 1, pack: own.id() }]);
+    let body = FactBody::Pin(vec![PinRun { lo: 0, count: 1, result_batch: own.id() }]);
     let pin = sign(job, id(2), body);
     let row = |f: &SignedFact| Record::Fact(job, f.id(), f.clone());
     let rows = [Record::Manifest(job, signed), row(&own), Record::Outbox(job, own.id()), row(&pin)];

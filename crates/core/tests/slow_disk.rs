@@ -7,7 +7,7 @@ use filch_types::wire::Message;
 use filch_types::{FactId, JobId, ResultRun};
 
 use crate::common::alone::{Alone, tickets};
-use crate::common::{id, kept_by, ok, pack, spec};
+use crate::common::{id, kept_by, ok, result_batch, spec};
 
 const TASKS: u32 = 100;
 
@@ -17,7 +17,7 @@ fn behind() -> (Alone, JobId, Vec<Output>) {
     a.peer(1);
     let (job, _) = a.keep(1, kept_by(&[1, 2], 1, spec(TASKS)));
     let outs = (0..TASKS - 1)
-        .map(|i| a.tell(1, vec![pack(job, id(1), vec![ResultRun::one(i, 1, 5, ok())])]));
+        .map(|i| a.tell(1, vec![result_batch(job, id(1), vec![ResultRun::one(i, 1, 5, ok())])]));
     let out = outs.collect::<Vec<_>>().concat();
     (a, job, out)
 }

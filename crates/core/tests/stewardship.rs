@@ -1,4 +1,4 @@
-//! The steward's office (P7): wrong beliefs end by asking whoever is believed to be in office.
+//! The stewardship of a job (P7): wrong beliefs end by asking whoever is believed to be the steward.
 
 use filch_core::{Event, Input, Output};
 use filch_types::ranges::Range;
@@ -10,7 +10,7 @@ use filch_types::{BlobId, Epoch, FactBody, JobId, NodeId, RangeSet, ResultRun, S
 
 use crate::common;
 use crate::common::alone::{Alone, fetch, records};
-use crate::common::{id, job_beat, kept_by, ok, pack, printed, sign, spec};
+use crate::common::{id, job_beat, kept_by, ok, printed, result_batch, sign, spec};
 
 const MS_OF_BEATS: u64 = 2500;
 
@@ -45,13 +45,13 @@ fn third() -> Epoch {
     Epoch::new(3, &StoreId([5; 16]))
 }
 
-/// Returns the epochs in which the node takes the office.
+/// Returns the epochs in which the node becomes the steward.
 fn taken(out: &[Output]) -> Vec<Epoch> {
     let of = |o: &Output| if let Output::Event(Event::Steward(_, e)) = o { Some(*e) } else { None };
     out.iter().filter_map(of).collect()
 }
 
-fn takes_office(out: &[Output]) -> bool {
+fn becomes_steward(out: &[Output]) -> bool {
     !taken(out).is_empty()
 }
 
@@ -87,23 +87,23 @@ fn inquires(a: &mut Alone, from: u8, job: JobId, epoch: Epoch) -> (JobBeatAck, V
 fn l1_two_that_believe_in_each_other_do_not_wait_for_ever() {
     let (mut a, job) = member(&[4, 2, 1, 3]);
     let out = denies(&mut a, 1, says(job, Some(id(2)), Epoch::new(1, &StoreId([4; 16]))));
-    assert!(takes_office(&out), "the first of R that lives");
+    assert!(becomes_steward(&out), "the first of R that lives");
     let (mut a, job) = member(&[1, 2, 3]);
     let out = denies(&mut a, 1, says(job, Some(id(2)), Epoch::new(1, &StoreId([4; 16]))));
     assert!(
-        !takes_office(&out),
+        !becomes_steward(&out),
         "the first of R lives: it is asked again, and hears by that that it is to take the stewardship"
     );
     let out = a.give(Input::PeerDown(id(1)));
-    assert!(!takes_office(&out));
-    assert!(takes_office(&a.pass(MS_OF_BEATS)));
+    assert!(!becomes_steward(&out));
+    assert!(becomes_steward(&a.pass(MS_OF_BEATS)));
 }
 
 #[test]
 fn a_member_that_does_not_know_the_job_is_passed_over() {
     let (mut a, job) = member(&[1, 2, 3]);
     let out = denies(&mut a, 1, says(job, None, Epoch::FIRST));
-    assert!(takes_office(&out), "the next of R");
+    assert!(becomes_steward(&out), "the next of R");
 }
 
 /// Found by a seed of `disks`: the steward was gone, and the next of R had lost its disk and fetched the inputs of the job for minutes.
@@ -112,21 +112,21 @@ fn l5_a_member_without_a_copy_that_waits_for_a_dead_steward_is_passed_over() {
     let (mut a, job) = member(&[3, 1, 2]);
     a.give(Input::PeerDown(id(3)));
     let out = denies(&mut a, 1, says(job, Some(id(3)), Epoch::new(2, &StoreId([1; 16]))));
-    assert!(takes_office(&out));
+    assert!(becomes_steward(&out));
 }
 
 #[test]
-fn who_is_asked_as_the_steward_says_who_is_or_takes_the_office() {
+fn who_is_asked_as_the_steward_says_who_is_or_becomes_steward() {
     let (mut a, job) = member(&[4, 2, 1, 3]);
     let (ack, out) = inquires(&mut a, 3, job, third());
     assert_eq!(
-        (ack.steward, takes_office(&out)),
+        (ack.steward, becomes_steward(&out)),
         (Some(id(1)), false),
         "it believes in another one, which has to be asked itself"
     );
     let (ack, out) = inquires(&mut a, 1, job, third());
     assert_eq!(ack.steward, Some(id(2)), "whom it believed in believes in it");
-    assert!(takes_office(&out));
+    assert!(becomes_steward(&out));
     assert!(ack.epoch.round() > 3, "later than any epoch that it heard of: {}", ack.epoch);
 }
 
@@ -136,25 +136,25 @@ fn a_steward_that_hears_of_a_later_epoch_steps_down_and_of_a_lie_does_not() {
     let (ack, _) = inquires(&mut a, 1, job, third());
     let (lie, _) = inquires(&mut a, 3, job, Epoch::new(5000, &StoreId([3; 16])));
     assert_eq!((lie.steward, lie.epoch), (Some(id(2)), ack.epoch));
-    // The number names who is in office: the last of R.
+    // The number names who is the steward: the last of R.
     let later = Epoch::new(ack.epoch.round() + 1, &StoreId([3; 16]));
     let (heard, _) = inquires(&mut a, 1, job, later);
     assert_eq!((heard.steward, heard.epoch), (Some(id(3)), later));
     let out = denies(&mut a, 3, says(job, Some(id(1)), later));
-    assert!(!takes_office(&out), "it follows whom that one names");
+    assert!(!becomes_steward(&out), "it follows whom that one names");
 }
 
 #[test]
-fn who_goes_down_leaves_its_office_to_the_next_one_at_once() {
+fn who_goes_down_hands_over_to_the_next_one_at_once() {
     let (mut a, job) = member(&[4, 2, 1, 3]);
     let (_, out) = inquires(&mut a, 1, job, Epoch::FIRST);
-    assert!(takes_office(&out));
+    assert!(becomes_steward(&out));
     a.give(Input::Drain);
     let told = a.beats(10).into_iter().any(|b| b.terms.iter().any(|o| o.job == job));
     assert!(told, "the next one hears that the stewardship is its own");
     let (ack, out) = inquires(&mut a, 3, job, Epoch::FIRST);
     assert_ne!(ack.steward, Some(id(2)));
-    assert!(!takes_office(&out));
+    assert!(!becomes_steward(&out));
 }
 
 /// Returns the tasks that a node is granted, one call after the other.
@@ -217,7 +217,7 @@ fn s11_what_somebody_runs_while_the_next_steward_listens_stays_with_it() {
 }
 
 #[test]
-fn a_handover_says_nothing_once_somebody_else_has_been_in_office() {
+fn a_handover_says_nothing_once_somebody_else_has_been_steward() {
     let (mut a, job) = member(&[4, 2, 1, 3]);
     let epoch = Epoch::new(1, &StoreId([3; 16]));
     a.give(Input::Message(id(3), Message::Handover { job, epoch, free: vec![Range::new(0, 5)] }));
@@ -321,9 +321,9 @@ fn alone_with(
 
 /// Found by a seed of `disks`: the last who kept a job had lost the fact by which it was a member, and nobody was left to tell it.
 #[test]
-fn l5_who_alone_keeps_a_job_takes_the_office_though_no_fact_names_it() {
+fn l5_who_alone_keeps_a_job_becomes_steward_though_no_fact_names_it() {
     let (a, job, all) = alone_with(|job| vec![Record::Held(job)], 20);
-    assert!(takes_office(&all), "{:?}", a.node.job(job));
+    assert!(becomes_steward(&all), "{:?}", a.node.job(job));
 }
 
 /// Found by a seed of `disks`: it was alone with a job that had ended, belonged to nobody's R, and so made no copies.
@@ -331,7 +331,7 @@ fn l5_who_alone_keeps_a_job_takes_the_office_though_no_fact_names_it() {
 fn l3_who_alone_keeps_a_job_that_is_over_joins_it() {
     let done = |job| {
         let runs = vec![ResultRun { count: 5, ..ResultRun::one(0, 1, 5, ok()) }];
-        let done = pack(job, id(3), runs);
+        let done = result_batch(job, id(3), runs);
         vec![Record::Held(job), Record::Fact(job, done.id(), done)]
     };
     let (a, job, _) = alone_with(done, 400);
@@ -371,13 +371,13 @@ fn l1_who_heard_of_a_cancel_that_nobody_remembers_asks_for_work_again() {
     );
 }
 
-/// Found by a seed of `minimal`: it had tried to take the office with a full disk, and believed in itself from then on.
+/// Found by a seed of `minimal`: it had tried to become the steward with a full disk, and believed in itself from then on.
 #[test]
-fn l5_who_could_not_take_the_office_follows_who_has_it() {
+fn l5_who_could_not_become_steward_follows_who_is() {
     let (mut a, job) = member(&[1, 2, 3]);
     a.give(Input::PeerDown(id(1)));
     let out = a.pass(MS_OF_BEATS);
-    assert!(takes_office(&out));
+    assert!(becomes_steward(&out));
     a.refuse_all(&out);
     a.peer(1);
     let summary = summary(job, &[1, 2, 3], 2);
@@ -385,14 +385,14 @@ fn l5_who_could_not_take_the_office_follows_who_has_it() {
     assert_eq!(a.node.job(job).map(|v| v.steward), Some(id(1)));
 }
 
-/// Found by a seed of `crash`: an owner came back when its job had ended elsewhere, took the office, and ran again what it was still fetching.
+/// Found by a seed of `crash`: an owner came back when its job had ended elsewhere, became the steward, and ran again what it was still fetching.
 #[test]
 fn s11_nobody_runs_a_task_again_whose_result_is_on_its_way() {
     let mut a = Alone::new(1);
     a.peer(2);
     let (job, _) = a.submit(40, 1);
     let last = ResultRun::one(39, 1, 5, printed(BlobId([5; 32]), 9000));
-    let out = a.tell(2, vec![pack(job, id(2), vec![last])]);
+    let out = a.tell(2, vec![result_batch(job, id(2), vec![last])]);
     let fetches = fetch(&out).expect("closure first");
     let before = granted(&mut a, 2, job);
     assert!(before.contains(38) && !before.contains(39));
@@ -407,7 +407,7 @@ fn results_of_tasks_that_do_not_exist_make_none() {
     a.peer(2);
     let (job, _) = a.submit(40, 1);
     let beyond = |lo| ResultRun::one(lo, 1, 5, printed(BlobId([5; 32]), 9000));
-    let results = pack(job, id(2), (30..50).map(beyond).collect());
+    let results = result_batch(job, id(2), (30..50).map(beyond).collect());
     let out = a.tell(2, vec![results]);
     a.give(Input::FetchFailed(fetch(&out).expect("closure first"), "nobody".into()));
     let got = granted(&mut a, 2, job);
@@ -419,7 +419,8 @@ fn results_of_tasks_that_do_not_exist_make_none() {
 #[test]
 fn s11_a_task_whose_result_does_not_come_stays_with_who_has_it() {
     let (mut a, job) = member(&[4, 2, 1, 3]);
-    let result = pack(job, id(3), vec![ResultRun::one(4, 7, 5, printed(BlobId([5; 32]), 9000))]);
+    let result =
+        result_batch(job, id(3), vec![ResultRun::one(4, 7, 5, printed(BlobId([5; 32]), 9000))]);
     let out = a.tell(3, vec![result]);
     let fetches = fetch(&out).expect("closure first");
     let (ack, _) = inquires(&mut a, 1, job, Epoch::FIRST);
@@ -432,16 +433,16 @@ fn s11_a_task_whose_result_does_not_come_stays_with_who_has_it() {
     assert!(leased.iter().any(|(r, n)| r.lo == 4 && *n == id(3)), "{leased:?}");
 }
 
-/// A member with a full disk has no room to write a round, so whoever is in office stays there.
+/// A member with a full disk has no room to write a round, so whoever is the steward stays there.
 #[test]
 fn l5_a_member_with_a_full_disk_is_no_candidate() {
     let (mut a, job) = member(&[2, 1, 3]);
     a.give(Input::PeerDown(id(1)));
     let out = a.pass(MS_OF_BEATS);
-    assert!(takes_office(&out));
+    assert!(becomes_steward(&out));
     a.refuse_all(&out);
     a.peer(1);
     let out = a.give(Input::Message(id(1), Message::Announce(vec![summary(job, &[2, 1, 3], 2)])));
-    assert!(!takes_office(&out));
+    assert!(!becomes_steward(&out));
     assert_eq!(a.node.job(job).map(|v| v.steward), Some(id(1)));
 }

@@ -14,8 +14,8 @@ use crate::common::{id, kept_by, ok, sign, spec};
 /// Facts of one answer, as if the frame were full.
 const FRAME: usize = 100;
 
-fn pack(job: JobId, task: u32) -> SignedFact {
-    common::pack(job, id(4), vec![ResultRun::one(task, 1, 1, ok())])
+fn result_batch(job: JobId, task: u32) -> SignedFact {
+    common::result_batch(job, id(4), vec![ResultRun::one(task, 1, 1, ok())])
 }
 
 /// Node `n` keeps a job of nodes 1 and 2, which belongs to node 1.
@@ -86,13 +86,14 @@ fn p10_a_member_that_is_far_behind_gets_everything() {
     let (mut a, job) = member(2, 1200);
     let mut other = Other(BTreeMap::new());
     for task in 0..1200 {
-        let pack = pack(job, task);
-        let pin = FactBody::Pin(vec![PinRun { lo: task, count: 1, pack: pack.id() }]);
-        for f in [pack, sign(job, id(1), pin)] {
+        let result_batch = result_batch(job, task);
+        let pin =
+            FactBody::Pin(vec![PinRun { lo: task, count: 1, result_batch: result_batch.id() }]);
+        for f in [result_batch, sign(job, id(1), pin)] {
             other.0.insert(f.id(), f);
         }
     }
-    // Some of the pins are listed long before their packs, and no answer holds all that was asked for.
+    // Some of the pins are listed long before their result batches, and no answer holds all that was asked for.
     let mut rounds = 0;
     while a.node.facts(job).len() < other.0.len() {
         rounds += 1;
@@ -118,7 +119,7 @@ fn l7_who_keeps_a_job_that_is_over_gets_its_results_and_asks_for_no_work() {
     let compares = a.answer(&first, claims, over);
     let later = a.pass(1_500);
     assert!(!later.iter().any(|o| matches!(o, Output::Request(_, _, r) if claims(r))), "{later:?}");
-    let result = pack(job, 0);
+    let result = result_batch(job, 0);
     Other(BTreeMap::from([(result.id(), result)])).serve(&mut a, compares);
     assert_eq!(a.node.job(job).map(|v| v.state), Some(JobState::Succeeded));
 }
@@ -133,7 +134,7 @@ fn p6_an_answer_is_no_copy_of_what_came_after_the_question() {
     };
     let asked =
         std::iter::repeat_with(|| a.pass(1000)).take(20).find(|out| question(out)).expect("asked");
-    let came = a.tell(4, vec![pack(job, 0)]);
+    let came = a.tell(4, vec![result_batch(job, 0)]);
     a.commit_all(&came);
     let out = a.answer(&asked, |r| matches!(r, Request::Digest { .. }), none());
     assert!(!pins(&out), "node 2 spoke of the facts that node 1 had before");

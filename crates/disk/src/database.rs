@@ -48,14 +48,15 @@ pub fn version(txn: &ReadTransaction) -> Result<Option<u64>, redb::Error> {
     }
 }
 
-type Open = Box<dyn Fn(&Arc<Faults>) -> Result<redb::Database, DatabaseError> + Send + Sync>;
+type OpenDatabase =
+    Box<dyn Fn(&Arc<Faults>) -> Result<redb::Database, DatabaseError> + Send + Sync>;
 
 /// A redb database. redb accepts no more writes after one has failed. If the disk was full, the
 /// transaction is rolled back and the file is opened again, while readers wait. Any other failure
 /// is final, and every later write returns it.
 pub struct Database {
     db: RwLock<Option<redb::Database>>,
-    open: Open,
+    open: OpenDatabase,
     faults: Arc<Faults>,
     reserve: Option<Arc<Reserve>>,
     failed: OnceLock<String>,
@@ -93,7 +94,7 @@ impl Database {
         open: impl Fn() -> io::Result<B> + Send + Sync + 'static,
     ) -> Result<Self, OpenError> {
         let faults = Arc::new(Faults::default());
-        let open: Open = Box::new(move |faults| {
+        let open: OpenDatabase = Box::new(move |faults| {
             open_redb(cache, Watched { inner: open()?, faults: faults.clone() })
         });
         let db = open(&faults).map_err(|e| OpenError::of(name, e.into()))?;

@@ -82,7 +82,7 @@ impl Declared {
         self.changes.as_ref().is_some_and(|inputs| inputs.iter().any(sent))
     }
 
-    /// Returns whether an entry of a packed directory is an output. `dir` is the path of the directory.
+    /// Returns whether an entry of an archived directory is an output. `dir` is the path of the directory.
     /// Nobody who writes to an output must change something else through a link.
     pub fn has_entry(&self, dir: &Path, path: &Path, node: &Node<'_>) -> bool {
         let path = dir.join(path);

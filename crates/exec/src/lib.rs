@@ -77,7 +77,7 @@ pub use executor_pool::Exec;
 pub use filch_handlers::{Divisible, DivisibleKind, Kinds, Progress, Reduce, Uts};
 pub use handler::{Handler, HandlerCx, Handlers};
 pub use host::{Host, HostError, Part};
-pub use live::Look;
+pub use live::LivePiece;
 pub use memory::{Memory, MemorySource};
 pub use procs::memory_of_children;
 pub use spawner::{boot_id, spawner_main};

@@ -6,7 +6,7 @@ use std::os::unix::fs::FileExt;
 
 /// Part of what a task has written to stdout or stderr so far.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Look {
+pub struct LivePiece {
     /// Bytes from the requested offset on.
     pub bytes: Vec<u8>,
     /// Total number of bytes that the task has written.
@@ -14,11 +14,11 @@ pub struct Look {
 }
 
 /// Returns up to `max` bytes from `offset` on, of the part that begins at `from`.
-pub(crate) fn read(file: &File, from: u64, offset: u64, max: usize) -> io::Result<Look> {
+pub(crate) fn read(file: &File, from: u64, offset: u64, max: usize) -> io::Result<LivePiece> {
     let written = file.metadata()?.len().saturating_sub(from);
     let left = usize::try_from(written.saturating_sub(offset)).unwrap_or(max);
     let mut bytes = vec![0; max.min(left)];
     let got = file.read_at(&mut bytes, from.saturating_add(offset))?;
     bytes.truncate(got);
-    Ok(Look { bytes, written })
+    Ok(LivePiece { bytes, written })
 }

@@ -62,7 +62,7 @@ impl ResultBuffer {
         let first = self.since.is_none();
         let since = *self.since.get_or_insert(now);
         if self.runs.len() >= MAX_RUNS
-            || self.bytes >= limits::PACK_BYTES
+            || self.bytes >= limits::RESULT_BATCH_BYTES
             || now - since >= MAX_WAIT
         {
             self.flush(sink);

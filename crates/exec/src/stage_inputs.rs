@@ -63,7 +63,7 @@ fn stage_some(
         all.filter(|(n, (file, _))| wanted(*n, file))
     };
     let directories = inputs().filter(|(_, (file, _))| file.path.ends_with('/')).count();
-    // Files in packed directories, for all that earlier tasks left, and for each other path.
+    // Files in archived directories, for all that earlier tasks left, and for each other path.
     let mut unpacked: HashMap<&str, HashSet<PathBuf>> = HashMap::new();
     // A later input replaces files of earlier ones: what earlier tasks left comes last.
     for (n, (file, path)) in inputs() {

@@ -7,7 +7,7 @@ use filch_types::JobId;
 
 use crate::batch::LiveStream;
 use crate::control::Live;
-use crate::live::{self, Look};
+use crate::live::{self, LivePiece};
 
 /// Number of attempts of which a slot keeps the output, the latest ones.
 const KEPT: usize = 8;
@@ -30,7 +30,7 @@ impl Stopped {
             let read = File::open(&stream.path)
                 .and_then(|file| live::read(&file, stream.from, 0, MOST))
                 .ok();
-            let Some(Look { mut bytes, written }) = read else { return Vec::new() };
+            let Some(LivePiece { mut bytes, written }) = read else { return Vec::new() };
             if written > bytes.len() as u64 {
                 bytes.extend_from_slice(CUT);
             }
@@ -48,7 +48,7 @@ impl Stopped {
         which: LiveStream,
         offset: u64,
         max: usize,
-    ) -> Option<(u64, Look)> {
+    ) -> Option<(u64, LivePiece)> {
         let same = |((j, i, _), _): &&(Id, _)| (*j, *i) == (job, index);
         let ((.., attempt), [stdout, stderr]) = self.0.iter().find(same)?;
         let all = match which {
@@ -57,6 +57,6 @@ impl Stopped {
         };
         let from = usize::try_from(offset).unwrap_or(usize::MAX).min(all.len());
         let bytes = all[from..].iter().take(max).copied().collect();
-        Some((*attempt, Look { bytes, written: all.len() as u64 }))
+        Some((*attempt, LivePiece { bytes, written: all.len() as u64 }))
     }
 }

@@ -314,7 +314,7 @@ pub(crate) fn leads_to(link: &Path, target: &Path) -> Option<PathBuf> {
     Some(at)
 }
 
-/// Entry of a packed directory.
+/// Entry of an archived directory.
 pub enum Node<'a> {
     Directory,
     /// A file with its content and length.
@@ -346,14 +346,14 @@ fn walk<R: Read>(entries: tar::Entries<'_, R>, take: Take<'_>) -> io::Result<()>
     for (n, entry) in entries.enumerate() {
         let mut entry = entry?;
         if n >= limits::MAX_TREE {
-            return Err(bad("the packed directory has too many entries"));
+            return Err(bad("the archive of the directory has too many entries"));
         }
         let path = PathBuf::from(OsStr::from_bytes(&entry.path_bytes()));
         if path.as_os_str().is_empty()
             || !path.components().all(|c| matches!(c, Component::Normal(_)))
             || path.as_os_str().as_bytes().contains(&0)
         {
-            return Err(bad("the packed directory has an entry outside of it"));
+            return Err(bad("the archive of the directory has an entry outside of it"));
         }
         let mode = entry.header().mode()? & 0o777;
         match entry.header().entry_type() {
@@ -367,12 +367,14 @@ fn walk<R: Read>(entries: tar::Entries<'_, R>, take: Take<'_>) -> io::Result<()>
                     entry.link_name_bytes().ok_or_else(|| bad("a link without a target"))?;
                 let target = PathBuf::from(OsStr::from_bytes(&target));
                 if leads_to(&path, &target).is_none() {
-                    return Err(bad("the packed directory has a link that leads out of it"));
+                    return Err(bad(
+                        "the archive of the directory has a link that leads out of it",
+                    ));
                 }
                 links.push((path, mode, target));
             }
             EntryType::Char => removed.push(path),
-            _ => return Err(bad("the packed directory has an entry of an unknown kind")),
+            _ => return Err(bad("the archive of the directory has an entry of an unknown kind")),
         }
     }
     links.into_iter().try_for_each(|(path, mode, target)| take(&path, mode, Node::Link(target)))?;

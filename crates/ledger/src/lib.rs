@@ -36,7 +36,7 @@ pub struct ReplayStats {
     pub held: u64,
     /// Rounds as steward.
     pub rounds: u64,
-    /// Packs that wait for acks.
+    /// Result batches that wait for acks.
     pub outbox: u64,
     /// Tombstones of deleted jobs.
     pub tombstones: u64,

@@ -21,12 +21,12 @@ fn commit(ledger: &mut RedbLedger, records: &[Record]) {
 fn job(seed: u64) -> (JobId, Vec<Record>) {
     let (job, manifest) = a_manifest(seed);
     let (id, fact) = a_fact(seed, 100);
-    let (other, pack) = a_fact(seed + 1000, 5000);
+    let (other, result_batch) = a_fact(seed + 1000, 5000);
     let records = vec![
         Record::Manifest(job, manifest),
         Record::Held(job),
         Record::Fact(job, id, fact),
-        Record::Fact(job, other, pack),
+        Record::Fact(job, other, result_batch),
         Record::Outbox(job, other),
         Record::Round(job, seed as u32),
     ];

@@ -14,7 +14,7 @@ use tokio_util::sync::CancellationToken;
 
 /// Where a connection comes from.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub enum Source {
+pub enum Remote {
     /// A host with this address.
     Host(IpAddr),
     /// A process of this machine with this id.
@@ -33,19 +33,19 @@ struct Places {
     /// Connections in the order in which they came.
     taken: BTreeMap<u64, Taken>,
     /// Number of connections of each source.
-    held: HashMap<Source, usize>,
+    held: HashMap<Remote, usize>,
 }
 
 #[derive(Debug)]
 struct Taken {
-    source: Source,
+    source: Remote,
     proved: bool,
     replaced: CancellationToken,
 }
 
 /// The place of an open connection. It is free again when this is dropped.
 #[derive(Debug)]
-pub struct Place {
+pub struct ConnectionSlot {
     places: Admission,
     number: u64,
     replaced: CancellationToken,
@@ -64,7 +64,7 @@ impl Admission {
 
     /// Gives a new connection a place. `None` if its source has its share already, and none of these
     /// connections can go.
-    pub fn admit(&self, source: Source) -> Option<Place> {
+    pub fn admit(&self, source: Remote) -> Option<ConnectionSlot> {
         let mut places = self.places();
         let own = places.held.get(&source).copied().unwrap_or(0);
         if own >= places.most.saturating_sub(places.taken.len()) {
@@ -77,7 +77,7 @@ impl Admission {
         places.next += 1;
         places.taken.insert(number, Taken { source, proved: false, replaced: replaced.clone() });
         *places.held.entry(source).or_default() += 1;
-        Some(Place { places: self.clone(), number, replaced })
+        Some(ConnectionSlot { places: self.clone(), number, replaced })
     }
 }
 
@@ -95,7 +95,7 @@ impl Places {
     }
 }
 
-impl Place {
+impl ConnectionSlot {
     /// Notes that the other side has proved that it is welcome. It keeps its place from now on.
     pub fn prove(&self) {
         if let Some(taken) = self.places.places().taken.get_mut(&self.number) {
@@ -109,7 +109,7 @@ impl Place {
     }
 }
 
-impl Drop for Place {
+impl Drop for ConnectionSlot {
     fn drop(&mut self) {
         self.places.places().free(self.number);
     }
@@ -119,19 +119,19 @@ impl Drop for Place {
 mod tests {
     use super::*;
 
-    const A: Source = Source::Process(1);
-    const B: Source = Source::Process(2);
+    const A: Remote = Remote::Process(1);
+    const B: Remote = Remote::Process(2);
 
-    fn gone(place: &Place) -> bool {
+    fn gone(place: &ConnectionSlot) -> bool {
         place.replaced.is_cancelled()
     }
 
     #[test]
     fn one_source_cannot_take_what_others_need() {
         let port = Admission::new(8);
-        let many: Vec<Place> = (0..100).map(|_| port.admit(A).unwrap()).collect();
+        let many: Vec<ConnectionSlot> = (0..100).map(|_| port.admit(A).unwrap()).collect();
         assert!(many[..96].iter().all(gone) && !many[96..].iter().any(gone));
-        let others: Vec<Place> = (0..2).map(|_| port.admit(B).unwrap()).collect();
+        let others: Vec<ConnectionSlot> = (0..2).map(|_| port.admit(B).unwrap()).collect();
         assert!(!others.iter().chain(&many[96..]).any(gone), "there was room for them");
         let third = port.admit(B).unwrap();
         assert!(gone(&many[96]) && !others.iter().any(gone), "who has more makes room");
@@ -142,10 +142,11 @@ mod tests {
     #[test]
     fn who_has_proved_something_stays() {
         let port = Admission::new(8);
-        let known: Vec<Place> = (0..4).map(|_| port.admit(A).unwrap()).collect();
-        known.iter().for_each(Place::prove);
+        let known: Vec<ConnectionSlot> = (0..4).map(|_| port.admit(A).unwrap()).collect();
+        known.iter().for_each(ConnectionSlot::prove);
         assert!(port.admit(A).is_none(), "half of the places are for others");
-        let others: Vec<Place> = (2..50).map(|n| port.admit(Source::Process(n)).unwrap()).collect();
+        let others: Vec<ConnectionSlot> =
+            (2..50).map(|n| port.admit(Remote::Process(n)).unwrap()).collect();
         assert!(!known.iter().any(gone));
         assert!(others[..44].iter().all(gone) && !others[44..].iter().any(gone));
     }

@@ -39,7 +39,7 @@ pub(crate) enum Failure {
 
 /// The way in which an address became known.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Source {
+pub(crate) enum LearntBy {
     /// The node itself announced the address or answered there, in this run or an earlier one.
     Own,
     /// The address came by mDNS.
@@ -56,7 +56,7 @@ struct Dials {
     next: Instant,
 }
 
-struct Entry {
+struct BookEntry {
     /// Addresses, the most promising first.
     addrs: Vec<Multiaddr>,
     connected: bool,
@@ -76,7 +76,7 @@ pub(crate) struct Book {
     max_peers: usize,
     max_dialling: usize,
     mesh: usize,
-    entries: BTreeMap<PeerId, Entry>,
+    entries: BTreeMap<PeerId, BookEntry>,
     seeds: Vec<Seed>,
     random: u64,
     tick: u64,
@@ -103,7 +103,7 @@ impl Book {
         &mut self,
         peer: PeerId,
         addrs: &[Multiaddr],
-        source: Source,
+        source: LearntBy,
         now: Instant,
     ) -> bool {
         if peer == self.own || addrs.is_empty() {
@@ -115,22 +115,22 @@ impl Book {
         let head_start = if self.own < peer { Duration::ZERO } else { HEAD_START };
         let soon = now + head_start + self.up_to(RETRY_MIN);
         self.tick += 1;
-        let entry = self.entries.entry(peer).or_insert_with(|| Entry::new(now + head_start));
+        let entry = self.entries.entry(peer).or_insert_with(|| BookEntry::new(now + head_start));
         entry.used = self.tick;
         let fresh: Vec<Multiaddr> =
             addrs.iter().filter(|a| !entry.addrs.contains(a)).cloned().collect();
         if fresh.is_empty() {
             // Another member is connected to the node, so it is probably up: try sooner than the
             // back-off says.
-            if source == Source::Member && !entry.dials.refused {
+            if source == LearntBy::Member && !entry.dials.refused {
                 entry.dials.next = entry.dials.next.min(soon + RETRY_MIN);
             }
             return false;
         }
         match source {
-            Source::Own => entry.addrs.splice(0..0, fresh),
+            LearntBy::Own => entry.addrs.splice(0..0, fresh),
             // Addresses from other members never displace those that the node itself announced.
-            Source::Lan | Source::Member => entry.addrs.splice(entry.addrs.len().., fresh),
+            LearntBy::Lan | LearntBy::Member => entry.addrs.splice(entry.addrs.len().., fresh),
         };
         entry.addrs.truncate(limits::MAX_ADDRS);
         if !entry.dials.refused {
@@ -142,7 +142,7 @@ impl Book {
 
     /// Adds a node that a person or the configuration names, and makes it due at once.
     pub fn wanted(&mut self, peer: PeerId, addr: &Multiaddr, now: Instant) {
-        self.learn(peer, std::slice::from_ref(addr), Source::Own, now);
+        self.learn(peer, std::slice::from_ref(addr), LearntBy::Own, now);
         if let Some(entry) = self.entries.get_mut(&peer) {
             entry.dials.refused = false;
             entry.dials.failures = 0;
@@ -172,11 +172,11 @@ impl Book {
     /// connection. Returns true if that address is new.
     pub fn connected(&mut self, peer: PeerId, dialled: Option<&Multiaddr>, now: Instant) -> bool {
         if peer != self.own && !self.entries.contains_key(&peer) && self.make_room() {
-            self.entries.insert(peer, Entry::new(now));
+            self.entries.insert(peer, BookEntry::new(now));
         }
         let mut news = false;
         if let Some(addr) = dialled {
-            news = self.learn(peer, std::slice::from_ref(addr), Source::Own, now);
+            news = self.learn(peer, std::slice::from_ref(addr), LearntBy::Own, now);
             self.answered(addr, peer);
         }
         if let Some(entry) = self.entries.get_mut(&peer) {
@@ -245,7 +245,7 @@ impl Book {
         if let Some(entry) = expected.and_then(|p| self.entries.get_mut(&p)) {
             entry.addrs.retain(|a| a != addr);
         }
-        self.learn(found, std::slice::from_ref(addr), Source::Lan, now);
+        self.learn(found, std::slice::from_ref(addr), LearntBy::Lan, now);
         self.answered(addr, found);
     }
 
@@ -375,7 +375,7 @@ impl Book {
     }
 }
 
-impl Entry {
+impl BookEntry {
     fn new(next: Instant) -> Self {
         Self { addrs: Vec::new(), connected: false, dials: Dials::new(next), used: 0 }
     }

@@ -27,7 +27,7 @@ use crate::given::Given;
 use crate::handle::{Command, NetEvent, OtherKey, Shared};
 use crate::lan::Lan;
 use crate::messages::{Outbox, Queue};
-use crate::names::{self, Names};
+use crate::names::{self, HostNames};
 use crate::refusals::Refusals;
 use crate::requests::{Asked, Owed};
 use crate::streams::{BlobStream, Opener};
@@ -87,7 +87,7 @@ pub(crate) struct Driver {
     out: VecDeque<NetEvent>,
     peers: HashMap<PeerId, Peer>,
     book: Book,
-    names: Names,
+    names: HostNames,
     given: Given,
     /// Dials in progress.
     dials: HashMap<ConnectionId, Target>,
@@ -136,7 +136,7 @@ impl Driver {
             out: VecDeque::new(),
             peers: HashMap::new(),
             book,
-            names: Names::default(),
+            names: HostNames::default(),
             given: Given::default(),
             dials: HashMap::new(),
             named: BTreeSet::new(),

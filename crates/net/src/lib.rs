@@ -30,7 +30,7 @@ mod start;
 mod streams;
 mod transport;
 
-pub use admission::{Admission, Place, Source};
+pub use admission::{Admission, ConnectionSlot, Remote};
 pub use certificates::{Certificate, Members, Refused, Rights};
 pub use config::{NetConfig, NetError, NetLimits};
 pub use counters::NetCounters;

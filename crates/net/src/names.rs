@@ -29,7 +29,7 @@ struct Name {
 
 /// Consequence of a look-up.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub(crate) struct Change {
+pub(crate) struct AddressChange {
     /// Addresses at which nobody is known.
     pub dial: Vec<Multiaddr>,
     /// Addresses that the name had before and has no more.
@@ -38,14 +38,14 @@ pub(crate) struct Change {
 
 /// The host names from the configuration.
 #[derive(Default)]
-pub(crate) struct Names(Vec<Name>);
+pub(crate) struct HostNames(Vec<Name>);
 
 /// Returns whether an address begins with a host name.
 pub(crate) fn is_name(addr: &Multiaddr) -> bool {
     matches!(addr.iter().next(), Some(Protocol::Dns(_) | Protocol::Dns4(_) | Protocol::Dns6(_)))
 }
 
-impl Names {
+impl HostNames {
     /// Adds a name, which is looked up at once.
     pub fn add(&mut self, name: Multiaddr, now: Instant) {
         self.0.retain(|n| n.name != name);
@@ -78,8 +78,10 @@ impl Names {
         mut addrs: Vec<Multiaddr>,
         met: impl Fn(&Multiaddr) -> bool,
         now: Instant,
-    ) -> Change {
-        let Some(n) = self.0.iter_mut().find(|n| n.name == *name) else { return Change::default() };
+    ) -> AddressChange {
+        let Some(n) = self.0.iter_mut().find(|n| n.name == *name) else {
+            return AddressChange::default();
+        };
         if addrs.is_empty() {
             // The server may be down. What it said before may still be true.
             addrs = n.found.clone();
@@ -97,7 +99,7 @@ impl Names {
             n.wait = (n.wait * 2).min(MISSING.1);
         }
         let gone = before.into_iter().filter(|a| !n.found.contains(a)).collect();
-        Change { dial, gone }
+        AddressChange { dial, gone }
     }
 
     /// Returns whether the last look-up of a name found an address.
@@ -133,18 +135,18 @@ mod tests {
     fn a_name_is_looked_up_until_all_of_its_members_are_met() {
         let mut now = Instant::now();
         let name: Multiaddr = "/dns/filch/tcp/7000".parse().unwrap();
-        let mut names = Names::default();
+        let mut names = HostNames::default();
         names.add(name.clone(), now);
         assert_eq!(names.due(now), std::slice::from_ref(&name));
         assert_eq!((names.due(now), names.deadline()), (vec![], None), "it is being looked up");
         let change = names.found(&name, vec![addr(1), addr(2)], |_| false, now);
-        assert_eq!(change, Change { dial: vec![addr(1), addr(2)], gone: vec![] });
+        assert_eq!(change, AddressChange { dial: vec![addr(1), addr(2)], gone: vec![] });
         names.is_own(&addr(1));
 
         now = names.deadline().unwrap();
         assert_eq!(names.due(now).len(), 1);
         let met = |a: &Multiaddr| *a == addr(2);
-        assert_eq!(names.found(&name, vec![addr(1), addr(2)], met, now), Change::default());
+        assert_eq!(names.found(&name, vec![addr(1), addr(2)], met, now), AddressChange::default());
         assert_eq!(names.deadline(), Some(now + COMPLETE));
 
         // The member comes back elsewhere, after a moment in which the name has no address.
@@ -154,14 +156,14 @@ mod tests {
         now = names.deadline().unwrap();
         names.due(now);
         let change = names.found(&name, vec![addr(1), addr(3)], |_| false, now);
-        assert_eq!(change, Change { dial: vec![addr(3)], gone: vec![addr(2)] });
+        assert_eq!(change, AddressChange { dial: vec![addr(3)], gone: vec![addr(2)] });
     }
 
     #[test]
     fn look_ups_become_rare_but_never_end() {
         let mut now = Instant::now();
         let name: Multiaddr = "/dns/nowhere/tcp/1".parse().unwrap();
-        let mut names = Names::default();
+        let mut names = HostNames::default();
         names.add(name.clone(), now);
         for _ in 0..20 {
             assert_eq!(names.due(now).len(), 1);

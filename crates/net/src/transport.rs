@@ -24,7 +24,7 @@ use libp2p::identity::Keypair;
 use libp2p::{Multiaddr, PeerId, Transport, TransportError, noise, tcp};
 
 use crate::address::{node_id, tcp_socket};
-use crate::admission::{Admission, Source};
+use crate::admission::{Admission, Remote};
 use crate::config::{NetError, NetLimits};
 use crate::counters::Counters;
 use crate::membership::{HandshakeError, HandshakeState, Role};
@@ -92,7 +92,7 @@ impl<O: 'static> Transport for Guarded<O> {
         else {
             return Poll::Ready(event);
         };
-        let from = tcp_socket(&send_back_addr).map(|from| Source::Host(from.ip()));
+        let from = tcp_socket(&send_back_addr).map(|from| Remote::Host(from.ip()));
         let place = from.and_then(|from| self.strangers.admit(from));
         let upgrade = Box::pin(async move {
             let proved = OptionFuture::from(place.as_ref().map(|place| place.run(upgrade))).await;

@@ -14,7 +14,7 @@ use crate::members::names::Names;
 use crate::process::elapsed::Passed;
 use crate::process::stats::Stats;
 use crate::store::ledger_thread::Disk;
-use crate::store::result_batches::Packs;
+use crate::store::result_batches::ResultBatches;
 use crate::tasks::host::StoreHost;
 use crate::transfer::closure::Holder;
 use crate::transfer::stage::HeldJobs;
@@ -29,7 +29,7 @@ pub struct Tools {
     /// Ledger thread, which also writes notes.
     pub disk: Disk,
     pub reader: Arc<dyn LedgerReader>,
-    pub packs: Arc<Packs>,
+    pub result_batches: Arc<ResultBatches>,
     pub store: BlobStore,
     /// The store as tasks and checks of their results see it.
     pub host: Arc<StoreHost>,

@@ -67,7 +67,7 @@ const NAMED: &str = "data:";
 /// What a call brings: its number, a line that says it to people, its data, the path of a file with long data, which the node may take, and
 /// files as pairs of a path in the task's directory and an absolute local path.
 #[derive(FromPyObject)]
-struct Given(u64, String, Vec<u8>, Option<String>, Vec<(String, String)>);
+struct CallParts(u64, String, Vec<u8>, Option<String>, Vec<(String, String)>);
 
 /// Connection to the node that listens on one socket. Must not be used after a fork.
 #[pyclass(frozen)]
@@ -218,10 +218,10 @@ impl Session {
         &self,
         py: Python<'_>,
         function: usize,
-        given: Given,
+        given: CallParts,
         after: Vec<String>,
     ) -> PyResult<()> {
-        let Given(number, made, data, long, files) = given;
+        let CallParts(number, made, data, long, files) = given;
         let after = after.iter().map(|job| id(job)).collect::<PyResult<_>>()?;
         let calls = lock(&self.functions).get(&function).cloned();
         let Some(calls) = calls else {

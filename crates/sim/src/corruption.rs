@@ -50,7 +50,7 @@ impl World {
         true
     }
 
-    /// Damages a blob that a fact on this disk names. Either another node has it too, or its pack
+    /// Damages a blob that a fact on this disk names. Either another node has it too, or its result batch
     /// is still in the outbox of its author, so that nothing was promised yet.
     fn rot_result(&mut self, h: usize) -> bool {
         let mut found = Vec::new();
@@ -128,11 +128,11 @@ impl World {
         }
     }
 
-    /// Returns whether a pin makes a result in this pack final. Looks at the disk of node `at`, or
+    /// Returns whether a pin makes a result in this result batch final. Looks at the disk of node `at`, or
     /// at all disks.
     pub(crate) fn is_final(&self, job: JobId, fact: &FactId, at: Option<usize>) -> bool {
         let pins = |id: &FactId| match self.known.facts.get(id).map(|i| &i.fact.body) {
-            Some(FactBody::Pin(runs)) => runs.iter().any(|r| r.pack == *fact),
+            Some(FactBody::Pin(runs)) => runs.iter().any(|r| r.result_batch == *fact),
             _ => false,
         };
         let hosts = self.hosts.iter().enumerate().filter(|(h, _)| at.is_none_or(|at| at == *h));

@@ -19,7 +19,7 @@ pub struct JobRecords {
     pub facts: BTreeMap<FactId, Arc<SignedFact>>,
     /// Facts whose rows are damaged. Nobody has noticed yet, and reads do not return them.
     pub bad: BTreeSet<FactId>,
-    /// The node's own packs that were not acked yet.
+    /// The node's own result batches that were not acked yet.
     pub outbox: BTreeSet<FactId>,
     /// The highest round as steward.
     pub round: u32,

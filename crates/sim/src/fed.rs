@@ -62,7 +62,8 @@ impl World {
     fn left(&self, p: usize, job: JobId, index: u32) -> Option<Vec<BlobRef>> {
         let winners = self.hosts[p].node.as_ref()?.winners(job, Range::new(index, index + 1), 1);
         let winner = winners.first().filter(|w| w.success)?;
-        let FactBody::Pack(runs) = &self.known.facts.get(&winner.pack)?.fact.body else {
+        let FactBody::ResultBatch(runs) = &self.known.facts.get(&winner.result_batch)?.fact.body
+        else {
             return None;
         };
         let run = runs.iter().find(|r| (r.lo..r.range().hi).contains(&index))?;

@@ -21,7 +21,7 @@ pub struct Paused {
 
 /// A task that is running.
 #[derive(Clone, Debug)]
-pub struct Running {
+pub struct RunningTask {
     pub index: u32,
     pub fails: bool,
     /// The value of the handler. Absent if the task is only a model.
@@ -35,7 +35,7 @@ pub struct Batch {
     /// The next task that has not started.
     pub next: u32,
     /// The task that is running.
-    pub running: Option<Running>,
+    pub running: Option<RunningTask>,
     /// Results that were not reported yet.
     pub done: Vec<ResultRun>,
     /// Time of the last report.

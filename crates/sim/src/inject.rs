@@ -243,7 +243,7 @@ impl World {
         let result = ResultRun::one(index, 1, 1, Outcome::Success(TaskOutput::default()));
         let (by, keys) = (self.hosts[name].id, Simulated(NodeId::default()));
         let Ok(fact) =
-            SignedFact::sign(&Fact { job, by, body: FactBody::Pack(vec![result]) }, &keys)
+            SignedFact::sign(&Fact { job, by, body: FactBody::ResultBatch(vec![result]) }, &keys)
         else {
             return false;
         };

@@ -21,7 +21,7 @@ pub(crate) enum Packet {
 
 /// A request without an answer yet.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Call {
+pub(crate) struct OpenRequest {
     pub from: usize,
     pub life: u32,
     pub req: ReqId,
@@ -38,7 +38,7 @@ pub(crate) struct Net {
     /// All connections by number, and `None` for those that are gone. A table, since every packet
     /// looks up its connection.
     pub conns: Vec<Option<Conn>>,
-    pub calls: BTreeMap<u64, Call>,
+    pub calls: BTreeMap<u64, OpenRequest>,
     /// Time limits of calls. All last equally long, so they are in order.
     pub limits: VecDeque<(u64, u64)>,
     /// The nodes that gossip of a node reaches, cached until a connection changes.
@@ -211,7 +211,7 @@ impl World {
             return self.request_on_demand(h, to, req, body);
         };
         let call = self.number();
-        self.begin_call(call, Call { from: h, life, req, conn: Some(conn) });
+        self.begin_call(call, OpenRequest { from: h, life, req, conn: Some(conn) });
         self.carry(conn, h, to, Packet::Request { call, body });
     }
 
@@ -225,10 +225,10 @@ impl World {
             let delay = self.streams.net.between(1, 500);
             return self.later(h, delay, Do::Feed(Box::new(Input::RequestFailed(req))));
         }
-        self.begin_call(call, Call { from: h, life, req, conn: None });
+        self.begin_call(call, OpenRequest { from: h, life, req, conn: None });
     }
 
-    fn begin_call(&mut self, id: u64, call: Call) {
+    fn begin_call(&mut self, id: u64, call: OpenRequest) {
         self.net.calls.insert(id, call);
         self.net.limits.push_back((self.now + CALL_LIMIT_US, id));
     }

@@ -8,29 +8,29 @@ use std::collections::{BTreeMap, BinaryHeap};
 const WIDTH_BITS: u32 = 10;
 
 /// An event with its time and the number of its insertion.
-struct Entry<E> {
+struct QueuedEvent<E> {
     at: u64,
     seq: u64,
     event: E,
 }
 
-impl<E> Entry<E> {
+impl<E> QueuedEvent<E> {
     fn key(&self) -> (u64, u64) {
         (self.at, self.seq)
     }
 }
-impl<E> PartialEq for Entry<E> {
+impl<E> PartialEq for QueuedEvent<E> {
     fn eq(&self, other: &Self) -> bool {
         self.key() == other.key()
     }
 }
-impl<E> Eq for Entry<E> {}
-impl<E> PartialOrd for Entry<E> {
+impl<E> Eq for QueuedEvent<E> {}
+impl<E> PartialOrd for QueuedEvent<E> {
     fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
         Some(self.cmp(other))
     }
 }
-impl<E> Ord for Entry<E> {
+impl<E> Ord for QueuedEvent<E> {
     /// The earliest entry is the greatest, because a heap has that on top.
     fn cmp(&self, other: &Self) -> Ordering {
         other.key().cmp(&self.key())
@@ -41,11 +41,11 @@ impl<E> Ord for Entry<E> {
 /// so that an event costs as little in a large simulation as in a small one.
 pub struct Queue<E> {
     /// The events planned before the end of the current bucket.
-    now: BinaryHeap<Entry<E>>,
+    now: BinaryHeap<QueuedEvent<E>>,
     /// Number of the current bucket.
     current: u64,
     /// The other events, by the number of their bucket.
-    later: BTreeMap<u64, Vec<Entry<E>>>,
+    later: BTreeMap<u64, Vec<QueuedEvent<E>>>,
     seq: u64,
 }
 
@@ -59,7 +59,7 @@ impl<E> Queue<E> {
     /// Adds an event for time `at`.
     pub fn push(&mut self, at: u64, event: E) {
         self.seq += 1;
-        let entry = Entry { at, seq: self.seq, event };
+        let entry = QueuedEvent { at, seq: self.seq, event };
         match at >> WIDTH_BITS {
             bucket if bucket > self.current => self.later.entry(bucket).or_default().push(entry),
             _ => self.now.push(entry),

@@ -27,7 +27,7 @@ pub(crate) fn told(host: &mut Host, job: JobId, facts: &[(FactId, SignedFact)]) 
 }
 
 impl World {
-    /// Damages the row of a fact: one of an accepted job that another node has too, or a pack that
+    /// Damages the row of a fact: one of an accepted job that another node has too, or a result batch that
     /// is still in its author's outbox.
     pub(crate) fn rot_row(&mut self, h: usize) -> bool {
         let mut found = Vec::new();
@@ -35,17 +35,17 @@ impl World {
             let owner = self.info(job).is_some_and(|i| i.manifest.owner == self.hosts[h].id);
             let promised = self.history.accepted.contains_key(&job);
             for id in kept.facts.keys().filter(|id| !kept.bad.contains(id)) {
-                let pack = |id| {
+                let result_batch = |id| {
                     self.known
                         .facts
                         .get(id)
-                        .is_some_and(|i| matches!(i.fact.body, FactBody::Pack(_)))
+                        .is_some_and(|i| matches!(i.fact.body, FactBody::ResultBatch(_)))
                 };
                 let nowhere =
                     |id| !(0..self.hosts.len()).any(|o| o != h && self.hosts[o].ever_had(job, id));
                 let owed = kept.outbox.contains(id)
                     && !owner
-                    && pack(id)
+                    && result_batch(id)
                     && nowhere(id)
                     && !self.is_final(job, id, None);
                 if owed

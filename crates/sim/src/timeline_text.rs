@@ -19,7 +19,7 @@ const NAMED: usize = 6;
 
 /// A line with its time.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
-pub struct Line {
+pub struct TimedLine {
     /// Virtual time in microseconds.
     pub at_us: u64,
     /// The text.
@@ -30,7 +30,7 @@ pub struct Line {
 type Weight = u8;
 
 /// Simulates a run and returns its main events, at most `most`.
-pub fn story(options: Options, most: usize) -> Vec<Line> {
+pub fn story(options: Options, most: usize) -> Vec<TimedLine> {
     let mut sim = Sim::new(options);
     sim.world.chronicle_on();
     // The world keeps the violation.
@@ -40,8 +40,8 @@ pub fn story(options: Options, most: usize) -> Vec<Line> {
 
 /// Returns the lines of a world that recorded its events ([`World::chronicle_on`]), at most `most`.
 /// The least important ones are left out first.
-pub fn tell(world: &World, most: usize) -> Vec<Line> {
-    let mut out: Vec<(Weight, Line)> = Vec::new();
+pub fn tell(world: &World, most: usize) -> Vec<TimedLine> {
+    let mut out: Vec<(Weight, TimedLine)> = Vec::new();
     jobs(world, &mut out);
     faults(world, &mut out);
     skipped(world, &mut out);
@@ -49,23 +49,23 @@ pub fn tell(world: &World, most: usize) -> Vec<Line> {
     steals(world, &mut out);
     progress(world, &mut out);
     if let Some(v) = &world.violation {
-        out.push((0, Line { at_us: v.at, what: format!("BROKEN {}: {}", v.rule, v.text) }));
+        out.push((0, TimedLine { at_us: v.at, what: format!("BROKEN {}: {}", v.rule, v.text) }));
     }
     thin(out, most)
 }
 
-fn thin(mut lines: Vec<(Weight, Line)>, most: usize) -> Vec<Line> {
+fn thin(mut lines: Vec<(Weight, TimedLine)>, most: usize) -> Vec<TimedLine> {
     let most = most.max(1);
     let all = lines.len();
     if all > most {
         lines.sort();
         lines.truncate(most - 1);
     }
-    let mut lines: Vec<Line> = lines.into_iter().map(|l| l.1).collect();
+    let mut lines: Vec<TimedLine> = lines.into_iter().map(|l| l.1).collect();
     lines.sort_by_key(|l| l.at_us);
     if all > most {
         let at_us = lines.last().map_or(0, |l| l.at_us);
-        lines.push(Line {
+        lines.push(TimedLine {
             at_us,
             what: format!("and {} lines less important than these", all + 1 - most),
         });
@@ -73,15 +73,15 @@ fn thin(mut lines: Vec<(Weight, Line)>, most: usize) -> Vec<Line> {
     lines
 }
 
-fn push(out: &mut Vec<(Weight, Line)>, weight: Weight, at_us: u64, what: String) {
-    out.push((weight, Line { at_us, what }));
+fn push(out: &mut Vec<(Weight, TimedLine)>, weight: Weight, at_us: u64, what: String) {
+    out.push((weight, TimedLine { at_us, what }));
 }
 
 fn job_name(world: &World, plan: usize) -> String {
     if world.options.jobs.len() == 1 { "the job".into() } else { format!("job {plan}") }
 }
 
-fn jobs(world: &World, out: &mut Vec<(Weight, Line)>) {
+fn jobs(world: &World, out: &mut Vec<(Weight, TimedLine)>) {
     // Many jobs would leave no room for other lines.
     let weight = if world.options.jobs.len() > 8 { 2 } else { 0 };
     for (plan, job) in world.options.jobs.iter().enumerate().filter(|(_, j)| j.at <= world.now) {
@@ -263,7 +263,7 @@ fn marks(world: &World) -> impl Iterator<Item = &(u64, Mark)> {
     world.chronicle.iter().flatten()
 }
 
-fn faults(world: &World, out: &mut Vec<(Weight, Line)>) {
+fn faults(world: &World, out: &mut Vec<(Weight, TimedLine)>) {
     for (at, mark) in marks(world) {
         let Mark::Fault { fault, until } = mark else { continue };
         let fault = &world.options.faults[*fault].fault;
@@ -279,7 +279,7 @@ fn faults(world: &World, out: &mut Vec<(Weight, Line)>) {
 }
 
 /// Adds the faults that did not take place.
-fn skipped(world: &World, out: &mut Vec<(Weight, Line)>) {
+fn skipped(world: &World, out: &mut Vec<(Weight, TimedLine)>) {
     for skipped in &world.refused {
         push(out, 1, skipped.at, skipped.phrase(world));
     }
@@ -291,7 +291,7 @@ fn piece(world: &World) -> u64 {
 }
 
 /// Adds starts of nodes and changes of stewards.
-fn nodes(world: &World, out: &mut Vec<(Weight, Line)>) {
+fn nodes(world: &World, out: &mut Vec<(Weight, TimedLine)>) {
     let mut seen = vec![false; world.hosts.len()];
     let mut starts: BTreeMap<(u64, bool), (u64, Vec<usize>)> = BTreeMap::new();
     let plans: BTreeMap<_, _> =
@@ -317,7 +317,7 @@ fn nodes(world: &World, out: &mut Vec<(Weight, Line)>) {
 }
 
 /// Adds the steals, one line for each piece of the time.
-fn steals(world: &World, out: &mut Vec<(Weight, Line)>) {
+fn steals(world: &World, out: &mut Vec<(Weight, TimedLine)>) {
     let mut pieces: BTreeMap<u64, (u64, u64, BTreeMap<usize, u64>)> = BTreeMap::new();
     for (at, mark) in marks(world) {
         if let Mark::Stole { host, tasks } = mark {
@@ -335,7 +335,7 @@ fn steals(world: &World, out: &mut Vec<(Weight, Line)>) {
 }
 
 /// Adds a line for each quarter of all tasks.
-fn progress(world: &World, out: &mut Vec<(Weight, Line)>) {
+fn progress(world: &World, out: &mut Vec<(Weight, TimedLine)>) {
     let first = |runs: &Vec<crate::history::Run>| {
         runs.iter()
             .filter_map(|r| r.end)
@@ -360,7 +360,7 @@ mod tests {
     use super::*;
     use crate::JobPlan;
 
-    fn told(most: usize) -> Vec<Line> {
+    fn told(most: usize) -> Vec<TimedLine> {
         let mut sim = Sim::new(Options::calm(3, 5, 2));
         sim.world.chronicle_on();
         sim.submit(JobPlan { at: 2_000_000, ..JobPlan::array(400, 50_000) });

@@ -133,9 +133,9 @@ fn record(w: &World, r: &filch_types::record::Record) -> String {
     match r {
         Record::Manifest(j, _) => format!("manifest {j:?}"),
         Record::Fact(j, id, _) => match w.known.facts.get(id).map(|f| &f.fact.body) {
-            Some(FactBody::Pack(runs)) => {
+            Some(FactBody::ResultBatch(runs)) => {
                 let list: Vec<_> = runs.iter().map(|r| (r.lo, r.count, r.attempt)).collect();
-                format!("pack {id:?} of {j:?} {list:?}")
+                format!("result batch {id:?} of {j:?} {list:?}")
             }
             Some(body) => format!("{id:?} of {j:?} {body:?}"),
             None => format!("fact {id:?} of {j:?}"),

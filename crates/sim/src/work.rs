@@ -13,7 +13,7 @@ use filch_types::{BlobId, BlobRef, Content, JobId, Outcome, ResultRun, TaskOutpu
 use crate::blob_store::Read;
 use crate::digest::Digest;
 use crate::history::{End, Run};
-use crate::host::{Batch, FetchFor, Running};
+use crate::host::{Batch, FetchFor, RunningTask};
 use crate::known::{JobInfo, value_of};
 use crate::model::Course;
 use crate::options::{Leaves, Work};
@@ -217,7 +217,7 @@ impl World {
         course.us =
             course.us.saturating_mul(100) / u64::from(self.hosts[h].options.speed_pct.max(1));
         if let Some(batch) = &mut self.hosts[h].slots[usize::from(slot)].now {
-            batch.running = Some(Running { index, fails: course.fails, outcome });
+            batch.running = Some(RunningTask { index, fails: course.fails, outcome });
         }
         let life = self.hosts[h].life;
         let run = Run { attempt, host: h, life, launch, start: self.now, end: None };

@@ -1,4 +1,4 @@
-//! Epochs: the terms of office of a job's stewards, and the numbers of the attempts that they grant
+//! Epochs: the terms of a job's stewards, and the numbers of the attempts that they grant
 //! (P7, P13).
 
 use std::fmt;
@@ -14,7 +14,7 @@ const GRANT_BITS: u32 = 16;
 /// The highest round for which attempt numbers stay below 2^53, so that JSON can represent them.
 const MAX_ROUND: u64 = (1 << (53 - NAME_BITS - GRANT_BITS)) - 1;
 
-/// A steward's term of office, ordered by round. Two members that take the same round without
+/// A steward's term, ordered by round. Two members that take the same round without
 /// knowing of each other differ by a name of a few bits. The position in the replica list would not
 /// work as a name, because two members that are added during a partition may get the same one. The
 /// name comes from the store and not from the node, because a node that has lost its disk has

@@ -11,15 +11,15 @@ use crate::result::ResultRun;
 use crate::sign::{Keyring, Sig};
 use crate::wire::JobState;
 
-/// The winning results of consecutive tasks, which are those in `pack`.
+/// The winning results of consecutive tasks, which are those in `result_batch`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PinRun {
     /// First task.
     pub lo: u32,
     /// Number of tasks.
     pub count: u32,
-    /// The pack with the winning results.
-    pub pack: FactId,
+    /// The result batch with the winning results.
+    pub result_batch: FactId,
 }
 
 impl PinRun {
@@ -33,7 +33,7 @@ impl PinRun {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum FactBody {
     /// Results of tasks, by their worker. Runs are sorted and disjoint.
-    Pack(Vec<ResultRun>),
+    ResultBatch(Vec<ResultRun>),
     /// Winning results, by the owner only (P6, P9). Runs are sorted and disjoint.
     Pin(Vec<PinRun>),
     /// Attempts that were executing when their node was lost, as (task, attempt), by the steward
@@ -104,7 +104,7 @@ impl Fact {
     /// Returns the blobs that a node must hold before it may keep this fact (P4).
     pub fn closure(&self) -> impl Iterator<Item = BlobRef> + '_ {
         let (runs, parts): (&[ResultRun], &[PartResult]) = match &self.body {
-            FactBody::Pack(runs) => (runs, &[]),
+            FactBody::ResultBatch(runs) => (runs, &[]),
             FactBody::Parts(parts) => (&[], parts),
             _ => (&[], &[]),
         };
@@ -114,15 +114,15 @@ impl Fact {
 
     /// Returns whether the fact names blobs, or files of tasks whatever their length.
     pub fn has_files(&self) -> bool {
-        let runs = if let FactBody::Pack(runs) = &self.body { &runs[..] } else { &[] };
+        let runs = if let FactBody::ResultBatch(runs) = &self.body { &runs[..] } else { &[] };
         self.closure().next().is_some() || runs.iter().any(|r| !r.outcome.output().files.is_empty())
     }
 
     fn check(&self) -> Result<(), FactError> {
         let ok = match &self.body {
-            FactBody::Pack(runs) => {
+            FactBody::ResultBatch(runs) => {
                 !runs.is_empty()
-                    && runs.len() <= limits::MAX_PACK_RUNS
+                    && runs.len() <= limits::MAX_RESULT_BATCH_RUNS
                     && runs.iter().all(ResultRun::is_valid)
                     && sorted_disjoint(runs.iter().map(ResultRun::range))
             }

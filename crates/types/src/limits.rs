@@ -24,10 +24,10 @@ pub const MAX_REPLICAS: usize = 8;
 pub const INLINE_OUTPUT: usize = 4096;
 /// Maximum total length of such outputs in one result. Further ones become blobs, however short.
 pub const INLINE_RESULT: usize = 16 * 1024;
-/// Maximum number of runs in a pack.
-pub const MAX_PACK_RUNS: usize = 256;
-/// Encoded length at which a pack is closed.
-pub const PACK_BYTES: usize = 96 * 1024;
+/// Maximum number of runs in a result batch.
+pub const MAX_RESULT_BATCH_RUNS: usize = 256;
+/// Encoded length at which a result batch is closed.
+pub const RESULT_BATCH_BYTES: usize = 96 * 1024;
 /// Maximum number of runs in a pin.
 pub const MAX_PIN_RUNS: usize = 1024;
 /// Maximum number of arguments of a command.

@@ -511,7 +511,7 @@ pub struct JobSpec {
     /// Jobs with a higher priority run first.
     #[serde(default)]
     pub priority: i16,
-    /// True if a person waits for the results, which then come sooner and in smaller packs.
+    /// True if a person waits for the results, which then come sooner and in smaller result batches.
     #[serde(default)]
     pub attended: bool,
     /// The groups of tasks. Task indices run through the groups in order.

@@ -107,7 +107,7 @@ impl PartResult {
                     && children.len() <= limits::MAX_CHILDREN
                     && children.iter().all(content)
             }
-            // A failure of a whole task is reported in a pack, as for every task.
+            // A failure of a whole task is reported in a result batch, as for every task.
             PartOutcome::Failed(_, text) => {
                 matches!(self.task, TaskRef::Part(_)) && text.len() <= limits::INLINE_OUTPUT
             }

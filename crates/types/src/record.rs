@@ -16,9 +16,9 @@ pub enum Record {
     Held(JobId),
     /// A fact of the job. Facts stay until `Forget`.
     Fact(JobId, FactId, SignedFact),
-    /// One of this node's own packs, which r replicas have not acked yet (P5).
+    /// One of this node's own result batches, which r replicas have not acked yet (P5).
     Outbox(JobId, FactId),
-    /// The replicas have acked the pack.
+    /// The replicas have acked the result batch.
     OutboxDone(JobId, FactId),
     /// The highest round in which this node was the job's steward, so that attempt numbers stay
     /// unique (P13). Replaces an older one.

@@ -92,26 +92,26 @@ pub fn words(line: &Template, variable: &dyn Fn(&str) -> Option<String>) -> Vec<
         for (at, c) in text.char_indices() {
             let rest = &text[at + c.len_utf8()..];
             match reader.read(c, rest) {
-                Role::Text { quoted } => words.letter(c, quoted),
-                Role::Syntax => words.open.begun = true,
-                Role::Space => words.end(),
-                Role::Output => {
+                CharRole::Text { quoted } => words.letter(c, quoted),
+                CharRole::Syntax => words.open.begun = true,
+                CharRole::Space => words.end(),
+                CharRole::Output => {
                     words.end();
                     words.writes = true;
                 }
-                Role::End => words.end_command(),
-                Role::Unknown => words.open.is_unknown = true,
-                Role::Inner => {
+                CharRole::End => words.end_command(),
+                CharRole::Unknown => words.open.is_unknown = true,
+                CharRole::Inner => {
                     words.open.is_unknown |= reader.begins;
                     words.end_command();
                     words.open.is_unknown = !reader.begins;
                 }
-                Role::Home => (words.open.begun, words.open.in_home) = (true, true),
-                Role::Variable(name) => match variable(name) {
+                CharRole::Home => (words.open.begun, words.open.in_home) = (true, true),
+                CharRole::Variable(name) => match variable(name) {
                     Some(value) => value.chars().for_each(|c| words.letter(c, true)),
                     None => words.open.is_unknown = true,
                 },
-                Role::Skipped => {}
+                CharRole::Skipped => {}
             }
         }
     }
@@ -142,7 +142,7 @@ enum Inside {
 
 /// Meaning of a character.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Role<'a> {
+enum CharRole<'a> {
     Text {
         quoted: bool,
     },
@@ -186,91 +186,91 @@ struct Reader {
 }
 
 impl Reader {
-    fn enter(&mut self, inside: Inside, skip: usize) -> Role<'static> {
+    fn enter(&mut self, inside: Inside, skip: usize) -> CharRole<'static> {
         (self.skip, self.begins) = (skip, true);
         self.inside.push(inside);
-        Role::Inner
+        CharRole::Inner
     }
 
-    fn leave(&mut self) -> Role<'static> {
+    fn leave(&mut self) -> CharRole<'static> {
         self.begins = false;
         self.inside.pop();
-        Role::Inner
+        CharRole::Inner
     }
 
     /// Takes the next character; `rest` is the text behind it.
-    fn read<'a>(&mut self, c: char, rest: &'a str) -> Role<'a> {
+    fn read<'a>(&mut self, c: char, rest: &'a str) -> CharRole<'a> {
         if self.skip > 0 {
             self.skip -= 1;
-            return Role::Skipped;
+            return CharRole::Skipped;
         }
         if std::mem::take(&mut self.escaped) {
-            return Role::Text { quoted: true };
+            return CharRole::Text { quoted: true };
         }
         let begins_word = !self.in_word;
         let role = match (self.inside.last_mut(), c) {
             (Some(Inside::Here { end, .. }), _) => {
                 if c != '\n' {
                     self.line.push(c);
-                    return Role::Skipped;
+                    return CharRole::Skipped;
                 }
                 if std::mem::take(&mut self.line).trim_start_matches('\t') == end {
                     self.inside.pop();
                 }
-                Role::End
+                CharRole::End
             }
             (Some(Inside::Single), '\'') | (Some(Inside::Double), '"') => {
                 self.inside.pop();
-                Role::Syntax
+                CharRole::Syntax
             }
-            (Some(Inside::Single), _) => Role::Text { quoted: true },
+            (Some(Inside::Single), _) => CharRole::Text { quoted: true },
             (_, '\\') => {
                 self.escaped = true;
-                Role::Syntax
+                CharRole::Syntax
             }
             (Some(Inside::Backquotes), '`') => self.leave(),
             (_, '`') => self.enter(Inside::Backquotes, 0),
             (_, '$') => self.dollar(rest, begins_word),
-            (Some(Inside::Double), _) => Role::Text { quoted: true },
+            (Some(Inside::Double), _) => CharRole::Text { quoted: true },
             (Some(Inside::Sum { open }), _) => {
                 *open = if c == '(' { *open + 1 } else { *open - u32::from(c == ')') };
                 if *open == 0 {
                     self.inside.pop();
                 }
-                Role::Unknown
+                CharRole::Unknown
             }
             (Some(Inside::Commands { .. } | Inside::Backquotes) | None, _) => {
                 self.command(c, rest, begins_word)
             }
         };
         self.has_program = match role {
-            Role::End | Role::Inner => false,
-            Role::Space | Role::Output => self.has_program || self.in_word,
+            CharRole::End | CharRole::Inner => false,
+            CharRole::Space | CharRole::Output => self.has_program || self.in_word,
             _ => self.has_program,
         };
         self.in_word = match role {
-            Role::Space | Role::Output | Role::End | Role::Inner => false,
-            Role::Syntax => self.in_word,
+            CharRole::Space | CharRole::Output | CharRole::End | CharRole::Inner => false,
+            CharRole::Syntax => self.in_word,
             _ => true,
         };
         role
     }
 
     /// Takes an unquoted character of a command.
-    fn command<'a>(&mut self, c: char, rest: &str, begins_word: bool) -> Role<'a> {
+    fn command<'a>(&mut self, c: char, rest: &str, begins_word: bool) -> CharRole<'a> {
         match c {
             '\'' => self.inside.push(Inside::Single),
             '"' => self.inside.push(Inside::Double),
             '~' if begins_word && rest.starts_with('/') => {
                 self.skip = 1;
-                return Role::Home;
+                return CharRole::Home;
             }
-            ' ' | '\t' => return Role::Space,
-            '>' => return Role::Output,
+            ' ' | '\t' => return CharRole::Space,
+            '>' => return CharRole::Output,
             '#' if begins_word => {
                 let comment = rest.split('\n').next().unwrap_or_default();
                 self.skip = comment.chars().count();
-                return Role::Space;
+                return CharRole::Space;
             }
             '<' => {
                 if rest.starts_with("<<") {
@@ -279,13 +279,13 @@ impl Reader {
                     self.here = Some(here(end));
                     self.skip = 1;
                 }
-                return Role::Space;
+                return CharRole::Space;
             }
             '\n' => {
                 self.inside.extend(self.here.take());
-                return Role::End;
+                return CharRole::End;
             }
-            ';' | '|' | '&' => return Role::End,
+            ';' | '|' | '&' => return CharRole::End,
             '(' | ')' => {
                 if let Some(Inside::Commands { open }) = self.inside.last_mut() {
                     *open = if c == '(' { *open + 1 } else { *open - 1 };
@@ -293,18 +293,18 @@ impl Reader {
                         return self.leave();
                     }
                 }
-                return Role::End;
+                return CharRole::End;
             }
-            _ => return Role::Text { quoted: false },
+            _ => return CharRole::Text { quoted: false },
         }
-        Role::Syntax
+        CharRole::Syntax
     }
 
     /// Takes a dollar: a variable, a command, or a sum.
-    fn dollar<'a>(&mut self, rest: &'a str, begins_word: bool) -> Role<'a> {
+    fn dollar<'a>(&mut self, rest: &'a str, begins_word: bool) -> CharRole<'a> {
         if rest.starts_with("((") {
             self.enter(Inside::Sum { open: 2 }, 2);
-            return Role::Unknown;
+            return CharRole::Unknown;
         }
         if rest.starts_with('(') {
             return self.enter(Inside::Commands { open: 1 }, 1);
@@ -318,15 +318,15 @@ impl Reader {
             // As far as the closing brace, quotes belong to the expression.
             let length = in_braces.and_then(|text| text.find('}'));
             self.skip = length.map_or(0, |length| text[..length].chars().count() + 2);
-            return Role::Unknown;
+            return CharRole::Unknown;
         }
         self.skip = name.len() + if in_braces.is_some() { 2 } else { 0 };
         let after = after.strip_prefix('}').filter(|_| in_braces.is_some()).unwrap_or(after);
         if name == "HOME" && begins_word && after.starts_with('/') {
             self.skip += 1;
-            return Role::Home;
+            return CharRole::Home;
         }
-        Role::Variable(name)
+        CharRole::Variable(name)
     }
 
     /// Adds the variable that has this value.

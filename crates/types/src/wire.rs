@@ -380,7 +380,7 @@ pub enum Message {
         /// Parts of divisible tasks.
         parts: Vec<GivenPart>,
     },
-    /// Reports that a steward left its office in an orderly way, so that the next one may grant
+    /// Reports that a steward stepped down in an orderly way, so that the next one may grant
     /// these tasks at once.
     Handover {
         /// The job.

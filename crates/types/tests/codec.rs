@@ -43,7 +43,7 @@ fn manifest() -> Manifest {
     }
 }
 
-fn pack(job: JobId) -> Fact {
+fn result_batch(job: JobId) -> Fact {
     let output = TaskOutput {
         stdout: Stream { kept: Content::Inline(b"hello".to_vec()), total: 5 },
         stderr: Stream {
@@ -67,15 +67,15 @@ fn pack(job: JobId) -> Fact {
         },
         ResultRun::one(7, 2, 10, Outcome::Success(output)),
     ];
-    Fact { job, by: keys().id(), body: FactBody::Pack(runs) }
+    Fact { job, by: keys().id(), body: FactBody::ResultBatch(runs) }
 }
 
 #[test]
 fn signed_things_open_and_any_flipped_bit_closes_them() {
     let signed = SignedManifest::sign(&manifest(), &keys()).unwrap();
     assert_eq!(signed.open(&keys()).unwrap(), manifest());
-    let fact = SignedFact::sign(&pack(signed.job()), &keys()).unwrap();
-    assert_eq!(fact.open(&keys()).unwrap(), pack(signed.job()));
+    let fact = SignedFact::sign(&result_batch(signed.job()), &keys()).unwrap();
+    assert_eq!(fact.open(&keys()).unwrap(), result_batch(signed.job()));
     for at in 0..signed.bytes.len() {
         let mut bad = signed.clone();
         bad.bytes[at] ^= 4;
@@ -129,11 +129,12 @@ fn rules_that_types_cannot_say_are_checked() {
         used: Usage::default(),
         outcome: Outcome::Success(TaskOutput::default()),
     };
-    assert!(sign(FactBody::Pack(vec![])).is_err());
-    assert!(sign(FactBody::Pack(vec![run(5, 2), run(6, 1)])).is_err(), "overlap");
-    assert!(sign(FactBody::Pack(vec![run(u32::MAX, 2)])).is_err(), "overflow");
+    assert!(sign(FactBody::ResultBatch(vec![])).is_err());
+    assert!(sign(FactBody::ResultBatch(vec![run(5, 2), run(6, 1)])).is_err(), "overlap");
+    assert!(sign(FactBody::ResultBatch(vec![run(u32::MAX, 2)])).is_err(), "overflow");
     assert!(
-        sign(FactBody::Pin(vec![PinRun { lo: 0, count: 0, pack: Default::default() }])).is_err()
+        sign(FactBody::Pin(vec![PinRun { lo: 0, count: 0, result_batch: Default::default() }]))
+            .is_err()
     );
     let escape = TaskOutput {
         files: vec![OutFile {
@@ -143,7 +144,10 @@ fn rules_that_types_cannot_say_are_checked() {
         }],
         ..TaskOutput::default()
     };
-    assert!(sign(FactBody::Pack(vec![ResultRun::one(0, 1, 0, Outcome::Success(escape))])).is_err());
+    assert!(
+        sign(FactBody::ResultBatch(vec![ResultRun::one(0, 1, 0, Outcome::Success(escape))]))
+            .is_err()
+    );
 }
 
 #[test]

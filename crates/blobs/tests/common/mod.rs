@@ -48,13 +48,13 @@ impl Fixture {
     pub fn large(&self, id: BlobId) -> PathBuf {
         self.root().join("files").join(&id.to_string()[..2]).join(id.to_string())
     }
-    pub fn packs(&self) -> Vec<PathBuf> {
-        let mut packs: Vec<_> = std::fs::read_dir(self.root().join("packs"))
+    pub fn segments(&self) -> Vec<PathBuf> {
+        let mut segments: Vec<_> = std::fs::read_dir(self.root().join("packs"))
             .expect("packs")
             .map(|e| e.expect("entry").path())
             .collect();
-        packs.sort();
-        packs
+        segments.sort();
+        segments
     }
 }
 

@@ -10,7 +10,7 @@ use filch_types::{BlobId, JobId};
 use tokio::sync::Mutex;
 
 use super::check;
-use super::pipe_args::{PipeArgs, Stream};
+use super::pipe_args::{PieceSource, PipeArgs};
 use super::source_args::SourceArgs;
 use super::task_args::TaskArgs;
 use crate::context::Context;
@@ -44,7 +44,7 @@ pub(crate) struct JobArgs {
     pieces: Vec<StoredBlob>,
     /// Stream that the pieces come from.
     #[arg(skip)]
-    stream: Option<Arc<Mutex<Stream>>>,
+    stream: Option<Arc<Mutex<PieceSource>>>,
 }
 
 impl JobArgs {

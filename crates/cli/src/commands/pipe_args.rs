@@ -50,7 +50,7 @@ pub(crate) struct PipeArgs {
 
 /// Files, or stdin, in pieces that go into the store of the node.
 #[derive(Debug)]
-pub(crate) struct Stream {
+pub(crate) struct PieceSource {
     /// Pieces that the node has stored, in order.
     stored: Receiver<Result<StoredBlob, Error>>,
     /// Time in which the pieces of one portion are collected; `None` for all of them.
@@ -67,7 +67,7 @@ impl PipeArgs {
         (records, lines): (Option<usize>, usize),
         header: bool,
         portions: bool,
-    ) -> Result<Stream, Error> {
+    ) -> Result<PieceSource, Error> {
         let start = self.recstart.clone().unwrap_or_default();
         let end = if start.is_empty() { b"\n".to_vec() } else { Vec::new() };
         let how = Cut {
@@ -85,11 +85,11 @@ impl PipeArgs {
         let pieces = read(files.to_vec(), how, spool.clone())?;
         let (to, stored) = channel(WAITING);
         tokio::spawn(store(cx.client.clone(), spool, pieces, to));
-        Ok(Stream { stored, moment: portions.then_some(MOMENT) })
+        Ok(PieceSource { stored, moment: portions.then_some(MOMENT) })
     }
 }
 
-impl Stream {
+impl PieceSource {
     /// Returns the next pieces as the node has stored them, or none at the end.
     pub(crate) async fn portion(&mut self) -> Result<Vec<StoredBlob>, Error> {
         let mut all = Vec::new();

@@ -30,11 +30,11 @@ pub(crate) struct ShowArgs {
     #[arg(long, value_name = "STATE", num_args = 0..=1, default_missing_value = "all",
         value_parser = PossibleValuesParser::new(["all", "waiting", "running", "succeeded", "failed", "cancelled"])
             .map(|word| serde_json::from_value::<TaskState>(word.into()).ok()))]
-    tasks: Option<Wanted>,
+    tasks: Option<ShownState>,
 }
 
 /// State of the tasks to show; `None` for all.
-type Wanted = Option<TaskState>;
+type ShownState = Option<TaskState>;
 
 pub(crate) async fn run(args: ShowArgs, cx: &mut Context) -> Result<u8, Error> {
     if let (id, Some(task)) = split_call(&args.job) {
@@ -84,7 +84,7 @@ pub(crate) async fn run(args: ShowArgs, cx: &mut Context) -> Result<u8, Error> {
 }
 
 /// Prints the tasks of a job.
-async fn tasks(cx: &Context, detail: &JobDetail, wanted: Wanted) -> Result<(), Error> {
+async fn tasks(cx: &Context, detail: &JobDetail, wanted: ShownState) -> Result<(), Error> {
     let values = if cx.json { Values::default() } else { load(cx, detail).await? };
     let mut from = 0;
     loop {

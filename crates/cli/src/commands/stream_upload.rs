@@ -16,7 +16,7 @@ use rustix::fs::{AtFlags, CWD, linkat};
 use tokio::sync::mpsc::{Receiver, channel};
 
 use crate::error::Error;
-use crate::plan::{self, Begun, Part};
+use crate::plan::{self, Begun, FileSpan};
 use crate::stdin::chunks;
 
 /// Maximum length of a piece that is sent to the node. A new file costs more time than so few bytes.
@@ -44,7 +44,7 @@ pub(super) enum Piece {
     /// when the node takes it.
     Long(File, Spool),
     /// A line for the beginning, and bytes that the node can read where they are.
-    Part(Vec<u8>, Part, Spool),
+    FileSpan(Vec<u8>, FileSpan, Spool),
 }
 
 impl Spool {
@@ -80,7 +80,7 @@ impl Spool {
     pub(super) fn piece(&self, cut: plan::Piece<'_>) -> io::Result<Piece> {
         let plan::Piece { header, begun, rest } = cut;
         let (file, header) = match begun {
-            Begun::All(part) => return Ok(Piece::Part(header.to_vec(), part, self.clone())),
+            Begun::All(part) => return Ok(Piece::FileSpan(header.to_vec(), part, self.clone())),
             Begun::First(file) => (Some(file), None),
             Begun::No if header.len() + rest.len() > SHORT => (self.file()?, Some(header)),
             Begun::No => (None, Some(header)),
@@ -93,7 +93,7 @@ impl Spool {
     }
 
     /// Copies a part of a file behind its header. Blocks.
-    fn copy(self, header: &[u8], part: &Part) -> io::Result<Piece> {
+    fn copy(self, header: &[u8], part: &FileSpan) -> io::Result<Piece> {
         let Some(mut file) = self.file()? else {
             let mut bytes = header.to_vec();
             part.copy(&mut bytes)?;
@@ -105,7 +105,11 @@ impl Spool {
     }
 
     /// Lets the node read a part of a file. `None` if it cannot open the file.
-    async fn show(&self, client: &Client, part: &Part) -> Result<Option<StoredBlob>, ClientError> {
+    async fn show(
+        &self,
+        client: &Client,
+        part: &FileSpan,
+    ) -> Result<Option<StoredBlob>, ClientError> {
         let (pid, fd, meta) = (std::process::id(), part.from.as_raw_fd(), part.from.metadata()?);
         let (device, inode) = (meta.dev(), meta.ino());
         let place = FilePart { device, inode, at: part.at, len: part.len };
@@ -170,7 +174,7 @@ impl Piece {
                 };
                 (bytes.len() as u64, client.persist(put).await?)
             }
-            Piece::Part(header, part, spool) => {
+            Piece::FileSpan(header, part, spool) => {
                 if header.is_empty()
                     && spool.open.load(Relaxed)
                     && let Some(stored) = spool.show(client, &part).await?

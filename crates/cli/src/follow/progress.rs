@@ -16,7 +16,7 @@ const PERIOD: Duration = Duration::from_secs(5);
 const PATIENCE: Duration = Duration::from_millis(300);
 
 pub(crate) struct Progress {
-    kind: Kind,
+    kind: ProgressKind,
     begun: Instant,
     last: Instant,
     rate: Rate,
@@ -25,14 +25,14 @@ pub(crate) struct Progress {
     pub(super) in_order: bool,
 }
 
-enum Kind {
+enum ProgressKind {
     Silent,
     Plain,
     Bar(Option<ProgressBar>),
 }
 
 impl Progress {
-    fn of(kind: Kind) -> Self {
+    fn of(kind: ProgressKind) -> Self {
         let now = Instant::now();
         Self {
             kind,
@@ -52,25 +52,26 @@ impl Progress {
     /// Makes a progress for a terminal that is `watched`, or for other readers unless it is `silent`.
     pub(crate) fn when(watched: bool, silent: bool) -> Self {
         Self::of(match watched {
-            true => Kind::Bar(None),
-            false if silent => Kind::Silent,
-            false => Kind::Plain,
+            true => ProgressKind::Bar(None),
+            false if silent => ProgressKind::Silent,
+            false => ProgressKind::Plain,
         })
     }
 
     pub(crate) fn silent() -> Self {
-        Self::of(Kind::Silent)
+        Self::of(ProgressKind::Silent)
     }
 
     /// Makes the progress of the copies of a job, before it is accepted. Single lines are enough
     /// here, also on a terminal.
     pub(crate) fn copying(cx: &Context) -> Self {
-        Self::of(if cx.quiet || cx.json { Kind::Silent } else { Kind::Plain })
+        Self::of(if cx.quiet || cx.json { ProgressKind::Silent } else { ProgressKind::Plain })
     }
 
     /// Prints the progress of the copies from time to time.
     pub(crate) fn tell(&mut self) {
-        if matches!(self.kind, Kind::Plain) && self.last.elapsed() >= Duration::from_secs(1) {
+        if matches!(self.kind, ProgressKind::Plain) && self.last.elapsed() >= Duration::from_secs(1)
+        {
             self.last = Instant::now();
             say(&self.note);
         }
@@ -83,7 +84,7 @@ impl Progress {
     }
 
     pub(crate) fn files_read(&mut self, n: u64) {
-        if self.last.elapsed() >= PERIOD && !matches!(self.kind, Kind::Silent) {
+        if self.last.elapsed() >= PERIOD && !matches!(self.kind, ProgressKind::Silent) {
             self.last = Instant::now();
             let text = format!("{}: {n} done", self.note);
             self.suspend(|| say(&text));
@@ -150,11 +151,11 @@ impl Progress {
         text: impl FnOnce(bool) -> String,
     ) {
         match &mut self.kind {
-            Kind::Plain if self.last.elapsed() >= PERIOD => {
+            ProgressKind::Plain if self.last.elapsed() >= PERIOD => {
                 self.last = Instant::now();
                 say(&text(true));
             }
-            Kind::Bar(drawn) if drawn.is_some() || self.begun.elapsed() >= PATIENCE => {
+            ProgressKind::Bar(drawn) if drawn.is_some() || self.begun.elapsed() >= PATIENCE => {
                 let drawn = drawn.get_or_insert_with(|| bar(total, form));
                 drawn.set_position(done);
                 drawn.set_message(text(false));
@@ -165,27 +166,27 @@ impl Progress {
 
     /// Returns true if nobody sees the progress.
     pub(super) fn is_silent(&self) -> bool {
-        matches!(self.kind, Kind::Silent)
+        matches!(self.kind, ProgressKind::Silent)
     }
 
     /// Returns true if there is a bar, which has its own line.
     pub(crate) fn is_drawn(&self) -> bool {
-        matches!(self.kind, Kind::Bar(Some(_)))
+        matches!(self.kind, ProgressKind::Bar(Some(_)))
     }
 
     /// Runs `f` while the bar is hidden.
     pub(crate) fn suspend<T>(&self, f: impl FnOnce() -> T) -> T {
         match &self.kind {
-            Kind::Bar(Some(bar)) => bar.suspend(f),
+            ProgressKind::Bar(Some(bar)) => bar.suspend(f),
             _ => f(),
         }
     }
 
     pub(crate) fn finish(&mut self) {
-        if let Kind::Bar(Some(bar)) = &self.kind {
+        if let ProgressKind::Bar(Some(bar)) = &self.kind {
             bar.finish_and_clear();
         }
-        self.kind = Kind::Silent;
+        self.kind = ProgressKind::Silent;
     }
 }
 

@@ -59,13 +59,13 @@ enum News {
 }
 
 #[derive(Default)]
-struct Stream {
+struct ShownStream {
     came: u64,
     /// The last ones of them, which wait for the end of their line.
     held: Vec<u8>,
 }
 
-impl Stream {
+impl ShownStream {
     /// Takes bytes that may have come before. Returns what is to be printed.
     fn take(&mut self, at: u64, bytes: &[u8], flow: Flow) -> Vec<u8> {
         let known = usize::try_from(self.came.saturating_sub(at)).unwrap_or(usize::MAX);
@@ -92,7 +92,7 @@ impl Stream {
 struct Followed {
     attempt: u64,
     /// Stdout and stderr.
-    streams: [Stream; 2],
+    streams: [ShownStream; 2],
     /// Number of readers at work.
     readers: usize,
     reading: Vec<JoinHandle<()>>,
@@ -273,7 +273,7 @@ mod tests {
 
     #[test]
     fn lines_are_shown_once_and_whole() {
-        let mut stream = Stream::default();
+        let mut stream = ShownStream::default();
         assert_eq!(stream.take(0, b"one\ntw", Flow::Lines), b"one\n");
         assert_eq!(stream.shown(), 4);
         // Another reader begins at the start.

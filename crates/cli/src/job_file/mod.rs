@@ -26,7 +26,7 @@ use crate::error::Error;
 use crate::plan::quote;
 use format::File;
 pub(crate) use format::schema;
-use options::Given;
+use options::TableOptions;
 pub(crate) use preview::preview;
 
 /// Maximum size of a job file.
@@ -89,8 +89,8 @@ struct Parsed {
     source: String,
     file: File,
     /// Options of all tasks, and those of each task by its name.
-    defaults: Given,
-    options: BTreeMap<String, Given>,
+    defaults: TableOptions,
+    options: BTreeMap<String, TableOptions>,
 }
 
 fn parse(source: &str, json: bool) -> Result<Parsed, Invalid> {
@@ -102,7 +102,7 @@ fn parse(source: &str, json: bool) -> Result<Parsed, Invalid> {
     {
         *document.get_mut() = std::mem::take(file);
     }
-    let (mut defaults, mut options) = (Given::new(), BTreeMap::new());
+    let (mut defaults, mut options) = (TableOptions::new(), BTreeMap::new());
     if let Some(DeValue::Table(all)) = document.get_mut().get_mut("defaults").map(Spanned::get_mut)
     {
         defaults = options::take(all);

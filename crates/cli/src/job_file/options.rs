@@ -12,15 +12,15 @@ use toml::de::{DeTable, DeValue};
 use crate::options::TaskOptions;
 
 /// Options in a table, each with its texts and place: several texts of a list. A flag has the text `true` or `false`.
-pub(super) type Given = BTreeMap<String, (Vec<String>, Range<usize>)>;
+pub(super) type TableOptions = BTreeMap<String, (Vec<String>, Range<usize>)>;
 
 fn command() -> Command {
     TaskOptions::augment_args(Command::new("task").no_binary_name(true))
 }
 
 /// Takes the options out of a table.
-pub(super) fn take(table: &mut DeTable<'_>) -> Given {
-    let mut given = Given::new();
+pub(super) fn take(table: &mut DeTable<'_>) -> TableOptions {
+    let mut given = TableOptions::new();
     for name in command().get_arguments().filter_map(|option| option.get_long()) {
         let one = |value: &DeValue<'_>| match value {
             DeValue::String(text) => Some(text.to_string()),
@@ -51,7 +51,11 @@ pub(super) fn take(table: &mut DeTable<'_>) -> Given {
 }
 
 /// Returns the options of a task: its own, and those of all tasks that it does not set.
-pub(super) fn parse(source: &str, all: &Given, own: &Given) -> Result<TaskOptions, Invalid> {
+pub(super) fn parse(
+    source: &str,
+    all: &TableOptions,
+    own: &TableOptions,
+) -> Result<TaskOptions, Invalid> {
     let (command, mut args) = (command(), Vec::new());
     let given: BTreeMap<_, _> = all.iter().chain(own).collect();
     let texts =

@@ -96,11 +96,11 @@ pub(super) fn tasks<'a>(
 }
 
 /// Sources that a key gives, with its place.
-type Given = (&'static str, Range<usize>, Vec<Source>);
+type KeySources = (&'static str, Range<usize>, Vec<Source>);
 
-fn given(named: &Named, all_tasks: &[Named]) -> Result<Vec<Given>, (Range<usize>, String)> {
+fn given(named: &Named, all_tasks: &[Named]) -> Result<Vec<KeySources>, (Range<usize>, String)> {
     let task = &named.task;
-    let mut all: Vec<Given> = Vec::new();
+    let mut all: Vec<KeySources> = Vec::new();
     if let Some(values) = &task.values {
         let kinds = columns(values.get_ref()).map_err(|why| (values.span(), why))?;
         all.push(("values", values.span(), kinds.into_iter().map(Source::from).collect()));

@@ -10,12 +10,12 @@ use filch_client::Rows;
 pub(crate) struct Done {
     /// Tasks that a log lists, with whether they succeeded.
     logged: Arc<BTreeMap<u32, bool>>,
-    found: Arc<Mutex<Found>>,
+    found: Arc<Mutex<Omissions>>,
 }
 
 /// What was learnt when tasks were left out.
 #[derive(Debug, Default)]
-struct Found {
+struct Omissions {
     /// Tasks that were left out.
     left: Option<Rows>,
     /// True if the user knows that one of them was another task in the log.
@@ -33,7 +33,7 @@ impl Done {
         Self { logged: logged.into(), ..Self::default() }
     }
 
-    fn found(&self) -> MutexGuard<'_, Found> {
+    fn found(&self) -> MutexGuard<'_, Omissions> {
         self.found.lock().unwrap_or_else(PoisonError::into_inner)
     }
 

@@ -42,13 +42,13 @@ impl Input {
 
 /// Bytes of an open file.
 #[derive(Debug)]
-pub(crate) struct Part {
+pub(crate) struct FileSpan {
     pub(crate) from: File,
     pub(crate) at: u64,
     pub(crate) len: u64,
 }
 
-impl Part {
+impl FileSpan {
     /// Copies the bytes to the end of another file. Blocks. The system's own copy from file to file goes
     /// page by page, which takes longer.
     pub(crate) fn copy(&self, mut to: impl Write) -> io::Result<()> {
@@ -93,9 +93,9 @@ impl ToFile for Input {
         self.from.seek(SeekFrom::Current(n)).map(|_| true)
     }
 
-    fn part(&mut self, back: u64, len: u64) -> io::Result<Part> {
+    fn part(&mut self, back: u64, len: u64) -> io::Result<FileSpan> {
         let at = self.from.stream_position()?.saturating_sub(back);
-        Ok(Part { from: self.from.try_clone()?, at, len })
+        Ok(FileSpan { from: self.from.try_clone()?, at, len })
     }
 
     /// The system copies without a buffer in this process, and shares the blocks of two files if it

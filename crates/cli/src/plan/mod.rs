@@ -24,7 +24,7 @@ pub(crate) use array::{Array, arrays};
 pub(crate) use completed::Done;
 pub(crate) use find::find;
 pub(crate) use hints::hint;
-pub(crate) use input::{Input, Part};
+pub(crate) use input::{FileSpan, Input};
 pub(crate) use names::Names;
 pub(crate) use pieces::{Begun, Cut, Piece, Pieces, size};
 pub(crate) use preview::{preview, quote};

@@ -5,7 +5,7 @@ use std::io::{self, Read, Seek, SeekFrom, Write};
 
 use memchr::memmem;
 
-use super::input::Part;
+use super::input::FileSpan;
 
 /// Maximum size of a piece. A longer record has probably another end than the one that was given.
 const MOST: usize = 1 << 30;
@@ -39,7 +39,7 @@ pub(crate) trait ToFile: Read {
     /// Passes over `n` bytes of a file. Returns false if it is something else, or has fewer.
     fn skip(&mut self, n: u64) -> io::Result<bool>;
     /// Returns `len` bytes of the file, which begin `back` bytes before the next one.
-    fn part(&mut self, back: u64, len: u64) -> io::Result<Part>;
+    fn part(&mut self, back: u64, len: u64) -> io::Result<FileSpan>;
     /// Copies at most `n` bytes. Returns fewer at the end only.
     fn copy_to(&mut self, to: &mut File, n: u64) -> io::Result<u64>;
 }
@@ -55,7 +55,7 @@ pub(crate) struct Piece<'a> {
 pub(crate) enum Begun {
     No,
     /// All but the header, in the file that is cut.
-    All(Part),
+    All(FileSpan),
     /// The header and the first bytes, in a new file.
     First(File),
 }
@@ -302,7 +302,7 @@ mod tests {
         fn skip(&mut self, _: u64) -> io::Result<bool> {
             Ok(false)
         }
-        fn part(&mut self, _: u64, _: u64) -> io::Result<Part> {
+        fn part(&mut self, _: u64, _: u64) -> io::Result<FileSpan> {
             unreachable!("nothing was skipped")
         }
         fn copy_to(&mut self, to: &mut File, n: u64) -> io::Result<u64> {

@@ -17,10 +17,10 @@ const AHEAD: usize = 16;
 
 /// Stdin in portions. Each ends after a value, when its time is over.
 #[derive(Clone, Debug)]
-pub(crate) struct Portions(Arc<Mutex<State>>);
+pub(crate) struct Portions(Arc<Mutex<Arrivals>>);
 
 #[derive(Debug)]
-struct State {
+struct Arrivals {
     from: Receiver<std::io::Result<Vec<u8>>>,
     /// Time in which the values of this portion are collected.
     moment: Duration,
@@ -57,7 +57,7 @@ impl Portions {
         let give = move |read: std::io::Result<Vec<u8>>| to.send(read).is_ok();
         let work = move || chunks(open(), CHUNK, give);
         std::thread::Builder::new().name("values".into()).spawn(work)?;
-        Ok(Self(Arc::new(Mutex::new(State {
+        Ok(Self(Arc::new(Mutex::new(Arrivals {
             from,
             moment,
             delimiter,
@@ -72,7 +72,7 @@ impl Portions {
         }))))
     }
 
-    fn state(&self) -> std::sync::MutexGuard<'_, State> {
+    fn state(&self) -> std::sync::MutexGuard<'_, Arrivals> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -90,7 +90,7 @@ impl Portions {
     }
 }
 
-impl State {
+impl Arrivals {
     /// Waits for bytes. Returns false if the portion is over.
     fn wait(&mut self) -> std::io::Result<bool> {
         while self.held.is_empty() {

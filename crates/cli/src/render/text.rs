@@ -376,9 +376,9 @@ fn phrase(event: &EventKind) -> String {
         }
         EventKind::DeliveryFailed { path, why } => format!("{path} could not be written: {why}"),
         EventKind::State { state } => format!("the job is {}", state.word()),
-        EventKind::ResultsLost { packs } => {
+        EventKind::ResultsLost { result_batches } => {
             format!(
-                "{packs} packs of results were damaged here and nobody had them: their tasks run again"
+                "{result_batches} result batches were damaged here and nobody had them: their tasks run again"
             )
         }
         EventKind::Bounced { task, tasks, why } => {

@@ -12,10 +12,10 @@ const LEVELS: [char; 9] = [' ', '▁', '▂', '▃', '▄', '▅', '▆', '▇',
 
 /// Past activity of slots, by node.
 #[derive(Debug, Default)]
-pub(crate) struct Past(BTreeMap<NodeId, Node>);
+pub(crate) struct Past(BTreeMap<NodeId, NodeHistory>);
 
 #[derive(Debug, Default)]
-struct Node {
+struct NodeHistory {
     running: Vec<SlotTask>,
     /// Ends by slot and start.
     ended: BTreeMap<(u16, u64), u64>,

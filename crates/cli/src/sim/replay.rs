@@ -61,21 +61,21 @@ pub(super) struct ReplayArgs {
     digest: bool,
 }
 
-struct Target {
+struct Replayed {
     options: Options,
     /// Recorded end of the run, if it comes from a file.
     expected: Option<Ended>,
     about: String,
 }
 
-fn target(args: &ReplayArgs) -> Result<Target, Error> {
+fn target(args: &ReplayArgs) -> Result<Replayed, Error> {
     let path = Path::new(&args.target);
     let drawn = || {
         let (name, seed) = args.target.split_once(':')?;
         Some((Profile::named(name)?, seed.parse::<u64>().ok()?))
     };
     Ok(match drawn() {
-        Some((profile, seed)) => Target {
+        Some((profile, seed)) => Replayed {
             options: Options::draw(profile, seed),
             expected: None,
             about: args.target.clone(),
@@ -89,7 +89,7 @@ fn target(args: &ReplayArgs) -> Result<Target, Error> {
         }
         None => {
             let schedule = schedule(path)?;
-            Target {
+            Replayed {
                 options: schedule.options,
                 expected: Some(schedule.ended),
                 about: schedule.about,
@@ -161,7 +161,7 @@ pub(super) fn run(args: ReplayArgs, voice: Voice) -> Result<u8, Error> {
 
 /// Replaces a run by the smallest one that breaks the same rule. Returns false if it breaks none, and
 /// `None` after Ctrl-C.
-fn make_small(target: &mut Target, voice: Voice) -> Result<Option<bool>, Error> {
+fn make_small(target: &mut Replayed, voice: Voice) -> Result<Option<bool>, Error> {
     voice.say(format_args!(
         "looking for the smallest run that breaks the same rule, at most {RUNS} runs"
     ));

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use filch_sim::report::Check;
-use filch_sim::timeline_text::{Line, tell};
+use filch_sim::timeline_text::{TimedLine, tell};
 use filch_sim::{Report, Schedule, World};
 use serde_json::{Map, Value, json};
 
@@ -20,7 +20,7 @@ const WIDTH: usize = 200;
 /// Parts of a run that are shown besides its report.
 pub(super) struct Seen {
     trace: Vec<String>,
-    pub(super) timeline: Option<Vec<Line>>,
+    pub(super) timeline: Option<Vec<TimedLine>>,
 }
 
 impl Seen {
@@ -164,7 +164,7 @@ pub(super) fn checks(checks: &[Check]) -> String {
     table(&rows).replace("  NOT", &format!("  {}", good(false, "NOT"))) + "\n"
 }
 
-pub(super) fn timeline(lines: &[Line]) -> String {
+pub(super) fn timeline(lines: &[TimedLine]) -> String {
     lines
         .iter()
         .map(|l| format!("{:>12.3} s  {}\n", l.at_us as f64 / 1e6, tame(&l.what, WIDTH)))

@@ -7,7 +7,7 @@ use clap::Args;
 use clap::builder::{PossibleValuesParser, TypedValueParser};
 use filch_sim::shrink::{RUNS, shrink};
 use filch_sim::swarm::{self, Broken, Judged, Outcome, Sums, Tally};
-use filch_sim::timeline_text::{Line, story};
+use filch_sim::timeline_text::{TimedLine, story};
 use filch_sim::{Profile, Shrunk, corpus};
 use serde_json::json;
 
@@ -91,13 +91,13 @@ impl SwarmArgs {
 }
 
 /// A run that broke a rule.
-struct Found {
+struct FailedRun {
     outcome: Outcome,
     broken: Broken,
     /// Note from the list of known failures, if the run is on it.
     open: Option<String>,
     /// Shrunk run, with its timeline.
-    shrunk: Option<(Shrunk, Vec<Line>)>,
+    shrunk: Option<(Shrunk, Vec<TimedLine>)>,
 }
 
 pub(super) fn run(args: &SwarmArgs, voice: Voice) -> Result<u8, Error> {
@@ -133,7 +133,7 @@ pub(super) fn run(args: &SwarmArgs, voice: Voice) -> Result<u8, Error> {
             if let Some(outcome) = outcome {
                 tally.add(&outcome);
                 let say = |text| progress.suspend(|| voice.say(text));
-                found.extend(Found::of(outcome, &known, &say));
+                found.extend(FailedRun::of(outcome, &known, &say));
             }
             let broken = found.len();
             voice::show(&mut progress, (tally.all.seeds, Some(total)), || {
@@ -184,7 +184,7 @@ fn verdict(tally: &Tally, known: usize, new: usize, total: u64, took: Duration) 
     text + "\n"
 }
 
-impl Found {
+impl FailedRun {
     /// Judges a run and reports a broken rule at once, because the summary may come much later.
     /// Returns the run if it broke a rule.
     fn of(outcome: Outcome, known: &[corpus::Kept], say: &dyn Fn(String)) -> Option<Self> {
@@ -230,7 +230,7 @@ impl Found {
 }
 
 /// Shrinks the first new run that breaks each rule.
-fn shrink_all(found: &mut [Found], voice: Voice) -> Result<(), Error> {
+fn shrink_all(found: &mut [FailedRun], voice: Voice) -> Result<(), Error> {
     let mut rules = std::collections::BTreeSet::new();
     let firsts = found.iter_mut().filter(|f| f.open.is_none() && f.broken.rule != "panic");
     for f in firsts {
@@ -252,7 +252,7 @@ fn shrink_all(found: &mut [Found], voice: Voice) -> Result<(), Error> {
     Ok(())
 }
 
-fn tell(args: &SwarmArgs, found: &[Found], voice: Voice) -> Result<(), Error> {
+fn tell(args: &SwarmArgs, found: &[FailedRun], voice: Voice) -> Result<(), Error> {
     let mut told = std::collections::BTreeSet::new();
     for (n, f) in found.iter().enumerate() {
         let saved = match (&args.save, &f.open) {
@@ -331,7 +331,7 @@ mod tests {
     fn a_broken_run_is_told_with_the_command_that_repeats_it() {
         let broken = Broken { rule: "S6".into(), text: "S6 at 1.2 s: a forged result".into() };
         let outcome = swarm::run(Profile::Minimal, 3);
-        let mut found = Found { outcome, broken, open: None, shrunk: None };
+        let mut found = FailedRun { outcome, broken, open: None, shrunk: None };
         let (replay, schedule) = ("filch sim replay minimal:3", found.schedule());
         let text = found.text(replay, Some(&schedule));
         for part in ["BROKEN", " minimal:3: S6 at 1.2 s", replay, "what was drawn", "\"minimal\""] {

@@ -6,7 +6,7 @@ use filch_types::{Output, OutputKind, limits};
 
 use super::JobError;
 use super::earlier::Earlier;
-use super::files::Input;
+use super::files::InputFile;
 
 /// Program with arguments, a line of shell, or the arguments of a function.
 #[derive(Clone, Debug)]
@@ -69,7 +69,7 @@ pub(super) struct Known<'a> {
     pub(super) numbered: bool,
     /// True if a command that is the same for all tasks gets them.
     pub(super) append: bool,
-    pub(super) inputs: &'a [Input],
+    pub(super) inputs: &'a [InputFile],
     /// Files of earlier steps, which follow the inputs.
     pub(super) earlier: &'a Earlier,
     pub(super) outputs: &'a [Output],
@@ -159,14 +159,14 @@ pub(super) fn program(words: &Words, known: Known<'_>) -> Result<Program, JobErr
 fn unsaid(argv: &[Template], known: Known<'_>) -> Vec<Template> {
     let names_task = |part: &Part| match part {
         Part::Text(_) => false,
-        Part::In(n) => known.inputs.get(usize::from(*n)).is_none_or(Input::varies),
+        Part::In(n) => known.inputs.get(usize::from(*n)).is_none_or(InputFile::varies),
         Part::Out(n) => known.outputs.get(usize::from(*n)).is_some_and(|o| varies(&o.path)),
         Part::Value { .. } | Part::Number | Part::Slot => true,
     };
     if argv.iter().flat_map(|t| &t.0).any(names_task) {
         return Vec::new();
     }
-    let only_values = known.earlier.len() == 0 && !known.inputs.iter().any(Input::varies);
+    let only_values = known.earlier.len() == 0 && !known.inputs.iter().any(InputFile::varies);
     if (known.ragged || known.values > 1) && only_values {
         return vec![Template(vec![Part::Value { source: None, form: Form::Whole }])];
     }
@@ -177,7 +177,7 @@ fn unsaid(argv: &[Template], known: Known<'_>) -> Vec<Template> {
         return files.map(|part| Template(vec![part])).collect();
     }
     for value in (0..known.values).filter_map(|n| i16::try_from(n).ok()) {
-        let files: Vec<(u8, &Input)> =
+        let files: Vec<(u8, &InputFile)> =
             (0..=u8::MAX).zip(known.inputs).filter(|(_, i)| has_whole(&i.path, value)).collect();
         if files.is_empty() {
             parts.push(Part::Value { source: Some(value), form: Form::Whole });
@@ -193,7 +193,7 @@ fn unsaid(argv: &[Template], known: Known<'_>) -> Vec<Template> {
 
 /// Replaces `{}` in the command by `{in}` if the file of the value has another path on the node
 /// than locally, unless the command names both.
-pub(super) fn follow(program: &mut Program, inputs: &[Input], moved: &[usize], values: usize) {
+pub(super) fn follow(program: &mut Program, inputs: &[InputFile], moved: &[usize], values: usize) {
     let words = program.args_mut();
     for (n, input) in moved.iter().filter_map(|n| Some((u8::try_from(*n).ok()?, inputs.get(*n)?))) {
         let [value @ Part::Value { form: Form::Whole, .. }] = input.path.0.as_slice() else {
@@ -221,7 +221,7 @@ fn has_whole(t: &Template, value: i16) -> bool {
 }
 
 /// Returns true if the command mentions the fixed name that this input has in every task.
-fn says_name(argv: &[Template], input: &Input) -> bool {
+fn says_name(argv: &[Template], input: &InputFile) -> bool {
     let Some([Part::Text(name)]) = input.name.as_ref().map(|t| t.0.as_slice()) else {
         return false;
     };

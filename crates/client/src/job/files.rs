@@ -17,13 +17,13 @@ const MOST_BYTES: u64 = 1 << 30;
 
 /// Input file that is sent with the job.
 #[derive(Clone, Debug)]
-pub(super) struct Input {
+pub(super) struct InputFile {
     pub(super) path: Template,
     /// Name in the task's directory, if one was given.
     pub(super) name: Option<Template>,
 }
 
-impl Input {
+impl InputFile {
     /// Parses `PATH` or `PATH=NAME`, unless the name is given separately. The path itself may
     /// contain a `=`: the files of the first task show which of the two is meant.
     pub(super) fn parse(

@@ -252,7 +252,7 @@ impl JobBuilder {
         self.priority = priority;
         self
     }
-    /// Returns true if somebody waits for the results: they come in smaller packs, sooner.
+    /// Returns true if somebody waits for the results: they come in smaller result batches, sooner.
     pub fn attended(mut self, attended: bool) -> Self {
         self.attended = attended;
         self

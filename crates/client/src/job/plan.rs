@@ -15,7 +15,7 @@ use super::check;
 use super::command::{Known, follow, program, varies};
 use super::declared_outputs::Made;
 use super::earlier::Earlier;
-use super::files::{Files, Input, size};
+use super::files::{Files, InputFile, size};
 use super::implicit_inputs::{Implicit, Steps, read_paths};
 use super::{JobBuilder, JobError, Stdin, Tasks};
 
@@ -33,7 +33,7 @@ pub struct Plan {
     pub(super) tasks: Generator,
     /// The packed values of the tasks, without input files.
     pub(super) list: Option<Reader<Bytes>>,
-    pub(super) inputs: Vec<Input>,
+    pub(super) inputs: Vec<InputFile>,
     pub(super) files: Files,
     pub(super) implicit: Implicit,
     /// Inputs that a pattern finds, or that may be missing.
@@ -70,7 +70,7 @@ pub struct PlannedTask {
 }
 
 /// Function that gets the number and the values of a task. Returns false to stop.
-pub(super) type Look<'a> = dyn FnMut(&Plan, u32, &[String]) -> Result<bool, JobError> + 'a;
+pub(super) type TaskVisitor<'a> = dyn FnMut(&Plan, u32, &[String]) -> Result<bool, JobError> + 'a;
 
 /// Parts of a description that are needed to find the files of its tasks.
 struct Finding {
@@ -302,7 +302,7 @@ impl Plan {
 
     /// Returns true if tasks differ in their input files.
     pub(super) fn own_inputs(&self) -> bool {
-        self.implicit.varies || !self.pieces.is_empty() || self.inputs.iter().any(Input::varies)
+        self.implicit.varies || !self.pieces.is_empty() || self.inputs.iter().any(InputFile::varies)
     }
 
     /// Checks the limits of a manifest. Leaves some room for additions by the node.
@@ -336,7 +336,7 @@ impl Plan {
     }
 
     /// Calls `look` for every task with its number and values, until that returns false.
-    pub(super) fn walk(&self, look: &mut Look<'_>) -> Result<(), JobError> {
+    pub(super) fn walk(&self, look: &mut TaskVisitor<'_>) -> Result<(), JobError> {
         let Some(list) = &self.list else {
             for n in 0..self.count() {
                 if !look(self, n, &values_of(&self.tasks, &None, n)?)? {
@@ -486,14 +486,14 @@ fn inputs(
     texts: &[(String, Option<String>)],
     first: &[String],
     values: usize,
-) -> Result<Vec<Input>, JobError> {
+) -> Result<Vec<InputFile>, JobError> {
     if texts.len() > limits::MAX_FILES {
         return Err(ManifestError::Rule("more than 4096 inputs").into());
     }
     let mut inputs = Vec::with_capacity(texts.len());
     for (path, name) in texts {
         let first = Context { values: first, ..Context::default() };
-        let input = Input::parse(path, name.as_deref(), &first)?;
+        let input = InputFile::parse(path, name.as_deref(), &first)?;
         let wrong = input.templates().flat_map(|t| &t.0).find_map(|part| match part {
             Part::Slot => Some(("{%}", "the slot is known only when the task starts")),
             Part::In(_) => Some(("{in}", "it stands for an input itself")),

@@ -11,7 +11,7 @@ use filch_types::{Mode, paths, text};
 use super::JobError;
 use super::plan::{Plan, list_of};
 use super::sharing::Sharing;
-use crate::submit::{Given, Submit};
+use crate::submit::{StoredInput, Submit};
 use crate::{Client, ClientError, Values};
 
 /// Standard input of each task of a job.
@@ -42,7 +42,7 @@ impl Plan {
         &self,
         client: &Client,
         read: &mut (dyn FnMut(u64) + Send),
-    ) -> Result<(Vec<IngestedFile>, Given), ClientError> {
+    ) -> Result<(Vec<IngestedFile>, StoredInput), ClientError> {
         let files = self.files.paths();
         let here = if files.is_empty() { PathBuf::new() } else { crate::working_dir()? };
         let paths = files.iter().map(|p| here.join(text::to_path(p)));
@@ -58,7 +58,7 @@ impl Plan {
             files.push(file);
             read(files.len() as u64);
         }
-        Ok((files, Given::Files { paths, without }))
+        Ok((files, StoredInput::Files { paths, without }))
     }
 
     /// Returns the absolute path of the directory for output files, if there are any.

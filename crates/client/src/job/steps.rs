@@ -16,7 +16,7 @@ use super::implicit_inputs::Steps;
 use super::outputs::{Collision, Outputs};
 use super::plan::Plan;
 use super::{JobBuilder, JobError, Prepared, Tasks};
-use crate::submit::{Given, Submit};
+use crate::submit::{StoredInput, Submit};
 use crate::{Client, ClientError, Values};
 
 /// A step that another one waits for.
@@ -276,7 +276,7 @@ impl StepsPlan {
             let (mut spec, list) = plan.spec(&files)?;
             if let Some(list) = &list {
                 client.put_blob(list.clone()).await?;
-                given.push(Given::List(list.clone()));
+                given.push(StoredInput::List(list.clone()));
             }
             lists.extend(list);
             for group in &mut spec.groups {

@@ -27,7 +27,7 @@ pub(super) enum AfterCommit {
     },
     /// Facts whose bytes nobody has left the ledger.
     Lost(JobId),
-    /// A pack left the outbox.
+    /// A result batch left the outbox.
     Delivered(JobId, FactId),
     /// A helper has forgotten the job.
     Dropped(JobId),
@@ -46,8 +46,8 @@ pub(super) enum AfterCommit {
 pub(super) enum FactOrigin {
     /// A peer.
     Elsewhere,
-    /// A pack of this worker.
-    Pack,
+    /// A result batch of this worker.
+    ResultBatch,
     /// A pin of this owner.
     Pin,
     /// Anything else of this node; goes to all replicas.
@@ -73,7 +73,7 @@ const MAX_OPEN: usize = 16;
 const MAX_JOINED: usize = 4096;
 
 #[derive(Clone, Debug)]
-struct Group {
+struct CommitGroup {
     blobs: Vec<BlobId>,
     records: Vec<Record>,
     then: AfterCommit,
@@ -83,7 +83,7 @@ struct Group {
 #[derive(Clone, Debug, Default)]
 pub(super) struct Commits {
     open: BTreeMap<Ticket, Vec<AfterCommit>>,
-    waiting: VecDeque<Group>,
+    waiting: VecDeque<CommitGroup>,
 }
 
 impl Commits {
@@ -99,9 +99,9 @@ impl Commits {
         self.open.values().flatten().chain(self.waiting.iter().map(|g| &g.then))
     }
     /// Removes and returns the first groups that wait, as many as become one.
-    fn take(&mut self) -> Vec<Group> {
+    fn take(&mut self) -> Vec<CommitGroup> {
         let mut sum = 0;
-        let fits = |g: &&Group| {
+        let fits = |g: &&CommitGroup| {
             let first = sum == 0;
             sum += g.records.len();
             first || sum <= MAX_JOINED
@@ -119,7 +119,7 @@ impl Cx {
 
     /// Writes records to the disk, with the blobs that they name. `then` follows once they are durable.
     pub(super) fn commit(&mut self, blobs: Vec<BlobId>, records: Vec<Record>, then: AfterCommit) {
-        let group = Group { blobs, records, then };
+        let group = CommitGroup { blobs, records, then };
         let behind = !self.commits.waiting.is_empty() || self.commits.open.len() >= MAX_OPEN;
         if behind && !matches!(group.then, AfterCommit::Round(_)) {
             return self.commits.waiting.push_back(group);
@@ -127,7 +127,7 @@ impl Cx {
         self.commit_joined(vec![group]);
     }
 
-    fn commit_joined(&mut self, groups: Vec<Group>) {
+    fn commit_joined(&mut self, groups: Vec<CommitGroup>) {
         let ticket = Ticket(self.fresh());
         let (mut blobs, mut records, mut then) = (Vec::new(), Vec::new(), Vec::new());
         for g in groups {
@@ -176,9 +176,9 @@ impl Cx {
 mod tests {
     use super::*;
 
-    fn group(records: usize) -> Group {
+    fn group(records: usize) -> CommitGroup {
         let records = vec![Record::Drop(JobId([1; 32])); records];
-        Group { blobs: vec![], records, then: AfterCommit::Nothing }
+        CommitGroup { blobs: vec![], records, then: AfterCommit::Nothing }
     }
 
     #[test]

@@ -9,7 +9,7 @@ use filch_types::{FactId, JobId, NodeId};
 
 use super::cx::Cx;
 use super::facts::Opened;
-use super::fetches::Ended;
+use super::fetches::EndedFetch;
 use super::job::Job;
 use super::peers::Peer;
 use super::sync::Pull;
@@ -194,9 +194,9 @@ impl Node {
             }
             AfterCommit::Round(job) => self.at(job, Job::round_failed),
             AfterCommit::Lost(job) => self.at(job, Job::lose_failed),
-            AfterCommit::Delivered(id, pack) => match self.jobs.get_mut(&id) {
-                Some(job) => job.delivered_failed(pack, &mut self.cx),
-                None => self.cx.delivered_failed(id, pack),
+            AfterCommit::Delivered(id, result_batch) => match self.jobs.get_mut(&id) {
+                Some(job) => job.delivered_failed(result_batch, &mut self.cx),
+                None => self.cx.delivered_failed(id, result_batch),
             },
             // Rows of it are still there.
             AfterCommit::Dropped(job) => {
@@ -272,7 +272,7 @@ impl Node {
 
     pub(super) fn on_fetched(&mut self, fetch: FetchId, refused: Vec<(FactId, String)>) {
         match self.cx.fetches.end(fetch) {
-            Some(Ended::New(mut f)) => self.at(f.job, |job, cx| {
+            Some(EndedFetch::New(mut f)) => self.at(f.job, |job, cx| {
                 for (id, why) in refused {
                     if let Some(at) = f.facts.iter().position(|(fact, ..)| *fact == id) {
                         let (_, _, fact) = f.facts.remove(at);
@@ -281,15 +281,17 @@ impl Node {
                 }
                 job.store_facts(f.facts, true, Some(f.from), cx);
             }),
-            Some(Ended::Again(id)) => self.at(id, |job, cx| job.refetched(fetch, true, cx)),
+            Some(EndedFetch::Again(id)) => self.at(id, |job, cx| job.refetched(fetch, true, cx)),
             None => {}
         }
     }
 
     pub(super) fn on_fetch_failed(&mut self, fetch: FetchId, absent: bool) {
         match self.cx.fetches.end(fetch) {
-            Some(Ended::New(f)) => self.at(f.job, |job, cx| job.on_fetch_failed(f, absent, cx)),
-            Some(Ended::Again(id)) => self.at(id, |job, cx| job.refetched(fetch, false, cx)),
+            Some(EndedFetch::New(f)) => {
+                self.at(f.job, |job, cx| job.on_fetch_failed(f, absent, cx))
+            }
+            Some(EndedFetch::Again(id)) => self.at(id, |job, cx| job.refetched(fetch, false, cx)),
             None => {}
         }
     }

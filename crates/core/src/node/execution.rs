@@ -7,7 +7,7 @@ use filch_types::{JobId, NodeId, Timestamp};
 
 use super::cx::Cx;
 use super::job::Job;
-use super::slots::Running;
+use super::slots::RunningBatch;
 use super::work::{Kept, SLOT_DEPTH};
 use super::{Node, Timer};
 use crate::io::{Input, LaunchId};
@@ -39,7 +39,7 @@ impl Survey {
 }
 
 /// One look for work over the jobs of this node, in the order of their turn.
-pub(super) struct Look {
+pub(super) struct WorkSearch {
     slots: u64,
     all: Survey,
     /// Jobs that were looked at and have something here, or asked for it.
@@ -48,7 +48,7 @@ pub(super) struct Look {
     wake: Option<Timestamp>,
 }
 
-impl Look {
+impl WorkSearch {
     /// Returns for how many slots a job should have work here, which fills `own` of them: its share, and what others leave.
     pub fn part(&self, priority: i16, own: u64) -> u64 {
         let spare = self.slots.saturating_sub(self.all.filled);
@@ -152,7 +152,7 @@ impl Node {
         if self.cx.waits_for_room() {
             return false;
         }
-        let mut look = Look { slots, all, served: 0, wake: None };
+        let mut look = WorkSearch { slots, all, served: 0, wake: None };
         let mut asked = false;
         for id in ids {
             let Some(job) = self.jobs.get_mut(id) else { continue };
@@ -175,7 +175,7 @@ impl Node {
             Input::Staging(launch) => drop(self.cx.on_staging(launch, true)),
             Input::Staged(launch) => {
                 if let Some((id, took)) = self.cx.on_staging(launch, false) {
-                    let alone = |l: &Running| l.tag().kind == LeaseKind::Alone;
+                    let alone = |l: &RunningBatch| l.tag().kind == LeaseKind::Alone;
                     let told = self.cx.slots.get(&launch).is_some_and(alone);
                     self.at(id, |job, cx| {
                         job.inputs_took(took);
@@ -214,7 +214,7 @@ impl Node {
 
     /// Passes what was said of a launch to its job. If that is gone, all tasks of the launch up to `next` have ended.
     fn at_launch(&mut self, launch: LaunchId, next: u32, what: impl FnOnce(&mut Job, &mut Cx)) {
-        let Some(id) = self.cx.slots.get(&launch).map(Running::job) else { return };
+        let Some(id) = self.cx.slots.get(&launch).map(RunningBatch::job) else { return };
         match self.jobs.get_mut(&id) {
             Some(job) => what(job, &mut self.cx),
             None => self.cx.ended_for_nobody(launch, next),
@@ -245,7 +245,7 @@ impl Node {
         }
         let peers: Vec<NodeId> = self.cx.peers.connected().collect();
         peers.into_iter().for_each(|p| self.cx.say_hello(p));
-        self.jobs.values_mut().for_each(|job| job.leave_office(&mut self.cx));
+        self.jobs.values_mut().for_each(|job| job.leave_stewardship(&mut self.cx));
         self.jobs.values_mut().for_each(|job| job.drain(&mut self.cx));
     }
 

@@ -19,7 +19,7 @@ pub(super) struct Fetch {
 
 /// A fetch that has ended.
 #[derive(Clone, Debug)]
-pub(super) enum Ended {
+pub(super) enum EndedFetch {
     /// Blobs of new facts.
     New(Fetch),
     /// Blobs that were here before.
@@ -44,9 +44,9 @@ impl Fetches {
         self.again.insert(id, job);
     }
     /// Removes and returns a fetch that has ended.
-    pub fn end(&mut self, id: FetchId) -> Option<Ended> {
-        let again = self.again.remove(&id).map(Ended::Again);
-        again.or_else(|| self.new.remove(&id).map(Ended::New))
+    pub fn end(&mut self, id: FetchId) -> Option<EndedFetch> {
+        let again = self.again.remove(&id).map(EndedFetch::Again);
+        again.or_else(|| self.new.remove(&id).map(EndedFetch::New))
     }
     /// Returns the new facts of a job whose blobs are fetched from some nodes.
     pub fn facts_from(&self, job: JobId, from: impl Fn(NodeId) -> bool) -> Vec<Arc<Fact>> {

@@ -195,7 +195,7 @@ impl Node {
         }
         for o in beat.terms.into_iter().take(limits::MAX_BEAT_JOBS) {
             jobs.push(match self.jobs.get_mut(&o.job) {
-                Some(job) => job.on_office(from, o.epoch, &mut self.cx),
+                Some(job) => job.answer_as_steward(from, o.epoch, &mut self.cx),
                 None => self.cx.beat_for_unknown(o.job, o.epoch, Vec::new()),
             });
         }

@@ -157,7 +157,7 @@ impl Node {
             Timer::Announce(j) => self.at(j, Job::on_announce_timer),
             Timer::After(j) => self.on_after_timer(j),
             Timer::Behind(j) => self.at(j, Job::recall_stuck),
-            Timer::Pack(j) => self.at(j, Job::flush_pack),
+            Timer::ResultBatch(j) => self.at(j, Job::flush_result_batch),
             Timer::PartResults(j) => self.at(j, Job::flush_parts),
             Timer::Checkpoint(l) => self.cx.checkpoint(l),
             Timer::Lifeline(j) => self.at(j, Job::serve_waiters),

@@ -21,7 +21,7 @@ pub(super) struct Registry {
     untold: BTreeMap<JobId, BTreeSet<NodeId>>,
     /// Jobs of which the ledger has rows and no manifest: a crash took it, and nothing of them was ever acked (P1).
     orphans: BTreeSet<JobId>,
-    /// Packs that were delivered, of jobs that were only helped with: a full disk keeps their rows.
+    /// Result batches that were delivered, of jobs that were only helped with: a full disk keeps their rows.
     undone: BTreeMap<JobId, BTreeSet<FactId>>,
     /// Jobs whose copy this node gave up because it needed the room.
     left: BTreeSet<JobId>,
@@ -132,15 +132,15 @@ impl Registry {
         std::mem::take(&mut self.orphans)
     }
 
-    /// Remembers delivered packs of a job that is gone, whose rows are still in the ledger.
-    pub fn add_undone(&mut self, id: JobId, packs: impl IntoIterator<Item = FactId>) {
-        let mut packs = packs.into_iter().peekable();
+    /// Remembers delivered result batches of a job that is gone, whose rows are still in the ledger.
+    pub fn add_undone(&mut self, id: JobId, result_batches: impl IntoIterator<Item = FactId>) {
+        let mut result_batches = result_batches.into_iter().peekable();
         // Of a deleted job all rows go.
-        if packs.peek().is_some() && !self.is_deleted(&id) {
-            self.undone.entry(id).or_default().extend(packs);
+        if result_batches.peek().is_some() && !self.is_deleted(&id) {
+            self.undone.entry(id).or_default().extend(result_batches);
         }
     }
-    /// Removes and returns these packs.
+    /// Removes and returns these result batches.
     pub fn take_undone(&mut self, id: &JobId) -> BTreeSet<FactId> {
         self.undone.remove(id).unwrap_or_default()
     }

@@ -300,8 +300,8 @@ impl Job {
             outcome: Outcome::Failed(Cause::Cancelled, TaskOutput::default()),
         };
         let runs: Vec<ResultRun> = open.into_iter().map(cancelled).collect();
-        for runs in runs.chunks(limits::MAX_PACK_RUNS) {
-            self.make_fact(FactBody::Pack(runs.to_vec()), FactOrigin::Pack, cx);
+        for runs in runs.chunks(limits::MAX_RESULT_BATCH_RUNS) {
+            self.make_fact(FactBody::ResultBatch(runs.to_vec()), FactOrigin::ResultBatch, cx);
         }
     }
 

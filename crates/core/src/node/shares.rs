@@ -32,7 +32,7 @@ impl Has {
 }
 
 /// A job or an account in line.
-type Line<K> = BTreeSet<(Has, K)>;
+type Contender<K> = BTreeSet<(Has, K)>;
 
 /// Whoever pays for a job, with the negative priority of the job.
 type Account = (i32, u64);
@@ -40,7 +40,7 @@ type Account = (i32, u64);
 #[derive(Clone, Debug, Default)]
 struct Jobs {
     has: Has,
-    line: Line<JobId>,
+    line: Contender<JobId>,
     /// Time that the job had which got the last slot. Who comes now starts there: an absence gives no claim.
     clock: u64,
 }

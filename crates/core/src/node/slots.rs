@@ -27,7 +27,7 @@ fn has_turn(waited: Span) -> bool {
 
 /// A batch in execution.
 #[derive(Clone, Debug)]
-pub(super) struct Running {
+pub(super) struct RunningBatch {
     job: JobId,
     /// Tasks that the executor has not reported yet.
     left: Range,
@@ -51,7 +51,7 @@ pub(super) struct Running {
     division: Option<Division>,
 }
 
-impl Running {
+impl RunningBatch {
     /// Creates a batch that begins at `since`. `fetched` says whether its inputs were asked for ahead.
     pub fn new(
         job: JobId,
@@ -179,7 +179,7 @@ pub(super) struct Slots {
     taken: Vec<u8>,
     /// Number of queued tasks of all jobs, as heartbeats report it.
     queued: u64,
-    launches: BTreeMap<LaunchId, Running>,
+    launches: BTreeMap<LaunchId, RunningBatch>,
     /// Jobs that this node might run tasks of.
     shares: Shares,
     room: Room,
@@ -290,7 +290,7 @@ impl Slots {
     /// Lets a job of this account use the slots.
     pub fn admit(&mut self, id: JobId, priority: i16, account: u64) {
         let own = self.launches.values().filter(|l| l.job == id);
-        self.shares.add(id, priority, account, own.map(Running::whole_weight).sum());
+        self.shares.add(id, priority, account, own.map(RunningBatch::whole_weight).sum());
     }
     /// Lets a job use the slots no more.
     pub fn dismiss(&mut self, id: &JobId) {
@@ -298,15 +298,15 @@ impl Slots {
     }
 
     /// Returns a launch that has not ended.
-    pub fn get(&self, launch: &LaunchId) -> Option<&Running> {
+    pub fn get(&self, launch: &LaunchId) -> Option<&RunningBatch> {
         self.launches.get(launch)
     }
     /// Returns a launch that has not ended, for a change.
-    pub fn get_mut(&mut self, launch: &LaunchId) -> Option<&mut Running> {
+    pub fn get_mut(&mut self, launch: &LaunchId) -> Option<&mut RunningBatch> {
         self.launches.get_mut(launch)
     }
     /// Returns all launches that have not ended.
-    pub fn launches(&self) -> impl ExactSizeIterator<Item = &Running> {
+    pub fn launches(&self) -> impl ExactSizeIterator<Item = &RunningBatch> {
         self.launches.values()
     }
     /// Begins a launch that takes `weight` of a slot's depth, and `extra` besides.
@@ -316,7 +316,7 @@ impl Slots {
         slot: usize,
         weight: u8,
         extra: Option<Box<Extra>>,
-        running: Running,
+        running: RunningBatch,
     ) {
         debug_assert!(
             !running.left.is_empty() && slot < self.len(),
@@ -325,7 +325,7 @@ impl Slots {
         if let Some(taken) = self.taken.get_mut(slot) {
             *taken += weight;
         }
-        let running = Running { slot, weight, extra, ..running };
+        let running = RunningBatch { slot, weight, extra, ..running };
         running.further().iter().for_each(|s| self.taken[*s] += SLOT_DEPTH);
         running.extra.iter().for_each(|extra| self.room.take(extra));
         self.shares.begins(&running.job, running.whole_weight());
@@ -362,7 +362,7 @@ impl Slots {
         (stuck, others)
     }
     /// Removes a launch all of whose tasks were reported, and frees its slot.
-    pub fn end(&mut self, launch: LaunchId, now: Timestamp) -> Option<Running> {
+    pub fn end(&mut self, launch: LaunchId, now: Timestamp) -> Option<RunningBatch> {
         self.launches.get(&launch).filter(|l| l.left.is_empty())?;
         let l = self.launches.remove(&launch)?;
         l.further().iter().for_each(|s| self.taken[*s] -= SLOT_DEPTH);
@@ -404,9 +404,9 @@ mod tests {
     const JOB: JobId = JobId([1; 32]);
     const BATCH: Span = Span(10);
 
-    fn batch(lo: u32, hi: u32) -> Running {
+    fn batch(lo: u32, hi: u32) -> RunningBatch {
         let tag = Tag { attempt: 1, hops: 0, kind: LeaseKind::Normal };
-        Running::new(JOB, Range::new(lo, hi), tag, Timestamp(0), true, None)
+        RunningBatch::new(JOB, Range::new(lo, hi), tag, Timestamp(0), true, None)
     }
 
     #[test]

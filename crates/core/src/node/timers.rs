@@ -28,15 +28,15 @@ pub(crate) enum Timer {
     After(JobId),
     /// A launch waits in its slot behind another one, which may last; or one has begun that may take this node down.
     Behind(JobId),
-    /// A pack has waited long enough.
-    Pack(JobId),
+    /// A result batch has waited long enough.
+    ResultBatch(JobId),
     /// Results of parts of divided tasks have waited long enough.
     PartResults(JobId),
     /// A part of a divided task has run long enough.
     Checkpoint(LaunchId),
     /// Somebody waits for work.
     Lifeline(JobId),
-    /// Unacked packs, unanswered calls to keep a job, missing closures.
+    /// Unacked result batches, unanswered calls to keep a job, missing closures.
     Resend(JobId),
     /// Anti-entropy.
     AntiEntropy(JobId),
@@ -66,7 +66,7 @@ impl Timer {
             | Timer::Announce(j)
             | Timer::After(j)
             | Timer::Behind(j)
-            | Timer::Pack(j)
+            | Timer::ResultBatch(j)
             | Timer::PartResults(j)
             | Timer::Lifeline(j)
             | Timer::Resend(j)
@@ -96,7 +96,7 @@ impl Timer {
             Timer::Announce(_) => "announce",
             Timer::After(_) => "see how other jobs stand",
             Timer::Behind(_) => "take back what waits behind a long task",
-            Timer::Pack(_) => "flush results",
+            Timer::ResultBatch(_) => "flush results",
             Timer::PartResults(_) => "flush results of parts",
             Timer::Checkpoint(_) => "end a part",
             Timer::Lifeline(_) => "give to those who wait",
@@ -116,9 +116,9 @@ impl Timer {
 /// A timer behind a number that tells most of them apart, because comparing ids byte by byte is
 /// slow.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-struct Key(u64, Timer);
+struct TimerKey(u64, Timer);
 
-impl From<Timer> for Key {
+impl From<Timer> for TimerKey {
     fn from(timer: Timer) -> Self {
         let start = |id: &[u8; 32]| {
             u64::from_be_bytes([id[0], id[1], id[2], id[3], id[4], id[5], id[6], id[7]])
@@ -135,8 +135,8 @@ impl From<Timer> for Key {
 
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Timers {
-    due: BTreeSet<(Timestamp, Key)>,
-    at: BTreeMap<Key, Timestamp>,
+    due: BTreeSet<(Timestamp, TimerKey)>,
+    at: BTreeMap<TimerKey, Timestamp>,
 }
 
 impl Timers {
@@ -208,7 +208,7 @@ mod tests {
     use super::*;
 
     const JOB: JobId = JobId([1; 32]);
-    const PACK: Timer = Timer::Pack(JOB);
+    const RESULT_BATCH: Timer = Timer::ResultBatch(JOB);
 
     fn at(us: u64) -> Timestamp {
         Timestamp(us)
@@ -217,23 +217,26 @@ mod tests {
     #[test]
     fn a_timer_is_due_once_at_the_time_that_was_set_last() {
         let mut timers = Timers::default();
-        timers.set(PACK, at(10));
-        timers.ensure(PACK, at(5));
+        timers.set(RESULT_BATCH, at(10));
+        timers.ensure(RESULT_BATCH, at(5));
         assert_eq!(timers.next().map(|d| d.at), Some(at(10)), "it was set already");
-        timers.sooner(PACK, at(20));
-        timers.sooner(PACK, at(7));
+        timers.sooner(RESULT_BATCH, at(20));
+        timers.sooner(RESULT_BATCH, at(7));
         assert_eq!(timers.pop(at(6)), None);
-        assert_eq!(timers.pop(at(7)), Some((at(7), PACK)));
+        assert_eq!(timers.pop(at(7)), Some((at(7), RESULT_BATCH)));
         assert_eq!(timers.pop(at(99)), None);
     }
 
     #[test]
     fn a_tombstone_is_written_and_told_of_after_its_job_is_gone() {
         let mut timers = Timers::default();
-        let stay = [Timer::Tell(JOB), Timer::Bury(JOB), Timer::Pack(JobId([2; 32])), Timer::Seek];
-        stay.into_iter().chain([PACK, Timer::Elect(JOB)]).for_each(|t| timers.set(t, at(1)));
+        let stay =
+            [Timer::Tell(JOB), Timer::Bury(JOB), Timer::ResultBatch(JobId([2; 32])), Timer::Seek];
+        stay.into_iter()
+            .chain([RESULT_BATCH, Timer::Elect(JOB)])
+            .for_each(|t| timers.set(t, at(1)));
         timers.drop_job(JOB);
         assert!(stay.into_iter().all(|t| timers.is_set(t)));
-        assert!(!timers.is_set(PACK) && !timers.is_set(Timer::Elect(JOB)));
+        assert!(!timers.is_set(RESULT_BATCH) && !timers.is_set(Timer::Elect(JOB)));
     }
 }

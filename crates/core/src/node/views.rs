@@ -15,8 +15,8 @@ use crate::view::{
     Counters, Counts, Delay, Excluded, JobView, Leases, Missing, PeerView, Role, Waits, Winner,
 };
 
-/// Limit on the unfinished packs that a view looks at.
-const PACKS_LOOKED_AT: usize = 64;
+/// Limit on the unfinished result batches that a view looks at.
+const RESULT_BATCHES_LOOKED_AT: usize = 64;
 
 /// Limit on the nodes that a view names as excluded from a job.
 const MAX_UNFIT_SHOWN: usize = 64;
@@ -169,7 +169,8 @@ impl Job {
         if self.manifest.owner != cx.me {
             return None;
         }
-        let holders = self.pins.fewest(self.facts.fold(), &cx.me, self.r(), PACKS_LOOKED_AT)?;
+        let holders =
+            self.pins.fewest(self.facts.fold(), &cx.me, self.r(), RESULT_BATCHES_LOOKED_AT)?;
         let why = |n: &NodeId| match cx.peers.get(n) {
             None if *n == cx.me && cx.disk_is_full() => Missing::DiskFull,
             None if *n == cx.me => Missing::NoWord,
@@ -316,7 +317,7 @@ impl Node {
         let range = range.intersect(Range::new(0, job.facts.fold().total()));
         let to = |(tasks, best, is_final): (Range, super::facts::Best, bool)| Winner {
             tasks,
-            pack: best.pack,
+            result_batch: best.result_batch,
             attempt: best.attempt,
             success: !best.failed,
             is_final,
@@ -340,7 +341,10 @@ impl Node {
             return RangeSet::default();
         }
         let fold = job.facts.fold();
-        let lost = fold.pins().iter().filter(|(_, pack)| fold.pack(pack).is_none());
+        let lost = fold
+            .pins()
+            .iter()
+            .filter(|(_, result_batch)| fold.result_batch(result_batch).is_none());
         lost.map(|(tasks, _)| tasks).collect()
     }
 
@@ -363,7 +367,7 @@ impl Node {
         failed.flat_map(|r| self.winners(id, r, max)).take(max).collect()
     }
 
-    /// Returns the attempts at a task that ended, by number: those with a result and its pack, and
+    /// Returns the attempts at a task that ended, by number: those with a result and its result batch, and
     /// those that were lost with their node.
     pub fn attempts(&self, id: JobId, task: u32) -> BTreeMap<u64, Option<Winner>> {
         let Some(job) = self.jobs.get(&id) else { return BTreeMap::new() };
@@ -371,8 +375,8 @@ impl Node {
         let tasks = Range::new(task, task.saturating_add(1));
         let mut out: BTreeMap<u64, Option<Winner>> = lost.into_iter().map(|a| (a, None)).collect();
         out.extend(results.into_iter().map(|b| {
-            let (pack, attempt, success) = (b.pack, b.attempt, !b.failed);
-            (attempt, Some(Winner { tasks, pack, attempt, success, is_final: false }))
+            let (result_batch, attempt, success) = (b.result_batch, b.attempt, !b.failed);
+            (attempt, Some(Winner { tasks, result_batch, attempt, success, is_final: false }))
         }));
         out
     }

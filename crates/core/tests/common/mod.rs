@@ -109,12 +109,12 @@ pub fn printed(blob: BlobId, len: u64) -> Outcome {
 
 /// Returns the result of the first attempt at task 0 of the job, which ended so at `by`.
 pub fn result(job: JobId, by: NodeId, outcome: Outcome) -> SignedFact {
-    pack(job, by, vec![ResultRun::one(0, 1, 5, outcome)])
+    result_batch(job, by, vec![ResultRun::one(0, 1, 5, outcome)])
 }
 
 /// Returns results as `by` sends them.
-pub fn pack(job: JobId, by: NodeId, runs: Vec<ResultRun>) -> SignedFact {
-    sign(job, by, FactBody::Pack(runs))
+pub fn result_batch(job: JobId, by: NodeId, runs: Vec<ResultRun>) -> SignedFact {
+    sign(job, by, FactBody::ResultBatch(runs))
 }
 
 pub fn config(n: u8, slots: u16) -> Config {

@@ -24,7 +24,7 @@ pub(super) struct Fresh {
     pub(super) path: PathBuf,
     pub(super) dir: File,
     /// The state of the directory when it was new.
-    state: State,
+    state: DirProperties,
     /// Time of its last change of any kind (entries, mode, attributes), which only the kernel can
     /// set.
     changed: (i64, i64),
@@ -36,7 +36,7 @@ pub(super) struct Fresh {
 
 /// All properties in which an empty directory can differ, except times.
 #[derive(Clone, Debug, PartialEq, Eq)]
-struct State {
+struct DirProperties {
     mode: u32,
     owner: (u32, u32),
     links: u64,
@@ -97,7 +97,7 @@ impl Fresh {
         {
             return Ok(false);
         }
-        let new = State { mode: NEW_INNER, ..self.state.clone() };
+        let new = DirProperties { mode: NEW_INNER, ..self.state.clone() };
         (self.given, self.inner) = (false, Vec::new());
         for (parent, name, own) in few.entries {
             let fd = |n: Option<usize>| few.inner.get(n?)?.as_ref()?.fd().ok();
@@ -131,9 +131,9 @@ pub(crate) fn leads_to(path: &Path, file: &File) -> bool {
     there.is_ok_and(|there| file.metadata().is_ok_and(|here| id(here) == there))
 }
 
-fn look(dir: BorrowedFd<'_>) -> io::Result<(State, (i64, i64))> {
+fn look(dir: BorrowedFd<'_>) -> io::Result<(DirProperties, (i64, i64))> {
     let stat = rustix::fs::fstat(dir)?;
-    let state = State {
+    let state = DirProperties {
         mode: stat.st_mode,
         owner: (stat.st_uid, stat.st_gid),
         links: stat.st_nlink as u64,

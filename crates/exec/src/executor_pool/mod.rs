@@ -22,7 +22,7 @@ use crate::executor::Executor;
 use crate::handler::{HandlerExecutor, Handlers};
 use crate::host::Host;
 use crate::journal::Journal;
-use crate::live::{self, Look};
+use crate::live::{self, LivePiece};
 use crate::lock::lock;
 use crate::report_thread::ReportThread;
 use crate::result_buffer::Sink;
@@ -259,7 +259,7 @@ impl Exec {
         which: LiveStream,
         offset: u64,
         max: usize,
-    ) -> Option<io::Result<Look>> {
+    ) -> Option<io::Result<LivePiece>> {
         let find = || self.shared.slots.iter().find_map(|s| s.live(job, index, attempt, which));
         let live = find()?;
         let bytes =
@@ -276,7 +276,7 @@ impl Exec {
         which: LiveStream,
         offset: u64,
         max: usize,
-    ) -> Option<(u64, Look)> {
+    ) -> Option<(u64, LivePiece)> {
         let read = |slot: &Arc<Slot>| lock(&slot.stopped_output).read(task, which, offset, max);
         self.shared.slots.iter().filter_map(read).max_by_key(|(attempt, _)| *attempt)
     }

@@ -92,7 +92,7 @@ pub(super) struct Log<'a> {
 }
 
 /// The size of a log, and whether the file still has exactly one name.
-pub(super) struct Size {
+pub(super) struct LogSize {
     pub(super) written: Written,
     pub(super) intact: bool,
 }
@@ -113,12 +113,12 @@ impl<'a> Log<'a> {
         self.pipe.as_ref().map_or(self.file.as_fd(), |pipe| pipe.writer.as_fd())
     }
 
-    pub(super) fn size(&self) -> io::Result<Size> {
+    pub(super) fn size(&self) -> io::Result<LogSize> {
         let stat = rustix::fs::fstat(&self.file)?;
         let end = u64::try_from(stat.st_size).unwrap_or(0);
         // A program that truncates its own output writes from the beginning.
         let from = if end < self.from { 0 } else { self.from };
-        Ok(Size { written: Written { from, bytes: end - from }, intact: stat.st_nlink == 1 })
+        Ok(LogSize { written: Written { from, bytes: end - from }, intact: stat.st_nlink == 1 })
     }
 
     fn len(&self) -> u64 {

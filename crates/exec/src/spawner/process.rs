@@ -23,7 +23,7 @@ pub(super) struct Image {
 }
 
 /// What the new process reads from the memory of this one, and where it leaves its error.
-struct Shared {
+struct ChildSetup {
     program: *const c_char,
     argv: Vec<*const c_char>,
     env: Vec<*const c_char>,
@@ -53,7 +53,7 @@ impl Image {
     pub(super) fn start(&self, streams: [BorrowedFd<'_>; 3]) -> io::Result<i32> {
         let list =
             |all: &[CString]| all.iter().map(|s| s.as_ptr()).chain([std::ptr::null()]).collect();
-        let shared = Shared {
+        let shared = ChildSetup {
             program: self.program.as_ptr(),
             argv: list(&self.argv),
             env: list(&self.env),
@@ -81,10 +81,10 @@ impl Image {
 
 /// Runs in the new process, in the memory of its parent: it must not allocate, lock or unwind.
 extern "C" fn child(shared: *mut c_void) -> c_int {
-    // SAFETY: `Image::start` passes a `Shared` whose pointers lead to strings, and to lists that end with a null.
+    // SAFETY: `Image::start` passes a `ChildSetup` whose pointers lead to strings, and to lists that end with a null.
     // All functions here are plain system calls.
     unsafe {
-        let shared = &*shared.cast::<Shared>();
+        let shared = &*shared.cast::<ChildSetup>();
         let mut streams = shared.streams.iter().zip(0..);
         if libc::setpgid(0, 0) == 0 && streams.all(|(fd, to)| libc::dup2(*fd, to) == to) {
             libc::execve(shared.program, shared.argv.as_ptr(), shared.env.as_ptr());

@@ -59,7 +59,7 @@ struct Linger {
     told: bool,
 }
 
-struct Task<'a> {
+struct Supervised<'a> {
     run: &'a Run,
     link: &'a mut Link,
     main: Pid,
@@ -116,7 +116,7 @@ pub(super) fn run(
     };
     recorder.write(pid, (before, since_boot()));
     let Some(main) = Pid::from_raw(pid) else { return fault("no process id".to_owned()) };
-    let mut task = Task {
+    let mut task = Supervised {
         run,
         link,
         main,
@@ -158,7 +158,7 @@ pub(super) fn run(
     task.done().map(Next::Go)
 }
 
-impl Task<'_> {
+impl Supervised<'_> {
     /// Waits until no process is left. Returns false if one cannot be killed.
     fn supervise(&mut self) -> io::Result<bool> {
         loop {

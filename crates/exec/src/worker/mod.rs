@@ -64,7 +64,7 @@ impl Executor for WorkerExecutor {
 
 /// Properties that two jobs must have in common to share a worker.
 #[derive(PartialEq, Eq)]
-struct Key {
+struct WorkerKind {
     argv: Vec<String>,
     env: Vec<(String, Template)>,
     launch: Launch,
@@ -73,7 +73,7 @@ struct Key {
     files: Vec<(String, BlobId)>,
 }
 
-impl Key {
+impl WorkerKind {
     fn of(group: &Group, argv: &[String], gpus: &[u16]) -> Self {
         let own = group.inputs.iter().filter(|f| !f.path.starts_with(CALL));
         Self {
@@ -192,7 +192,7 @@ impl WorkerRunner {
     /// Makes sure that a worker can take the task: the running one if it is suitable, otherwise a
     /// new one.
     fn ready(&mut self, attempt: &Attempt<'_>, argv: &[String]) -> Result<(), Stop> {
-        let key = Key::of(attempt.task.group, argv, attempt.gpus);
+        let key = WorkerKind::of(attempt.task.group, argv, attempt.gpus);
         if let Some(worker) = &mut self.worker
             && worker.key == key
             && !worker.has_grown(self.info.config.worker_growth)

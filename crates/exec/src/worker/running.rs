@@ -11,7 +11,7 @@ use super::frames::{Answer, VERSION};
 use super::meter::{Meter, PACE};
 use super::next::{self, Next};
 use super::process::{Event, Process};
-use super::{CALL, Key, put};
+use super::{CALL, WorkerKind, put};
 use crate::executor::{Attempt, Fault, SlotInfo};
 use crate::executor_pool::clip;
 use crate::spawner::proto::{FromSpawner, Status};
@@ -25,7 +25,7 @@ const LONGEST: Duration = Duration::from_secs(1);
 const CALLS: usize = 8;
 
 pub(super) struct Worker {
-    pub key: Key,
+    pub key: WorkerKind,
     pub process: Process,
     greeted: bool,
     /// Directories with files below `call/`, the newest one last.
@@ -54,7 +54,7 @@ pub(super) enum Reply {
 }
 
 impl Worker {
-    pub(super) fn new(key: Key, process: Process) -> Self {
+    pub(super) fn new(key: WorkerKind, process: Process) -> Self {
         Self {
             key,
             process,

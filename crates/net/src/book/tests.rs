@@ -29,12 +29,12 @@ fn learned_nodes_are_dialled_once_and_the_smaller_id_goes_first() {
     let large = others[7];
     let t = Instant::now();
     let mut a = book(small);
-    assert!(a.learn(large, &[addr(1)], Source::Lan, t));
+    assert!(a.learn(large, &[addr(1)], LearntBy::Lan, t));
     assert_eq!(a.due(t), vec![(Target::Peer(large), vec![addr(1)])]);
     assert!(a.due(t + second(100)).is_empty(), "it is being dialled");
 
     let mut b = book(large);
-    b.learn(small, &[addr(1)], Source::Lan, t);
+    b.learn(small, &[addr(1)], LearntBy::Lan, t);
     assert!(b.due(t).is_empty());
     assert_eq!(b.deadline(), Some(t + HEAD_START));
     assert_eq!(b.due(t + HEAD_START).len(), 1);
@@ -45,7 +45,7 @@ fn back_off_doubles_to_a_minute_and_ends_with_a_new_address() {
     let (own, others) = ids();
     let mut now = Instant::now();
     let mut book = book(own);
-    book.learn(others[0], &[addr(1)], Source::Member, now);
+    book.learn(others[0], &[addr(1)], LearntBy::Member, now);
     let target = Target::Peer(others[0]);
     for round in 0..12u32 {
         assert_eq!(book.due(now).len(), 1, "round {round}");
@@ -57,7 +57,7 @@ fn back_off_doubles_to_a_minute_and_ends_with_a_new_address() {
     }
     book.due(now);
     book.failed(&target, Failure::Unreachable, now);
-    assert!(book.learn(others[0], &[addr(2)], Source::Lan, now));
+    assert!(book.learn(others[0], &[addr(2)], LearntBy::Lan, now));
     assert_eq!(book.due(now), vec![(target, vec![addr(1), addr(2)])]);
 }
 
@@ -66,13 +66,13 @@ fn who_was_refused_is_left_alone_for_long() {
     let (own, others) = ids();
     let now = Instant::now();
     let mut book = book(own);
-    book.learn(others[0], &[addr(1)], Source::Lan, now);
+    book.learn(others[0], &[addr(1)], LearntBy::Lan, now);
     book.due(now);
     book.failed(&Target::Peer(others[0]), Failure::Refused, now);
     assert!(book.deadline().unwrap() - now >= REFUSED_MIN / 2);
     // Neither a new address nor another member's word changes that.
-    book.learn(others[0], &[addr(2)], Source::Lan, now);
-    book.learn(others[0], &[addr(2)], Source::Member, now);
+    book.learn(others[0], &[addr(2)], LearntBy::Lan, now);
+    book.learn(others[0], &[addr(2)], LearntBy::Member, now);
     assert!(book.deadline().unwrap() - now >= REFUSED_MIN / 2);
 }
 
@@ -114,12 +114,12 @@ fn dials_nodes_and_seeds_are_bounded() {
     let now = Instant::now();
     let mut book = book(own);
     for (i, other) in others.iter().enumerate() {
-        book.learn(*other, &[addr(i as u16)], Source::Member, now);
+        book.learn(*other, &[addr(i as u16)], LearntBy::Member, now);
     }
     assert_eq!(book.due(now).len(), 4);
     assert_eq!(book.deadline(), None, "the limit of dials is reached");
     // A full book forgets only nodes that are neither connected nor being dialled.
-    assert!(book.learn(peer(100), &[addr(1)], Source::Lan, now));
+    assert!(book.learn(peer(100), &[addr(1)], LearntBy::Lan, now));
     assert_eq!(book.entries.len(), 8);
     for n in 0..300 {
         book.seed(addr(n), now);
@@ -127,7 +127,7 @@ fn dials_nodes_and_seeds_are_bounded() {
     assert_eq!(book.seeds.len(), MAX_SEEDS);
     // Addresses of one node.
     let many: Vec<Multiaddr> = (0..100).map(addr).collect();
-    book.learn(others[0], &many, Source::Own, now);
+    book.learn(others[0], &many, LearntBy::Own, now);
     assert_eq!(book.addresses(&others[0]).len(), limits::MAX_ADDRS);
 }
 
@@ -139,7 +139,7 @@ fn a_full_mesh_dials_nobody_but_seeds() {
     for other in others.iter().take(6) {
         book.connected(*other, Some(&addr(1)), now);
     }
-    book.learn(others[7], &[addr(9)], Source::Member, now);
+    book.learn(others[7], &[addr(9)], LearntBy::Member, now);
     assert!(book.due(now + second(1)).is_empty());
     assert_eq!(book.deadline(), None);
     book.seed(addr(5), now);
@@ -151,7 +151,7 @@ fn this_node_is_never_dialled_twice() {
     let (own, _) = ids();
     let now = Instant::now();
     let mut book = book(own);
-    assert!(!book.learn(own, &[addr(1)], Source::Member, now));
+    assert!(!book.learn(own, &[addr(1)], LearntBy::Member, now));
     book.seed(addr(1), now);
     book.due(now);
     book.failed(&Target::Seed(addr(1)), Failure::Self_, now);

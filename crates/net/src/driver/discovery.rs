@@ -12,7 +12,7 @@ use tokio::net::lookup_host;
 
 use super::{Driver, Inbound};
 use crate::address::{self, Address};
-use crate::book::{Failure, Source, Target};
+use crate::book::{Failure, LearntBy, Target};
 use crate::exchange;
 use crate::given;
 use crate::handle::NetEvent;
@@ -37,7 +37,7 @@ impl Driver {
         let Some(peer) = address::peer_id(&node) else { return };
         let addrs: Vec<Multiaddr> = addrs.into_iter().map(|a| a.addr).collect();
         self.book_changed = true;
-        self.book.learn(peer, &addrs, Source::Own, now);
+        self.book.learn(peer, &addrs, LearntBy::Own, now);
     }
 
     /// Does what is due about other nodes: mDNS, dials and exchanges.
@@ -185,7 +185,7 @@ impl Driver {
     }
 
     /// Adds addresses of a node, and passes new ones on.
-    pub fn learn(&mut self, peer: PeerId, addrs: &[Multiaddr], source: Source, now: Instant) {
+    pub fn learn(&mut self, peer: PeerId, addrs: &[Multiaddr], source: LearntBy, now: Instant) {
         if !self.book.learn(peer, addrs, source, now) {
             return;
         }
@@ -223,7 +223,7 @@ impl Driver {
 
     pub fn on_known(&mut self, from: PeerId, known: &Known, now: Instant) {
         for (peer, addrs) in exchange::read(known, from, self.over_loopback(&from)) {
-            let source = if peer == from { Source::Own } else { Source::Member };
+            let source = if peer == from { LearntBy::Own } else { LearntBy::Member };
             self.learn(peer, &addrs, source, now);
         }
     }

@@ -14,7 +14,7 @@ use libp2p::{PeerId, identify, kad, mdns, ping};
 use super::Driver;
 use crate::address;
 use crate::behaviour::BehaviourEvent;
-use crate::book::Source;
+use crate::book::LearntBy;
 use crate::frame;
 use crate::handle::NetEvent;
 
@@ -36,7 +36,7 @@ impl Driver {
             BehaviourEvent::Mdns(mdns::Event::Discovered(found)) => {
                 for (peer, addr) in found {
                     if let Ok(found) = address::split(addr) {
-                        self.learn(peer, &[found.addr], Source::Lan, now);
+                        self.learn(peer, &[found.addr], LearntBy::Lan, now);
                     }
                 }
             }
@@ -50,7 +50,7 @@ impl Driver {
                     .map(|a| a.addr);
                 let addrs =
                     addrs.filter(|a| address::may_be_told(a, loopback)).take(limits::MAX_ADDRS);
-                self.learn(peer_id, &addrs.collect::<Vec<_>>(), Source::Own, now);
+                self.learn(peer_id, &addrs.collect::<Vec<_>>(), LearntBy::Own, now);
             }
             BehaviourEvent::Ping(event) => match event.result {
                 Ok(_) => {
@@ -220,7 +220,7 @@ impl Driver {
             let addrs =
                 addresses.iter().filter_map(|a| address::split(a.clone()).ok()).map(|a| a.addr);
             let addrs: Vec<_> = addrs.take(limits::MAX_ADDRS).collect();
-            self.learn(peer, &addrs, Source::Member, now);
+            self.learn(peer, &addrs, LearntBy::Member, now);
         }
     }
 }

@@ -1,4 +1,4 @@
-//! Collects the output files of winning results: reads them from packs in the ledger and fetches
+//! Collects the output files of winning results: reads them from result batches in the ledger and fetches
 //! missing blobs.
 
 use filch_core::view::Winner;
@@ -6,7 +6,7 @@ use filch_types::ranges::Range;
 use filch_types::result::OutFile;
 use filch_types::{BlobRef, JobId, Manifest, NodeId};
 
-use crate::store::result_batches::Packs;
+use crate::store::result_batches::ResultBatches;
 use crate::transfer::Fetcher;
 use crate::transfer::closure::item_lists;
 
@@ -24,17 +24,21 @@ pub struct Left {
 }
 
 /// Returns the files that these winners left, also if they failed. Blocks.
-pub fn files(packs: &Packs, job: JobId, winners: &[Winner]) -> Result<Vec<Left>, String> {
+pub fn files(
+    result_batches: &ResultBatches,
+    job: JobId,
+    winners: &[Winner],
+) -> Result<Vec<Left>, String> {
     let mut out = Vec::new();
     for w in winners {
-        let pack = packs.get(job, w.pack).map_err(|e| e.to_string())?;
-        let pack = pack.ok_or_else(|| {
+        let result_batch = result_batches.get(job, w.result_batch).map_err(|e| e.to_string())?;
+        let result_batch = result_batch.ok_or_else(|| {
             format!("the results of tasks {} to {} are damaged here", w.tasks.lo, w.tasks.hi - 1)
         })?;
-        for run in pack.of(w) {
+        for run in result_batch.of(w) {
             let (filch_types::Outcome::Success(output) | filch_types::Outcome::Failed(_, output)) =
                 run.outcome;
-            let left = |file| Left { task: run.lo, by: pack.by, file };
+            let left = |file| Left { task: run.lo, by: result_batch.by, file };
             out.extend(output.files.into_iter().map(left));
         }
     }

@@ -40,8 +40,8 @@ pub use trees::Makers;
 
 /// Maximum number of jobs whose files are written at the same time.
 const AT_WORK: u32 = 2;
-/// Maximum number of packs whose files are in memory at the same time.
-const PACKS: usize = 8;
+/// Maximum number of result batches whose files are in memory at the same time.
+const RESULT_BATCHES: usize = 8;
 /// Time between two notes about a job. Before each, everything that was written is synced.
 const PACE: Duration = Duration::from_secs(1);
 /// Prefix of the keys of notes in the ledger; the nonce follows.
@@ -50,12 +50,12 @@ pub const PREFIX: &str = "deliver/";
 /// Deliveries of all jobs that were submitted here with a directory.
 pub struct Deliveries {
     tools: Arc<Tools>,
-    jobs: Mutex<HashMap<JobId, Arc<Job>>>,
+    jobs: Mutex<HashMap<JobId, Arc<JobDelivery>>>,
     at_work: Semaphore,
     stamps: Arc<Stamps>,
 }
 
-struct Job {
+struct JobDelivery {
     makers: Arc<Makers>,
     nonce: Nonce,
     manifest: Arc<Manifest>,
@@ -177,12 +177,12 @@ impl Deliveries {
         progress.look_at(all);
         let (nonce, makers) = (manifest.nonce, self.makers());
         let (progress, noted) = (Mutex::new(progress), Default::default());
-        let job = Arc::new(Job { makers, nonce, manifest, progress, noted });
+        let job = Arc::new(JobDelivery { makers, nonce, manifest, progress, noted });
         self.jobs.lock().insert(id, job);
         self.wake(id);
     }
 
-    fn find(&self, id: JobId) -> Option<Arc<Job>> {
+    fn find(&self, id: JobId) -> Option<Arc<JobDelivery>> {
         self.jobs.lock().get(&id).cloned()
     }
 
@@ -244,7 +244,7 @@ impl Deliveries {
         self.tools.runtime.spawn(async move { me.work(id, job).await });
     }
 
-    async fn work(self: Arc<Self>, id: JobId, job: Arc<Job>) {
+    async fn work(self: Arc<Self>, id: JobId, job: Arc<JobDelivery>) {
         let Ok(_permit) = self.at_work.acquire().await else { return };
         loop {
             let Some(span) = job.progress.lock().next(collect::SPAN) else { break };
@@ -263,7 +263,7 @@ impl Deliveries {
     }
 
     /// Notes what is delivered, but not at once if that was done just now.
-    fn note_soon(self: &Arc<Self>, id: JobId, job: Arc<Job>) {
+    fn note_soon(self: &Arc<Self>, id: JobId, job: Arc<JobDelivery>) {
         // Whoever waits must not keep the node's data directory locked.
         let me = Arc::downgrade(self);
         self.tools.runtime.spawn(async move {
@@ -278,7 +278,7 @@ impl Deliveries {
     }
 
     /// Delivers what is final in the span. The rest is reported later by `finals`.
-    async fn deliver(&self, id: JobId, job: &Arc<Job>, span: Range) -> u64 {
+    async fn deliver(&self, id: JobId, job: &Arc<JobDelivery>, span: Range) -> u64 {
         let (winners, from) = self
             .tools
             .driver
@@ -293,7 +293,7 @@ impl Deliveries {
             .unwrap_or_default();
         let winners = job.progress.lock().undelivered(winners);
         let mut files = 0;
-        for part in winners.chunks(PACKS) {
+        for part in winners.chunks(RESULT_BATCHES) {
             let tasks: Vec<Range> = part.iter().map(|w| w.tasks).collect();
             if declared(&job.manifest, tasks.iter().copied()) > 0 {
                 files += self.deliver_part(id, job, part.to_vec(), &from).await;
@@ -306,12 +306,14 @@ impl Deliveries {
     async fn deliver_part(
         &self,
         id: JobId,
-        job: &Arc<Job>,
+        job: &Arc<JobDelivery>,
         winners: Vec<Winner>,
         from: &[NodeId],
     ) -> u64 {
-        let packs = self.tools.packs.clone();
-        let files = tokio::task::spawn_blocking(move || collect::files(&packs, id, &winners)).await;
+        let result_batches = self.tools.result_batches.clone();
+        let files =
+            tokio::task::spawn_blocking(move || collect::files(&result_batches, id, &winners))
+                .await;
         let written = match files.map_err(|e| e.to_string()).and_then(|f| f) {
             Ok(mut files) => {
                 files.retain(|left| job.manifest.spec.delivers(left.task));
@@ -330,7 +332,7 @@ impl Deliveries {
     }
 
     /// Syncs the directory and then notes what is delivered, unless a note says it already.
-    async fn note(&self, id: JobId, job: &Arc<Job>) {
+    async fn note(&self, id: JobId, job: &Arc<JobDelivery>) {
         let mut noted = job.noted.lock().await;
         let Some(kept) = job.progress.lock().note() else { return };
         *noted = Some(Instant::now());
@@ -399,14 +401,14 @@ pub async fn write_somehow(
 }
 
 /// What a task left, and what it may leave.
-struct Source<'a> {
+struct TaskOutputs<'a> {
     left: &'a Left,
     declared: &'a Declared,
     makers: &'a Makers,
     tools: &'a Tools,
 }
 
-impl Source<'_> {
+impl TaskOutputs<'_> {
     /// Returns the error for what the job does not declare.
     fn undeclared(&self, path: &str) -> DeliverError {
         let Left { task, by, .. } = self.left;
@@ -441,7 +443,7 @@ fn write_all(
         for left in of_task {
             match &declared {
                 Some(Ok(declared)) => {
-                    write(&mut target, &Source { left, declared, makers, tools }, &mut out);
+                    write(&mut target, &TaskOutputs { left, declared, makers, tools }, &mut out);
                 }
                 Some(Err(e)) => out.problems.push((left.file.path.clone(), e.to_string())),
                 None => {}
@@ -452,7 +454,7 @@ fn write_all(
 }
 
 /// Writes one file or directory.
-fn write(target: &mut Target, from: &Source<'_>, out: &mut Outcome) {
+fn write(target: &mut Target, from: &TaskOutputs<'_>, out: &mut Outcome) {
     let file = &from.left.file;
     if file.path.ends_with('/') {
         return trees::write(target, from, out);

@@ -23,20 +23,20 @@ const NOTE_BYTES: usize = 64 * PART;
 pub struct Stamps(Mutex<Table>);
 
 /// Inode of a file, and the time of its last change in nanoseconds: they differ whenever the file does.
-type Key = (u64, i64);
+type StampKey = (u64, i64);
 
 #[derive(Default)]
 struct Table {
     /// Time at which the last job that wants a file as it is has read its inputs, and the last part with
     /// this file.
-    files: HashMap<Key, (u64, u32)>,
+    files: HashMap<StampKey, (u64, u32)>,
     /// Files in the order in which they were written, in parts with numbers that grow.
-    parts: VecDeque<(u32, Vec<(Key, u64)>)>,
+    parts: VecDeque<(u32, Vec<(StampKey, u64)>)>,
     /// Numbers of the parts whose notes are not up to date.
     unsaved: BTreeSet<u32>,
 }
 
-fn key(stat: &Stat) -> Key {
+fn key(stat: &Stat) -> StampKey {
     let seconds = stat.st_ctime.saturating_mul(1_000_000_000);
     (stat.st_ino, seconds.saturating_add(stat.st_ctime_nsec as i64))
 }
@@ -47,7 +47,7 @@ impl Stamps {
         let mut table = Table::default();
         for (name, note) in notes {
             let number = name.strip_prefix(PREFIX).and_then(|n| u32::from_str_radix(n, 16).ok());
-            let files = codec::decode::<Vec<(Key, u64)>>(note, NOTE_BYTES);
+            let files = codec::decode::<Vec<(StampKey, u64)>>(note, NOTE_BYTES);
             let (Some(number), Ok(files)) = (number, files) else { continue };
             table.files.extend(files.iter().map(|(key, read_ms)| (*key, (*read_ms, number))));
             table.parts.push_back((number, files));
@@ -79,7 +79,7 @@ impl Stamps {
 }
 
 impl Table {
-    fn add(&mut self, key: Key, read_ms: u64) {
+    fn add(&mut self, key: StampKey, read_ms: u64) {
         let before = self.files.get(&key).map(|(read_ms, _)| *read_ms);
         if before.is_some_and(|before| before >= read_ms) {
             return;

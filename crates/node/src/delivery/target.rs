@@ -122,7 +122,7 @@ impl Target {
         })
     }
 
-    /// Writes one file of a packed directory. Calls `may` when the content is known, and whether this job
+    /// Writes one file of an archived directory. Calls `may` when the content is known, and whether this job
     /// has written other content there.
     pub fn write_from(
         &mut self,

@@ -12,7 +12,7 @@ use parking_lot::Mutex;
 use super::collect::Left;
 use super::stamps::Stamps;
 use super::target::{DeliverError, Target, Written};
-use super::{Outcome, Source};
+use super::{Outcome, TaskOutputs};
 
 /// Maximum number of files that are remembered. Further ones are not checked: the last one that is
 /// written stays.
@@ -72,8 +72,8 @@ impl Makers {
 }
 
 /// Unpacks a directory that this task made. Blocks.
-pub(super) fn write(target: &mut Target, from: &Source<'_>, out: &mut Outcome) {
-    let Source { left: Left { task, file, .. }, declared, makers, tools } = from;
+pub(super) fn write(target: &mut Target, from: &TaskOutputs<'_>, out: &mut Outcome) {
+    let TaskOutputs { left: Left { task, file, .. }, declared, makers, tools } = from;
     let problem = |why: String| (file.path.clone(), why);
     let packed: Box<dyn Read + '_> = match &file.content {
         Content::Inline(bytes) => Box::new(Cursor::new(bytes)),

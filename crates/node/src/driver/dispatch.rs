@@ -81,10 +81,10 @@ impl Dispatch {
             Event::Rejected(who, why) if self.complaints.may() => {
                 tracing::warn!(peer = ?who, why, "dropped an invalid message of a peer");
             }
-            Event::ResultsLost { job, packs } => {
+            Event::ResultsLost { job, result_batches } => {
                 tracing::warn!(
                     ?job,
-                    packs,
+                    result_batches,
                     "no node has a good copy of damaged results; their tasks run again"
                 );
             }

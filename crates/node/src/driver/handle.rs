@@ -6,7 +6,7 @@ use filch_core::io::Reply;
 use filch_core::{ClientId, Input, Node};
 use tokio::sync::{mpsc, oneshot};
 
-use super::inbox::{Full, Inbox, Work};
+use super::inbox::{DriverWork, Full, Inbox};
 
 /// Reason why the core could not be asked.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
@@ -53,7 +53,7 @@ impl DriverHandle {
         let read = Box::new(move |node: &Node| {
             let _ = tx.send(f(node));
         });
-        self.inbox.push_client(Work::Read(read))?;
+        self.inbox.push_client(DriverWork::Read(read))?;
         rx.await.map_err(|_| DriverError::Gone)
     }
     /// Hands in a call of a client. The core sends at most two replies: `Submitted`, then the last
@@ -68,7 +68,7 @@ impl DriverHandle {
             let _ = id_tx.send(id);
             make(id)
         });
-        self.inbox.push_client(Work::Call(make, tx))?;
+        self.inbox.push_client(DriverWork::Call(make, tx))?;
         let id = id_rx.await.map_err(|_| DriverError::Gone)?;
         Ok(Call { id, replies, inbox: self.inbox.clone(), over: false })
     }

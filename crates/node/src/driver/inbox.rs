@@ -28,7 +28,7 @@ pub type ReadFn = Box<dyn FnOnce(&Node) + Send>;
 pub type CallFn = Box<dyn FnOnce(ClientId) -> Input + Send>;
 
 /// Entry of the inbox.
-pub enum Work {
+pub enum DriverWork {
     /// An input of the core.
     Input(Input),
     /// An input of the core that comes from a peer, with its size in bytes.
@@ -49,8 +49,8 @@ pub enum Work {
 pub struct Full;
 
 #[derive(Default)]
-struct Queue {
-    work: VecDeque<Work>,
+struct InputQueue {
+    work: VecDeque<DriverWork>,
     net: usize,
     net_bytes: usize,
     clients: usize,
@@ -63,13 +63,13 @@ struct Queue {
 /// Queue of everything that the driver has to do.
 #[derive(Default)]
 pub struct Inbox {
-    queue: Mutex<Queue>,
+    queue: Mutex<InputQueue>,
     wake: Condvar,
     room: tokio::sync::Notify,
 }
 
 impl Inbox {
-    fn put(&self, mut q: MutexGuard<'_, Queue>, work: Work) {
+    fn put(&self, mut q: MutexGuard<'_, InputQueue>, work: DriverWork) {
         q.work.push_back(work);
         let asleep = std::mem::replace(&mut q.asleep, false);
         drop(q);
@@ -79,7 +79,7 @@ impl Inbox {
     }
     /// Adds an input from disk, executor or blobs, or about a connection.
     pub fn push(&self, input: Input) {
-        self.put(self.queue.lock(), Work::Input(input));
+        self.put(self.queue.lock(), DriverWork::Input(input));
     }
     /// Adds an input from a peer. Returns it if there is no room.
     pub fn try_push_net(&self, input: Input) -> Option<Input> {
@@ -94,7 +94,7 @@ impl Inbox {
         }
         q.net += 1;
         q.net_bytes += bytes;
-        self.put(q, Work::Net(input, bytes));
+        self.put(q, DriverWork::Net(input, bytes));
         None
     }
     /// Adds an input from a peer; waits for room. Only one caller at a time.
@@ -109,7 +109,7 @@ impl Inbox {
         }
     }
     /// Adds work of a client.
-    pub fn push_client(&self, work: Work) -> Result<(), Full> {
+    pub fn push_client(&self, work: DriverWork) -> Result<(), Full> {
         let mut q = self.queue.lock();
         if q.clients >= CLIENT_ENTRIES || q.closed {
             return Err(Full);
@@ -122,11 +122,11 @@ impl Inbox {
     pub fn stop(&self) {
         let mut q = self.queue.lock();
         q.closed = true;
-        self.put(q, Work::Stop);
+        self.put(q, DriverWork::Stop);
     }
     /// Moves up to `max` entries to `into`. Sleeps until there is one, for at most `patience`
     /// (without limit if `None`).
-    pub fn take(&self, into: &mut Vec<Work>, max: usize, patience: Option<Duration>) {
+    pub fn take(&self, into: &mut Vec<DriverWork>, max: usize, patience: Option<Duration>) {
         let mut q = self.queue.lock();
         if q.work.is_empty() {
             q.asleep = true;
@@ -137,15 +137,15 @@ impl Inbox {
             q.asleep = false;
         }
         let n = q.work.len().min(max);
-        let Queue { work, net, net_bytes, clients, .. } = &mut *q;
+        let InputQueue { work, net, net_bytes, clients, .. } = &mut *q;
         for work in work.drain(..n) {
             match &work {
-                Work::Net(_, bytes) => {
+                DriverWork::Net(_, bytes) => {
                     *net -= 1;
                     *net_bytes -= bytes;
                 }
-                Work::Read(_) | Work::Call(..) => *clients -= 1,
-                Work::Input(_) | Work::Hangup(_) | Work::Stop => {}
+                DriverWork::Read(_) | DriverWork::Call(..) => *clients -= 1,
+                DriverWork::Input(_) | DriverWork::Hangup(_) | DriverWork::Stop => {}
             }
             into.push(work);
         }
@@ -171,7 +171,7 @@ impl Inbox {
     }
     /// Reports that a client does not wait for replies any more.
     pub fn hangup(&self, client: ClientId) {
-        self.put(self.queue.lock(), Work::Hangup(client));
+        self.put(self.queue.lock(), DriverWork::Hangup(client));
     }
 }
 
@@ -210,7 +210,7 @@ mod tests {
         }
         assert!((32..=64).contains(&taken), "{taken}");
         inbox.push(Input::ClosureHeld(JobId::default()));
-        assert!(inbox.push_client(Work::Read(Box::new(|_| ()))).is_ok());
+        assert!(inbox.push_client(DriverWork::Read(Box::new(|_| ()))).is_ok());
         let pump = tokio::spawn({
             let inbox = inbox.clone();
             async move { inbox.push_net(facts(1024 * 1024)).await }
@@ -236,7 +236,7 @@ mod tests {
         let order: Vec<u8> = out
             .iter()
             .filter_map(|w| {
-                if let Work::Input(Input::ClosureHeld(j)) = w { Some(j.0[0]) } else { None }
+                if let DriverWork::Input(Input::ClosureHeld(j)) = w { Some(j.0[0]) } else { None }
             })
             .collect();
         assert_eq!(order, [0, 1, 2, 3, 4]);
@@ -246,6 +246,6 @@ mod tests {
     fn a_stopped_inbox_refuses_clients() {
         let inbox = Inbox::default();
         inbox.stop();
-        assert_eq!(inbox.push_client(Work::Read(Box::new(|_| ()))), Err(Full));
+        assert_eq!(inbox.push_client(DriverWork::Read(Box::new(|_| ()))), Err(Full));
     }
 }

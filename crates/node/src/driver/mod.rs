@@ -19,7 +19,7 @@ use tokio::sync::mpsc::UnboundedSender;
 
 use crate::clock::Clock;
 pub use handle::{Call, DriverError, DriverHandle};
-pub use inbox::{Full, Inbox, Work};
+pub use inbox::{DriverWork, Full, Inbox};
 
 /// Maximum number of inputs between two looks at the deadlines.
 const BATCH: usize = 256;
@@ -63,22 +63,22 @@ impl<O: Outlet> Driver<O> {
             self.inbox.take(&mut batch, BATCH, self.patience());
             for work in batch.drain(..) {
                 match work {
-                    Work::Input(input) | Work::Net(input, _) => {
+                    DriverWork::Input(input) | DriverWork::Net(input, _) => {
                         self.node.handle_input(self.clock.now(), input);
                         self.drain();
                     }
-                    Work::Read(read) => read(&self.node),
-                    Work::Call(make, replies) => {
+                    DriverWork::Read(read) => read(&self.node),
+                    DriverWork::Call(make, replies) => {
                         self.next_client += 1;
                         let id = ClientId(self.next_client);
                         self.clients.insert(id, replies);
                         self.node.handle_input(self.clock.now(), make(id));
                         self.drain();
                     }
-                    Work::Hangup(id) => {
+                    DriverWork::Hangup(id) => {
                         self.clients.remove(&id);
                     }
-                    Work::Stop => return self.refuse_clients(),
+                    DriverWork::Stop => return self.refuse_clients(),
                 }
             }
         }

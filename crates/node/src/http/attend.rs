@@ -24,7 +24,7 @@ pub struct Attending(Mutex<HashMap<String, u32>>);
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct Options {
+pub struct AttendQuery {
     account: String,
 }
 
@@ -67,7 +67,7 @@ impl Attending {
 
 pub async fn attend(
     State(app): State<SharedApp>,
-    Query(Options { account }): Query<Options>,
+    Query(AttendQuery { account }): Query<AttendQuery>,
     body: Body,
 ) -> Json<()> {
     *app.attending.0.lock().entry(account.clone()).or_default() += 1;

@@ -20,14 +20,14 @@ use crate::events::{Happening, job_of};
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct Options {
+pub struct EventsQuery {
     job: Option<String>,
 }
 
 /// `GET /v1/events`.
 pub async fn events(
     State(app): State<SharedApp>,
-    Query(options): Query<Options>,
+    Query(options): Query<EventsQuery>,
 ) -> Result<Response, Fail> {
     let only = match options.job {
         Some(text) => Some(input::job(&app, &text).await?.job),
@@ -120,7 +120,7 @@ async fn kind(app: &App, event: Core) -> Option<EventKind> {
         Core::Bounced { tasks, why, .. } => {
             EventKind::Bounced { task: tasks.lo, tasks: tasks.len(), why }
         }
-        Core::ResultsLost { packs, .. } => EventKind::ResultsLost { packs },
+        Core::ResultsLost { result_batches, .. } => EventKind::ResultsLost { result_batches },
         Core::Rejected(who, why) => EventKind::NodeRefused { who: who.to_string(), why },
     })
 }

@@ -25,8 +25,8 @@ use crate::events::Happening;
 
 /// Time between two lines.
 const PACE: Duration = Duration::from_millis(100);
-/// Maximum number of packs whose files are in memory at the same time.
-const PACKS: usize = 8;
+/// Maximum number of result batches whose files are in memory at the same time.
+const RESULT_BATCHES: usize = 8;
 
 pub async fn fetch(
     State(app): State<SharedApp>,
@@ -167,19 +167,19 @@ async fn write(
     Ok(done)
 }
 
-/// Returns the files that the tasks of a job have left so far, a few packs at a time.
+/// Returns the files that the tasks of a job have left so far, a few result batches at a time.
 fn results(app: &App, job: JobId, total: u32) -> impl Stream<Item = Result<Vec<Left>, Fail>> {
     let winners = move |span| async move {
         let winners = app.driver.read(move |n| n.winners(job, span, usize::MAX)).await?;
         let parts: Vec<_> =
-            winners.chunks(PACKS).map(|part| Ok::<_, Fail>(part.to_vec())).collect();
+            winners.chunks(RESULT_BATCHES).map(|part| Ok::<_, Fail>(part.to_vec())).collect();
         Ok::<_, Fail>(stream::iter(parts))
     };
     let parts =
         stream::iter(collect::spans(vec![Range::new(0, total)])).then(winners).try_flatten();
     parts.and_then(move |part| async move {
-        let packs = app.packs.clone();
-        let read = tokio::task::spawn_blocking(move || collect::files(&packs, job, &part));
+        let result_batches = app.result_batches.clone();
+        let read = tokio::task::spawn_blocking(move || collect::files(&result_batches, job, &part));
         Ok(read.await.map_err(internal)?.map_err(internal)?)
     })
 }

@@ -337,7 +337,7 @@ fn full_or(e: &std::io::Error) -> Problem {
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct Options {
+pub struct BlobQuery {
     job: Option<String>,
 }
 
@@ -345,7 +345,7 @@ pub struct Options {
 pub async fn get_blob(
     State(app): State<SharedApp>,
     Path(id): Path<String>,
-    Query(options): Query<Options>,
+    Query(options): Query<BlobQuery>,
 ) -> Result<Response, Fail> {
     Ok(body(&app, here(&app, &id, options).await?))
 }
@@ -354,7 +354,7 @@ pub async fn get_blob(
 pub async fn blob_file(
     State(app): State<SharedApp>,
     Path(id): Path<String>,
-    Query(options): Query<Options>,
+    Query(options): Query<BlobQuery>,
 ) -> Result<Json<BlobFile>, Fail> {
     let BlobRef { id: blob, len } = here(&app, &id, options).await?;
     let store = app.store.clone();
@@ -369,7 +369,7 @@ pub async fn blob_file(
 }
 
 /// Returns the blob that a request names, once the blob is on this node.
-async fn here(app: &SharedApp, id: &str, options: Options) -> Result<BlobRef, Fail> {
+async fn here(app: &SharedApp, id: &str, options: BlobQuery) -> Result<BlobRef, Fail> {
     let blob: BlobId =
         id.parse().map_err(|e| fail(Code::BadId, format_args!("`{id}` is no blob id: {e}")))?;
     let missing = || fail(Code::NoSuchBlob, blob);
@@ -414,11 +414,15 @@ async fn length(
     let all = filch_types::ranges::Range::new(0, total);
     for span in crate::delivery::collect::spans(vec![all]) {
         let winners = app.driver.read(move |n| n.winners(job, span, usize::MAX)).await?;
-        let packs = app.packs.clone();
+        let result_batches = app.result_batches.clone();
         let found = tokio::task::spawn_blocking(move || {
             for w in winners {
-                let Some(pack) = packs.get(job, w.pack).map_err(internal)? else { continue };
-                let mut blobs = pack.runs.iter().flat_map(|r| r.outcome.output().blobs());
+                let Some(result_batch) =
+                    result_batches.get(job, w.result_batch).map_err(internal)?
+                else {
+                    continue;
+                };
+                let mut blobs = result_batch.runs.iter().flat_map(|r| r.outcome.output().blobs());
                 if let Some(found) = blobs.find(|b| b.id == blob) {
                     return Ok(Some(found.len));
                 }

@@ -24,7 +24,7 @@ use super::{App, SharedApp, input, trouble};
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct Options {
+pub struct JobsQuery {
     limit: Option<u32>,
     state: Option<JobState>,
     /// True if the calls of programs are wanted one by one.
@@ -86,7 +86,7 @@ pub fn summary(app: &App, view: &JobView, owner: NodeRef) -> JobSummary {
 /// `GET /v1/jobs`: jobs of the whole cluster.
 pub async fn list(
     State(app): State<SharedApp>,
-    Query(options): Query<Options>,
+    Query(options): Query<JobsQuery>,
 ) -> Result<Json<JobList>, Fail> {
     let limit = options.limit.unwrap_or(1000).min(10_000) as usize;
     let (by_program, data) = (!options.calls, options.data);

@@ -21,7 +21,7 @@ use tokio_stream::wrappers::ReceiverStream;
 use super::input::Query;
 use super::problem::{Fail, fail, internal};
 use super::{SharedApp, files, input, tallies};
-use crate::tasks::live_output::Place;
+use crate::tasks::live_output::QuestionStream;
 
 /// Time between two requests for the output of a running attempt.
 const LOOK: Duration = Duration::from_millis(200);
@@ -34,7 +34,7 @@ const RESULT: Duration = Duration::from_secs(10);
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct Options {
+pub struct LogsQuery {
     stream: Option<Which>,
     #[serde(default)]
     follow: bool,
@@ -48,7 +48,7 @@ enum Which {
 }
 
 /// Output stream of a task that a client asked for.
-struct Wanted {
+struct WantedLog {
     view: JobView,
     manifest: Arc<Manifest>,
     task: u32,
@@ -58,12 +58,12 @@ struct Wanted {
 pub async fn logs(
     State(app): State<SharedApp>,
     Path((id, task)): Path<(String, u32)>,
-    Query(options): Query<Options>,
+    Query(options): Query<LogsQuery>,
 ) -> Result<Response, Fail> {
     let (view, manifest) = input::job_with_task(&app, &id, task).await?;
     let stderr = options.stream == Some(Which::Stderr);
     let (job, steward) = (view.job, view.steward);
-    let wanted = Wanted { view, manifest, task, stderr };
+    let wanted = WantedLog { view, manifest, task, stderr };
     if let Some((attempt, kept)) = wanted.kept(&app).await? {
         return wanted.whole(&app, attempt, kept).await;
     }
@@ -112,7 +112,7 @@ pub async fn logs(
     }
 }
 
-impl Wanted {
+impl WantedLog {
     /// Returns the number of the winning attempt and its output, if the task has a result.
     async fn kept(&self, app: &SharedApp) -> Result<Option<(u64, Content)>, Fail> {
         let (job, stderr) = (self.view.job, self.stderr);
@@ -121,10 +121,10 @@ impl Wanted {
         let read = app.driver.read(move |n| tallies::shown(n, job, &m, n.winners(job, one, 1)));
         let (mut winners, tallies) = read.await?;
         let Some(w) = winners.pop() else { return Ok(None) };
-        let packs = app.packs.clone();
+        let result_batches = app.result_batches.clone();
         let read = tokio::task::spawn_blocking(move || {
-            let pack = packs.get(job, w.pack)?;
-            let mut run = pack.and_then(|p| p.of(&w).next());
+            let result_batch = result_batches.get(job, w.result_batch)?;
+            let mut run = result_batch.and_then(|p| p.of(&w).next());
             run.iter_mut().for_each(|run| tallies::put(run, &w, &tallies));
             Ok::<_, filch_ledger::LedgerError>(run)
         });
@@ -139,7 +139,7 @@ impl Wanted {
     async fn whole(&self, app: &SharedApp, attempt: u64, kept: Content) -> Result<Response, Fail> {
         let of = [(routes::RESULT, attempt.to_string())];
         if let Content::Blob(blob) = kept
-            && blob.len > filch_blobs::PACKED_MAX
+            && blob.len > filch_blobs::SMALL_MAX
         {
             self.fetch(app, blob).await?;
             return Ok((of, files::body(app, blob)).into_response());
@@ -210,8 +210,8 @@ type To = mpsc::Sender<Result<Bytes, std::io::Error>>;
 
 /// Attempt whose output is sent to a client while it runs.
 struct Follow {
-    wanted: Wanted,
-    place: Place,
+    wanted: WantedLog,
+    place: QuestionStream,
     look: Look,
     /// Number of bytes after which the answer ends; `None` to go on until the attempt ends.
     until: Option<u64>,
@@ -220,11 +220,11 @@ struct Follow {
 }
 
 /// State of an attempt whose node does not send its output any more.
-enum Next {
+enum AttemptState {
     /// The attempt ended. This is all of its output.
     Ended(Content),
     /// The attempt still runs. Its node stops sending to a slow reader, which then asks again.
-    Runs(Place, Seen),
+    Runs(QuestionStream, Seen),
     /// The rest of the output cannot be had: the task is tried again, another attempt won, or the
     /// result takes too long.
     Lost,
@@ -257,18 +257,18 @@ impl Follow {
                 }
                 Seen::Output { .. } => return,
                 Seen::At(_) | Seen::Not | Seen::Files { .. } => match self.next(app).await {
-                    Next::Ended(all) => {
+                    AttemptState::Ended(all) => {
                         let rest = self.wanted.rest(app, all, self.look.from, to).await;
                         if rest.is_err() {
                             let _ = to.send(Err(unseen())).await;
                         }
                         return;
                     }
-                    Next::Runs(place, again) => {
+                    AttemptState::Runs(place, again) => {
                         (self.place, seen) = (place, again);
                         continue;
                     }
-                    Next::Lost => {
+                    AttemptState::Lost => {
                         let _ = to.send(Err(unseen())).await;
                         return;
                     }
@@ -290,35 +290,35 @@ impl Follow {
         found.is_err_and(|Fail(problem)| problem.code == Code::JobDeleted)
     }
 
-    async fn next(&mut self, app: &SharedApp) -> Next {
+    async fn next(&mut self, app: &SharedApp) -> AttemptState {
         let limit = Instant::now() + RESULT;
         let any = Look { attempt: None, ..self.look };
         let job = self.look.job;
         while Instant::now() < limit {
             match self.wanted.kept(app).await {
                 Ok(Some((attempt, kept))) if self.look.attempt == Some(attempt) => {
-                    return Next::Ended(kept);
+                    return AttemptState::Ended(kept);
                 }
                 Ok(None) => {}
-                Ok(Some(_)) | Err(_) => return Next::Lost,
+                Ok(Some(_)) | Err(_) => return AttemptState::Lost,
             }
             let standing = app.driver.read(move |n| n.standing(job)).await.ok().flatten();
             if standing.is_some_and(|(_, state)| state == JobState::Cancelled) {
                 // All that the attempt had written was sent.
-                return Next::Ended(Content::Inline(Vec::new()));
+                return AttemptState::Ended(Content::Inline(Vec::new()));
             }
             match app.live.find(any, self.wanted.view.steward).await {
                 Ok((place, seen @ Seen::Output { attempt, .. })) => {
                     return if self.look.attempt == Some(attempt) {
-                        Next::Runs(place, seen)
+                        AttemptState::Runs(place, seen)
                     } else {
-                        Next::Lost
+                        AttemptState::Lost
                     };
                 }
                 _ => tokio::time::sleep(SOON).await,
             }
         }
-        Next::Lost
+        AttemptState::Lost
     }
 }
 

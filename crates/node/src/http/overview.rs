@@ -23,7 +23,7 @@ const PATIENCE: Duration = Duration::from_secs(60);
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct Options {
+pub struct OverviewQuery {
     #[serde(default)]
     follow: bool,
 }
@@ -31,7 +31,7 @@ pub struct Options {
 /// `GET /v1/overview`.
 pub async fn overview(
     State(app): State<SharedApp>,
-    Query(options): Query<Options>,
+    Query(options): Query<OverviewQuery>,
 ) -> Result<Response, Fail> {
     let mut viewer = app.overviews.look(&app);
     if !options.follow {

@@ -10,7 +10,7 @@ use axum::Router;
 use axum::extract::Request;
 use axum::response::IntoResponse;
 use filch_api::Code;
-use filch_net::{Admission, Place, Source};
+use filch_net::{Admission, ConnectionSlot, Remote};
 use hyper::body::Incoming;
 use hyper::server::conn::http1;
 use hyper::service::{Service, service_fn};
@@ -35,23 +35,23 @@ pub(crate) trait Port: Send + 'static {
     type Io: AsyncRead + AsyncWrite + Unpin + Send + 'static;
 
     /// Returns the next connection. Cancel-safe.
-    fn accept(&mut self) -> impl Future<Output = (Self::Io, Source)> + Send;
+    fn accept(&mut self) -> impl Future<Output = (Self::Io, Remote)> + Send;
 }
 
 impl Port for TcpListener {
     type Io = TcpStream;
 
-    async fn accept(&mut self) -> (TcpStream, Source) {
+    async fn accept(&mut self) -> (TcpStream, Remote) {
         // Waits a moment after an error of the system, such as too many open files.
         let (stream, from) = axum::serve::Listener::accept(self).await;
-        (stream, Source::Host(from.ip()))
+        (stream, Remote::Host(from.ip()))
     }
 }
 
 /// Notes that the client behind a request is welcome, so that its connection does not make room for
 /// others.
 pub(crate) fn welcome(request: &Request) {
-    request.extensions().get::<Arc<Place>>().inspect(|place| place.prove());
+    request.extensions().get::<Arc<ConnectionSlot>>().inspect(|place| place.prove());
 }
 
 /// Answers requests until `ending` is cancelled, and ends when all that have begun are answered.
@@ -88,7 +88,7 @@ async fn refuse() -> impl IntoResponse {
 }
 
 /// Answers the requests of one connection.
-async fn answer<I>(io: I, place: Place, router: Router, ending: CancellationToken)
+async fn answer<I>(io: I, place: ConnectionSlot, router: Router, ending: CancellationToken)
 where
     I: AsyncRead + AsyncWrite + Unpin + Send + 'static,
 {

@@ -11,7 +11,7 @@ use std::task::Poll;
 use std::time::{Duration, SystemTime};
 
 use filch_api::paths::{SocketAddress, boot_mark};
-use filch_net::Source;
+use filch_net::Remote;
 use parking_lot::Mutex;
 use rustix::fs::{AtFlags, CWD, Timespec, Timestamps};
 use tokio::net::unix::SocketAddr;
@@ -140,7 +140,7 @@ async fn next(places: &[BoundSocket]) -> io::Result<(UnixStream, SocketAddr)> {
 impl Port for Sockets {
     type Io = UnixStream;
 
-    async fn accept(&mut self) -> (UnixStream, Source) {
+    async fn accept(&mut self) -> (UnixStream, Remote) {
         loop {
             let accepted = tokio::select! {
                 accepted = next(&self.places) => accepted,
@@ -153,7 +153,7 @@ impl Port for Sockets {
                 Ok((connection, _)) => {
                     // A process in another container has no id here.
                     let process = connection.peer_cred().ok().and_then(|peer| peer.pid());
-                    return (connection, Source::Process(process.unwrap_or(0)));
+                    return (connection, Remote::Process(process.unwrap_or(0)));
                 }
                 Err(error) if error.kind() == io::ErrorKind::ConnectionAborted => {}
                 Err(error) => {

@@ -66,7 +66,7 @@ mod tests {
     fn a_tally_is_a_line_on_stdout() {
         let winner = |lo| Winner {
             tasks: Range::new(lo, lo + 1),
-            pack: filch_types::FactId::default(),
+            result_batch: filch_types::FactId::default(),
             attempt: 9,
             success: true,
             is_final: true,

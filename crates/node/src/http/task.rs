@@ -69,19 +69,21 @@ async fn past(
     job: JobId,
     ended: BTreeMap<u64, Option<Winner>>,
 ) -> Result<Vec<AttemptInfo>, Fail> {
-    let packs = app.packs.clone();
+    let result_batches = app.result_batches.clone();
     let read = tokio::task::spawn_blocking(move || {
         let describe = |(attempt, result): (u64, Option<Winner>)| {
             let lost =
                 (attempt, TaskState::Cancelled, "lost with its machine".to_owned(), None, None);
             let Some(w) = result else { return lost };
-            let Ok(Some(pack)) = packs.get(job, w.pack) else { return lost };
-            let run = pack.of(&w).find(|run| run.attempt == attempt);
+            let Ok(Some(result_batch)) = result_batches.get(job, w.result_batch) else {
+                return lost;
+            };
+            let run = result_batch.of(&w).find(|run| run.attempt == attempt);
             let (state, ended) = match run.as_ref().map(|run| &run.outcome) {
                 Some(Outcome::Failed(cause, _)) => (TaskState::Failed, cause.to_string()),
                 _ => (TaskState::Succeeded, "succeeded".to_owned()),
             };
-            (attempt, state, ended, Some(pack.by), run.map(|run| run.used))
+            (attempt, state, ended, Some(result_batch.by), run.map(|run| run.used))
         };
         ended.into_iter().map(describe).collect::<Vec<_>>()
     });

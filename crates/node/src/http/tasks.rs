@@ -28,7 +28,7 @@ const ONE_BY_ONE: u32 = 1000;
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct Options {
+pub struct TasksQuery {
     state: Option<TaskState>,
     from: Option<u32>,
     limit: Option<u32>,
@@ -38,7 +38,7 @@ pub struct Options {
 pub async fn tasks(
     State(app): State<SharedApp>,
     Path(id): Path<String>,
-    Query(options): Query<Options>,
+    Query(options): Query<TasksQuery>,
 ) -> Result<Json<TaskPage>, Fail> {
     let (view, manifest) = input::current_job(&app, &id).await?;
     let limit = options.limit.unwrap_or(ROWS).clamp(1, routes::MAX_PAGE) as usize;
@@ -155,21 +155,23 @@ async fn ended(
     winners: &[Winner],
     tried: &Tried,
 ) -> Result<Vec<TaskRow>, Fail> {
-    let (packs, list) = (app.packs.clone(), winners.to_vec());
+    let (result_batches, list) = (app.result_batches.clone(), winners.to_vec());
     let read = tokio::task::spawn_blocking(move || {
         let mut out = Vec::new();
         for w in list {
-            let Some(pack) = packs.get(job, w.pack).map_err(|e| Fail(internal(e)))? else {
+            let Some(result_batch) =
+                result_batches.get(job, w.result_batch).map_err(|e| Fail(internal(e)))?
+            else {
                 continue;
             };
-            for mut run in pack.of(&w) {
+            for mut run in result_batch.of(&w) {
                 let cause = match &run.outcome {
                     Outcome::Success(_) => None,
                     Outcome::Failed(cause, _) => Some(cause.clone()),
                 };
                 // The rows do not show the output.
                 run.outcome = Outcome::Success(filch_types::TaskOutput::default());
-                out.push((pack.by, run, cause));
+                out.push((result_batch.by, run, cause));
             }
         }
         Ok::<_, Fail>(out)

@@ -58,14 +58,14 @@ pub async fn lost_input(app: &App, view: &JobView) -> Option<String> {
 
 /// Returns the node that had the fault, and its reason.
 async fn said(app: &App, job: JobId, fault: Faulted) -> Option<(NodeId, String)> {
-    let packs = app.packs.clone();
+    let result_batches = app.result_batches.clone();
     let read = tokio::task::spawn_blocking(move || {
-        let pack = packs.get(job, fault.pack).ok()??;
+        let result_batch = result_batches.get(job, fault.result_batch).ok()??;
         let about = |r: &&filch_types::ResultRun| {
             r.attempt == fault.attempt && (r.lo..r.range().hi).contains(&fault.task)
         };
-        match &pack.runs.iter().find(about)?.outcome {
-            Outcome::Failed(Cause::Fault(why), _) => Some((pack.by, why.clone())),
+        match &result_batch.runs.iter().find(about)?.outcome {
+            Outcome::Failed(Cause::Fault(why), _) => Some((result_batch.by, why.clone())),
             _ => None,
         }
     });

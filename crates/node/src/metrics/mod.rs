@@ -22,13 +22,13 @@ struct CoreState {
     counters: Counters,
     peers: Vec<PeerView>,
     queued: u64,
-    jobs: Jobs,
+    jobs: JobGauges,
     tables: Vec<(&'static str, usize)>,
 }
 
 /// Active jobs whose tasks this node hands out, so that the sum over all nodes is the cluster.
 #[derive(Debug, Default, PartialEq, Eq)]
-struct Jobs {
+struct JobGauges {
     running: u64,
     stalled: u64,
     waiting: u64,
@@ -37,7 +37,7 @@ struct Jobs {
     short_of_copies: u64,
 }
 
-impl Jobs {
+impl JobGauges {
     fn of(views: &[JobView], me: NodeId) -> Self {
         let mut jobs = Self::default();
         let (mut waiting, mut running, mut succeeded, mut failed) = (0, 0, 0, 0);
@@ -74,7 +74,7 @@ pub(crate) async fn metrics(app: &App) -> Result<(&'static str, String), DriverE
             counters: n.counters(),
             peers: n.peers(),
             queued: n.queued(),
-            jobs: Jobs::of(&n.jobs(), me),
+            jobs: JobGauges::of(&n.jobs(), me),
             tables: n.table_sizes(),
         })
         .await?;
@@ -122,7 +122,7 @@ fn cluster(text: &mut Text, known: &CoreState) {
     let states = [("alive", alive + 1), ("missing", missing), ("shut_down", shut_down)];
     text.labelled(nodes, "state", states);
     let jobs = ("filch_jobs", "gauge", "Active jobs whose tasks this node hands out");
-    let Jobs { running, stalled, waiting, tasks, short_of_copies } = &known.jobs;
+    let JobGauges { running, stalled, waiting, tasks, short_of_copies } = &known.jobs;
     text.labelled(
         jobs,
         "state",
@@ -179,7 +179,7 @@ fn inside(text: &mut Text, app: &App, known: &CoreState) {
         ("tasks_granted", "Tasks handed out", c.granted),
         ("tasks_reclaimed", "Tasks taken back from lost nodes", c.reclaimed),
         ("steal_requests", "Requests for tasks sent to other nodes", c.steal_requests),
-        ("packs", "Packs of results made", c.packs),
+        ("result_batches", "Result batches made", c.result_batches),
         ("facts", "Facts stored", c.facts),
         ("refused_inputs", "Inputs refused for breaking a rule", c.rejected),
     ] {

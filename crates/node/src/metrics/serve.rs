@@ -50,14 +50,14 @@ pub(crate) async fn metrics(State(app): State<SharedApp>) -> Response {
 
 /// Target in the form that Prometheus expects from `http_sd_configs`.
 #[derive(Debug, Serialize)]
-struct Target {
+struct ScrapeTarget {
     targets: [String; 1],
     labels: BTreeMap<&'static str, String>,
 }
 
-fn target(name: &str, address: SocketAddr) -> Target {
+fn target(name: &str, address: SocketAddr) -> ScrapeTarget {
     let labels = BTreeMap::from([("node", name.to_owned())]);
-    Target { targets: [address.to_string()], labels }
+    ScrapeTarget { targets: [address.to_string()], labels }
 }
 
 /// `GET /sd`: all nodes that serve metrics. Nodes that disappeared stay in the list, so that an

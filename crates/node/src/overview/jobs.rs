@@ -45,7 +45,7 @@ const PATIENCE: Duration = Duration::from_millis(250);
 #[derive(Default)]
 pub struct Jobs {
     /// Result of the last search, from its task.
-    found: Arc<Mutex<Found>>,
+    found: Arc<Mutex<JobSearch>>,
     /// Tells that a search has found other jobs than the one before.
     pub news: Arc<Notify>,
     asked: Option<Instant>,
@@ -64,7 +64,7 @@ struct Causes {
 
 /// Result of a search.
 #[derive(Default, PartialEq)]
-struct Found {
+struct JobSearch {
     /// The active and the newest jobs. Each is there once.
     jobs: Vec<JobSummary>,
     /// True if there are more jobs.
@@ -111,7 +111,7 @@ async fn left_of_steps(
 }
 
 /// Looks for the newest jobs and, however old they are, for the active and the last failed ones.
-async fn find(app: &SharedApp) -> Result<Found, Fail> {
+async fn find(app: &SharedApp) -> Result<JobSearch, Fail> {
     let wanted = |state| Wanted { by_program: true, ..Wanted::list(state, None, 0) };
     let JobList { mut jobs, more, .. } = newest(app, wanted(None), SHOWN).await?;
     let mut more_active = false;
@@ -121,7 +121,7 @@ async fn find(app: &SharedApp) -> Result<Found, Fail> {
         jobs = join(join(jobs, failed.jobs), active.jobs);
         more_active = active.more;
     }
-    Ok(Found { jobs, more, more_active, searching: false })
+    Ok(JobSearch { jobs, more, more_active, searching: false })
 }
 
 /// Joins two lists that can have the same jobs. They are of different moments, and in between a job

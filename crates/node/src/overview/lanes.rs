@@ -91,7 +91,7 @@ impl Lanes {
 
 /// Connections to the other nodes.
 #[derive(Default)]
-pub struct Lines(BTreeMap<NodeId, KnownLanes>);
+pub struct PeerLinks(BTreeMap<NodeId, KnownLanes>);
 
 #[derive(Default)]
 struct KnownLanes {
@@ -102,7 +102,7 @@ struct KnownLanes {
     zero: Option<u64>,
 }
 
-impl Lines {
+impl PeerLinks {
     /// Asks all nodes that live what their slots do.
     pub async fn ask(
         &mut self,

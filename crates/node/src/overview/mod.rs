@@ -17,7 +17,7 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 
 use self::jobs::Jobs;
-use self::lanes::{Lanes, Lines};
+use self::lanes::{Lanes, PeerLinks};
 use crate::clock::Clock;
 use crate::events::Happening;
 use crate::http::{SharedApp, node::members};
@@ -95,7 +95,7 @@ impl Viewer {
 /// Makes pictures until nobody looks.
 async fn draw(app: SharedApp, to: watch::Sender<Picture>) {
     let mut events = app.events.watch();
-    let (mut lines, mut jobs) = (Lines::default(), Jobs::default());
+    let (mut lines, mut jobs) = (PeerLinks::default(), Jobs::default());
     let mut lost: BTreeMap<NodeId, Option<u64>> = BTreeMap::new();
     for number in 1.. {
         let begun = Instant::now();

@@ -27,10 +27,10 @@ pub const KEY: &str = "paused";
 
 /// Reasons why this node takes no tasks.
 #[derive(Clone, Default)]
-pub struct Owner(Arc<Mutex<State>>);
+pub struct Owner(Arc<Mutex<PauseState>>);
 
 #[derive(Default)]
-struct State {
+struct PauseState {
     /// Asked for by hand, until then.
     asked: Option<Option<Instant>>,
     /// Seen by `when_idle`.
@@ -39,7 +39,7 @@ struct State {
     used: Option<Instant>,
 }
 
-impl State {
+impl PauseState {
     fn pause(&self, now: Instant) -> Option<Pause> {
         let asked = self.asked.filter(|until| until.is_none_or(|until| now < until));
         asked.map(|_| Pause::Asked).or(self.seen)
@@ -104,7 +104,7 @@ impl Owner {
     }
 }
 
-impl State {
+impl PauseState {
     /// Takes what a look at the machine has shown.
     fn saw(&mut self, used: Option<Pause>, now: Instant) {
         if used == Some(Pause::InUse) {
@@ -159,7 +159,7 @@ mod tests {
 
     #[test]
     fn a_machine_is_idle_some_time_after_it_was_used() {
-        let (mut state, now) = (State::default(), Instant::now());
+        let (mut state, now) = (PauseState::default(), Instant::now());
         state.saw(Some(Pause::InUse), now);
         state.saw(None, now + QUIET / 2);
         assert_eq!(state.pause(now), Some(Pause::InUse), "somebody reads a page");

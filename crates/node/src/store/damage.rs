@@ -102,7 +102,7 @@ impl Damage {
         if !lost.is_empty() {
             tracing::warn!(
                 ?job,
-                packs = lost.len(),
+                result_batches = lost.len(),
                 "results need blobs that are damaged or missing here"
             );
             self.inbox.push(Input::ResultsLost(job, lost));

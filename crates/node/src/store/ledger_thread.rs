@@ -26,13 +26,13 @@ struct Note {
     done: Option<oneshot::Sender<Result<(), String>>>,
 }
 
-enum Job {
-    Commit(Group),
+enum LedgerOrder {
+    Commit(WriteGroup),
     Note(Note),
     Stop,
 }
 
-struct Group {
+struct WriteGroup {
     ticket: Ticket,
     blobs: Vec<BlobId>,
     records: Vec<Record>,
@@ -44,7 +44,7 @@ pub type Fatal = Box<dyn Fn(&str) + Send>;
 /// Handle to the ledger thread.
 #[derive(Clone)]
 pub struct Disk {
-    queue: Sender<Job>,
+    queue: Sender<LedgerOrder>,
 }
 
 impl Disk {
@@ -57,30 +57,30 @@ impl Disk {
         fatal: Fatal,
     ) -> (Self, impl FnOnce() + Send + 'static) {
         let (queue, jobs) = channel();
-        let writer = Writer { ledger, blobs, inbox, stats, fatal, full: false };
+        let writer = LedgerWriter { ledger, blobs, inbox, stats, fatal, full: false };
         (Self { queue }, move || writer.run(&jobs))
     }
     /// Commits records. The core gets `Input::Committed` or `Input::CommitFailed` as the answer.
     pub fn commit(&self, ticket: Ticket, blobs: Vec<BlobId>, records: Vec<Record>) {
-        let _ = self.queue.send(Job::Commit(Group { ticket, blobs, records }));
+        let _ = self.queue.send(LedgerOrder::Commit(WriteGroup { ticket, blobs, records }));
     }
     /// Writes a note without waiting. Without a value, the note is removed.
     pub fn note(&self, key: impl Into<String>, value: Option<Vec<u8>>) {
-        let _ = self.queue.send(Job::Note(Note { key: key.into(), value, done: None }));
+        let _ = self.queue.send(LedgerOrder::Note(Note { key: key.into(), value, done: None }));
     }
     /// Writes a note and waits until it is durable.
     pub async fn note_durably(&self, key: String, value: Option<Vec<u8>>) -> Result<(), String> {
         let (done, wait) = oneshot::channel();
-        let _ = self.queue.send(Job::Note(Note { key, value, done: Some(done) }));
+        let _ = self.queue.send(LedgerOrder::Note(Note { key, value, done: Some(done) }));
         wait.await.unwrap_or_else(|_| Err("the node is shutting down".into()))
     }
     /// Ends the thread after everything that is queued.
     pub fn stop(&self) {
-        let _ = self.queue.send(Job::Stop);
+        let _ = self.queue.send(LedgerOrder::Stop);
     }
 }
 
-struct Writer {
+struct LedgerWriter {
     ledger: Box<dyn Ledger>,
     blobs: BlobStore,
     inbox: Arc<Inbox>,
@@ -118,16 +118,16 @@ impl From<PutError> for Refusal {
     }
 }
 
-impl Writer {
-    fn run(mut self, jobs: &Receiver<Job>) {
+impl LedgerWriter {
+    fn run(mut self, jobs: &Receiver<LedgerOrder>) {
         let mut groups = Vec::new();
         let mut notes = Vec::new();
         while let Ok(first) = jobs.recv() {
             let mut stop = take(first, &mut groups, &mut notes);
-            let mut records: usize = groups.iter().map(|g: &Group| g.records.len()).sum();
+            let mut records: usize = groups.iter().map(|g: &WriteGroup| g.records.len()).sum();
             while !stop && records < GROUP {
                 let Ok(job) = jobs.try_recv() else { break };
-                if let Job::Commit(g) = &job {
+                if let LedgerOrder::Commit(g) = &job {
                     records += g.records.len();
                 }
                 stop = take(job, &mut groups, &mut notes);
@@ -140,7 +140,7 @@ impl Writer {
         }
     }
 
-    fn commit_all(&mut self, mut groups: Vec<Group>) {
+    fn commit_all(&mut self, mut groups: Vec<WriteGroup>) {
         if groups.is_empty() {
             return;
         }
@@ -153,7 +153,7 @@ impl Writer {
         }
     }
 
-    fn commit(&mut self, groups: &mut Vec<Group>) -> Result<(), Refusal> {
+    fn commit(&mut self, groups: &mut Vec<WriteGroup>) -> Result<(), Refusal> {
         let mut blobs = Vec::new();
         for g in groups.iter() {
             if let (false, Some(record)) = (g.blobs.is_empty(), g.records.first()) {
@@ -188,7 +188,7 @@ impl Writer {
         Ok(())
     }
 
-    fn refuse(&mut self, groups: Vec<Group>, why: &str) {
+    fn refuse(&mut self, groups: Vec<WriteGroup>, why: &str) {
         // Logged only once: the core tries again, and the log may be on the same disk.
         if !std::mem::replace(&mut self.full, true) {
             tracing::warn!("{why}; the node goes on when there is room again");
@@ -229,11 +229,11 @@ impl Writer {
     }
 }
 
-fn take(job: Job, groups: &mut Vec<Group>, notes: &mut Vec<Note>) -> bool {
+fn take(job: LedgerOrder, groups: &mut Vec<WriteGroup>, notes: &mut Vec<Note>) -> bool {
     match job {
-        Job::Commit(g) => groups.push(g),
-        Job::Note(n) => notes.push(n),
-        Job::Stop => return true,
+        LedgerOrder::Commit(g) => groups.push(g),
+        LedgerOrder::Note(n) => notes.push(n),
+        LedgerOrder::Stop => return true,
     }
     false
 }
@@ -241,7 +241,7 @@ fn take(job: Job, groups: &mut Vec<Group>, notes: &mut Vec<Note>) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::driver::Work;
+    use crate::driver::DriverWork;
     use filch_ledger::{LedgerError, LedgerReader, ReplayStats};
     use filch_types::JobId;
 
@@ -294,8 +294,8 @@ mod tests {
             inbox.take(&mut out, 1000, None);
         }
         let ended = out.into_iter().filter_map(|w| match w {
-            Work::Input(Input::Committed(t)) => Some((t.0, true)),
-            Work::Input(Input::CommitFailed(t, _)) => Some((t.0, false)),
+            DriverWork::Input(Input::Committed(t)) => Some((t.0, true)),
+            DriverWork::Input(Input::CommitFailed(t, _)) => Some((t.0, false)),
             _ => None,
         });
         (ended.collect(), died.load(std::sync::atomic::Ordering::SeqCst), stats.commits.get())

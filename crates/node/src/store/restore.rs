@@ -127,7 +127,7 @@ impl Results {
         for (job, lost) in &self.lost {
             tracing::warn!(
                 ?job,
-                packs = lost.len(),
+                result_batches = lost.len(),
                 "blobs of results are gone; they are fetched from the job's other replicas"
             );
         }

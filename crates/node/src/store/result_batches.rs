@@ -1,4 +1,4 @@
-//! Packs of results from the ledger, kept in memory in decoded form while they are in use.
+//! Result batches from the ledger, kept in memory in decoded form while they are in use.
 
 use std::sync::Arc;
 
@@ -9,18 +9,18 @@ use filch_types::part::{PartOutcome, PartResult, TaskRef};
 use filch_types::{FactId, JobId, NodeId, Outcome, ResultRun, TaskOutput};
 use parking_lot::Mutex;
 
-/// Maximum size of the packs in memory, in encoded form.
+/// Maximum size of the result batches in memory, in encoded form.
 const KEEP: usize = 8 * 1024 * 1024;
 
 #[derive(Debug)]
-pub struct Pack {
+pub struct ResultBatch {
     /// Node that ran the tasks.
     pub by: NodeId,
     /// Results, sorted and without overlap.
     pub runs: Vec<ResultRun>,
 }
 
-impl Pack {
+impl ResultBatch {
     pub fn of<'a>(&'a self, winner: &'a Winner) -> impl Iterator<Item = ResultRun> + 'a {
         let from = self.runs.partition_point(|r| r.range().hi <= winner.tasks.lo);
         let runs = self.runs.get(from..).unwrap_or(&[]);
@@ -28,10 +28,10 @@ impl Pack {
     }
 }
 
-/// Reads packs and keeps those that were used last.
-pub struct Packs {
+/// Reads result batches and keeps those that were used last.
+pub struct ResultBatches {
     reader: Arc<dyn LedgerReader>,
-    /// Packs in the order of their last use, the latest one at the end.
+    /// Result batches in the order of their last use, the latest one at the end.
     kept: Mutex<Cache>,
 }
 
@@ -39,47 +39,47 @@ pub struct Packs {
 struct Cache {
     bytes: usize,
     /// Id, size in encoded form, decoded form.
-    packs: Vec<(FactId, usize, Arc<Pack>)>,
+    result_batches: Vec<(FactId, usize, Arc<ResultBatch>)>,
 }
 
-impl Packs {
+impl ResultBatches {
     pub fn new(reader: Arc<dyn LedgerReader>) -> Self {
         Self { reader, kept: Mutex::default() }
     }
 
-    /// Returns the pack if it is on this node and not damaged. Reads from the disk, and so blocks,
+    /// Returns the result batch if it is on this node and not damaged. Reads from the disk, and so blocks,
     /// if it is not in memory.
-    pub fn get(&self, job: JobId, id: FactId) -> Result<Option<Arc<Pack>>, LedgerError> {
-        if let Some(pack) = self.cached(id) {
-            return Ok(Some(pack));
+    pub fn get(&self, job: JobId, id: FactId) -> Result<Option<Arc<ResultBatch>>, LedgerError> {
+        if let Some(result_batch) = self.cached(id) {
+            return Ok(Some(result_batch));
         }
         let Some(signed) = self.reader.fact(job, id)? else { return Ok(None) };
         let size = signed.bytes.len();
         let Ok(fact) = signed.decode() else { return Ok(None) };
         let runs = match fact.body {
-            FactBody::Pack(runs) => runs,
+            FactBody::ResultBatch(runs) => runs,
             FactBody::Parts(results) => wholes(results),
             _ => return Ok(None),
         };
-        let pack = Arc::new(Pack { by: fact.by, runs });
+        let result_batch = Arc::new(ResultBatch { by: fact.by, runs });
         let mut kept = self.kept.lock();
         kept.bytes += size;
-        kept.packs.push((id, size, pack.clone()));
-        while kept.bytes > KEEP && kept.packs.len() > 1 {
-            let (_, size, _) = kept.packs.remove(0);
+        kept.result_batches.push((id, size, result_batch.clone()));
+        while kept.bytes > KEEP && kept.result_batches.len() > 1 {
+            let (_, size, _) = kept.result_batches.remove(0);
             kept.bytes = kept.bytes.saturating_sub(size);
         }
-        Ok(Some(pack))
+        Ok(Some(result_batch))
     }
 
-    fn cached(&self, id: FactId) -> Option<Arc<Pack>> {
+    fn cached(&self, id: FactId) -> Option<Arc<ResultBatch>> {
         let mut kept = self.kept.lock();
-        // The pack that was used last is probably the next one too.
-        let at = kept.packs.iter().rposition(|(k, ..)| *k == id)?;
-        let entry = kept.packs.remove(at);
-        let pack = entry.2.clone();
-        kept.packs.push(entry);
-        Some(pack)
+        // The result batch that was used last is probably the next one too.
+        let at = kept.result_batches.iter().rposition(|(k, ..)| *k == id)?;
+        let entry = kept.result_batches.remove(at);
+        let result_batch = entry.2.clone();
+        kept.result_batches.push(entry);
+        Some(result_batch)
     }
 }
 
@@ -130,16 +130,20 @@ mod tests {
             used: Usage::time(100 * u64::from(count)),
             outcome: Outcome::Success(TaskOutput::default()),
         };
-        let pack = Pack { by: NodeId::default(), runs: vec![run(0, 10), run(20, 10), run(40, 1)] };
+        let result_batch =
+            ResultBatch { by: NodeId::default(), runs: vec![run(0, 10), run(20, 10), run(40, 1)] };
         let winner = |lo, hi| Winner {
             tasks: Range::new(lo, hi),
-            pack: FactId::default(),
+            result_batch: FactId::default(),
             attempt: 1,
             success: true,
             is_final: true,
         };
         let cut = |lo, hi| {
-            pack.of(&winner(lo, hi)).map(|r| (r.lo, r.count, r.used.wall_us)).collect::<Vec<_>>()
+            result_batch
+                .of(&winner(lo, hi))
+                .map(|r| (r.lo, r.count, r.used.wall_us))
+                .collect::<Vec<_>>()
         };
         assert_eq!(cut(5, 25), [(5, 5, 500), (20, 5, 500)]);
         assert_eq!(cut(10, 20), []);

@@ -60,7 +60,7 @@ const PATIENCE: Duration = Duration::from_secs(30);
 
 /// State of a job that has ended.
 #[derive(Clone, Copy, Debug)]
-struct Ended {
+struct EndedJob {
     /// Time of the end ([`Passed`]).
     at: u64,
     /// Whether all results of the job have reached somebody; unknown until a client has tried.
@@ -71,7 +71,7 @@ struct Ended {
     noted: bool,
 }
 
-impl Ended {
+impl EndedJob {
     /// Returns the state of a job that has just ended. Somebody may be about to wait for it.
     fn at(at: u64) -> Self {
         Self { at, seen: None, in_use: Instant::now() + READING, noted: false }
@@ -108,7 +108,7 @@ pub struct Keeper {
     deliveries: Arc<Deliveries>,
     /// Time that a finished job stays; for ever if absent.
     keep: Option<Duration>,
-    ended: Mutex<HashMap<JobId, Ended>>,
+    ended: Mutex<HashMap<JobId, EndedJob>>,
     /// The last jobs whose results a client could not pass on, and when it said so.
     unread: Mutex<VecDeque<(JobId, std::time::Instant)>>,
     removed: Mutex<Removed>,
@@ -131,7 +131,7 @@ impl Keeper {
     ) -> Result<Arc<Self>, LedgerError> {
         let (noted, now) = (tools.reader.metas(PREFIX)?, tools.passed.now_ms());
         let ended = noted.iter().filter_map(|(key, note)| {
-            let mut ended = Ended::from_note(note)?;
+            let mut ended = EndedJob::from_note(note)?;
             // The count may have begun anew since.
             ended.noted = ended.at <= now;
             ended.at = ended.at.min(now);
@@ -157,12 +157,12 @@ impl Keeper {
         }))
     }
 
-    fn note(&self, job: JobId, ended: Option<Ended>) {
+    fn note(&self, job: JobId, ended: Option<EndedJob>) {
         // Notes are for the next start of the node, which a private one does not have.
         if filch_disk::is_brief() {
             return;
         }
-        let (key, value) = (format!("{PREFIX}{job}"), ended.map(Ended::to_note));
+        let (key, value) = (format!("{PREFIX}{job}"), ended.map(EndedJob::to_note));
         self.tools.disk.note(key, value);
     }
 
@@ -174,8 +174,8 @@ impl Keeper {
         }
     }
 
-    fn ended_now(&self) -> Ended {
-        Ended::at(self.tools.passed.now_ms())
+    fn ended_now(&self) -> EndedJob {
+        EndedJob::at(self.tools.passed.now_ms())
     }
 
     /// Returns the counts of jobs that the node removed by itself.
@@ -208,7 +208,7 @@ impl Keeper {
         }
     }
 
-    fn set_seen(&self, job: JobId, ended: &mut Ended, seen: bool) {
+    fn set_seen(&self, job: JobId, ended: &mut EndedJob, seen: bool) {
         ended.in_use = ended.in_use.max(Instant::now() + READING);
         if ended.seen.replace(seen) != Some(seen) {
             ended.noted = true;
@@ -535,9 +535,10 @@ mod tests {
     #[test]
     fn a_note_says_when_and_whether_seen() {
         for (at, seen) in [(7, None), (8, Some(false)), (u64::MAX, Some(true))] {
-            let ended = Ended::from_note(&Ended { seen, ..Ended::at(at) }.to_note()).unwrap();
+            let ended =
+                EndedJob::from_note(&EndedJob { seen, ..EndedJob::at(at) }.to_note()).unwrap();
             assert_eq!((ended.at, ended.seen, ended.noted), (at, seen, true));
         }
-        assert!(Ended::from_note(b"short").is_none());
+        assert!(EndedJob::from_note(b"short").is_none());
     }
 }

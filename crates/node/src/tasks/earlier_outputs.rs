@@ -8,7 +8,7 @@ use filch_types::result::OutFile;
 use filch_types::{Content, JobId, NodeId, limits, paths};
 
 use crate::delivery::collect::{self, Left};
-use crate::store::result_batches::Packs;
+use crate::store::result_batches::ResultBatches;
 use crate::tasks::live_output;
 use crate::tools::Tools;
 
@@ -26,8 +26,8 @@ pub async fn known(tools: &Tools, job: JobId, tasks: Range) -> Seen {
     };
     let next = ready(tasks, &winners);
     winners.retain(|w| w.tasks.lo < next);
-    let packs = tools.packs.clone();
-    let read = tokio::task::spawn_blocking(move || page(&packs, job, &winners, next));
+    let result_batches = tools.result_batches.clone();
+    let read = tokio::task::spawn_blocking(move || page(&result_batches, job, &winners, next));
     match read.await {
         Ok(Ok((files, next))) if next > tasks.lo => Seen::Files { files, next },
         _ => Seen::Not,
@@ -92,14 +92,16 @@ fn ready(tasks: Range, winners: &[Winner]) -> u32 {
 
 /// Reads files until the answer is full. Returns them with the first task that is left out.
 fn page(
-    packs: &Packs,
+    result_batches: &ResultBatches,
     job: JobId,
     winners: &[Winner],
     end: u32,
 ) -> Result<(Vec<Earlier>, u32), String> {
     let (mut all, mut bytes): (Vec<Earlier>, usize) = (Vec::new(), 0);
     for winner in winners.iter().filter(|winner| winner.success) {
-        for Left { task, file, .. } in collect::files(packs, job, std::slice::from_ref(winner))? {
+        for Left { task, file, .. } in
+            collect::files(result_batches, job, std::slice::from_ref(winner))?
+        {
             if bytes >= FILES_BYTES && all.last().is_some_and(|(last, _)| *last != task) {
                 return Ok((all, task));
             }
@@ -130,7 +132,7 @@ mod tests {
     fn tasks_are_ready_up_to_the_first_gap_or_failure() {
         let winner = |lo, hi, success| Winner {
             tasks: Range::new(lo, hi),
-            pack: Default::default(),
+            result_batch: Default::default(),
             attempt: 1,
             success,
             is_final: false,

@@ -128,11 +128,13 @@ impl Counted {
     fn read(&mut self, tools: &Tools, job: JobId, winners: &[Winner]) {
         for w in winners {
             self.tasks.insert(w.tasks);
-            let Ok(Some(pack)) = tools.packs.get(job, w.pack) else { continue };
-            for run in pack.of(w) {
+            let Ok(Some(result_batch)) = tools.result_batches.get(job, w.result_batch) else {
+                continue;
+            };
+            for run in result_batch.of(w) {
                 if let Outcome::Failed(cause, output) = &run.outcome {
                     let tail = tail(&tools.store, output);
-                    self.add(cause, tail, run.lo, u64::from(run.count), pack.by);
+                    self.add(cause, tail, run.lo, u64::from(run.count), result_batch.by);
                 }
             }
         }

@@ -34,7 +34,7 @@ const SOON: Duration = Duration::from_millis(700);
 pub type Line = Patient<BlobStream>;
 
 /// Node that runs a task.
-pub enum Place {
+pub enum QuestionStream {
     /// The task runs on this node.
     Here,
     /// The task runs on another node, at the other end of this stream.
@@ -65,7 +65,7 @@ impl Live {
         let read =
             move || exec.read_live((look.job, look.task, attempt), which, look.from, look::CHUNK);
         match tokio::task::spawn_blocking(read).await {
-            Ok(Some(Ok(filch_exec::Look { bytes, written }))) => {
+            Ok(Some(Ok(filch_exec::LivePiece { bytes, written }))) => {
                 Seen::Output { attempt, written, bytes }
             }
             Ok(Some(Err(_))) => nothing,
@@ -82,14 +82,14 @@ impl Live {
         let standing = self.tools.driver.read(move |n| n.standing(look.job)).await.ok()?;
         let over = standing.is_none_or(|(_, state)| state.is_over());
         let more = look.attempt.is_none() || look.from < found.written;
-        let filch_exec::Look { bytes, written } = found;
+        let filch_exec::LivePiece { bytes, written } = found;
         (over && more).then_some(Seen::Output { attempt, written, bytes })
     }
 
     /// Finds the node on which a task was cancelled, and what it had written.
-    pub async fn find_stopped(&self, look: Look) -> Option<(Place, Seen)> {
+    pub async fn find_stopped(&self, look: Look) -> Option<(QuestionStream, Seen)> {
         if let Some(seen) = self.stopped(look).await {
-            return Some((Place::Here, seen));
+            return Some((QuestionStream::Here, seen));
         }
         let answers: Vec<(NodeId, Seen)> = self.ask_others(&Question::Output(look)).await;
         let output = |(_, seen): &(NodeId, Seen)| matches!(seen, Seen::Output { .. });
@@ -129,9 +129,13 @@ impl Live {
 
     /// Finds the node that runs a task, and its answer to `look`. The error is the node that has
     /// the task but cannot be reached.
-    pub async fn find(&self, look: Look, steward: NodeId) -> Result<(Place, Seen), NodeId> {
+    pub async fn find(
+        &self,
+        look: Look,
+        steward: NodeId,
+    ) -> Result<(QuestionStream, Seen), NodeId> {
         let me = self.tools.net.id();
-        let (mut place, mut seen) = (Place::Here, self.seen(look).await);
+        let (mut place, mut seen) = (QuestionStream::Here, self.seen(look).await);
         if seen == Seen::Not && steward != me {
             let Some(there) = self.at(steward).await else { return Ok((place, seen)) };
             place = there;
@@ -149,8 +153,8 @@ impl Live {
         }
     }
 
-    async fn at(&self, node: NodeId) -> Option<Place> {
-        Some(Place::There(Box::new(self.line(node).await?)))
+    async fn at(&self, node: NodeId) -> Option<QuestionStream> {
+        Some(QuestionStream::There(Box::new(self.line(node).await?)))
     }
 
     /// Opens a stream to another node.
@@ -187,15 +191,17 @@ impl Live {
     }
 }
 
-impl Place {
+impl QuestionStream {
     /// Asks again. A node that does not answer counts as not running the task.
     pub async fn ask(&mut self, live: &Live, look: Look) -> Seen {
         match self {
-            Place::Here => live.seen(look).await,
-            Place::There(stream) => match exchange(stream, &Question::Output(look)).await {
-                Ok(Some(seen)) => seen,
-                Ok(None) | Err(_) => Seen::Not,
-            },
+            QuestionStream::Here => live.seen(look).await,
+            QuestionStream::There(stream) => {
+                match exchange(stream, &Question::Output(look)).await {
+                    Ok(Some(seen)) => seen,
+                    Ok(None) | Err(_) => Seen::Not,
+                }
+            }
         }
     }
 }

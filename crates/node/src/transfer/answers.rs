@@ -21,7 +21,7 @@ use crate::process::stats::Stats;
 pub type Stream = Patient<Box<dyn Duplex>>;
 
 /// Blobs in the order in which they are asked for.
-type Queue = VecDeque<(BlobRef, Receiver)>;
+type BlobQueue = VecDeque<(BlobRef, Receiver)>;
 
 /// Result of one attempt with one provider.
 pub struct Tried {
@@ -103,8 +103,8 @@ pub async fn ask(
 }
 
 /// Begins to receive blobs. Returns those too that somebody else is receiving. Blocks.
-fn receivers(store: &BlobStore, chunk: Want) -> Result<(Queue, Want), PutError> {
-    let (mut queue, mut busy) = (Queue::new(), Want::new());
+fn receivers(store: &BlobStore, chunk: Want) -> Result<(BlobQueue, Want), PutError> {
+    let (mut queue, mut busy) = (BlobQueue::new(), Want::new());
     for blob in chunk {
         match store.receive(blob.id, blob.len) {
             Ok(receiver) => queue.push_back((blob, receiver)),
@@ -132,7 +132,7 @@ impl Answers {
         &mut self,
         stats: &Stats,
         from: &mut dyn Read,
-        queue: &mut Queue,
+        queue: &mut BlobQueue,
     ) -> Option<AnswerError> {
         while let Some((blob, receiver)) = queue.pop_front() {
             let head = frame::read_head(from);

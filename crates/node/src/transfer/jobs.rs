@@ -36,7 +36,7 @@ fn refused(
 ) -> Result<Vec<(FactId, String)>, TransferError> {
     let (mut checker, mut refused) = (Checker::new(manifest, host), Vec::new());
     for (id, fact) in results {
-        let FactBody::Pack(runs) = &fact.body else { continue };
+        let FactBody::ResultBatch(runs) = &fact.body else { continue };
         match checker.check(runs) {
             Ok(()) => {}
             Err(e @ CheckError::Refused { .. }) => refused.push((*id, e.to_string())),

@@ -8,14 +8,14 @@ use filch_types::{BlobId, NodeId};
 use parking_lot::Mutex;
 
 /// The last node in a line, and how many are served from here.
-struct Line {
+struct RelayLine {
     last: NodeId,
     served: usize,
 }
 
 /// Blobs that are being sent.
 #[derive(Default)]
-pub struct Lines(Mutex<HashMap<BlobId, Line>>);
+pub struct Lines(Mutex<HashMap<BlobId, RelayLine>>);
 
 /// Ends when the blob was sent to one node.
 pub struct Served {
@@ -38,7 +38,7 @@ impl Lines {
 
     /// Begins to serve a node from here.
     pub fn serve(self: &Arc<Self>, blob: BlobId, node: NodeId) -> Served {
-        self.0.lock().entry(blob).or_insert(Line { last: node, served: 0 }).served += 1;
+        self.0.lock().entry(blob).or_insert(RelayLine { last: node, served: 0 }).served += 1;
         Served { lines: self.clone(), blob }
     }
 }

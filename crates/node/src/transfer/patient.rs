@@ -14,13 +14,13 @@ const STALLED: Duration = Duration::from_millis(500);
 
 /// Returns true if a stream has failed only because it was not needed any more.
 pub fn was_ended(e: &io::Error) -> bool {
-    e.get_ref().is_some_and(|inner| inner.is::<Ended>())
+    e.get_ref().is_some_and(|inner| inner.is::<Unneeded>())
 }
 
 /// Error of a stream that is not needed any more.
 #[derive(Debug, thiserror::Error)]
 #[error("the stream is not needed any more")]
-pub struct Ended;
+pub struct Unneeded;
 
 /// Stream whose reads and writes fail after some time without progress.
 pub struct Patient<S> {
@@ -62,7 +62,7 @@ impl<S> Patient<S> {
         let waited = (Instant::now() + patience).duration_since(alarm.deadline());
         self.alarm = None;
         Poll::Ready(Err(match waited < STALLED.min(patience) {
-            true => io::Error::other(Ended),
+            true => io::Error::other(Unneeded),
             false => {
                 io::Error::new(io::ErrorKind::TimedOut, format!("no progress for {waited:.0?}"))
             }

@@ -9,7 +9,7 @@ use tokio::sync::mpsc;
 use tokio::task::spawn_blocking;
 
 use super::frame::BUFFER;
-use super::patient::Ended;
+use super::patient::Unneeded;
 
 /// Number of full buffers that may wait. Then the side that fills them waits.
 const WAITING: usize = 4;
@@ -109,7 +109,7 @@ struct Incoming {
 impl Read for Incoming {
     fn read(&mut self, out: &mut [u8]) -> io::Result<usize> {
         if self.at == self.buffer.len() {
-            let next = self.full.blocking_recv().ok_or_else(|| io::Error::other(Ended))??;
+            let next = self.full.blocking_recv().ok_or_else(|| io::Error::other(Unneeded))??;
             let _ = self.back.try_send(std::mem::replace(&mut self.buffer, next));
             self.at = 0;
         }

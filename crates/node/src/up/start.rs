@@ -37,7 +37,7 @@ use crate::process::rlimits;
 use crate::process::shutdown::Down;
 use crate::process::stats::Stats;
 use crate::store::data_dir::{self, DataDir};
-use crate::store::result_batches::Packs;
+use crate::store::result_batches::ResultBatches;
 use crate::store::retention::Keeper;
 use crate::store::scrub::{self, Scrub};
 use crate::store::{lent_inputs, sweep};
@@ -74,7 +74,7 @@ fn tools(
         driver,
         disk: kept.disk.clone(),
         reader: kept.reader.clone(),
-        packs: Arc::new(Packs::new(kept.reader.clone())),
+        result_batches: Arc::new(ResultBatches::new(kept.reader.clone())),
         store: kept.store.clone(),
         host: kept.host.clone(),
         fetcher: Arc::new(fetcher),

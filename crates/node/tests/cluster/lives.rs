@@ -133,8 +133,8 @@ pub async fn damaged_results_come_back_from_the_other_node() {
     assert_eq!(copies, 2);
     b.api.results(id, "follow=true").await;
     let mut damaged = 0;
-    for pack in std::fs::read_dir(dir.path().join("b/blobs/packs")).unwrap() {
-        let path = pack.unwrap().path();
+    for segment in std::fs::read_dir(dir.path().join("b/blobs/packs")).unwrap() {
+        let path = segment.unwrap().path();
         let mut bytes = std::fs::read(&path).unwrap();
         bytes.iter_mut().step_by(500).for_each(|byte| *byte ^= 0xff);
         damaged += bytes.len();
@@ -160,13 +160,13 @@ pub async fn what_nobody_reads_is_looked_at() {
     let (id, copies) = b.api.submit(&blobs(dir.path())).await;
     assert_eq!(copies, 2);
     b.api.results(id, "follow=true").await;
-    let pack = std::fs::read_dir(dir.path().join("b/blobs/packs"))
+    let segment = std::fs::read_dir(dir.path().join("b/blobs/packs"))
         .unwrap()
         .next()
         .unwrap()
         .unwrap()
         .path();
-    let file = std::fs::OpenOptions::new().write(true).open(&pack).unwrap();
+    let file = std::fs::OpenOptions::new().write(true).open(&segment).unwrap();
     let len = file.metadata().unwrap().len();
     std::os::unix::fs::FileExt::write_all_at(&file, b"rotten", len / 2).unwrap();
     // Wait until the damage was found and the blob is here again.

@@ -48,7 +48,7 @@ impl Runner for Liar {
     }
 }
 
-/// Returns a packed directory with one entry. One of the kind `Char` is a file that a task has removed.
+/// Returns an archived directory with one entry. One of the kind `Char` is a file that a task has removed.
 fn packed(kind: tar::EntryType, path: &str) -> Vec<u8> {
     let mut header = tar::Header::new_gnu();
     header.set_entry_type(kind);

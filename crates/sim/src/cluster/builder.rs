@@ -10,7 +10,7 @@ use crate::options::{Options, Profile};
 use crate::programs::Handler;
 use crate::sim::Sim;
 
-type Change = Box<dyn FnOnce(&mut Options)>;
+type OptionsChange = Box<dyn FnOnce(&mut Options)>;
 
 /// Builds a [`Cluster`].
 pub struct Builder {
@@ -18,7 +18,7 @@ pub struct Builder {
     slots: u16,
     seed: u64,
     patience: Duration,
-    change: Vec<Change>,
+    change: Vec<OptionsChange>,
     handlers: Vec<(String, Option<BTreeSet<usize>>, Handler)>,
 }
 

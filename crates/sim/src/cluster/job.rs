@@ -24,7 +24,7 @@ const MANIFEST_ROOM: usize = 2 * 1024;
 #[derive(Clone, Debug)]
 pub struct Job {
     handler: String,
-    tasks: Tasks,
+    tasks: JobTasks,
     node: usize,
     files: Vec<(String, Vec<u8>)>,
     retries: u16,
@@ -33,7 +33,7 @@ pub struct Job {
 }
 
 #[derive(Clone, Debug)]
-enum Tasks {
+enum JobTasks {
     Array(u32),
     Items(Vec<Vec<u8>>),
 }
@@ -42,7 +42,7 @@ enum Tasks {
 type Lists = BTreeMap<BlobId, Vec<BlobRef>>;
 
 impl Job {
-    fn new(handler: impl Into<String>, tasks: Tasks) -> Self {
+    fn new(handler: impl Into<String>, tasks: JobTasks) -> Self {
         Self {
             handler: handler.into(),
             tasks,
@@ -55,14 +55,14 @@ impl Job {
     }
     /// Creates a job that calls a handler for a number of tasks, which differ by their index.
     pub fn array(handler: impl Into<String>, tasks: u32) -> Self {
-        Self::new(handler, Tasks::Array(tasks))
+        Self::new(handler, JobTasks::Array(tasks))
     }
     /// Creates a job that calls a handler once for each input.
     pub fn map<T: Into<Vec<u8>>>(
         handler: impl Into<String>,
         inputs: impl IntoIterator<Item = T>,
     ) -> Self {
-        Self::new(handler, Tasks::Items(inputs.into_iter().map(Into::into).collect()))
+        Self::new(handler, JobTasks::Items(inputs.into_iter().map(Into::into).collect()))
     }
     /// Sets the node to which the job is submitted. Default: 0.
     pub fn on(mut self, node: usize) -> Self {
@@ -119,8 +119,8 @@ impl Job {
         }
         blobs.extend(inputs.iter().map(InFile::content));
         let tasks = match self.tasks {
-            Tasks::Array(count) => Generator::Array { first: 0, step: 1, count },
-            Tasks::Items(items) => {
+            JobTasks::Array(count) => Generator::Array { first: 0, step: 1, count },
+            JobTasks::Items(items) => {
                 let mut list = Writer::default();
                 let mut named = Vec::with_capacity(items.len());
                 for bytes in items {

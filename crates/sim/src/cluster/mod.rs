@@ -267,12 +267,12 @@ impl Cluster {
                 .winners(job, Range::new(index, index + 1), 1)
                 .into_iter()
                 .next()?;
-            let pack = w
+            let result_batch = w
                 .known
                 .facts
-                .get(&winner.pack)
-                .filter(|_| host.disk.image.has_fact(job, &winner.pack))?;
-            let FactBody::Pack(runs) = &pack.fact.body else { return None };
+                .get(&winner.result_batch)
+                .filter(|_| host.disk.image.has_fact(job, &winner.result_batch))?;
+            let FactBody::ResultBatch(runs) = &result_batch.fact.body else { return None };
             let of = |r: &&ResultRun| {
                 r.lo <= index && index < r.range().hi && r.attempt == winner.attempt
             };

@@ -74,7 +74,8 @@ fn remembers_lost(world: &World) -> bool {
     };
     world.hosts.iter().filter(|h| h.is_up()).any(|h| {
         h.disk.image.jobs.values().any(|kept| {
-            let lost = |pin| pins(pin).iter().any(|run| !kept.facts.contains_key(&run.pack));
+            let lost =
+                |pin| pins(pin).iter().any(|run| !kept.facts.contains_key(&run.result_batch));
             kept.held && kept.facts.keys().any(lost)
         })
     })

@@ -31,7 +31,7 @@ const AT_ONCE: usize = 1_000;
 fn grew(now: &Counters, before: &Counters) -> bool {
     let of = |c: &Counters| {
         let work = [c.launched, c.finished, c.stolen, c.steal_requests, c.given, c.gifts];
-        (work, [c.granted, c.copied, c.reclaimed, c.packs, c.facts, c.rejected])
+        (work, [c.granted, c.copied, c.reclaimed, c.result_batches, c.facts, c.rejected])
     };
     let ((a, b), (c, d)) = (of(now), of(before));
     a.iter().chain(&b).zip(c.iter().chain(&d)).all(|(now, before)| now >= before)

@@ -84,7 +84,7 @@ fn exposed(world: &World, host: usize) -> BTreeMap<JobId, RangeSet> {
     let alone =
         here.flat_map(|(job, kept)| kept.facts.keys().filter(move |f| !elsewhere(*job, *f)));
     for info in owed.chain(alone).filter_map(|id| world.known.facts.get(id)) {
-        if let FactBody::Pack(runs) = &info.fact.body {
+        if let FactBody::ResultBatch(runs) = &info.fact.body {
             let set = out.entry(info.fact.job).or_default();
             runs.iter().for_each(|run| set.insert(run.range()));
         }
@@ -104,14 +104,15 @@ fn extra(runs: &[&Run], retries: usize) -> usize {
 /// Returns whether no remaining node has the result of this attempt.
 fn nobody_has(world: &World, job: JobId, index: u32, attempt: u64) -> bool {
     let of = |body: &FactBody| match body {
-        FactBody::Pack(runs) => {
+        FactBody::ResultBatch(runs) => {
             runs.iter().any(|r| r.attempt == attempt && (r.lo..r.range().hi).contains(&index))
         }
         _ => false,
     };
-    let packs = world.known.facts.iter().filter(|(_, i)| i.fact.job == job && of(&i.fact.body));
+    let result_batches =
+        world.known.facts.iter().filter(|(_, i)| i.fact.job == job && of(&i.fact.body));
     let left = || world.hosts.iter().filter(|h| !h.frozen);
-    packs.into_iter().all(|(id, _)| !left().any(|h| h.disk.image.has_fact(job, id)))
+    result_batches.into_iter().all(|(id, _)| !left().any(|h| h.disk.image.has_fact(job, id)))
 }
 
 fn ended(run: &Run, well: bool) -> bool {

@@ -82,7 +82,7 @@ impl Oracle for S12 {
                     self.parts.entry(*part).or_default().insert(*attempt);
                 }
             }
-            FactBody::Pack(runs) => {
+            FactBody::ResultBatch(runs) => {
                 for run in
                     runs.iter().filter(|r| matches!(r.outcome, Outcome::Failed(Cause::NodeLost, _)))
                 {

@@ -1,6 +1,6 @@
 //! S14: the order of P1 holds in every crash image: input blobs, manifest, facts, acks. When a
 //! record becomes durable, everything that it depends on is durable: the input blobs for `Held`,
-//! its blobs for a pack (on replicas and on its author), its packs for a pin, the manifest for a
+//! its blobs for a result batch (on replicas and on its author), its result batches for a pin, the manifest for a
 //! fact. A node that only reads a job may have facts without their blobs, but no longer once it
 //! holds the job. Guards P1, P4.
 
@@ -36,13 +36,14 @@ fn rests(world: &World, h: usize, job: JobId, id: &FactId, disks: &Disks) -> Res
         return Err(format!("n{h} keeps {id:?} without the manifest of {job:?}"));
     }
     if let FactBody::Pin(runs) = &info.fact.body
-        && let Some(run) = runs
-            .iter()
-            .find(|r| !host.disk.image.has_fact(job, &r.pack) && !host.perished.contains(&r.pack))
+        && let Some(run) = runs.iter().find(|r| {
+            !host.disk.image.has_fact(job, &r.result_batch)
+                && !host.perished.contains(&r.result_batch)
+        })
     {
         return Err(format!(
-            "n{h} keeps a pin of {job:?} without the pack {:?} that it names",
-            run.pack
+            "n{h} keeps a pin of {job:?} without the result batch {:?} that it names",
+            run.result_batch
         ));
     }
     Ok(())

@@ -1,13 +1,13 @@
 //! S2: a visible result survives the loss of any r-1 of its holders. When a worker decides to
-//! remove a pack from its outbox, r replicas (or all of R, if that is smaller) have the pack and
+//! remove a result batch from its outbox, r replicas (or all of R, if that is smaller) have the result batch and
 //! its blobs on disk. A replica that was wiped counts until the worker hears of its new store. From
-//! then on a remaining node has the pack, unless as many holders were lost as the rule allows, or
+//! then on a remaining node has the result batch, unless as many holders were lost as the rule allows, or
 //! more; damaged rows and blobs count as lost. Guards P4, P5, P6, and that holders are recorded by
 //! store.
 //!
-//! Until it is removed, a pack is in its author's outbox; otherwise a crash could leave it
-//! undelivered (P5). An author that lost its disk, or died before its pack was written, may get the
-//! pack back from others. It then keeps a copy like any other node.
+//! Until it is removed, a result batch is in its author's outbox; otherwise a crash could leave it
+//! undelivered (P5). An author that lost its disk, or died before its result batch was written, may get the
+//! result batch back from others. It then keeps a copy like any other node.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -29,36 +29,44 @@ pub struct S2 {
     disks: Disks,
     /// Nodes whose disk, and so their outbox, was lost.
     forgetful: BTreeSet<usize>,
-    /// Packs that were on the disk of a node other than their author.
+    /// Result batches that were on the disk of a node other than their author.
     elsewhere: BTreeSet<FactId>,
     /// The last time at which each process sent records to its disk. Later decisions may wait until
     /// the disk is less busy.
     gave: BTreeMap<usize, u64>,
-    /// Packs that a process decided to remove from its outbox.
+    /// Result batches that a process decided to remove from its outbox.
     decided: BTreeSet<(usize, FactId)>,
-    /// Packs that any process removed from its outbox, which makes them visible.
+    /// Result batches that any process removed from its outbox, which makes them visible.
     visible: BTreeMap<FactId, Visible>,
 }
 
-/// A pack that has enough copies.
+/// A result batch that has enough copies.
 struct Visible {
     job: JobId,
-    /// The nodes that had the pack at that time.
+    /// The nodes that had the result batch at that time.
     holders: BTreeSet<usize>,
     /// Number of copies that may be lost while one must remain.
     spare: usize,
 }
 
-/// Returns whether a node's disk has a pack with all its blobs.
-fn has(world: &World, p: usize, job: JobId, pack: &FactId) -> bool {
+/// Returns whether a node's disk has a result batch with all its blobs.
+fn has(world: &World, p: usize, job: JobId, result_batch: &FactId) -> bool {
     let host = &world.hosts[p];
     let blobs = |f: &Arc<FactInfo>| f.closure.iter().all(|b| host.blob_store.durable(*b));
-    host.disk.image.has_fact(job, pack) && world.known.facts.get(pack).is_some_and(blobs)
+    host.disk.image.has_fact(job, result_batch)
+        && world.known.facts.get(result_batch).is_some_and(blobs)
 }
 
 impl S2 {
-    fn let_go(&mut self, world: &World, h: usize, job: JobId, pack: &FactId) -> Result<(), String> {
-        let (Some(info), true) = (world.info(job), world.known.facts.contains_key(pack)) else {
+    fn let_go(
+        &mut self,
+        world: &World,
+        h: usize,
+        job: JobId,
+        result_batch: &FactId,
+    ) -> Result<(), String> {
+        let (Some(info), true) = (world.info(job), world.known.facts.contains_key(result_batch))
+        else {
             return Ok(());
         };
         if world.deleted_anywhere(job) {
@@ -68,41 +76,41 @@ impl S2 {
             replicas(world, job).iter().filter_map(|id| world.host_of(id)).collect();
         let r = members.len();
         let (holders, others): (BTreeSet<usize>, BTreeSet<usize>) =
-            members.into_iter().partition(|p| has(world, *p, job, pack));
+            members.into_iter().partition(|p| has(world, *p, job, result_batch));
         // The worker still counts these replicas and cannot know better: their disks were lost or
         // their blobs damaged since.
         let since = self.gave.get(&h).copied().unwrap_or(0);
         let excused = |p: &usize| {
-            self.stores.excused_since(world, h, *p, since) || world.hosts[*p].lost(pack)
+            self.stores.excused_since(world, h, *p, since) || world.hosts[*p].lost(result_batch)
         };
         let lost = others.into_iter().filter(excused).count();
         let want = usize::from(info.manifest.r).min(info.manifest.replicas.len()).min(r);
         if holders.len() + lost < want {
             return Err(format!(
-                "n{h} removes {pack:?} of {job:?} from its outbox with {} of {want} copies",
+                "n{h} removes {result_batch:?} of {job:?} from its outbox with {} of {want} copies",
                 holders.len() + lost
             ));
         }
         if lost < want {
             let spare = want - 1 - lost;
-            self.visible.entry(*pack).or_insert(Visible { job, holders, spare });
+            self.visible.entry(*result_batch).or_insert(Visible { job, holders, spare });
         }
         Ok(())
     }
 
-    /// Checks that each visible pack exists unless too many of its holders were lost.
+    /// Checks that each visible result batch exists unless too many of its holders were lost.
     fn survive(&self, world: &World) -> Result<(), String> {
-        for (pack, v) in &self.visible {
-            let there = |p: usize| !world.hosts[p].frozen && has(world, p, v.job, pack);
-            let rotted = |p: usize| world.hosts[p].frozen || world.hosts[p].lost(pack);
+        for (result_batch, v) in &self.visible {
+            let there = |p: usize| !world.hosts[p].frozen && has(world, p, v.job, result_batch);
+            let rotted = |p: usize| world.hosts[p].frozen || world.hosts[p].lost(result_batch);
             let lost =
                 v.holders.iter().filter(|p| self.forgetful.contains(p) || rotted(**p)).count();
             if lost <= v.spare
                 && !world.deleted_anywhere(v.job)
-                && !self.disks.ever(pack).any(there)
+                && !self.disks.ever(result_batch).any(there)
             {
                 return Err(format!(
-                    "nobody has {pack:?} of {:?} any more: {:?} had it, and {lost} of them lost their disks or left",
+                    "nobody has {result_batch:?} of {:?} any more: {:?} had it, and {lost} of them lost their disks or left",
                     v.job, v.holders
                 ));
             }
@@ -115,28 +123,30 @@ impl S2 {
         world: &World,
         h: usize,
         job: JobId,
-        pack: &FactId,
+        result_batch: &FactId,
         signed: &SignedFact,
         records: &[Record],
     ) -> Result<(), String> {
         let host = &world.hosts[h];
-        let own =
-            signed.decode().is_ok_and(|f| f.by == host.id && matches!(f.body, FactBody::Pack(_)));
+        let own = signed
+            .decode()
+            .is_ok_and(|f| f.by == host.id && matches!(f.body, FactBody::ResultBatch(_)));
         let done = || {
-            self.visible.contains_key(pack)
-                || self.elsewhere.contains(pack)
+            self.visible.contains_key(result_batch)
+                || self.elsewhere.contains(result_batch)
                 || self.forgetful.contains(&h)
         };
         let alone =
             || host.node.as_ref().and_then(|n| n.job(job)).is_none_or(|v| v.replicas == [host.id]);
         let there = || {
-            let kept = host.disk.image.jobs.get(&job).is_some_and(|k| k.outbox.contains(pack));
-            kept || records.iter().any(|r| matches!(r, Record::Outbox(_, p) if p == pack))
+            let kept =
+                host.disk.image.jobs.get(&job).is_some_and(|k| k.outbox.contains(result_batch));
+            kept || records.iter().any(|r| matches!(r, Record::Outbox(_, p) if p == result_batch))
         };
-        // A hostile peer may return a pack that was lost here before any other node had it.
+        // A hostile peer may return a result batch that was lost here before any other node had it.
         if own && !done() && !alone() && !there() && !world.has_rogues() {
             return Err(format!(
-                "n{h} writes its pack {pack:?} of {job:?} without an entry in its outbox"
+                "n{h} writes its result batch {result_batch:?} of {job:?} without an entry in its outbox"
             ));
         }
         Ok(())
@@ -165,13 +175,15 @@ impl Oracle for S2 {
             }
             Seen::Did { host, output: Output::Commit { records, .. } } => {
                 let verdict = records.iter().try_for_each(|record| match record {
-                    Record::Fact(job, pack, signed) => {
-                        self.in_outbox(world, *host, *job, pack, signed, records)
+                    Record::Fact(job, result_batch, signed) => {
+                        self.in_outbox(world, *host, *job, result_batch, signed, records)
                     }
                     // A full disk may refuse the record, so that it comes again. The decision was
                     // made once.
-                    Record::OutboxDone(job, pack) if self.decided.insert((*host, *pack)) => {
-                        self.let_go(world, *host, *job, pack)
+                    Record::OutboxDone(job, result_batch)
+                        if self.decided.insert((*host, *result_batch)) =>
+                    {
+                        self.let_go(world, *host, *job, result_batch)
                     }
                     _ => Ok(()),
                 });

@@ -22,7 +22,7 @@ fn order(failed: bool, attempt: u64) -> u64 {
     if failed { u64::MAX - attempt } else { attempt }
 }
 
-/// For each task: (failed, order, pack), and whether it is pinned.
+/// For each task: (failed, order, result batch), and whether it is pinned.
 type Plain = BTreeMap<u32, ((bool, u64, FactId), bool)>;
 
 /// The node that folded these facts first, and its fingerprint.
@@ -67,17 +67,17 @@ fn complete(world: &World, facts: &[FactId]) -> BTreeMap<u32, BTreeSet<(bool, u6
 
 fn plain(world: &World, facts: &[FactId]) -> Plain {
     let mut best: Plain = BTreeMap::new();
-    let mut by_pack: BTreeMap<(FactId, u32), (bool, u64, FactId)> = BTreeMap::new();
+    let mut by_result_batch: BTreeMap<(FactId, u32), (bool, u64, FactId)> = BTreeMap::new();
     let mut pins = Vec::new();
     for id in facts {
         let Some(info) = world.known.facts.get(id) else { continue };
         match &info.fact.body {
-            FactBody::Pack(runs) => {
+            FactBody::ResultBatch(runs) => {
                 for run in runs {
                     let failed = !run.outcome.is_success();
                     let key = (failed, order(failed, run.attempt), *id);
                     for i in run.range().lo..run.range().hi {
-                        by_pack.insert((*id, i), key);
+                        by_result_batch.insert((*id, i), key);
                         let entry = best.entry(i).or_insert((key, false));
                         entry.0 = entry.0.min(key);
                     }
@@ -89,17 +89,17 @@ fn plain(world: &World, facts: &[FactId]) -> Plain {
     }
     for (i, keys) in complete(world, facts) {
         for key in keys {
-            by_pack.entry((key.2, i)).or_insert(key);
+            by_result_batch.entry((key.2, i)).or_insert(key);
             let entry = best.entry(i).or_insert((key, false));
             entry.0 = entry.0.min(key);
         }
     }
-    // An owner that lost its disk may pin a task twice. The lower pack then counts, so that all
+    // An owner that lost its disk may pin a task twice. The lower result batch then counts, so that all
     // nodes agree.
-    pins.sort_unstable_by_key(|pin: &PinRun| std::cmp::Reverse(pin.pack));
+    pins.sort_unstable_by_key(|pin: &PinRun| std::cmp::Reverse(pin.result_batch));
     for pin in pins {
         for i in pin.range().lo..pin.range().hi {
-            if let Some(key) = by_pack.get(&(pin.pack, i)) {
+            if let Some(key) = by_result_batch.get(&(pin.result_batch, i)) {
                 best.insert(i, (*key, true));
             }
         }
@@ -114,7 +114,7 @@ fn agrees(world: &World, h: usize, job: JobId) -> Result<(), String> {
     let winners: Vec<Winner> = node.winners(job, all, usize::MAX);
     for w in &winners {
         for i in w.tasks.lo..w.tasks.hi {
-            let have = ((!w.success, order(!w.success, w.attempt), w.pack), w.is_final);
+            let have = ((!w.success, order(!w.success, w.attempt), w.result_batch), w.is_final);
             if plain.get(&i) != Some(&have) {
                 return Err(format!(
                     "n{h} folds {job:?}#{i} to {have:?}, its facts say {:?}",

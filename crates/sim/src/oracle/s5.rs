@@ -1,5 +1,5 @@
-//! S5: a task never has two final values. Two `Final` events for a task name the same pack, on
-//! whatever nodes and at whatever times. A final value is on the owner's disk, with pin, pack and
+//! S5: a task never has two final values. Two `Final` events for a task name the same result batch, on
+//! whatever nodes and at whatever times. A final value is on the owner's disk, with pin, result batch and
 //! blobs, before any node hears of it. Guards P6, P9.
 //!
 //! An owner whose disk was wiped, or that lost rows of its pins and started again, has forgotten
@@ -56,17 +56,21 @@ fn in_reach(world: &World, a: usize, b: usize) -> bool {
     well(a) && well(b) && linked(a, b) && linked(b, a) && world.path_is_good(a, b)
 }
 
-/// Returns whether a disk has a pack and a pin of these tasks that names it.
-fn keeps_pin(world: &World, h: usize, job: JobId, tasks: Range, pack: FactId) -> bool {
-    let Some(kept) =
-        world.hosts[h].disk.image.jobs.get(&job).filter(|k| k.held && k.facts.contains_key(&pack))
+/// Returns whether a disk has a result batch and a pin of these tasks that names it.
+fn keeps_pin(world: &World, h: usize, job: JobId, tasks: Range, result_batch: FactId) -> bool {
+    let Some(kept) = world.hosts[h]
+        .disk
+        .image
+        .jobs
+        .get(&job)
+        .filter(|k| k.held && k.facts.contains_key(&result_batch))
     else {
         return false;
     };
     kept.facts.keys().any(|id| match world.known.facts.get(id).map(|f| &f.fact.body) {
-        Some(FactBody::Pin(pins)) => {
-            pins.iter().any(|p| p.pack == pack && !p.range().intersect(tasks).is_empty())
-        }
+        Some(FactBody::Pin(pins)) => pins
+            .iter()
+            .any(|p| p.result_batch == result_batch && !p.range().intersect(tasks).is_empty()),
         _ => false,
     })
 }
@@ -85,22 +89,23 @@ impl S5 {
         if self.forgetful.get(&h) != Some(&host.life) || host.fetches_facts(job) {
             return Ok(());
         }
-        let other = |(tasks, pack): &(Range, &FactId)| {
-            **pack != run.pack && !self.before.contains(&(job, tasks.lo.max(run.lo), run.pack))
+        let other = |(tasks, result_batch): &(Range, &FactId)| {
+            **result_batch != run.result_batch
+                && !self.before.contains(&(job, tasks.lo.max(run.lo), run.result_batch))
         };
-        for (tasks, pack) in earlier.overlapping(run.range()).filter(other) {
+        for (tasks, result_batch) in earlier.overlapping(run.range()).filter(other) {
             let told = |p: &usize| {
                 let lives = (host.life, world.hosts[*p].life);
                 let since =
                     self.reach.get(&(h, *p)).filter(|(l, _)| *l == lives).map(|(_, since)| *since);
                 since.is_some_and(|s| s + TOLD_US <= world.now)
                     && replicas(world, job).contains(&world.hosts[*p].id)
-                    && keeps_pin(world, *p, job, tasks, *pack)
+                    && keeps_pin(world, *p, job, tasks, *result_batch)
             };
             if let Some(p) = (0..world.hosts.len()).filter(|p| *p != h).find(told) {
                 return Err(format!(
-                    "n{h} lost its disk and makes {job:?}#{} final as {:?}; n{p} knows it as {pack:?} and could be asked",
-                    tasks.lo, run.pack
+                    "n{h} lost its disk and makes {job:?}#{} final as {:?}; n{p} knows it as {result_batch:?} and could be asked",
+                    tasks.lo, run.result_batch
                 ));
             }
         }
@@ -116,9 +121,9 @@ impl S5 {
         {
             let finals = self.finals.remove(&job).unwrap_or_default();
             match disk {
-                DiskAfter::Wiped => finals.iter().for_each(|(r, pack)| {
-                    self.before.extend((r.lo..r.hi).map(|i| (job, i, *pack)));
-                    self.earlier.entry(job).or_default().insert(r, *pack);
+                DiskAfter::Wiped => finals.iter().for_each(|(r, result_batch)| {
+                    self.before.extend((r.lo..r.hi).map(|i| (job, i, *result_batch)));
+                    self.earlier.entry(job).or_default().insert(r, *result_batch);
                 }),
                 _ => drop(self.earlier.remove(&job)),
             }
@@ -137,8 +142,9 @@ impl S5 {
             let earlier = self.earlier.entry(info.fact.job).or_default();
             for pin in pins {
                 finals.remove(pin.range());
-                self.before.extend((pin.lo..pin.range().hi).map(|i| (info.fact.job, i, pin.pack)));
-                earlier.insert(pin.range(), pin.pack);
+                self.before
+                    .extend((pin.lo..pin.range().hi).map(|i| (info.fact.job, i, pin.result_batch)));
+                earlier.insert(pin.range(), pin.result_batch);
             }
         }
     }
@@ -201,14 +207,15 @@ impl S5 {
         }
         let finals = self.finals.entry(job).or_default();
         for run in runs {
-            if let Some((r, other)) = finals.overlapping(run.range()).find(|(_, p)| **p != run.pack)
+            if let Some((r, other)) =
+                finals.overlapping(run.range()).find(|(_, p)| **p != run.result_batch)
             {
                 return Err(format!(
                     "n{h}: {job:?}#{}..{} is final as {other:?}, then as {:?}",
-                    r.lo, r.hi, run.pack
+                    r.lo, r.hi, run.result_batch
                 ));
             }
-            finals.insert(run.range(), run.pack);
+            finals.insert(run.range(), run.result_batch);
         }
         let host = &world.hosts[h];
         if !is_owner {
@@ -221,7 +228,8 @@ impl S5 {
             let pin = self.pins_of(job, run.range()).any(|id| {
                 let body = world.known.facts.get(&id).map(|f| &f.fact.body);
                 let says = |p: &PinRun| {
-                    p.pack == run.pack && p.range().intersect(run.range()) == run.range()
+                    p.result_batch == run.result_batch
+                        && p.range().intersect(run.range()) == run.range()
                 };
                 kept.facts.contains_key(&id)
                     && matches!(body, Some(FactBody::Pin(pins)) if pins.iter().any(says))
@@ -235,11 +243,13 @@ impl S5 {
             let blobs = world
                 .known
                 .facts
-                .get(&run.pack)
+                .get(&run.result_batch)
                 .is_some_and(|f| f.closure.iter().all(|b| host.blob_store.durable(*b)));
             // The blobs may be damaged without anybody having noticed.
-            let blobs = blobs || host.decayed.contains(&run.pack);
-            if !(kept.facts.contains_key(&run.pack) || host.perished.contains(&run.pack)) || !blobs
+            let blobs = blobs || host.decayed.contains(&run.result_batch);
+            if !(kept.facts.contains_key(&run.result_batch)
+                || host.perished.contains(&run.result_batch))
+                || !blobs
             {
                 return Err(format!(
                     "n{h} calls {job:?}#{} final without its result on disk",

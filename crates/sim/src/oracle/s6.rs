@@ -1,6 +1,6 @@
 //! S6: every winning result came from an execution of exactly that task on a member. Every result
-//! in a pack that becomes durable anywhere was reported by an executor of the pack's author, for
-//! this task, this attempt and this value. Packs with `NodeLost` come from the steward and need
+//! in a result batch that becomes durable anywhere was reported by an executor of the result batch's author, for
+//! this task, this attempt and this value. Result batches with `NodeLost` come from the steward and need
 //! enough losses, those with `Cancelled` from whom a client asked. Guards P5, P13, P14, signatures.
 
 use filch_types::record::Record;
@@ -46,7 +46,7 @@ fn check(world: &World, job: JobId, id: FactId) -> Result<(), String> {
     if info.fact.job != job {
         return Err(format!("{id:?} is kept for {job:?} and is about {:?}", info.fact.job));
     }
-    let FactBody::Pack(runs) = &info.fact.body else { return Ok(()) };
+    let FactBody::ResultBatch(runs) = &info.fact.body else { return Ok(()) };
     for run in runs {
         let divided = is_divided(world, job, run.lo);
         if divided && !run.outcome.is_success() {

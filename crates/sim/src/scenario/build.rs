@@ -7,7 +7,7 @@ use filch_types::time::Span;
 use toml::Spanned;
 
 use super::error::Invalid;
-use super::file::{Cluster, File, Group, Network, Protocol};
+use super::file::{Cluster, File, Network, NodeGroup, Protocol};
 use super::units::{MAX_NODES, Time, Who};
 use super::{faults, jobs};
 use crate::fault::Planned;
@@ -176,7 +176,7 @@ fn cluster(
     Ok(all)
 }
 
-fn node(b: &mut Builder<'_>, g: &Group, slots: u16) -> Result<NodeOptions, Invalid> {
+fn node(b: &mut Builder<'_>, g: &NodeGroup, slots: u16) -> Result<NodeOptions, Invalid> {
     let mut node = Options::calm(0, 1, b.within(&g.slots, 0, 1_024, slots)?).nodes.remove(0);
     node.speed_pct = (b.within(&g.speed, 0.01, 100.0, 1.0)? * 100.0).round() as u32;
     node.able = g.able.unwrap_or(true);

@@ -20,7 +20,7 @@ pub(super) struct File {
     #[serde(default)]
     pub network: Network,
     #[serde(default)]
-    pub disk: Disk,
+    pub disk: DiskTable,
     #[serde(default)]
     pub protocol: Protocol,
     #[serde(default, rename = "job")]
@@ -50,13 +50,13 @@ pub(super) struct Cluster {
     /// Number of random peers of each node, if the cluster is not a full mesh.
     pub peers: Option<Spanned<u16>>,
     #[serde(default, rename = "group")]
-    pub groups: Vec<Group>,
+    pub groups: Vec<NodeGroup>,
 }
 
 /// Additional nodes with other properties.
 #[derive(Clone, Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub(super) struct Group {
+pub(super) struct NodeGroup {
     pub nodes: Spanned<usize>,
     pub slots: Option<Spanned<u16>>,
     pub speed: Option<Spanned<f64>>,
@@ -80,7 +80,7 @@ pub(super) struct Network {
 
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub(super) struct Disk {
+pub(super) struct DiskTable {
     pub commit: Option<Time>,
 }
 

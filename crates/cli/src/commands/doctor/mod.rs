@@ -27,7 +27,7 @@ pub(crate) struct DoctorArgs {}
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "snake_case")]
-enum State {
+enum Health {
     Good,
     /// Cannot be found out here.
     Unknown,
@@ -39,7 +39,7 @@ enum State {
 struct Finding {
     /// Name of the check.
     check: &'static str,
-    state: State,
+    state: Health,
     /// Result of the check.
     what: String,
     /// Advice for the user.
@@ -49,13 +49,13 @@ struct Finding {
 
 impl Finding {
     fn good(check: &'static str, what: impl Into<String>) -> Self {
-        Self { check, state: State::Good, what: what.into(), mend: None }
+        Self { check, state: Health::Good, what: what.into(), mend: None }
     }
     fn unknown(check: &'static str, what: impl Into<String>) -> Self {
-        Self { check, state: State::Unknown, what: what.into(), mend: None }
+        Self { check, state: Health::Unknown, what: what.into(), mend: None }
     }
     fn wrong(check: &'static str, what: impl Into<String>, mend: impl Into<String>) -> Self {
-        Self { check, state: State::Wrong, what: what.into(), mend: Some(mend.into()) }
+        Self { check, state: Health::Wrong, what: what.into(), mend: Some(mend.into()) }
     }
 }
 
@@ -80,16 +80,16 @@ pub(crate) async fn run(cx: &mut Context, global: &Global) -> Result<u8, Error> 
         }
         Err(e) => return Err(e.into()),
     }
-    let wrong = findings.iter().any(|f| f.state == State::Wrong);
+    let wrong = findings.iter().any(|f| f.state == Health::Wrong);
     cx.print_all(&findings, |all| all.iter().map(text).collect())?;
     Ok(u8::from(wrong))
 }
 
 fn text(f: &Finding) -> String {
     let mark = match f.state {
-        State::Good => "ok",
-        State::Unknown => "?",
-        State::Wrong => "WRONG",
+        Health::Good => "ok",
+        Health::Unknown => "?",
+        Health::Wrong => "WRONG",
     };
     let mend = f.mend.as_ref().map(|m| format!("{:17}{m}\n", "")).unwrap_or_default();
     format!("{:9} {mark:6} {}\n{mend}", f.check, f.what)

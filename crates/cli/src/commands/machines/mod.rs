@@ -100,7 +100,7 @@ struct Row {
 }
 
 /// What is known of a machine before anything is changed there.
-struct Found {
+struct MachineFacts {
     arch: String,
     /// Address from which this machine came.
     caller: Option<IpAddr>,
@@ -249,14 +249,14 @@ fn unknown(said: impl std::fmt::Display) -> Error {
 }
 
 /// Returns what is known of a machine.
-fn look(ssh: &Ssh, host: &str) -> Result<Found, Error> {
+fn look(ssh: &Ssh, host: &str) -> Result<MachineFacts, Error> {
     let script = format!(
         "uname -m; echo \"caller ${{SSH_CONNECTION%% *}}\"; df -Pk ~ | tail -n 1; cksum < ~/{PROGRAM} 2> /dev/null || echo none"
     );
     let said = ssh.run(host, &script, Stdio::null())?;
     let lines: Vec<&str> = said.lines().collect();
     let [arch, caller, disk, checksum] = lines[..] else { return Err(unknown(&said)) };
-    Ok(Found {
+    Ok(MachineFacts {
         arch: arch.to_owned(),
         caller: caller.strip_prefix("caller ").and_then(|ip| ip.parse().ok()),
         free: disk
@@ -342,7 +342,7 @@ impl Here<'_> {
     }
 
     /// Copies the program, unless it is there.
-    fn copy(&self, host: &str, found: &Found) -> Result<(), Error> {
+    fn copy(&self, host: &str, found: &MachineFacts) -> Result<(), Error> {
         let program = program(&found.arch)?;
         if checksum(&program)? == found.checksum {
             return Ok(());

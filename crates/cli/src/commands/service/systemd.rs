@@ -25,14 +25,14 @@ pub(super) struct Systemd {
 
 /// State of the service according to systemd.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub(super) struct State {
+pub(super) struct UnitState {
     /// The process of the service, if it runs.
     pub pid: Option<u32>,
     /// True if the process has ended, also if systemd starts it again later.
     over: bool,
 }
 
-impl State {
+impl UnitState {
     /// Reads the output of `systemctl show`.
     fn of(text: &str) -> Self {
         let get = |key: &str| text.lines().find_map(|l| l.strip_prefix(key)?.strip_prefix('='));
@@ -55,9 +55,9 @@ impl Systemd {
     }
 
     /// Returns the state of the service. One that does not exist is over.
-    pub fn state(&self) -> Result<State, Error> {
+    pub fn state(&self) -> Result<UnitState, Error> {
         let wanted = ["show", "--property=MainPID,ActiveState,SubState", UNIT];
-        self.ask(&wanted).map(|text| State::of(&text))
+        self.ask(&wanted).map(|text| UnitState::of(&text))
     }
 
     fn ask(&self, args: &[&str]) -> Result<String, Error> {
@@ -146,10 +146,10 @@ mod tests {
     #[test]
     fn a_service_that_waits_for_its_next_start_does_not_run() {
         let state = |pid, active, sub| {
-            State::of(&format!("MainPID={pid}\nActiveState={active}\nSubState={sub}\n"))
+            UnitState::of(&format!("MainPID={pid}\nActiveState={active}\nSubState={sub}\n"))
         };
-        assert_eq!(state(7, "active", "running"), State { pid: Some(7), over: false });
-        assert_eq!(state(0, "activating", "auto-restart"), State { pid: None, over: true });
-        assert_eq!(state(0, "failed", "failed"), State { pid: None, over: true });
+        assert_eq!(state(7, "active", "running"), UnitState { pid: Some(7), over: false });
+        assert_eq!(state(0, "activating", "auto-restart"), UnitState { pid: None, over: true });
+        assert_eq!(state(0, "failed", "failed"), UnitState { pid: None, over: true });
     }
 }

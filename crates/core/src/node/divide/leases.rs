@@ -60,7 +60,7 @@ pub(super) struct Leases {
 }
 
 impl Leases {
-    /// Creates the table of a node that takes the office. It learns from heartbeats who has which part.
+    /// Creates the table of a node that becomes the steward. It learns from heartbeats who has which part.
     pub fn new(open: &BTreeSet<PartId>) -> Self {
         Self { pool: open.clone(), ..Self::default() }
     }

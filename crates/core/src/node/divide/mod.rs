@@ -98,7 +98,7 @@ impl Divide {
         self.parts.job_stops()
     }
     /// Notes that this node is the steward from now on. `open` are the parts that are worth running.
-    pub fn take_office(&mut self, open: &BTreeSet<PartId>) {
+    pub fn become_steward(&mut self, open: &BTreeSet<PartId>) {
         self.leases = Leases::new(open);
     }
     /// Notes that this node is not the steward any more, or that nothing more is to be granted.

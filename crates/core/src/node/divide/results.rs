@@ -22,7 +22,7 @@ impl Results {
     }
     /// Returns whether a result still fits into the same fact.
     pub fn fits(&self, result: &PartResult) -> bool {
-        self.bytes + result.weight() <= limits::PACK_BYTES
+        self.bytes + result.weight() <= limits::RESULT_BATCH_BYTES
     }
     /// Adds a result. Returns whether no more of them fit into a fact.
     pub fn add(&mut self, result: PartResult) -> bool {

@@ -127,7 +127,7 @@ impl Job {
         }
     }
 
-    /// Fails the tasks with parts that failed or were lost too often, when a steward comes into office.
+    /// Fails the tasks with parts that failed or were lost too often, when a steward begins.
     pub fn look_over_parts(&mut self, cx: &mut Cx) {
         let fold = self.facts.fold();
         let over =
@@ -155,7 +155,7 @@ impl Job {
         let (total, kept) = (text.len() as u64, Content::Inline(text.into_bytes()));
         let output = TaskOutput { stderr: Stream { kept, total }, ..TaskOutput::default() };
         let run = ResultRun::one(index, attempt, 0, Outcome::Failed(cause, output));
-        self.make_fact(FactBody::Pack(vec![run]), FactOrigin::Pack, cx);
+        self.make_fact(FactBody::ResultBatch(vec![run]), FactOrigin::ResultBatch, cx);
     }
 
     /// Returns a few nodes that have parts or tasks of a divided job, to be asked for some.

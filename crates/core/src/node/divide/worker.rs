@@ -11,7 +11,7 @@ use super::{Division, NOBODY, tag};
 use crate::io::{LaunchId, Output, Part};
 use crate::node::cx::Cx;
 use crate::node::job::Job;
-use crate::node::slots::Running;
+use crate::node::slots::RunningBatch;
 use crate::node::work::{Begin, SLOT_DEPTH};
 use crate::node::{FactOrigin, Timer};
 
@@ -155,8 +155,8 @@ impl Job {
         if results.is_empty() || self.facts.fold().cancelled() || self.facts.fold().deleted() {
             return;
         }
-        cx.counters.packs += 1;
-        self.make_fact(FactBody::Parts(results), FactOrigin::Pack, cx);
+        cx.counters.result_batches += 1;
+        self.make_fact(FactBody::Parts(results), FactOrigin::ResultBatch, cx);
     }
 }
 
@@ -189,7 +189,7 @@ impl Cx {
 
     /// Returns the number of slots that have no work, or whose part is nearly done.
     pub fn slots_to_fill(&self) -> u16 {
-        let ends = |l: &&Running| l.division().is_some_and(Division::ends_soon);
+        let ends = |l: &&RunningBatch| l.division().is_some_and(Division::ends_soon);
         self.slots.idle() + self.slots.launches().filter(ends).count() as u16
     }
 }

@@ -149,7 +149,7 @@ impl Job {
             let mine = self.replication.role() == Role::Replica || self.outbox.contains(&fact);
             let new =
                 !self.facts.missing.is_shaky(&fact) && self.facts.missing.facts.len() < MAX_MISSING;
-            if !mine || !new || self.facts.fold.pack(&fact).is_none() {
+            if !mine || !new || self.facts.fold.result_batch(&fact).is_none() {
                 continue;
             }
             self.facts.missing.facts.insert(fact, blobs);
@@ -286,7 +286,8 @@ impl Job {
         // A fold that was made again since knows nothing of them any more.
         let results = |f: &FactId| {
             owed(f)
-                || self.facts.fold.pack(f).is_some() && self.replication.role() != Role::Observer
+                || self.facts.fold.result_batch(f).is_some()
+                    && self.replication.role() != Role::Observer
         };
         // What is final is with those who keep the job: whoever only helps owes it no more, and would never get it back.
         let needed = |f: &FactId| self.replication.role() != Role::Helper && is_final(self, f);
@@ -357,11 +358,11 @@ impl Job {
             }
         }
         let mut unsaid: Vec<PinRun> = Vec::new();
-        for (r, pack) in self.facts.fold.pins().iter() {
+        for (r, result_batch) in self.facts.fold.pins().iter() {
             unsaid.extend(pinned.gaps(r).into_iter().map(|r| PinRun {
                 lo: r.lo,
                 count: r.len(),
-                pack: *pack,
+                result_batch: *result_batch,
             }));
         }
         let cancel = self.facts.fold.cancelled() && !cancelled;
@@ -395,29 +396,29 @@ impl Job {
         }
         self.pins.forget(gone);
         self.refresh_replicas();
-        let packs: Vec<FactId> = self
+        let result_batches: Vec<FactId> = self
             .facts
             .fold
-            .packs()
+            .result_batches()
             .copied()
             .filter(|p| !self.facts.missing.facts.contains_key(p))
             .collect();
-        let (owner, in_office) = (self.manifest.owner == me, self.stewardship.is_steward());
+        let (owner, is_steward) = (self.manifest.owner == me, self.stewardship.is_steward());
         if owner {
-            for p in packs {
+            for p in result_batches {
                 self.parts_here(p);
                 self.copy_known(p, me, store, cx);
             }
             self.divided_done_before(cx);
         }
-        if in_office {
+        if is_steward {
             // Who has what of it is to be learned anew, as by a new steward.
             self.step_down(cx);
             self.vacate(me, cx);
         }
         cx.agenda.add(self.id);
         cx.timers.sooner(Timer::AntiEntropy(self.id), cx.now);
-        cx.event(Event::ResultsLost { job: self.id, packs: gone.len() as u32 });
+        cx.event(Event::ResultsLost { job: self.id, result_batches: gone.len() as u32 });
         self.refresh_state(false, cx);
         self.choose_steward(cx);
         if self.state == JobState::Active {
@@ -428,7 +429,7 @@ impl Job {
 
 /// Returns whether something that the fact says is final: it is pinned; of parts of divided tasks that is known of the whole job only.
 fn is_final(job: &Job, fact: &FactId) -> bool {
-    let Some(info) = job.facts.fold.pack(fact) else { return false };
+    let Some(info) = job.facts.fold.result_batch(fact) else { return false };
     if info.divided {
         let all = Range::new(0, job.facts.fold.total());
         return job.facts.fold.pins().gaps(all).is_empty();

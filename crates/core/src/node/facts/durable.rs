@@ -16,7 +16,7 @@ use crate::view::Role;
 
 /// Changes that some facts brought.
 #[derive(Default)]
-struct News {
+struct FactChanges {
     /// Tasks with a result, and the attempt that it came from.
     touched: Vec<(Range, u64)>,
     /// Whether more of the task graph may run.
@@ -25,8 +25,8 @@ struct News {
     /// Facts that their authors sent while they were on their way to the disk.
     awaited: BTreeMap<NodeId, Vec<FactId>>,
     /// Facts with results.
-    packs: Vec<FactId>,
-    /// A pack whose row had rotted: it is in the fold still, and what it completes was complete before.
+    result_batches: Vec<FactId>,
+    /// A result batch whose row had rotted: it is in the fold still, and what it completes was complete before.
     returned: bool,
     lost: Vec<(u32, u64)>,
     lost_parts: Vec<(PartId, u64)>,
@@ -50,7 +50,7 @@ impl Job {
         cx.agenda.add(id);
         cx.timers.ensure(Timer::AntiEntropy(id), cx.now + cx.cfg.timing.anti_entropy);
         self.say_durable(&facts, &news, ack, cx);
-        self.own_fact_durable(&facts, &news.packs, origin, cx);
+        self.own_fact_durable(&facts, &news.result_batches, origin, cx);
         if !news.back.is_empty() {
             cx.event(Event::Final(id, news.back));
         }
@@ -86,11 +86,16 @@ impl Job {
         self.maybe_drop(cx);
     }
 
-    fn fold_in(&mut self, facts: &[(FactId, Arc<Fact>)], origin: FactOrigin, cx: &mut Cx) -> News {
+    fn fold_in(
+        &mut self,
+        facts: &[(FactId, Arc<Fact>)],
+        origin: FactOrigin,
+        cx: &mut Cx,
+    ) -> FactChanges {
         let (me, store) = (cx.me, cx.cfg.store);
         let keeps = self.replication.role() == Role::Replica && self.replication.held();
         let comes_back = origin == FactOrigin::Elsewhere && self.manifest.owner == me && keeps;
-        let mut news = News::default();
+        let mut news = FactChanges::default();
         debug_assert!(facts.iter().all(|(_, f)| f.job == self.id), "facts go to their own job");
         for (fact_id, fact) in facts {
             self.facts.missing.came(fact_id);
@@ -109,17 +114,17 @@ impl Job {
             {
                 news.back.extend(self.facts.fold.not_pinned(runs));
             }
-            news.returned |= self.facts.fold.pack(fact_id).is_some();
+            news.returned |= self.facts.fold.result_batch(fact_id).is_some();
             let change = self.facts.fold.apply(*fact_id, fact);
             news.touched.extend(change.touched);
             news.ready |= change.ready;
             news.grown.push(change.grown);
             match &fact.body {
-                FactBody::Pack(runs) => {
+                FactBody::ResultBatch(runs) => {
                     self.stewardship.learn_pace(&self.manifest.spec, runs);
-                    news.packs.push(*fact_id);
+                    news.result_batches.push(*fact_id);
                 }
-                FactBody::Parts(_) => news.packs.push(*fact_id),
+                FactBody::Parts(_) => news.result_batches.push(*fact_id),
                 FactBody::LostParts(list) => news.lost_parts.extend(list.iter().copied()),
                 FactBody::Lost(list) => news.lost.extend(list.iter().copied()),
                 FactBody::Cancel => news.cancel = true,
@@ -149,7 +154,7 @@ impl Job {
     fn say_durable(
         &mut self,
         facts: &[(FactId, Arc<Fact>)],
-        news: &News,
+        news: &FactChanges,
         ack: Option<NodeId>,
         cx: &mut Cx,
     ) {
@@ -163,11 +168,11 @@ impl Job {
                 self.send_stored(*author, facts.clone(), cx);
             }
             if ack != Some(owner) && owner != me {
-                self.send_stored(owner, news.packs.clone(), cx);
+                self.send_stored(owner, news.result_batches.clone(), cx);
             }
         }
         if owner == me {
-            for p in &news.packs {
+            for p in &news.result_batches {
                 self.parts_here(*p);
                 self.copy_known(*p, me, store, cx);
             }
@@ -185,15 +190,15 @@ impl Job {
     fn own_fact_durable(
         &mut self,
         facts: &[(FactId, Arc<Fact>)],
-        packs: &[FactId],
+        result_batches: &[FactId],
         origin: FactOrigin,
         cx: &mut Cx,
     ) {
         let id = self.id;
         match origin {
-            FactOrigin::Pack => {
+            FactOrigin::ResultBatch => {
                 let steward_here = self.stewardship.steward_id() == cx.me;
-                for p in packs {
+                for p in result_batches {
                     if steward_here {
                         self.unacked_done(p);
                     }

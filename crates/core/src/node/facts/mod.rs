@@ -159,15 +159,15 @@ mod tests {
     fn facts_that_came_without_their_blobs_go_before_the_job_is_held() {
         let (mut facts, spec) = (Facts::new(&spec(4)), spec(4));
         let by = NodeId([1; 32]);
-        let (pack, cancel) = (FactId([2; 32]), FactId([3; 32]));
-        facts.restore(pack, &Fact { job: JOB, by, body: FactBody::Pack(vec![]) });
+        let (result_batch, cancel) = (FactId([2; 32]), FactId([3; 32]));
+        facts.restore(result_batch, &Fact { job: JOB, by, body: FactBody::ResultBatch(vec![]) });
         facts.restore(cancel, &Fact { job: JOB, by, body: FactBody::Cancel });
         facts.start_over(JOB, &spec, []);
         assert!(
             facts.fold().cancelled(),
             "a cancel has no blobs, and may be remembered nowhere else"
         );
-        assert_eq!(facts.rows_to_drop(JOB), [Record::Lost(JOB, pack)]);
+        assert_eq!(facts.rows_to_drop(JOB), [Record::Lost(JOB, result_batch)]);
         facts.job_held();
         assert_eq!(facts.rows_to_drop(JOB), []);
     }

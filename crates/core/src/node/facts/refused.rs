@@ -44,7 +44,7 @@ impl Job {
     /// Sends results of this node's own that do not fit one fact in several. A single one that does not fit is a fault.
     pub fn not_signed(&mut self, body: FactBody, origin: FactOrigin, e: &FactError, cx: &mut Cx) {
         cx.reject(cx.me, e.to_string());
-        let FactBody::Pack(mut runs) = body else { return };
+        let FactBody::ResultBatch(mut runs) = body else { return };
         let rest = runs.split_off(runs.len().div_ceil(2));
         if rest.is_empty() {
             runs.retain(|run| !matches!(run.outcome, Outcome::Failed(Cause::Fault(_), _)));
@@ -52,7 +52,7 @@ impl Job {
             runs = runs.into_iter().map(|run| run.into_fault(&*why)).collect();
         }
         for runs in [runs, rest].into_iter().filter(|runs| !runs.is_empty()) {
-            self.make_fact(FactBody::Pack(runs), origin, cx);
+            self.make_fact(FactBody::ResultBatch(runs), origin, cx);
         }
     }
 

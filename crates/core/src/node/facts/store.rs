@@ -14,7 +14,7 @@ use filch_types::{BlobId, BlobRef, FactId, JobId, NodeId, PartId};
 use crate::io::{Event, FetchId, Output};
 use crate::node::cx::Cx;
 use crate::node::job::Job;
-use crate::node::outbox::OutPack;
+use crate::node::outbox::OutResultBatch;
 use crate::node::{AfterCommit, FactOrigin, Fetch, Timer};
 use crate::view::Role;
 
@@ -33,11 +33,11 @@ fn joins(job: &Job, fact: &Fact) -> bool {
 /// Tasks with their attempts.
 pub type Attempts<T> = Vec<(T, u64)>;
 
-/// Returns the tasks and the parts of divided ones whose results a pack has, with their attempts.
+/// Returns the tasks and the parts of divided ones whose results a result batch has, with their attempts.
 pub fn tasks_of(body: &FactBody) -> (Attempts<Range>, Attempts<PartId>) {
     let (mut ranges, mut parts) = (Vec::new(), Vec::new());
     match body {
-        FactBody::Pack(runs) => ranges.extend(runs.iter().map(|r| (r.range(), r.attempt))),
+        FactBody::ResultBatch(runs) => ranges.extend(runs.iter().map(|r| (r.range(), r.attempt))),
         FactBody::Parts(results) => results.iter().for_each(|r| match r.task {
             TaskRef::Index(i) => ranges.push((Range::new(i, i + 1), r.attempt)),
             TaskRef::Part(part) => parts.push((part, r.attempt)),
@@ -63,8 +63,10 @@ impl Job {
     /// Checks facts from a peer, fetches their blobs, and stores them. Returns how many are new and on their way to the disk.
     pub fn on_facts(&mut self, from: NodeId, mut facts: Vec<Opened>, cx: &mut Cx) -> usize {
         debug_assert!(facts.iter().all(|(_, _, f)| f.job == self.id), "facts go to their own job");
-        // Packs first: a pin is only kept next to the packs that it names (P4).
-        facts.sort_by_key(|(_, _, f)| !matches!(f.body, FactBody::Pack(_) | FactBody::Parts(_)));
+        // Result batches first: a pin is only kept next to the result batches that it names (P4).
+        facts.sort_by_key(|(_, _, f)| {
+            !matches!(f.body, FactBody::ResultBatch(_) | FactBody::Parts(_))
+        });
         let invited = facts.iter().any(|(_, _, f)| f.body == FactBody::AddReplica(cx.me));
         let with_blobs = invited || self.keeps_blobs(cx);
         let (mut direct, mut fetch, mut known) =
@@ -167,7 +169,7 @@ impl Job {
         cx.send_stored(to, self.id, &facts);
     }
 
-    /// Handles a full disk: facts of others come again later; an own pack is delivered all the same.
+    /// Handles a full disk: facts of others come again later; an own result batch is delivered all the same.
     pub fn facts_failed(
         &mut self,
         facts: &[(FactId, Arc<Fact>)],
@@ -185,7 +187,7 @@ impl Job {
         self.facts.recorded = self.facts.written;
         match origin {
             FactOrigin::Pin => self.pins.ended(),
-            FactOrigin::Pack => {
+            FactOrigin::ResultBatch => {
                 cx.timers.sooner(Timer::Resend(self.id), cx.now + cx.cfg.timing.resend)
             }
             FactOrigin::Revocation(asker) => cx.revoke_failed(asker, why),
@@ -210,13 +212,13 @@ impl Job {
             self.facts.manifest_first(self.id, &self.signed).into_iter().collect();
         records.push(Record::Fact(id, fact_id, signed.clone()));
         let blobs: Vec<BlobId> = fact.closure().map(|b| b.id).collect();
-        if origin == FactOrigin::Pack {
+        if origin == FactOrigin::ResultBatch {
             let alone = self.replication.replicas() == [me];
             if !alone {
                 records.push(Record::Outbox(id, fact_id));
             }
             let hedge = self.manifest.spec.attended && blobs.is_empty();
-            let out = OutPack::new(signed.clone(), tasks_of(&fact.body), hedge);
+            let out = OutResultBatch::new(signed.clone(), tasks_of(&fact.body), hedge);
             self.outbox.insert(fact_id, out);
         }
         self.facts.coming.insert(fact_id, false);
@@ -224,7 +226,7 @@ impl Job {
         cx.agenda.add(id);
         let facts = vec![(fact_id, Arc::new(fact))];
         cx.commit(blobs, records, AfterCommit::Facts { job: id, facts, ack: None, origin });
-        if origin == FactOrigin::Pack {
+        if origin == FactOrigin::ResultBatch {
             self.send_outbox(true, cx);
         }
     }
@@ -265,12 +267,17 @@ impl Job {
             return Verdict::Not;
         }
         let may = match &fact.body {
-            FactBody::Pack(_) | FactBody::Parts(_) | FactBody::Cancel | FactBody::Delete => true,
+            FactBody::ResultBatch(_) | FactBody::Parts(_) | FactBody::Cancel | FactBody::Delete => {
+                true
+            }
             FactBody::Pin(runs) => {
                 let kept = |p: &FactId| {
-                    self.facts.fold.pack(p).is_some() && !self.facts.missing.is_shaky(p)
+                    self.facts.fold.result_batch(p).is_some() && !self.facts.missing.is_shaky(p)
                 };
-                if !runs.iter().all(|r| kept(&r.pack) || beside.iter().any(|d| d.0 == r.pack)) {
+                if !runs
+                    .iter()
+                    .all(|r| kept(&r.result_batch) || beside.iter().any(|d| d.0 == r.result_batch))
+                {
                     let keeps =
                         self.replication.replicas().contains(&from) || self.earlier.asked(&from);
                     if fact.by == me && self.manifest.owner == me && keeps {

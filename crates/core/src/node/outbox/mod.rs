@@ -1,4 +1,4 @@
-//! Packs of this node's own on their way to the replicas (P5), and how patiently they are sent to nodes that do not ack.
+//! Result batches of this node's own on their way to the replicas (P5), and how patiently they are sent to nodes that do not ack.
 
 mod send;
 mod strays;
@@ -12,14 +12,14 @@ use filch_types::{FactId, NodeId, PartId, StoreId, Timestamp};
 
 use super::facts::Attempts;
 
-/// Limits the doublings of the pause between rounds of packs that nobody acks.
+/// Limits the doublings of the pause between rounds of result batches that nobody acks.
 const MAX_UNHEARD: u32 = 6;
 /// Limits the doublings of the pause before a job is asked after that nobody knows.
 const MAX_STRAYED: u32 = 16;
 
-/// A pack of this node's own on its way to the replicas (P5).
+/// A result batch of this node's own on its way to the replicas (P5).
 #[derive(Clone, Debug, Default)]
-pub(crate) struct OutPack {
+pub(crate) struct OutResultBatch {
     /// Stores that have it.
     acked: BTreeMap<NodeId, StoreId>,
     /// Durable here.
@@ -28,15 +28,15 @@ pub(crate) struct OutPack {
     ranges: Vec<(Range, u64)>,
     /// The parts of divided tasks, too.
     parts: Vec<(PartId, u64)>,
-    /// Bytes of the pack as long as the ledger does not have them.
+    /// Bytes of the result batch as long as the ledger does not have them.
     signed: Option<SignedFact>,
     last_sent: Option<Timestamp>,
-    /// The pack is sent again soon, once.
+    /// The result batch is sent again soon, once.
     hedge: bool,
 }
 
-impl OutPack {
-    /// Creates a pack that is not on disk yet.
+impl OutResultBatch {
+    /// Creates a result batch that is not on disk yet.
     pub fn new(
         signed: SignedFact,
         (ranges, parts): (Attempts<Range>, Attempts<PartId>),
@@ -44,7 +44,7 @@ impl OutPack {
     ) -> Self {
         Self { ranges, parts, signed: Some(signed), hedge, ..Self::default() }
     }
-    /// Creates a pack that the ledger had at start.
+    /// Creates a result batch that the ledger had at start.
     pub fn restored(ranges: Vec<(Range, u64)>) -> Self {
         Self { ranges, durable: true, ..Self::default() }
     }
@@ -53,12 +53,12 @@ impl OutPack {
 /// See the module.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Outbox {
-    packs: BTreeMap<FactId, OutPack>,
-    /// Delivered packs whose row in the outbox found the disk full when it was to go.
+    result_batches: BTreeMap<FactId, OutResultBatch>,
+    /// Delivered result batches whose row in the outbox found the disk full when it was to go.
     delivered: BTreeSet<FactId>,
-    /// When somebody was last asked what has become of packs that nobody acks.
+    /// When somebody was last asked what has become of result batches that nobody acks.
     probed: Option<Timestamp>,
-    /// Rounds of packs in a row that nobody acked.
+    /// Rounds of result batches in a row that nobody acked.
     unheard: u32,
     /// Answers in a row that the job is unknown, to a node that does not keep it itself.
     strayed: u32,
@@ -68,76 +68,79 @@ pub(crate) struct Outbox {
 
 impl Outbox {
     pub fn is_empty(&self) -> bool {
-        self.packs.is_empty()
+        self.result_batches.is_empty()
     }
     pub fn len(&self) -> usize {
-        self.packs.len()
+        self.result_batches.len()
     }
-    pub fn contains(&self, pack: &FactId) -> bool {
-        self.packs.contains_key(pack)
+    pub fn contains(&self, result_batch: &FactId) -> bool {
+        self.result_batches.contains_key(result_batch)
     }
-    /// Returns the packs that are on their way.
-    pub fn packs(&self) -> impl Iterator<Item = &FactId> {
-        self.packs.keys()
+    /// Returns the result batches that are on their way.
+    pub fn result_batches(&self) -> impl Iterator<Item = &FactId> {
+        self.result_batches.keys()
     }
-    pub fn insert(&mut self, id: FactId, pack: OutPack) {
-        self.packs.insert(id, pack);
+    pub fn insert(&mut self, id: FactId, result_batch: OutResultBatch) {
+        self.result_batches.insert(id, result_batch);
     }
-    pub fn remove(&mut self, pack: &FactId) {
-        self.packs.remove(pack);
+    pub fn remove(&mut self, result_batch: &FactId) {
+        self.result_batches.remove(result_batch);
     }
     pub fn clear(&mut self) {
-        self.packs.clear();
+        self.result_batches.clear();
     }
-    /// Returns whether `p` has not acked all packs.
+    /// Returns whether `p` has not acked all result batches.
     pub fn owes(&self, p: &NodeId) -> bool {
-        self.packs.values().any(|o| !o.acked.contains_key(p))
+        self.result_batches.values().any(|o| !o.acked.contains_key(p))
     }
-    /// Returns whether `p` was sent a pack and has not acked it.
+    /// Returns whether `p` was sent a result batch and has not acked it.
     pub fn waits_for(&self, p: &NodeId) -> bool {
-        self.packs.values().any(|o| o.last_sent.is_some() && !o.acked.contains_key(p))
+        self.result_batches.values().any(|o| o.last_sent.is_some() && !o.acked.contains_key(p))
     }
-    /// Notes that a pack is on this disk, and with `kept` that this store counts as a copy.
-    pub fn durable(&mut self, pack: &FactId, kept: Option<(NodeId, StoreId)>) {
-        if let Some(out) = self.packs.get_mut(pack) {
+    /// Notes that a result batch is on this disk, and with `kept` that this store counts as a copy.
+    pub fn durable(&mut self, result_batch: &FactId, kept: Option<(NodeId, StoreId)>) {
+        if let Some(out) = self.result_batches.get_mut(result_batch) {
             (out.durable, out.signed) = (true, None);
             out.acked.extend(kept);
         }
     }
-    /// Notes that this node keeps the job now: packs on its disk are copies.
+    /// Notes that this node keeps the job now: result batches on its disk are copies.
     pub fn kept_here(&mut self, me: NodeId, store: StoreId) {
-        for out in self.packs.values_mut().filter(|o| o.durable) {
+        for out in self.result_batches.values_mut().filter(|o| o.durable) {
             out.acked.insert(me, store);
         }
     }
-    /// Notes that a node does not have a pack any more.
-    pub fn lost_by(&mut self, pack: &FactId, p: &NodeId) {
-        if let Some(out) = self.packs.get_mut(pack) {
+    /// Notes that a node does not have a result batch any more.
+    pub fn lost_by(&mut self, result_batch: &FactId, p: &NodeId) {
+        if let Some(out) = self.result_batches.get_mut(result_batch) {
             out.acked.remove(p);
         }
     }
     /// Forgets what a node acked with an earlier store.
     pub fn store_changed(&mut self, p: NodeId, store: StoreId) {
-        for out in self.packs.values_mut().filter(|o| o.acked.get(&p).is_some_and(|s| *s != store))
+        for out in self
+            .result_batches
+            .values_mut()
+            .filter(|o| o.acked.get(&p).is_some_and(|s| *s != store))
         {
             out.acked.remove(&p);
         }
     }
     /// Has everything sent again to a node that begins to keep the job: it dropped what came before.
     pub fn send_again(&mut self, p: &NodeId) {
-        for out in self.packs.values_mut().filter(|o| !o.acked.contains_key(p)) {
+        for out in self.result_batches.values_mut().filter(|o| !o.acked.contains_key(p)) {
             out.last_sent = None;
         }
     }
-    /// Remembers packs that were delivered and whose rows are still in the ledger.
-    pub fn add_delivered(&mut self, packs: impl IntoIterator<Item = FactId>) {
-        self.delivered.extend(packs);
+    /// Remembers result batches that were delivered and whose rows are still in the ledger.
+    pub fn add_delivered(&mut self, result_batches: impl IntoIterator<Item = FactId>) {
+        self.delivered.extend(result_batches);
     }
-    /// Removes and returns these packs.
+    /// Removes and returns these result batches.
     pub fn take_delivered(&mut self) -> BTreeSet<FactId> {
         std::mem::take(&mut self.delivered)
     }
-    /// Notes that packs were sent and nobody acked them: the next pause is longer.
+    /// Notes that result batches were sent and nobody acked them: the next pause is longer.
     fn nobody_acked(&mut self) {
         debug_assert!(self.unheard <= MAX_UNHEARD, "the pause has a limit");
         self.unheard = (self.unheard + 1).min(MAX_UNHEARD);
@@ -187,8 +190,8 @@ mod tests {
 
     #[test]
     fn a_copy_in_a_store_that_is_gone_does_not_count() {
-        let (mut outbox, pack) = (Outbox::default(), FactId([1; 32]));
-        outbox.insert(pack, OutPack::restored(vec![]));
+        let (mut outbox, result_batch) = (Outbox::default(), FactId([1; 32]));
+        outbox.insert(result_batch, OutResultBatch::restored(vec![]));
         outbox.kept_here(node(1), STORE);
         assert!(!outbox.owes(&node(1)) && outbox.owes(&node(2)));
         outbox.store_changed(node(1), STORE);

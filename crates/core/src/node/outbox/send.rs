@@ -1,4 +1,4 @@
-//! The outbox of a worker (P5): packs on its own disk that it sends again until r replicas have
+//! The outbox of a worker (P5): result batches on its own disk that it sends again until r replicas have
 //! acked them, also after a restart.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -13,18 +13,18 @@ use filch_types::{FactId, JobId, NodeId, StoreId, Timestamp};
 use crate::io::Output;
 use crate::node::cx::Cx;
 use crate::node::job::Job;
-use crate::node::outbox::OutPack;
+use crate::node::outbox::OutResultBatch;
 use crate::node::{AfterCommit, FactOrigin, Timer};
 use crate::view::Role;
 
-/// A pack on its way to a member of R, with its bytes if the ledger has not got them yet.
+/// A result batch on its way to a member of R, with its bytes if the ledger has not got them yet.
 type Send = (NodeId, FactId, Option<SignedFact>);
 
 impl Job {
-    /// Remembers that a pack was delivered although the disk was too full to record it. The record
-    /// is written later, or else the pack would be sent again after a restart.
-    pub fn delivered_failed(&mut self, pack: FactId, cx: &mut Cx) {
-        self.outbox.delivered.insert(pack);
+    /// Remembers that a result batch was delivered although the disk was too full to record it. The record
+    /// is written later, or else the result batch would be sent again after a restart.
+    pub fn delivered_failed(&mut self, result_batch: FactId, cx: &mut Cx) {
+        self.outbox.delivered.insert(result_batch);
         cx.timers.ensure(Timer::Resend(self.id), cx.now + cx.cfg.timing.resend);
     }
 
@@ -41,7 +41,7 @@ impl Job {
             || self.sync.summary().is_some_and(|h| h.state != JobState::Active)
             || self.state != JobState::Active;
         // A node that submits it again waits for an answer: R may ask this node to keep it.
-        let idle = self.outbox.packs.is_empty()
+        let idle = self.outbox.result_batches.is_empty()
             && self.work.is_idle()
             && self.divide.is_idle()
             && !self.replication.is_awaited();
@@ -56,7 +56,7 @@ impl Job {
         let (owner, steward) = (self.manifest.owner, self.stewardship.steward_id());
         let counts = self.replication.replicas().contains(&from);
         for f in facts.into_iter().take(4096) {
-            if let Some(out) = self.outbox.packs.get_mut(&f) {
+            if let Some(out) = self.outbox.result_batches.get_mut(&f) {
                 if counts {
                     out.acked.insert(from, store);
                 }
@@ -72,21 +72,21 @@ impl Job {
         self.try_pin(cx);
     }
 
-    /// Stops listing the tasks of a pack in heartbeats, because the steward has the results or this
+    /// Stops listing the tasks of a result batch in heartbeats, because the steward has the results or this
     /// node no longer owes them.
-    pub fn unacked_done(&mut self, pack: &FactId) {
-        let Some(out) = self.outbox.packs.get(pack) else { return };
+    pub fn unacked_done(&mut self, result_batch: &FactId) {
+        let Some(out) = self.outbox.result_batches.get(result_batch) else { return };
         for (r, attempt) in &out.ranges {
             self.work.acked(*r, *attempt);
         }
         self.divide.acked(&out.parts);
     }
 
-    /// Removes a pack from the outbox once enough replicas and the steward have it.
-    pub fn check_outbox(&mut self, pack: FactId, cx: &mut Cx) {
+    /// Removes a result batch from the outbox once enough replicas and the steward have it.
+    pub fn check_outbox(&mut self, result_batch: FactId, cx: &mut Cx) {
         let id = self.id;
         let me = cx.me;
-        let Some(out) = self.outbox.packs.get(&pack) else { return };
+        let Some(out) = self.outbox.result_batches.get(&result_batch) else { return };
         let need = self.r();
         let steward = self.stewardship.steward_id();
         let steward_has = out.acked.contains_key(&steward) || (steward != me && !cx.alive(steward));
@@ -96,38 +96,43 @@ impl Job {
         let alone = self.replication.replicas() == [me];
         // A steward that is gone acks nothing; the next one hears of the results from those who took them, or not at all, if they are
         // lost: then nobody must take the tasks for held here.
-        self.unacked_done(&pack);
-        self.outbox.packs.remove(&pack);
+        self.unacked_done(&result_batch);
+        self.outbox.result_batches.remove(&result_batch);
         if !alone {
             // Also when the acks were faster than this disk: tickets commit in order.
             cx.commit(
                 Vec::new(),
-                vec![Record::OutboxDone(id, pack)],
-                AfterCommit::Delivered(id, pack),
+                vec![Record::OutboxDone(id, result_batch)],
+                AfterCommit::Delivered(id, result_batch),
             );
         }
         self.maybe_drop(cx);
     }
 
-    /// Gives up packs whose rows the ledger had to drop before this start. They can be sent to
+    /// Gives up result batches whose rows the ledger had to drop before this start. They can be sent to
     /// nobody, and their tasks run again.
     pub fn write_off(&mut self, cx: &mut Cx) {
         let id = self.id;
-        let gone: Vec<FactId> =
-            self.outbox.packs.keys().filter(|f| !self.facts.fold().has(f)).copied().collect();
+        let gone: Vec<FactId> = self
+            .outbox
+            .result_batches
+            .keys()
+            .filter(|f| !self.facts.fold().has(f))
+            .copied()
+            .collect();
         if gone.is_empty() {
             return;
         }
-        gone.iter().for_each(|f| drop(self.outbox.packs.remove(f)));
+        gone.iter().for_each(|f| drop(self.outbox.result_batches.remove(f)));
         let records = gone.into_iter().map(|f| Record::Lost(id, f)).collect();
         cx.commit(Vec::new(), records, AfterCommit::Nothing);
     }
 
-    /// Sends packs that replicas have not acked; with `only_new`, only packs that were never sent.
+    /// Sends result batches that replicas have not acked; with `only_new`, only result batches that were never sent.
     pub fn send_outbox(&mut self, only_new: bool, cx: &mut Cx) {
         let id = self.id;
         let now = cx.now;
-        if self.outbox.packs.is_empty() {
+        if self.outbox.result_batches.is_empty() {
             return;
         }
         if now < self.outbox.quiet_until {
@@ -141,9 +146,10 @@ impl Job {
             cx.cfg.timing.hedge,
             Span(cx.cfg.timing.resend.0 << self.outbox.unheard.saturating_sub(1)),
         );
-        let due =
-            |out: &OutPack| out.last_sent.map(|at| at + if out.hedge { hedge } else { again });
-        let sends = self.due_packs(only_new, &due, cx);
+        let due = |out: &OutResultBatch| {
+            out.last_sent.map(|at| at + if out.hedge { hedge } else { again })
+        };
+        let sends = self.due_result_batches(only_new, &due, cx);
         let probe = if sends.is_empty() && !only_new { self.probe(cx) } else { None };
         // All of R may be gone: then nobody is sent anything, and whoever else may know of the job's end is asked all the same.
         if !only_new && (!sends.is_empty() || !there) && !waits {
@@ -156,7 +162,7 @@ impl Job {
         }
         let mut direct = Vec::new();
         for (to, fact, signed) in sends {
-            if let Some(out) = self.outbox.packs.get_mut(&fact) {
+            if let Some(out) = self.outbox.result_batches.get_mut(&fact) {
                 out.hedge &= out.last_sent.is_none_or(|at| at == now);
                 out.last_sent = Some(now);
             }
@@ -172,16 +178,16 @@ impl Job {
             cx.emit(Output::SendFacts(to, id, facts));
         }
         // What nobody could be sent now is tried again after a whole period.
-        let next = self.outbox.packs.values().filter_map(due).filter(|at| *at > now).min();
+        let next = self.outbox.result_batches.values().filter_map(due).filter(|at| *at > now).min();
         cx.timers.sooner(Timer::Resend(id), next.unwrap_or(now + again));
     }
 
-    /// Returns the packs to send now and their receivers: the steward and the owner first, then as
+    /// Returns the result batches to send now and their receivers: the steward and the owner first, then as
     /// many others as r asks for.
-    fn due_packs(
+    fn due_result_batches(
         &self,
         only_new: bool,
-        due: &impl Fn(&OutPack) -> Option<Timestamp>,
+        due: &impl Fn(&OutResultBatch) -> Option<Timestamp>,
         cx: &Cx,
     ) -> Vec<Send> {
         let (me, now, mut sends) = (cx.me, cx.now, Vec::new());
@@ -192,7 +198,7 @@ impl Job {
             .retain(|n| seen.insert(*n) && self.replication.replicas().contains(n) && cx.alive(*n));
         let own = usize::from(self.replication.role() == Role::Replica && self.replication.held());
         let need = self.r();
-        for (fact, out) in &self.outbox.packs {
+        for (fact, out) in &self.outbox.result_batches {
             let fresh = out.last_sent.is_none();
             if (only_new && !fresh) || due(out).is_some_and(|at| at > now) {
                 continue;
@@ -216,8 +222,8 @@ impl Job {
         sends
     }
 
-    /// Returns a member to ask about the job, and a pack to ask with. A helper does so now and then
-    /// while its packs wait for members of R that are gone: others may have joined, or the job may
+    /// Returns a member to ask about the job, and a result batch to ask with. A helper does so now and then
+    /// while its result batches wait for members of R that are gone: others may have joined, or the job may
     /// have been deleted, and nobody tells a helper.
     fn probe(&self, cx: &Cx) -> Option<(NodeId, FactId)> {
         let lately = |at| cx.now.since(at) < cx.cfg.timing.seldom();
@@ -230,24 +236,24 @@ impl Job {
             .chain(self.replication.replicas())
             .copied()
             .find(|n| *n != cx.me && cx.alive(*n))?;
-        let fact = self.outbox.packs.iter().find(|(_, o)| o.durable).map(|(f, _)| *f)?;
+        let fact = self.outbox.result_batches.iter().find(|(_, o)| o.durable).map(|(f, _)| *f)?;
         Some((to, fact))
     }
 
     /// Sends again what was not acked, and asks again for copies and inputs.
     pub fn on_resend_timer(&mut self, cx: &mut Cx) {
         let id = self.id;
-        let full: Vec<FactId> = self.outbox.packs.keys().copied().collect();
+        let full: Vec<FactId> = self.outbox.result_batches.keys().copied().collect();
         for f in full {
             self.check_outbox(f, cx);
         }
         self.commit_again(cx);
         let delivered = std::mem::take(&mut self.outbox.delivered);
-        for pack in delivered {
+        for result_batch in delivered {
             cx.commit(
                 Vec::new(),
-                vec![Record::OutboxDone(id, pack)],
-                AfterCommit::Delivered(id, pack),
+                vec![Record::OutboxDone(id, result_batch)],
+                AfterCommit::Delivered(id, result_batch),
             );
         }
         self.send_outbox(false, cx);
@@ -258,7 +264,7 @@ impl Job {
         self.seek_rows(cx);
         // What a full disk refused may have been the last that was under way.
         self.maybe_drop(cx);
-        if !self.outbox.packs.is_empty() {
+        if !self.outbox.result_batches.is_empty() {
             cx.timers.ensure(Timer::Resend(id), cx.now + cx.cfg.timing.resend);
         }
     }
@@ -272,13 +278,13 @@ impl Job {
         self.ask_anybody(cx);
     }
 
-    /// Writes own packs again that found the disk full: nobody else may have them.
+    /// Writes own result batches again that found the disk full: nobody else may have them.
     fn commit_again(&mut self, cx: &mut Cx) {
         let id = self.id;
         let me = cx.me;
         let alone = self.replication.replicas() == [me];
         let mut groups = Vec::new();
-        for (fact_id, out) in &self.outbox.packs {
+        for (fact_id, out) in &self.outbox.result_batches {
             let Some(signed) =
                 out.signed.clone().filter(|_| !out.durable && !self.facts.is_coming(fact_id))
             else {
@@ -301,7 +307,7 @@ impl Job {
             cx.commit(
                 blobs,
                 records,
-                AfterCommit::Facts { job: id, facts, ack: None, origin: FactOrigin::Pack },
+                AfterCommit::Facts { job: id, facts, ack: None, origin: FactOrigin::ResultBatch },
             );
         }
     }
@@ -311,7 +317,7 @@ impl Job {
         if self.replication.role() != Role::Helper {
             return;
         }
-        self.outbox.packs.clear();
+        self.outbox.result_batches.clear();
         self.work.drop_results();
         self.divide.drop_results();
         self.maybe_drop(cx);
@@ -319,8 +325,8 @@ impl Job {
 }
 
 impl Cx {
-    /// Remembers a delivered pack of a job that is gone: its row is still there.
-    pub fn delivered_failed(&mut self, id: JobId, pack: FactId) {
-        self.registry.add_undone(id, [pack]);
+    /// Remembers a delivered result batch of a job that is gone: its row is still there.
+    pub fn delivered_failed(&mut self, id: JobId, result_batch: FactId) {
+        self.registry.add_undone(id, [result_batch]);
     }
 }

@@ -13,27 +13,30 @@ use crate::node::pins::MAX_ELSEWHERE;
 use crate::node::{FactOrigin, Timer};
 
 impl Job {
-    /// Counts a store that is known to hold a pack (P6).
-    pub fn copy_known(&mut self, pack: FactId, who: NodeId, store: StoreId, cx: &mut Cx) {
-        if self.facts.fold().pack(&pack).is_some_and(|info| info.divided) {
-            return self.copy_of_under_replicated(pack, who, store, cx);
+    /// Counts a store that is known to hold a result batch (P6).
+    pub fn copy_known(&mut self, result_batch: FactId, who: NodeId, store: StoreId, cx: &mut Cx) {
+        if self.facts.fold().result_batch(&result_batch).is_some_and(|info| info.divided) {
+            return self.copy_of_under_replicated(result_batch, who, store, cx);
         }
-        let open = match self.facts.fold().pack(&pack) {
+        let open = match self.facts.fold().result_batch(&result_batch) {
             Some(info) => {
                 info.runs.iter().any(|(r, _)| !self.facts.fold().pins().gaps(*r).is_empty())
             }
             // Pins and the like are acked, too.
-            None if self.facts.fold().has(&pack) => false,
-            // Heard from another replica before the pack itself arrived.
-            None => self.pins.copies.contains_key(&pack) || self.pins.copies.len() < MAX_ELSEWHERE,
+            None if self.facts.fold().has(&result_batch) => false,
+            // Heard from another replica before the result batch itself arrived.
+            None => {
+                self.pins.copies.contains_key(&result_batch)
+                    || self.pins.copies.len() < MAX_ELSEWHERE
+            }
         };
         if open {
-            if self.pins.copies.entry(pack).or_default().insert(who, store).is_none() {
+            if self.pins.copies.entry(result_batch).or_default().insert(who, store).is_none() {
                 self.pins.last_copy = cx.now;
             }
             // What others have and is not here yet is looked at once it is: there may be thousands of them, and this runs for each fact.
-            if self.facts.fold().pack(&pack).is_some() {
-                self.pins.pinnable.insert(pack);
+            if self.facts.fold().result_batch(&result_batch).is_some() {
+                self.pins.pinnable.insert(result_batch);
             }
             cx.timers.ensure(Timer::Lonely(self.id), cx.now + cx.cfg.timing.lonely_pin);
         }
@@ -42,7 +45,7 @@ impl Job {
     /// Handles the arrival of a fact about divided tasks. Copies that were heard of before it are
     /// counted with those of its kind from now on.
     pub fn parts_here(&mut self, fact: FactId) {
-        if self.facts.fold().pack(&fact).is_none_or(|info| !info.divided) {
+        if self.facts.fold().result_batch(&fact).is_none_or(|info| !info.divided) {
             return;
         }
         self.pins.pinnable.remove(&fact);
@@ -72,8 +75,8 @@ impl Job {
         let mut rest = self.facts.fold().tree_facts(index);
         rest.retain(|fact| self.pins.under_replicated.contains_key(fact));
         // A fact may have the whole of several.
-        self.pins.rests_on.entry(best.pack).or_default().extend(rest);
-        self.pins.pinnable.insert(best.pack);
+        self.pins.rests_on.entry(best.result_batch).or_default().extend(rest);
+        self.pins.pinnable.insert(best.result_batch);
         cx.timers.ensure(Timer::Lonely(self.id), cx.now + cx.cfg.timing.lonely_pin);
     }
 
@@ -102,9 +105,9 @@ impl Job {
         else {
             return;
         };
-        for pack in &self.pins.pinnable {
-            if facts.is_none_or(|f| f.contains(pack)) {
-                self.pins.copies.entry(*pack).or_default().insert(who, store);
+        for result_batch in &self.pins.pinnable {
+            if facts.is_none_or(|f| f.contains(result_batch)) {
+                self.pins.copies.entry(*result_batch).or_default().insert(who, store);
             }
         }
         let enough = self.r();

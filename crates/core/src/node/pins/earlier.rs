@@ -33,7 +33,7 @@ pub(crate) struct Earlier {
     shown: BTreeSet<FactId>,
     /// Nodes that asked this node to keep the job again.
     askers: BTreeSet<NodeId>,
-    /// Results that members said were final, by their packs, and when each member last said so.
+    /// Results that members said were final, by their result batches, and when each member last said so.
     told: BTreeMap<NodeId, (Timestamp, RangeMap<FactId>)>,
 }
 
@@ -92,13 +92,13 @@ impl Earlier {
     pub fn tell(&mut self, by: NodeId, now: Timestamp, runs: &[PinRun]) {
         let (at, pins) = self.told.entry(by).or_default();
         *at = now;
-        runs.iter().for_each(|run| pins.insert(run.range(), run.pack));
+        runs.iter().for_each(|run| pins.insert(run.range(), run.result_batch));
     }
     /// Returns the results that are final by the word of those members that count.
     pub fn word(&self, counts: impl Fn(&NodeId, Timestamp) -> bool) -> RangeMap<FactId> {
         let mut all = RangeMap::default();
         for (_, (_, pins)) in self.told.iter().filter(|(member, (at, _))| counts(member, *at)) {
-            pins.iter().for_each(|(r, pack)| all.insert(r, *pack));
+            pins.iter().for_each(|(r, result_batch)| all.insert(r, *result_batch));
         }
         all
     }
@@ -111,7 +111,7 @@ pub fn unpledged(word: &RangeMap<FactId>, runs: Vec<PinRun>) -> Vec<PinRun> {
     }
     let parts = |run: PinRun| {
         let open = word.gaps(run.range()).into_iter();
-        open.map(move |r| PinRun { lo: r.lo, count: r.len(), pack: run.pack })
+        open.map(move |r| PinRun { lo: r.lo, count: r.len(), result_batch: run.result_batch })
     };
     runs.into_iter().flat_map(parts).collect()
 }
@@ -179,10 +179,10 @@ mod tests {
 
     #[test]
     fn what_others_call_final_is_not_pinned_again() {
-        let (mut earlier, pack) = (Earlier::default(), FactId([9; 32]));
-        earlier.tell(A, Timestamp(1), &[PinRun { lo: 2, count: 3, pack }]);
+        let (mut earlier, result_batch) = (Earlier::default(), FactId([9; 32]));
+        earlier.tell(A, Timestamp(1), &[PinRun { lo: 2, count: 3, result_batch }]);
         let open = |earlier: &Earlier| {
-            let runs = vec![PinRun { lo: 0, count: 10, pack }];
+            let runs = vec![PinRun { lo: 0, count: 10, result_batch }];
             let runs = unpledged(&earlier.word(|_, _| true), runs);
             runs.iter().map(PinRun::range).collect::<Vec<_>>()
         };

@@ -17,15 +17,15 @@ pub(crate) use earlier::Earlier;
 /// Stores that have something, by node.
 type Holders = BTreeMap<NodeId, StoreId>;
 
-/// Packs with copies elsewhere that are not here yet, and that are kept in mind.
+/// Result batches with copies elsewhere that are not here yet, and that are kept in mind.
 const MAX_ELSEWHERE: usize = 65_536;
 
 /// See the module. Empty on all nodes but the owner.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Pins {
-    /// Stores known to hold a pack that is not pinned.
+    /// Stores known to hold a result batch that is not pinned.
     copies: BTreeMap<FactId, Holders>,
-    /// Packs here of which something may be pinned.
+    /// Result batches here of which something may be pinned.
     pinnable: BTreeSet<FactId>,
     /// A pin is on its way to the disk.
     in_flight: bool,
@@ -33,7 +33,7 @@ pub(crate) struct Pins {
     under_replicated: BTreeMap<FactId, Holders>,
     /// Facts with the whole of a divided task, and which of those that it rests on are under-replicated.
     rests_on: BTreeMap<FactId, BTreeSet<FactId>>,
-    /// When a copy of an unpinned pack was last heard of.
+    /// When a copy of an unpinned result batch was last heard of.
     last_copy: Timestamp,
     /// Since when fewer than r replicas are alive.
     short_since: Option<Timestamp>,
@@ -54,10 +54,10 @@ impl Pins {
     pub fn ended(&mut self) {
         self.in_flight = false;
     }
-    /// Notes that a node has lost a pack.
-    pub fn lost_by(&mut self, pack: &FactId, p: &NodeId) {
+    /// Notes that a node has lost a result batch.
+    pub fn lost_by(&mut self, result_batch: &FactId, p: &NodeId) {
         for all in [&mut self.copies, &mut self.under_replicated] {
-            if let Some(holders) = all.get_mut(pack) {
+            if let Some(holders) = all.get_mut(result_batch) {
                 holders.remove(p);
             }
         }
@@ -76,14 +76,14 @@ impl Pins {
         }
         self.rests_on.clear();
     }
-    /// Returns when a copy of an unpinned pack was last heard of.
+    /// Returns when a copy of an unpinned result batch was last heard of.
     pub fn last_copy(&self) -> Timestamp {
         self.last_copy
     }
-    /// Returns the holders of the results with the fewest copies, of `most` packs that have fewer than `enough` or none at `me`.
+    /// Returns the holders of the results with the fewest copies, of `most` result batches that have fewer than `enough` or none at `me`.
     pub fn fewest(&self, fold: &Fold, me: &NodeId, enough: usize, most: usize) -> Option<&Holders> {
-        let packs = self.pinnable.iter().filter(|p| fold.pack(p).is_some());
-        let held = packs.filter_map(|p| self.copies.get(p)).take(most);
+        let result_batches = self.pinnable.iter().filter(|p| fold.result_batch(p).is_some());
+        let held = result_batches.filter_map(|p| self.copies.get(p)).take(most);
         held.filter(|h| h.len() < enough || !h.contains_key(me)).min_by_key(|h| h.len())
     }
 
@@ -97,17 +97,17 @@ impl Pins {
         word: &RangeMap<FactId>,
     ) -> Vec<PinRun> {
         let (mut runs, mut settled) = (Vec::new(), Vec::new());
-        for pack in &self.pinnable {
-            if missing.is_shaky(pack) {
+        for result_batch in &self.pinnable {
+            if missing.is_shaky(result_batch) {
                 continue;
             }
-            if let Some(rest) = self.rests_on.get_mut(pack) {
+            if let Some(rest) = self.rests_on.get_mut(result_batch) {
                 if rests_on_few(rest, &self.under_replicated) && enough >= full {
                     continue;
                 }
-                let pins = fold.pinnable(pack);
+                let pins = fold.pinnable(result_batch);
                 if pins.is_empty() {
-                    settled.push(*pack);
+                    settled.push(*result_batch);
                 }
                 let pins = unpledged(word, pins);
                 if runs.len() + pins.len() <= limits::MAX_PIN_RUNS {
@@ -115,14 +115,14 @@ impl Pins {
                 }
                 continue;
             }
-            let Some(holders) = self.copies.get(pack) else {
-                settled.push(*pack);
+            let Some(holders) = self.copies.get(result_batch) else {
+                settled.push(*result_batch);
                 continue;
             };
             if holders.len() < enough || !holders.contains_key(&me) {
                 continue;
             }
-            let pins = unpledged(word, fold.pinnable(pack));
+            let pins = unpledged(word, fold.pinnable(result_batch));
             if runs.len() + pins.len() > limits::MAX_PIN_RUNS {
                 if runs.is_empty() {
                     runs.extend(pins.into_iter().take(limits::MAX_PIN_RUNS));
@@ -131,9 +131,11 @@ impl Pins {
             }
             let is_pinned = |r: &Range| fold.pins().gaps(*r).is_empty();
             if pins.is_empty()
-                && fold.pack(pack).is_some_and(|i| i.runs.iter().all(|(r, _)| is_pinned(r)))
+                && fold
+                    .result_batch(result_batch)
+                    .is_some_and(|i| i.runs.iter().all(|(r, _)| is_pinned(r)))
             {
-                settled.push(*pack);
+                settled.push(*result_batch);
             }
             runs.extend(pins);
         }
@@ -172,12 +174,12 @@ mod tests {
 
     #[test]
     fn copies_in_an_earlier_store_do_not_count() {
-        let (pack, p) = (FactId([1; 32]), NodeId([1; 32]));
+        let (result_batch, p) = (FactId([1; 32]), NodeId([1; 32]));
         let mut pins = Pins::default();
-        pins.copies.insert(pack, Holders::from([(p, StoreId([1; 16]))]));
+        pins.copies.insert(result_batch, Holders::from([(p, StoreId([1; 16]))]));
         pins.store_changed(p, StoreId([1; 16]));
-        assert_eq!(pins.copies[&pack].len(), 1);
+        assert_eq!(pins.copies[&result_batch].len(), 1);
         pins.store_changed(p, StoreId([2; 16]));
-        assert!(pins.copies[&pack].is_empty());
+        assert!(pins.copies[&result_batch].is_empty());
     }
 }

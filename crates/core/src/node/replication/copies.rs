@@ -12,7 +12,7 @@ use crate::ClientError;
 use crate::io::{Event, Output, Token};
 use crate::node::cx::Cx;
 use crate::node::job::Job;
-use crate::node::outbox::OutPack;
+use crate::node::outbox::OutResultBatch;
 use crate::node::{RequestKind, Timer};
 use crate::view::Role;
 
@@ -33,7 +33,7 @@ impl Job {
             Record::Held(_) => self.replication.restore_held(),
             Record::Fact(id, fact_id, signed) => match signed.decode() {
                 Ok(fact) if fact.job == id && signed.id() == fact_id => {
-                    if let FactBody::Pack(runs) = &fact.body {
+                    if let FactBody::ResultBatch(runs) = &fact.body {
                         self.stewardship.learn_pace(&self.manifest.spec, runs);
                     }
                     self.facts.restore(fact_id, &fact);
@@ -41,7 +41,7 @@ impl Job {
                 _ => return false,
             },
             Record::Outbox(_, fact) => {
-                self.outbox.insert(fact, OutPack::restored(Vec::new()));
+                self.outbox.insert(fact, OutResultBatch::restored(Vec::new()));
             }
             Record::OutboxDone(_, fact) => self.outbox.remove(&fact),
             Record::Round(_, round) => self.stewardship.restore_round(round),
@@ -75,20 +75,20 @@ impl Job {
         if self.manifest.owner == me && self.replication.replicas.len() > 1 {
             self.earlier.may_come(cx.now);
         }
-        let outbox: Vec<_> = self.outbox.packs().copied().collect();
+        let outbox: Vec<_> = self.outbox.result_batches().copied().collect();
         for f in outbox {
             let ranges: Vec<_> = self
                 .facts
                 .fold()
-                .pack(&f)
+                .result_batch(&f)
                 .map(|p| p.runs.iter().map(|(r, best)| (*r, best.attempt)).collect())
                 .unwrap_or_default();
-            self.outbox.insert(f, OutPack::restored(ranges));
+            self.outbox.insert(f, OutResultBatch::restored(ranges));
         }
         if self.replication.role == Role::Replica {
             self.outbox.kept_here(me, store);
         }
-        let packs: Vec<_> = self.facts.fold().packs().copied().collect();
+        let result_batches: Vec<_> = self.facts.fold().result_batches().copied().collect();
         let (owner, held, role, state) =
             (self.manifest.owner, self.replication.held(), self.replication.role, self.state);
         if held {
@@ -96,7 +96,7 @@ impl Job {
         }
         cx.agenda.add(self.id);
         if owner == me {
-            for p in packs {
+            for p in result_batches {
                 self.parts_here(p);
                 self.copy_known(p, me, store, cx);
             }
@@ -112,7 +112,7 @@ impl Job {
         }
         if state == JobState::Active {
             self.set_runnable(true, cx);
-            // Time to hear from a steward that is in office.
+            // Time to hear from the steward.
             let wait = filch_types::time::Span(2 * cx.cfg.timing.down_grace.0);
             cx.timers.set(Timer::Elect(self.id), cx.now + wait);
         }
@@ -138,12 +138,13 @@ impl Job {
     /// Handles a request to keep the job on a node that knows it already.
     pub fn on_replicate(&mut self, from: NodeId, token: Token, cx: &mut Cx) {
         let (me, now, store) = (cx.me, cx.now, cx.cfg.store);
-        // Own packs came with their blobs; anything else may be without.
+        // Own result batches came with their blobs; anything else may be without.
         let read_along = self.facts.fold().digest().0 as usize > self.outbox.len();
         if self.replication.role != Role::Replica && !self.replication.held() && read_along {
             // What the asker has is safe with it and comes back from there.
             if self.outbox.owes(&from) {
-                return cx.refuse(token, Refusal::Limit("packs that are on their way".into()));
+                return cx
+                    .refuse(token, Refusal::Limit("result batches that are on their way".into()));
             }
             self.start_over(cx);
         }
@@ -174,8 +175,8 @@ impl Job {
     pub fn start_over(&mut self, cx: &mut Cx) {
         tracing::debug!(job = ?self.id, "facts without their blobs are dropped");
         let id = self.id;
-        let owed: Vec<FactId> = self.outbox.packs().copied().collect();
-        owed.iter().for_each(|pack| self.unacked_done(pack));
+        let owed: Vec<FactId> = self.outbox.result_batches().copied().collect();
+        owed.iter().for_each(|result_batch| self.unacked_done(result_batch));
         let coming = cx.words_coming(id);
         let records = self.facts.start_over(id, &self.manifest.spec, coming);
         self.state = self.folded_state();
@@ -221,7 +222,7 @@ impl Job {
         }
         let first = self.replication.holders.insert(from, store).is_none();
         self.sync.may_hold(&from);
-        // A pack may have overtaken the call to keep the job: whoever keeps it only now dropped it.
+        // A result batch may have overtaken the call to keep the job: whoever keeps it only now dropped it.
         if first {
             self.outbox.send_again(&from);
         }
@@ -247,7 +248,7 @@ impl Job {
     /// Handles the refusal of a node to keep the job.
     pub fn replicate_refused(&mut self, from: NodeId, why: Refusal, cx: &mut Cx) {
         tracing::debug!(job = ?self.id, peer = ?from, %why, "a node does not keep the job");
-        // Who owes packs to a job whose R it knew is gone learns whom to send them to.
+        // Who owes result batches to a job whose R it knew is gone learns whom to send them to.
         self.replicating(from, cx);
         let name = cx.peers.hello(&from).map_or(String::new(), |h| h.name.clone());
         if let Some(s) = self.replication.submission.as_mut() {

@@ -26,7 +26,7 @@ impl Job {
         }
     }
 
-    /// Does the same for all facts whose blobs are fetched when this node takes the office.
+    /// Does the same for all facts whose blobs are fetched when this node becomes the steward.
     pub fn results_come(&mut self, cx: &mut Cx) {
         let id = self.id;
         cx.fetches.facts_from(id, |_| true).iter().for_each(|fact| self.result_comes(fact));

@@ -1,10 +1,10 @@
-//! The steward's office (P7). Each node has its own belief about who is the steward of a job. This
-//! soft state is corrected by asking whoever is believed to be in office.
+//! The stewardship of a job (P7). Each node has its own belief about who is the steward of a job. This
+//! soft state is corrected by asking whoever is believed to be the steward.
 //!
 //! - A belief is a member of R and the highest epoch that was heard of. Epochs only grow; a steward that hears of a later one steps down.
-//! - Only the believed one itself can show that it is not in office: by saying so, by asking this node as if this were the steward, or by
+//! - Only the believed one itself can show that it is not the steward: by saying so, by asking this node as if this were the steward, or by
 //!   having restarted. Every member of R asks it in each heartbeat, so a wrong belief lasts no longer than one, whatever it came from.
-//! - An office that nobody holds goes to the first member of R that lives, in a later epoch than any that was heard of. A returning higher member
+//! - A stewardship that nobody holds goes to the first member of R that lives, in a later epoch than any that was heard of. A returning higher member
 //!   does not pre-empt.
 
 use filch_types::fact::FactBody;
@@ -37,7 +37,7 @@ impl Job {
     }
 
     /// Answers a member of R that takes this node for the steward.
-    pub fn on_office(&mut self, from: NodeId, epoch: Epoch, cx: &mut Cx) -> JobBeatAck {
+    pub fn answer_as_steward(&mut self, from: NodeId, epoch: Epoch, cx: &mut Cx) -> JobBeatAck {
         self.asked_as_steward(from, epoch, cx);
         JobBeatAck::new(
             self.id,
@@ -47,9 +47,9 @@ impl Job {
         )
     }
 
-    /// Hands over the office of this node because it goes down. The next steward takes it at
+    /// Hands over the stewardship of this node because it goes down. The next steward takes it at
     /// once, and listens while the tasks that run here end.
-    pub fn leave_office(&mut self, cx: &mut Cx) {
+    pub fn leave_stewardship(&mut self, cx: &mut Cx) {
         debug_assert!(cx.is_draining(), "only a node that goes down leaves an stewardship");
         let next = self.candidate(cx).filter(|n| *n != cx.me && self.stewardship.steward.is_some());
         let Some(next) = next else { return };
@@ -110,7 +110,7 @@ impl Job {
     }
 
     /// Takes `who` for the steward from now on. If this node holds tasks, `who` gets a heartbeat:
-    /// at once if `soon` is set and the office was not vacant, else at the next regular time.
+    /// at once if `soon` is set and the stewardship was not vacant, else at the next regular time.
     fn believe(&mut self, who: NodeId, soon: bool, cx: &mut Cx) {
         tracing::debug!(job = ?self.id, peer = ?who, "another node is believed to be the steward");
         self.stewardship.steward_id = who;
@@ -154,7 +154,7 @@ impl Job {
         lie
     }
 
-    /// Notes that `from` takes this node for the steward in this epoch, and so is not in office
+    /// Notes that `from` takes this node for the steward in this epoch, and so is not the steward
     /// itself.
     pub fn asked_as_steward(&mut self, from: NodeId, epoch: Epoch, cx: &mut Cx) {
         self.hear_epoch(epoch, cx);
@@ -220,7 +220,7 @@ impl Job {
         }
     }
 
-    /// Takes the office. Only the submitter of a new job grants at once: nobody else can hold a lease of it.
+    /// Takes the stewardship. Only the submitter of a new job grants at once: nobody else can hold a lease of it.
     pub fn become_steward(&mut self, fresh: bool, cx: &mut Cx) {
         let id = self.id;
         let (me, store) = (cx.me, cx.cfg.store);
@@ -240,7 +240,7 @@ impl Job {
         self.facts.fold().lost_tasks().for_each(|i| s.suspects.charge(i, cx.now));
         (s.durable, s.grace_over) = (fresh, fresh);
         self.stewardship.steward = Some(s);
-        self.divide.take_office(self.facts.fold().tree().open());
+        self.divide.become_steward(self.facts.fold().tree().open());
         self.stewardship.steward_id = me;
         self.stewardship.vacant = false;
         self.stewardship.epoch = epoch;
@@ -270,7 +270,7 @@ impl Job {
         self.with_steward(|s| s.durable = true, cx);
     }
 
-    /// Steps down because the disk is full: there is no office without a round on disk. The choice
+    /// Steps down because the disk is full: there is no stewardship without a round on disk. The choice
     /// of a steward is repeated later.
     pub fn round_failed(&mut self, cx: &mut Cx) {
         tracing::warn!(job = ?self.id, "the disk is full: this node cannot become the steward");
@@ -302,7 +302,7 @@ impl Job {
         }
     }
 
-    /// Gives up the office of this node, with all leases.
+    /// Gives up the stewardship of this node, with all leases.
     pub fn step_down(&mut self, cx: &mut Cx) {
         let id = self.id;
         if let Some(s) = self.stewardship.steward.take() {

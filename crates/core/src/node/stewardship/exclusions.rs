@@ -92,7 +92,7 @@ pub(crate) struct Failing {
 }
 
 #[derive(Clone, Debug)]
-struct Group {
+struct GroupHealth {
     /// Time of the first report.
     since: Timestamp,
     /// The group fails everywhere.
@@ -103,7 +103,7 @@ struct Group {
 /// Exclusions of the workers for the groups of one job.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Exclusions {
-    groups: BTreeMap<u16, Group>,
+    groups: BTreeMap<u16, GroupHealth>,
     /// For failed tasks, the node where they failed last and until when they are kept from it.
     avoided: RangeMap<(NodeId, Timestamp)>,
 }
@@ -127,7 +127,7 @@ impl Exclusions {
         around: Around,
         now: Timestamp,
     ) -> Verdict {
-        let new = || Group { since: now, charged: false, failing: BTreeMap::new() };
+        let new = || GroupHealth { since: now, charged: false, failing: BTreeMap::new() };
         let group = self.groups.entry(report.group).or_insert_with(new);
         let f = group.failing.entry(w).or_default();
         if !std::mem::replace(&mut f.asks, true) {
@@ -181,7 +181,7 @@ impl Exclusions {
 
     /// Keeps `w` from the group for the longest pause, because what it returned cannot be used.
     pub fn refuse(&mut self, w: NodeId, group: u16, why: &str, now: Timestamp) {
-        let new = || Group { since: now, charged: false, failing: BTreeMap::new() };
+        let new = || GroupHealth { since: now, charged: false, failing: BTreeMap::new() };
         let f = self.groups.entry(group).or_insert_with(new).failing.entry(w).or_default();
         (f.excluded, f.sure, f.refused, f.asks) = (true, true, true, false);
         why.clone_into(&mut f.why);

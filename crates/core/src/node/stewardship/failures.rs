@@ -116,7 +116,7 @@ impl Job {
         let Some(s) = self.stewardship.steward.as_mut() else { return };
         let mut awaited = false;
         for (_, fact) in facts {
-            let FactBody::Pack(runs) = &fact.body else { continue };
+            let FactBody::ResultBatch(runs) = &fact.body else { continue };
             for run in runs {
                 match &run.outcome {
                     Outcome::Success(_) if s.exclusions.is_empty() => {}

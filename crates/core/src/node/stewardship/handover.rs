@@ -1,4 +1,4 @@
-//! An orderly change of office: whoever leaves it says which tasks nobody holds, and the next steward grants those at once. All others wait until
+//! An orderly change of steward: whoever leaves it says which tasks nobody holds, and the next steward grants those at once. All others wait until
 //! it has listened for a lease, as after a death (P7). Parts of divided tasks always do.
 
 use filch_types::ranges::{Range, RangeSet};

@@ -1,4 +1,4 @@
-//! The office of a job's steward: who holds it, as this node believes, and what the steward has granted if that is this node (P7, P8).
+//! The stewardship of a job: who holds it, as this node believes, and what the steward has granted if that is this node (P7, P8).
 //!
 //! All of it is soft state. A wrong belief about the steward costs time or a task that runs twice, and the next heartbeat corrects it.
 
@@ -42,12 +42,12 @@ const MAX_LEAP: u32 = 128;
 pub(crate) struct Stewardship {
     /// Node that is believed to be the steward.
     steward_id: NodeId,
-    /// The believed steward showed that it does not hold the office: it restarted, or asked this
+    /// The believed steward showed that it does not act as the steward: it restarted, or asked this
     /// node for work as if this were the steward.
     vacant: bool,
     /// Latest epoch that was heard of.
     epoch: Epoch,
-    /// Last round in which this node took the office.
+    /// Last round in which this node became the steward.
     round: u32,
     /// State of the steward, if this node is it.
     steward: Option<Steward>,
@@ -98,7 +98,7 @@ pub(crate) struct Steward {
 }
 
 impl Stewardship {
-    /// Creates the office of a new job: its owner is the first steward.
+    /// Creates the stewardship of a new job: its owner is the first steward.
     pub fn new(owner: NodeId) -> Self {
         Self {
             steward_id: owner,
@@ -126,7 +126,7 @@ impl Stewardship {
     pub fn grants(&self) -> bool {
         self.steward.as_ref().is_some_and(Steward::granting)
     }
-    /// Returns whether this node has never taken the office.
+    /// Returns whether this node has never been the steward.
     pub fn is_untouched(&self) -> bool {
         self.round == 0 && self.steward.is_none()
     }
@@ -190,7 +190,7 @@ impl Stewardship {
         }
         lie
     }
-    /// Returns the epoch in which this node takes the office: later than any that was heard of.
+    /// Returns the epoch in which this node becomes the steward: later than any that was heard of.
     fn next_epoch(&mut self, store: &filch_types::StoreId) -> Epoch {
         self.round = self.round.max(self.epoch.round()).saturating_add(1);
         Epoch::new(self.round, store)

@@ -47,8 +47,12 @@ impl Job {
                 ResultRun::one(tasks.lo, *attempt, 0, Outcome::Success(TaskOutput::default()));
             ResultRun { count: tasks.len(), ..run }.into_fault(why.clone())
         };
-        for some in failed.chunks(limits::MAX_PACK_RUNS) {
-            self.make_fact(FactBody::Pack(some.iter().map(run).collect()), FactOrigin::Pack, cx);
+        for some in failed.chunks(limits::MAX_RESULT_BATCH_RUNS) {
+            self.make_fact(
+                FactBody::ResultBatch(some.iter().map(run).collect()),
+                FactOrigin::ResultBatch,
+                cx,
+            );
         }
     }
 }

@@ -437,14 +437,14 @@ impl Job {
 
     /// Ends tasks as failed because nodes were lost with them.
     pub fn fail_as_lost(&mut self, tasks: Vec<u32>, cx: &mut Cx) {
-        for chunk in tasks.chunks(limits::MAX_PACK_RUNS) {
+        for chunk in tasks.chunks(limits::MAX_RESULT_BATCH_RUNS) {
             let fail = |i: &u32| {
                 let attempt = self.facts.fold().last_lost(*i).unwrap_or(0);
                 let outcome = Outcome::Failed(Cause::NodeLost, TaskOutput::default());
                 ResultRun::one(*i, attempt, 0, outcome)
             };
             let runs = chunk.iter().map(fail).collect();
-            self.make_fact(FactBody::Pack(runs), FactOrigin::Pack, cx);
+            self.make_fact(FactBody::ResultBatch(runs), FactOrigin::ResultBatch, cx);
         }
     }
 }

@@ -36,7 +36,7 @@ pub struct Comparison {
     unheard: bool,
     /// Facts that this sweep has brought.
     taken: usize,
-    /// Some were asked for and not taken: they did not fit a frame, or are pins whose packs come later (P4).
+    /// Some were asked for and not taken: they did not fit a frame, or are pins whose result batches come later (P4).
     left: bool,
 }
 
@@ -225,11 +225,11 @@ impl Job {
         }
     }
 
-    /// Returns facts in these buckets that a peer lacks. Packs come first: a pin is only kept next to them (P4).
+    /// Returns facts in these buckets that a peer lacks. Result batches come first: a pin is only kept next to them (P4).
     fn lacking_there(&self, buckets: &[u16], bits: u32, theirs: &BTreeSet<FactId>) -> Vec<FactId> {
         let extra = in_buckets(self, buckets, bits).filter(|f| !theirs.contains(f));
         let (mut extra, rest): (Vec<FactId>, Vec<_>) =
-            extra.partition(|f| self.facts.fold().pack(f).is_some());
+            extra.partition(|f| self.facts.fold().result_batch(f).is_some());
         extra.extend(rest);
         extra.truncate(MAX_PUSH);
         extra

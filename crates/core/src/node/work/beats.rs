@@ -38,7 +38,7 @@ impl Job {
         let me = cx.me;
         let lease = cx.cfg.timing.lease_worker;
         if ack.state != JobState::Active {
-            // An end is told by facts, whatever the epoch and the office: nothing held has to be listed any more.
+            // An end is told by facts, whatever the epoch and the stewardship: nothing held has to be listed any more.
             self.work.unacked = Default::default();
             self.work.failed = Default::default();
             self.work.failures = Default::default();
@@ -57,7 +57,7 @@ impl Job {
         self.work.outdated = false;
         // An answer to an earlier heartbeat does not cover it.
         self.work.unsaid = self.work.unsaid.filter(|since| sent <= *since);
-        // After a suspend the own office proves nothing: others may have taken it over, until one lease was listened for.
+        // After a suspend the own stewardship proves nothing: others may have taken it over, until one lease was listened for.
         if from != me || self.stewardship.grants() {
             self.work.heard_steward(sent);
         }
@@ -92,7 +92,7 @@ impl Job {
     }
 
     /// Drops the facts of a helper or observer by which the job has ended, if its steward goes on with it and confirms that tasks are this node's, or
-    /// took the office later: these facts have outlived every replica that had them, and count for nothing (P4).
+    /// became the steward later: these facts have outlived every replica that had them, and count for nothing (P4).
     fn outlived(&mut self, later: bool, cx: &mut Cx) {
         let ended = matches!(self.state, JobState::Succeeded | JobState::Failed);
         let goes_on =

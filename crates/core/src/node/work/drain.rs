@@ -18,7 +18,7 @@ impl Job {
         let launches: Vec<LaunchId> = self.work.launches.iter().copied().collect();
         launches.into_iter().for_each(|l| cx.checkpoint(l));
         self.set_runnable(false, cx);
-        self.flush_pack(cx);
+        self.flush_result_batch(cx);
         self.flush_parts(cx);
     }
 

@@ -90,7 +90,7 @@ impl Job {
         let clear = self.work.failures.take_clear();
         if !clear.is_empty() {
             self.gather(clear, cx);
-            self.pack_soon(cx);
+            self.result_batch_soon(cx);
         }
     }
 }

@@ -15,7 +15,7 @@ use crate::node::divide::Division;
 use crate::node::execution::Survey;
 use crate::node::job::{Job, Tag};
 use crate::node::room::Extra;
-use crate::node::slots::Running;
+use crate::node::slots::RunningBatch;
 use crate::node::stewardship::is_able;
 use crate::view::Role;
 
@@ -207,7 +207,7 @@ impl Job {
         let manifest = self.manifest.clone();
         cx.counters.launched += u64::from(b.tasks.len());
         let (job, tasks, tag, slot) = (self.id, b.tasks, b.tag, b.slot as u16);
-        let running = Running::new(job, tasks, tag, cx.now, b.fetched, b.division);
+        let running = RunningBatch::new(job, tasks, tag, cx.now, b.fetched, b.division);
         let gpus = b.extra.as_ref().map(|extra| extra.gpus.clone()).unwrap_or_default();
         cx.slots.begin(b.launch, b.slot, b.weight, b.extra, running);
         let attempt = tag.attempt;

@@ -72,8 +72,8 @@ pub(crate) struct Work {
     seen_grant: (Epoch, u64),
     given: VecDeque<Given>,
     given_seq: u64,
-    pack: Vec<ResultRun>,
-    pack_bytes: usize,
+    result_batch: Vec<ResultRun>,
+    result_batch_bytes: usize,
     backoff: u64,
     supply: Supply,
     /// A helper was told that the job is over.
@@ -140,7 +140,7 @@ impl Work {
     }
     /// Returns whether nothing of the job is held, executed or still to be packed here.
     pub fn is_idle(&self) -> bool {
-        !self.holds_any() && self.pack.is_empty() && self.launches.is_empty()
+        !self.holds_any() && self.result_batch.is_empty() && self.launches.is_empty()
     }
     /// Returns whether no task is queued or runs.
     pub fn is_dry(&self) -> bool {
@@ -176,8 +176,8 @@ impl Work {
     }
     /// Drops results that nobody wants, because the job was deleted.
     pub fn drop_results(&mut self) {
-        self.pack.clear();
-        self.pack_bytes = 0;
+        self.result_batch.clear();
+        self.result_batch_bytes = 0;
         self.over = true;
     }
     /// Removes tasks from the queue. Returns how many were in it.

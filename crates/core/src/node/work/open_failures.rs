@@ -20,7 +20,7 @@ const USUAL: u32 = 8;
 
 /// Record of one group on this worker.
 #[derive(Clone, Debug, Default)]
-struct Group {
+struct GroupRecord {
     /// Number of failures since the last success.
     row: u32,
     /// A task of the group has succeeded here.
@@ -31,7 +31,7 @@ struct Group {
     open: Vec<ResultRun>,
 }
 
-impl Group {
+impl GroupRecord {
     /// Returns whether failures are the fault of their tasks.
     fn trusted(&self) -> bool {
         self.charged || (self.able && self.row <= USUAL)
@@ -46,7 +46,7 @@ impl Group {
 /// Open failures of one job on this worker.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct OpenFailures {
-    groups: BTreeMap<u16, Group>,
+    groups: BTreeMap<u16, GroupRecord>,
     /// Number of failures that are not results yet.
     count: usize,
 }
@@ -119,7 +119,7 @@ impl OpenFailures {
 
     /// Returns whether this worker should start no more tasks of some group.
     pub fn stopped(&self) -> bool {
-        self.groups.values().any(Group::stopped)
+        self.groups.values().any(GroupRecord::stopped)
     }
 
     /// Returns the task ranges of groups that this worker does not start. While it waits for an

@@ -7,7 +7,7 @@ use filch_types::wire::{Hello, JobState, LeaseRun, Refusal, Request, Response};
 use filch_types::{Epoch, NodeId, Timestamp, limits};
 
 use crate::node::cx::Cx;
-use crate::node::execution::Look;
+use crate::node::execution::WorkSearch;
 use crate::node::job::Job;
 use crate::node::stewardship::is_able;
 use crate::node::{RequestKind, Timer};
@@ -19,7 +19,7 @@ const HINTS: usize = 1;
 impl Job {
     /// Asks for work where less is queued than should be. Returns whether it asked anybody, this
     /// node itself included.
-    pub fn seek(&mut self, look: &mut Look, cx: &mut Cx) -> bool {
+    pub fn seek(&mut self, look: &mut WorkSearch, cx: &mut Cx) -> bool {
         let ahead = cx.cfg.timing.ahead.0;
         let w = &self.work;
         let here = w.queue.len() + w.running.len() + self.divide.here();
@@ -326,7 +326,7 @@ impl Job {
                     self.stewardship.suppose(steward);
                 }
                 if steward == from && state == JobState::Active {
-                    // A node that says so is in office: what peers give meanwhile may start.
+                    // A node that says so is the steward: what peers give meanwhile may start.
                     self.work.lease_until = self.work.lease_until.max(sent + lease);
                 }
                 self.set_victims(victims, cx);

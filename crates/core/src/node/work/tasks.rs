@@ -1,4 +1,4 @@
-//! Results of launched tasks: they gather in packs, and packs go to the replicas (P5, P13).
+//! Results of launched tasks: they gather in result batches, and result batches go to the replicas (P5, P13).
 
 use filch_types::fact::FactBody;
 use filch_types::ranges::Range;
@@ -14,7 +14,7 @@ use crate::node::divide::Division;
 use crate::node::job::Job;
 use crate::node::{FactOrigin, Timer};
 
-/// Returns about how many bytes a run takes in a pack.
+/// Returns about how many bytes a run takes in a result batch.
 fn weight(run: &ResultRun) -> usize {
     let out = run.outcome.output();
     64 + out.inline_len() + out.blobs().count() * 48 + fault(run).map_or(0, String::len)
@@ -40,7 +40,7 @@ impl Job {
         let known = self.work.launches.remove(&launch);
         debug_assert!(known, "a job knows its launches");
         if cx.is_draining() {
-            self.flush_pack(cx);
+            self.flush_result_batch(cx);
             self.flush_parts(cx);
         }
         self.maybe_drop(cx);
@@ -108,42 +108,48 @@ impl Job {
             self.work.dropped(cx.now);
             self.report(cx);
         }
-        self.pack_soon(cx);
+        self.result_batch_soon(cx);
     }
 
-    /// Adds results to the next pack, and sends each pack that is full.
+    /// Adds results to the next result batch, and sends each result batch that is full.
     pub fn gather(&mut self, runs: impl IntoIterator<Item = ResultRun>, cx: &mut Cx) {
         for run in runs {
             let w = &mut self.work;
-            match w.pack.last_mut() {
+            match w.result_batch.last_mut() {
                 Some(last) if last.continues(&run) => {
                     last.join(&run);
                 }
                 _ => {
-                    w.pack_bytes += weight(&run);
-                    w.pack.push(run);
+                    w.result_batch_bytes += weight(&run);
+                    w.result_batch.push(run);
                 }
             }
-            if w.pack.len() >= limits::MAX_PACK_RUNS || w.pack_bytes >= limits::PACK_BYTES {
-                self.flush_pack(cx);
+            if w.result_batch.len() >= limits::MAX_RESULT_BATCH_RUNS
+                || w.result_batch_bytes >= limits::RESULT_BATCH_BYTES
+            {
+                self.flush_result_batch(cx);
             }
         }
     }
 
     /// Sends the gathered results now if nothing else is under way, or else after a while.
-    pub fn pack_soon(&mut self, cx: &mut Cx) {
-        if self.work.pack.is_empty() {
+    pub fn result_batch_soon(&mut self, cx: &mut Cx) {
+        if self.work.result_batch.is_empty() {
             return;
         }
         // The steward of a limited job grants the next task only after this one's result.
         let limited = self.manifest.spec.is_one_by_one();
         let dry = self.work.queue.is_empty() && (limited || self.work.running.is_empty());
         if dry {
-            return self.flush_pack(cx);
+            return self.flush_result_batch(cx);
         }
         let t = &cx.cfg.timing;
-        let wait = if self.manifest.spec.attended { t.pack_flush_attended } else { t.pack_flush };
-        cx.timers.ensure(Timer::Pack(self.id), cx.now + wait);
+        let wait = if self.manifest.spec.attended {
+            t.result_batch_flush_attended
+        } else {
+            t.result_batch_flush
+        };
+        cx.timers.ensure(Timer::ResultBatch(self.id), cx.now + wait);
     }
 
     /// Handles tasks that were launched and not run: somebody else gets them.
@@ -177,21 +183,21 @@ impl Job {
             cx.event(Event::Bounced { job: id, tasks: back, why });
         }
         if self.work.queue.is_empty() && self.work.running.is_empty() {
-            self.flush_pack(cx);
+            self.flush_result_batch(cx);
         }
         self.report(cx);
     }
 
     /// Signs what has gathered and sends it on its way.
-    pub fn flush_pack(&mut self, cx: &mut Cx) {
-        cx.timers.cancel(Timer::Pack(self.id));
-        let mut runs = std::mem::take(&mut self.work.pack);
-        self.work.pack_bytes = 0;
+    pub fn flush_result_batch(&mut self, cx: &mut Cx) {
+        cx.timers.cancel(Timer::ResultBatch(self.id));
+        let mut runs = std::mem::take(&mut self.work.result_batch);
+        self.work.result_batch_bytes = 0;
         if runs.is_empty() || self.facts.fold().cancelled() || self.facts.fold().deleted() {
             return;
         }
         runs.sort_by_key(|r| r.lo);
-        // Two attempts at one task cannot share a pack: its runs are disjoint.
+        // Two attempts at one task cannot share a result batch: its runs are disjoint.
         let mut later = Vec::new();
         let mut hi = 0;
         runs.retain(|r| {
@@ -212,11 +218,11 @@ impl Job {
                 _ => merged.push(run),
             }
         }
-        self.work.pack = later;
-        cx.counters.packs += 1;
-        self.make_fact(FactBody::Pack(merged), FactOrigin::Pack, cx);
-        if !self.work.pack.is_empty() {
-            cx.timers.set(Timer::Pack(self.id), cx.now);
+        self.work.result_batch = later;
+        cx.counters.result_batches += 1;
+        self.make_fact(FactBody::ResultBatch(merged), FactOrigin::ResultBatch, cx);
+        if !self.work.result_batch.is_empty() {
+            cx.timers.set(Timer::ResultBatch(self.id), cx.now);
         }
     }
 }

@@ -11,8 +11,8 @@ use crate::http::ndjson::{Lines, Stop};
 use crate::http::problem::{Fail, internal};
 use crate::http::tallies::{self, Tallies};
 
-/// Maximum number of packs whose results are in memory at the same time.
-const PACKS: usize = 16;
+/// Maximum number of result batches whose results are in memory at the same time.
+const RESULT_BATCHES: usize = 16;
 /// What is said of a result that was final and is gone.
 const LOST: &str = "its result was damaged on the disk, and no other machine has it; `filch retry` runs the task again";
 /// Maximum number of ranges that one read of the core looks up.
@@ -102,7 +102,7 @@ impl Reader {
         tallies: &Tallies,
         lines: &mut Lines,
     ) -> Result<(), Stop> {
-        for part in winners.chunks(PACKS) {
+        for part in winners.chunks(RESULT_BATCHES) {
             let read = self.read(part.to_vec()).await?;
             part.iter().for_each(|w| self.sent.insert(w.tasks));
             for (w, node, mut run) in read {
@@ -120,13 +120,14 @@ impl Reader {
     }
 
     async fn read(&self, winners: Vec<Winner>) -> Result<Vec<(Winner, NodeRef, ResultRun)>, Stop> {
-        let (packs, job) = (self.app.packs.clone(), self.job);
+        let (result_batches, job) = (self.app.result_batches.clone(), self.job);
         let fresh = self.stage == Stage::Visible && winners.len() == 1;
         let read = move || {
             let mut out = Vec::new();
             for w in winners {
-                let pack = packs.get(job, w.pack).map_err(|e| Fail(internal(e)))?;
-                let Some(pack) = pack else {
+                let result_batch =
+                    result_batches.get(job, w.result_batch).map_err(|e| Fail(internal(e)))?;
+                let Some(result_batch) = result_batch else {
                     let what = format!(
                         "results of tasks {} to {} are damaged here",
                         w.tasks.lo,
@@ -134,7 +135,7 @@ impl Reader {
                     );
                     return Err(Fail(internal(what)));
                 };
-                out.extend(pack.of(&w).map(|run| (w, pack.by, run)));
+                out.extend(result_batch.of(&w).map(|run| (w, result_batch.by, run)));
             }
             Ok(out)
         };

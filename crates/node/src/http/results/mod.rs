@@ -27,7 +27,7 @@ const PACE: Duration = Duration::from_millis(100);
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct Options {
+pub struct ResultsQuery {
     #[serde(default)]
     follow: bool,
     #[serde(default)]
@@ -47,7 +47,7 @@ enum Stage {
 pub async fn results(
     State(app): State<SharedApp>,
     Path(id): Path<String>,
-    Query(options): Query<Options>,
+    Query(options): Query<ResultsQuery>,
 ) -> Result<Response, Fail> {
     // A client that follows sees new results as they come. Other clients want all results that any
     // node has now.
@@ -64,7 +64,7 @@ pub async fn results(
 /// Returns the answer to `POST /v1/calls`: `first`, then the results of the job as they come.
 pub fn follow(app: &SharedApp, view: JobView, first: SubmitLine) -> Result<Response, Fail> {
     let stage = Some(Stage::Visible);
-    let options = Options { follow: true, ordered: false, from: None, stage, task: None };
+    let options = ResultsQuery { follow: true, ordered: false, from: None, stage, task: None };
     let watched = app.clone();
     Ok(ndjson::stream(app, move |mut lines| async move {
         lines.now(&first).await?;
@@ -76,7 +76,7 @@ pub fn follow(app: &SharedApp, view: JobView, first: SubmitLine) -> Result<Respo
 async fn write(
     app: SharedApp,
     view: JobView,
-    options: Options,
+    options: ResultsQuery,
     mut lines: Lines,
     progress: bool,
 ) -> Result<(), Gone> {
@@ -121,7 +121,7 @@ struct Reader {
 }
 
 impl Reader {
-    async fn new(app: SharedApp, view: JobView, options: &Options) -> Result<Self, Fail> {
+    async fn new(app: SharedApp, view: JobView, options: &ResultsQuery) -> Result<Self, Fail> {
         let mut events = app.events.watch();
         let (view, manifest) = input::with_manifest(&app, view, &mut events).await?;
         let one = options.task.map(|task| Range::new(task, task.saturating_add(1)));

@@ -24,7 +24,7 @@ use crate::delivery::collect;
 use crate::transfer::closure::item_lists;
 use crate::transfer::stage;
 pub use repeat::repeats;
-use repeat::{Left, Look, Retry};
+use repeat::{InputVisitor, Left, Retry};
 
 /// Input files that are no files of the user: standard input, and the data of a worker's task.
 const UNNAMED: [&str; 2] = ["stdin", DATA];
@@ -161,7 +161,7 @@ impl Old {
         Ok(None)
     }
 
-    fn repeat(&self, left: &Left, look: &mut Look<'_>) -> Result<Retry, Fail> {
+    fn repeat(&self, left: &Left, look: &mut InputVisitor<'_>) -> Result<Retry, Fail> {
         let new = repeat::retry(&self.manifest.spec, &self.lists, &self.tasks, left, look);
         new.map_err(|e| Fail(internal(format_args!("the values of the tasks are damaged: {e}"))))
     }

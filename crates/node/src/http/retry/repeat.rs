@@ -19,7 +19,7 @@ pub struct Retry {
 }
 
 /// Function that gets each input file which the tasks had before, and may replace it.
-pub type Look<'a> = dyn FnMut(&mut InFile) + 'a;
+pub type InputVisitor<'a> = dyn FnMut(&mut InFile) + 'a;
 
 /// Output files of old tasks, by the index of the task.
 pub type Left = BTreeMap<u32, Vec<InFile>>;
@@ -96,7 +96,7 @@ pub fn retry(
     lists: &[Vec<u8>],
     tasks: &RangeSet,
     left: &Left,
-    look: &mut Look<'_>,
+    look: &mut InputVisitor<'_>,
 ) -> Result<Retry, CodecError> {
     let mut out = Retry {
         // Items may have inputs now: without a count of the blobs, nodes look at all of them.
@@ -167,7 +167,7 @@ impl RepeatedGroup<'_> {
         ranges: &[Range],
         went: &[Vec<(u16, RangeSet)>],
         left: &Left,
-        look: &mut Look<'_>,
+        look: &mut InputVisitor<'_>,
     ) -> Result<(), CodecError> {
         let (mut needs, mut shared, mut own) = (Vec::new(), Vec::new(), None);
         for edge in &self.group.needs {
@@ -214,7 +214,7 @@ impl RepeatedGroup<'_> {
         &self,
         out: &mut Retry,
         extra: &dyn Fn(u32) -> Vec<InFile>,
-        look: &mut Look<'_>,
+        look: &mut InputVisitor<'_>,
     ) -> Result<Generator, CodecError> {
         let mut writer = Writer::default();
         if let Some(list) = self.list {

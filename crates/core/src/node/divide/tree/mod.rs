@@ -23,12 +23,12 @@ use filch_types::{Cause, Content, FactId, JobId, JobSpec, NodeId, PartId};
 use crate::node::facts::Best;
 
 /// Orders the results of one task: attempt, fact, place in the fact.
-type Key = (u64, FactId, u16);
+type ResultOrder = (u64, FactId, u16);
 
 /// One result of a task.
 #[derive(Clone, Debug)]
 struct Res {
-    key: Key,
+    key: ResultOrder,
     tally: Vec<u64>,
     children: Vec<PartId>,
     /// Children that are not complete.
@@ -68,7 +68,7 @@ struct Entry {
     closed: bool,
     root: u32,
     /// The result that is followed.
-    current: Option<Key>,
+    current: Option<ResultOrder>,
 }
 
 impl Entry {
@@ -259,7 +259,7 @@ impl Tree {
 
     /// Follows a result that is not complete: its children are worked off if nothing else of its
     /// task is.
-    fn follow(&mut self, task: TaskRef, key: Key, ended: bool, out: &mut Grown) {
+    fn follow(&mut self, task: TaskRef, key: ResultOrder, ended: bool, out: &mut Grown) {
         let Some(e) = self.entries.get_mut(&task) else { return };
         if let TaskRef::Index(i) = task {
             (e.live, e.root) = (!ended, i);

@@ -10,16 +10,16 @@ use crate::view::Faulted;
 /// Tasks that a look for an open one passes over at most.
 const LOOKED_AT: usize = 4096;
 
-/// By task: such attempts, each with the pack that tells of it.
+/// By task: such attempts, each with the result batch that tells of it.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Faults(BTreeMap<u32, BTreeMap<u64, FactId>>);
 
 impl Faults {
     /// Counts an attempt. Returns how many the task has had.
-    pub fn count(&mut self, task: u32, attempt: u64, pack: FactId) -> usize {
+    pub fn count(&mut self, task: u32, attempt: u64, result_batch: FactId) -> usize {
         let tries = self.0.entry(task).or_default();
         // Whichever fact comes first: equal sets fold to equal bytes.
-        tries.entry(attempt).and_modify(|p| *p = pack.min(*p)).or_insert(pack);
+        tries.entry(attempt).and_modify(|p| *p = result_batch.min(*p)).or_insert(result_batch);
         tries.len()
     }
 
@@ -38,7 +38,12 @@ impl Faults {
     pub fn open(&self, done: &RangeSet) -> Option<Faulted> {
         let mut tasks = self.0.iter().rev().take(LOOKED_AT);
         let (task, tries) = tasks.find(|(i, _)| !done.contains(**i))?;
-        let (attempt, pack) = tries.last_key_value()?;
-        Some(Faulted { task: *task, tries: tries.len(), attempt: *attempt, pack: *pack })
+        let (attempt, result_batch) = tries.last_key_value()?;
+        Some(Faulted {
+            task: *task,
+            tries: tries.len(),
+            attempt: *attempt,
+            result_batch: *result_batch,
+        })
     }
 }

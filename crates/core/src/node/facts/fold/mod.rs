@@ -32,13 +32,13 @@ pub(crate) struct Best {
     /// The task failed by a fault of its node, not by its own.
     pub fault: bool,
     pub attempt: u64,
-    pub pack: FactId,
+    pub result_batch: FactId,
 }
 
 impl Ord for Best {
     fn cmp(&self, other: &Self) -> Ordering {
         let attempt = |b: &Self| if b.failed { !b.attempt } else { b.attempt };
-        let key = |b: &Self| (b.failed, b.fault, attempt(b), b.pack);
+        let key = |b: &Self| (b.failed, b.fault, attempt(b), b.result_batch);
         key(self).cmp(&key(other))
     }
 }
@@ -50,21 +50,21 @@ impl PartialOrd for Best {
 }
 
 impl Best {
-    fn of(run: &ResultRun, pack: FactId) -> Self {
+    fn of(run: &ResultRun, result_batch: FactId) -> Self {
         let fault = matches!(run.outcome, Outcome::Failed(Cause::Fault(_), _));
-        Self { failed: !run.outcome.is_success(), fault, attempt: run.attempt, pack }
+        Self { failed: !run.outcome.is_success(), fault, attempt: run.attempt, result_batch }
     }
     /// Of a divided task, which succeeds by its parts.
-    pub fn success(attempt: u64, pack: FactId) -> Self {
-        Self { failed: false, fault: false, attempt, pack }
+    pub fn success(attempt: u64, result_batch: FactId) -> Self {
+        Self { failed: false, fault: false, attempt, result_batch }
     }
 }
 
-/// Contents of a pack, without the bytes of its results.
+/// Contents of a result batch, without the bytes of its results.
 #[derive(Clone, Debug)]
-pub(crate) struct PackInfo {
+pub(crate) struct ResultBatchInfo {
     pub runs: Vec<(Range, Best)>,
-    /// The pack says something of divided tasks; `runs` are then the whole ones among them.
+    /// The result batch says something of divided tasks; `runs` are then the whole ones among them.
     pub divided: bool,
 }
 
@@ -75,7 +75,7 @@ pub(crate) struct Fold {
     retries: Vec<(Range, u16)>,
     edges: Vec<(Range, Vec<(Range, EdgeKind)>)>,
     ids: FactSet,
-    packs: BTreeMap<FactId, PackInfo>,
+    result_batches: BTreeMap<FactId, ResultBatchInfo>,
     best: RangeMap<Best>,
     failures: BTreeMap<u32, BTreeSet<u64>>,
     faults: Faults,
@@ -125,7 +125,7 @@ impl Fold {
                 })
                 .collect(),
             ids: FactSet::default(),
-            packs: BTreeMap::new(),
+            result_batches: BTreeMap::new(),
             best: RangeMap::default(),
             failures: BTreeMap::new(),
             faults: Faults::default(),
@@ -158,13 +158,14 @@ impl Fold {
             return Change::default();
         }
         let mut change = Change::default();
-        if self.packs.contains_key(&id) {
+        if self.result_batches.contains_key(&id) {
             // It was hidden, and what it says still counts.
             return change;
         }
         match &fact.body {
-            FactBody::Pack(runs) => {
-                let mut info = PackInfo { runs: Vec::with_capacity(runs.len()), divided: false };
+            FactBody::ResultBatch(runs) => {
+                let mut info =
+                    ResultBatchInfo { runs: Vec::with_capacity(runs.len()), divided: false };
                 for run in runs {
                     // Divided tasks succeed by their parts.
                     if run.range().hi > self.total
@@ -177,7 +178,7 @@ impl Fold {
                     info.runs.push((run.range(), best));
                     self.apply_run(run, best, &mut change);
                 }
-                self.packs.insert(id, info);
+                self.result_batches.insert(id, info);
             }
             FactBody::Pin(runs) => {
                 for run in runs.iter().filter(|r| r.range().hi <= self.total) {
@@ -186,11 +187,11 @@ impl Fold {
                     parts.extend(
                         self.pins
                             .overlapping(run.range())
-                            .filter(|(_, p)| run.pack < **p)
+                            .filter(|(_, p)| run.result_batch < **p)
                             .map(|(r, _)| r),
                     );
                     for part in parts {
-                        self.pins.insert(part, run.pack);
+                        self.pins.insert(part, run.result_batch);
                     }
                     change.touched.push((run.range(), u64::MAX));
                 }
@@ -231,9 +232,9 @@ impl Fold {
 
     /// Keeps in force what hidden facts of `old` may have said, results apart: what is final, who joined, what was lost, a cancel.
     pub fn carry(&mut self, old: &Self) {
-        for (r, pack) in old.pins.overlapping(Range::new(0, old.total)) {
+        for (r, result_batch) in old.pins.overlapping(Range::new(0, old.total)) {
             for gap in self.pins.gaps(r) {
-                self.pins.insert(gap, *pack);
+                self.pins.insert(gap, *result_batch);
             }
         }
         for (i, attempts) in &old.lost {
@@ -279,7 +280,7 @@ impl Fold {
             self.tree.apply(fact.job, id, place as u16, r, ended, &mut change.grown);
         }
         let runs = whole.into_iter().map(|(i, best)| (Range::new(i, i + 1), best)).collect();
-        self.packs.insert(id, PackInfo { runs, divided: true });
+        self.result_batches.insert(id, ResultBatchInfo { runs, divided: true });
         for (i, attempt) in &change.grown.rooted {
             change.touched.push((Range::new(*i, i + 1), *attempt));
         }
@@ -318,7 +319,7 @@ impl Fold {
             Outcome::Failed(Cause::Fault(_), _) => {
                 for i in r.lo..r.hi {
                     let most = limits::FAULT_BUDGET + usize::from(self.retries_of(i));
-                    if self.faults.count(i, run.attempt, new.pack) >= most {
+                    if self.faults.count(i, run.attempt, new.result_batch) >= most {
                         self.done.insert(Range::new(i, i + 1));
                         change.ready = true;
                     }

@@ -7,7 +7,7 @@ use filch_types::limits;
 use filch_types::ranges::{Range, RangeMap, RangeSet};
 use filch_types::{FactId, NodeId, PartId, Usage};
 
-use super::{Awaited, Best, Fold, PackInfo};
+use super::{Awaited, Best, Fold, ResultBatchInfo};
 use crate::node::divide::Tree;
 use crate::node::facts::fact_set::FactSet;
 use crate::view::Faulted;
@@ -84,11 +84,11 @@ impl Fold {
     pub fn pins(&self) -> &RangeMap<FactId> {
         &self.pins
     }
-    pub fn packs(&self) -> impl Iterator<Item = &FactId> {
-        self.packs.keys()
+    pub fn result_batches(&self) -> impl Iterator<Item = &FactId> {
+        self.result_batches.keys()
     }
-    pub fn pack(&self, id: &FactId) -> Option<&PackInfo> {
-        self.packs.get(id)
+    pub fn result_batch(&self, id: &FactId) -> Option<&ResultBatchInfo> {
+        self.result_batches.get(id)
     }
     /// Tasks in `r` of which this very attempt failed.
     pub fn failed_at(&self, r: Range, attempt: u64) -> Vec<Range> {
@@ -110,10 +110,10 @@ impl Fold {
         }
         tried
     }
-    /// Returns all results of a task, with the packs that they came in, and the attempts at it that
+    /// Returns all results of a task, with the result batches that they came in, and the attempts at it that
     /// were lost.
     pub fn attempts(&self, i: u32) -> (Vec<Best>, Vec<u64>) {
-        let runs = self.packs.values().flat_map(|p| &p.runs);
+        let runs = self.result_batches.values().flat_map(|p| &p.runs);
         let results = runs.filter(|(r, _)| (r.lo..r.hi).contains(&i)).map(|(_, best)| *best);
         (results.collect(), self.lost.get(&i).into_iter().flatten().copied().collect())
     }
@@ -179,15 +179,21 @@ impl Fold {
         };
         let done: Vec<Range> = self.done.overlapping(range).collect();
         for part in done {
-            let mut cuts: Vec<(Range, Option<FactId>)> =
-                self.pins.overlapping(part).map(|(r, pack)| (r, Some(*pack))).collect();
+            let mut cuts: Vec<(Range, Option<FactId>)> = self
+                .pins
+                .overlapping(part)
+                .map(|(r, result_batch)| (r, Some(*result_batch)))
+                .collect();
             cuts.extend(self.pins.gaps(part).into_iter().map(|r| (r, None)));
             cuts.sort_unstable_by_key(|(r, _)| r.lo);
             for (cut, pin) in cuts {
                 match pin {
-                    Some(pack) => {
-                        let runs =
-                            self.packs.get(&pack).map(|p| p.runs.as_slice()).unwrap_or_default();
+                    Some(result_batch) => {
+                        let runs = self
+                            .result_batches
+                            .get(&result_batch)
+                            .map(|p| p.runs.as_slice())
+                            .unwrap_or_default();
                         for (r, best) in runs {
                             let r = r.intersect(cut);
                             if !r.is_empty() {
@@ -201,16 +207,20 @@ impl Fold {
         }
         out
     }
-    /// Parts of a pack that may be pinned now: done, not pinned, and won by this pack.
-    pub fn pinnable(&self, pack: &FactId) -> Vec<PinRun> {
+    /// Parts of a result batch that may be pinned now: done, not pinned, and won by this result batch.
+    pub fn pinnable(&self, result_batch: &FactId) -> Vec<PinRun> {
         let mut out = Vec::new();
-        let Some(info) = self.packs.get(pack) else { return out };
+        let Some(info) = self.result_batches.get(result_batch) else { return out };
         for (range, _) in &info.runs {
             for gap in self.pins.gaps(*range) {
                 for done in self.done.overlapping(gap) {
                     for (r, best) in self.best.overlapping(done) {
-                        if best.pack == *pack {
-                            out.push(PinRun { lo: r.lo, count: r.len(), pack: *pack });
+                        if best.result_batch == *result_batch {
+                            out.push(PinRun {
+                                lo: r.lo,
+                                count: r.len(),
+                                result_batch: *result_batch,
+                            });
                         }
                     }
                 }
@@ -224,13 +234,17 @@ impl Fold {
         let mut out = Vec::new();
         for run in runs.iter().filter(|r| r.range().hi <= self.total) {
             let gaps = self.pins.gaps(run.range());
-            if self.pins.overlapping(run.range()).all(|(_, pack)| *pack == run.pack) {
+            if self
+                .pins
+                .overlapping(run.range())
+                .all(|(_, result_batch)| *result_batch == run.result_batch)
+            {
                 out.extend((!gaps.is_empty()).then_some(*run));
             } else {
                 out.extend(gaps.into_iter().map(|r| PinRun {
                     lo: r.lo,
                     count: r.len(),
-                    pack: run.pack,
+                    result_batch: run.result_batch,
                 }));
             }
         }

@@ -18,7 +18,7 @@ fn any_fact() -> impl Strategy<Value = Fact> {
     let run = (0u32..12, 1u32..4, 1u64..7, 0u8..5);
     let body = prop_oneof![
         6 => prop::collection::vec(run, 1..3).prop_map(|runs| {
-            FactBody::Pack(runs.into_iter().map(|(lo, count, attempt, how)| ResultRun {
+            FactBody::ResultBatch(runs.into_iter().map(|(lo, count, attempt, how)| ResultRun {
                 lo, count, attempt, used: Usage::default(),
                 outcome: match how {
                     0 => Outcome::Success(TaskOutput::default()),
@@ -29,7 +29,7 @@ fn any_fact() -> impl Strategy<Value = Fact> {
             }).collect())
         }),
         2 => (0u32..12, 1u32..3, any::<[u8; 32]>()).prop_map(|(lo, count, p)| {
-            FactBody::Pin(vec![PinRun { lo, count, pack: FactId(p) }])
+            FactBody::Pin(vec![PinRun { lo, count, result_batch: FactId(p) }])
         }),
         1 => (0u32..12, 1u64..3).prop_map(|l| FactBody::Lost(vec![l])),
         1 => Just(FactBody::Cancel),
