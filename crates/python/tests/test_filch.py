@@ -284,7 +284,7 @@ class Calls(unittest.TestCase):
 
     def test_a_call_that_imports_does_not_say_how_long_others_take(self):
         sys.modules.pop("colorsys", None)
-        took = [_worker.call(lambda n: __import__("colorsys") and n, [(7,)], None, None)[3] for _ in range(2)]
+        took = [_worker.call_each(lambda n: __import__("colorsys") and n, [[(7,)], 0, None], "", None, None)[3] for _ in range(2)]
         self.assertIsNone(took[0])
         self.assertGreaterEqual(took[1], 0)
 

@@ -61,6 +61,61 @@ FILES = {
 }
 
 PROGRAMS = {
+    "classes of typing": """
+        from typing import Generic, NamedTuple, Protocol, TypedDict, TypeVar
+        T = TypeVar("T")
+        class Point(NamedTuple):
+            x: int
+            y: int = 2
+            def sum(self): return self.x + self.y
+        class Row(TypedDict):
+            x: int
+        class Box(Generic[T]):
+            def __init__(self, x): self.x = x
+        class Numbers(Box[int]): pass
+        class Sized(Protocol[T]):
+            def size(self) -> T: ...
+        def make(p): return Point(1), Point(1).sum(), p._replace(y=5)._asdict(), Row(x=1), Numbers(1).x, Sized.__name__
+        print(call(make, Point(3, 4)), call(make, Point(3))[0].sum())
+    """,
+    "a result leaves the classes of the program as they are": """
+        rate = 1
+        class Shop:
+            class Order:
+                def total(self): return 100 * rate
+        def make(): return Shop.Order()
+        call(make)
+        rate = 2
+        print(Shop.Order().total())
+    """,
+    "calls of map share no arguments, and an error keeps none from running": """
+        import functools, itertools, os
+        def price(order, extra): order["total"] += extra; return order["total"]
+        def variant(options, n): options["seed"] = n; return options
+        def save(place, n):
+            if n % 100 == 99: raise ValueError(n)
+            os.mkdir(f"{place}/{n}")
+        os.mkdir("saved")
+        with Pool() as pool:
+            print(sum(pool.map(price, itertools.repeat({"total": 1}), range(300))), list(pool.map(functools.partial(variant, {}), range(300))))
+            pool.map(save, itertools.repeat(os.path.abspath("saved")), range(600))
+        print(len(os.listdir("saved")))
+    """,
+    "code among the arguments has the settings of the program": """
+        import decimal, functools, os, settings, work
+        os.environ["MOOD"] = "good"
+        decimal.getcontext().prec, settings.rate = 5, 19
+        def third(a, b): return os.environ.get("MOOD"), str(decimal.Decimal(a) / b)
+        def price(shop): return shop.price()
+        def use(f): return f(2)
+        print(call(price, work.Shop(2)), call(functools.partial(third, 1), 3), call(use, functools.partial(third, 1)), call(use, work.price))
+    """,
+    "what an initializer sets stays": """
+        import decimal
+        def begin(): decimal.getcontext().prec = 4
+        def third(): return str(decimal.Decimal(1) / 3)
+        with Pool(1, initializer=begin) as pool: print(pool.submit(abs, 1).result(), pool.submit(third).result())
+    """,
     "a default that only marks what is missing": """
         MISSING = object()
         def first(default=MISSING): return default is MISSING
@@ -380,6 +435,67 @@ class Same(unittest.TestCase):
             self.compare(name, text)
         self.compare("without assertions", "def check(): assert False, 'on'\nprint(call(check))", "-O")
 
+    def prints(self, text, expected):
+        for env in {}, {"FILCH_SOCKET": str(self.node.socket)}:
+            self.assertEqual(self.run_program(text, "filch", **env), expected)
+
+    def test_each_call_of_map_has_an_empty_directory_its_retries_and_its_time(self):
+        text = """
+            import os, time
+            from filch import File
+            def render(n):
+                with open("out", "a") as file: file.write(str(n))
+                return File("out")
+            def flaky(path):
+                if not os.path.exists(path): os.mkdir(path); raise ConnectionError
+                return 1
+            def late(n): time.sleep(0.2 * (n >= 2970))
+            with Pool() as pool: print([int(f.read_bytes()) for f in pool.map(render, range(30), chunksize=10)] == list(range(30)))
+            with Pool(retries=1) as pool: print(sum(pool.map(flaky, map(os.path.abspath, "ab"))))
+            with Pool(timeout=5) as pool: print(len(list(pool.map(late, range(3000)))))
+        """
+        self.prints(text, "True\n2\n3000\n")
+
+    def test_files_of_globals_and_initializers_serve_all_calls(self):
+        text = """
+            import pathlib
+            from filch import File
+            path = pathlib.Path("reference"); path.write_text("a")
+            REFERENCE = File(path)
+            def use(): return open(REFERENCE).read()
+            def begin(file): global kept; kept = file
+            def use_kept(): return open(kept).read()
+            with Pool(1, initializer=begin, initargs=(File(path),)) as pool:
+                print(*[pool.submit(f).result() for f in (use, use_kept) * 4])
+                path.write_text("bb")
+                print(pool.submit(use).result())
+        """
+        self.prints(text, "a a a a a a a a\nbb\n")
+
+    def test_an_argument_that_a_worker_keeps_stays_as_it_is(self):
+        text = """
+            import numpy as np, filch
+            app, kept = filch.Filch(), []
+            @app.task
+            def make(v): return np.full(500_000, v)
+            @app.task
+            def keep(table, other): kept.append(table)
+            @app.task
+            def mean(): return kept[0].mean() if kept else 1
+            keep.delay(np.full(500_000, 1.0), make.delay(2.0)).get()
+            print(all(make.delay(v).get().any() and mean.delay().get() == 1 for v in (7.0, 8.0, 9.0)))
+        """
+        self.prints(text, "True\n")
+
+    def test_a_logger_writes_as_in_the_program(self):
+        text = """
+            import logging
+            sys.stderr = sys.stdout
+            log = logging.getLogger("app"); log.setLevel(logging.INFO); log.addHandler(logging.StreamHandler())
+            def work(): log.info("done"); log.debug("detail")
+            call(work)
+        """
+        self.prints(text, "done\n")
 
     def test_functions_may_use_joblib(self):
         text = """
@@ -399,13 +515,13 @@ class Same(unittest.TestCase):
             np.random.seed(2)
             a, b, c, d = np.random.default_rng(3), np.random.default_rng(3), np.random.RandomState(4), random.Random(5)
             def draw(n): return a.random(), b.random(), c.random_sample(), d.random(), random.random(), np.random.random_sample()
-            def one(_, n): return [a.random()]
+            def one(_, n): return [a.random(), random.random(), np.random.random_sample()]
             with Pool() as pool:
                 rows = [*pool.map(draw, range(70)), pool.submit(draw, 1).result(), *pool.map(functools.partial(one, 1), range(9))]
             print(len({number for row in rows for number in row}), rows)
         """
         printed = {self.run_program(text, "filch", **env) for env in ({}, {}, {"FILCH_SOCKET": str(self.node.socket)})}
-        self.assertEqual([text.partition(" ")[0] for text in printed], [str(71 * 6 + 9)])
+        self.assertEqual([text.partition(" ")[0] for text in printed], [str(71 * 6 + 9 * 3)])
 
 
 if __name__ == "__main__":

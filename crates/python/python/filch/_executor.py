@@ -124,10 +124,14 @@ class Executor(futures.Executor):
         until = None if timeout is None else time.monotonic() + timeout
         known, own = self._known_as(fn)
         calls = zip(itertools.repeat(fn), *iterables) if own else zip(*iterables)
+        options = fn.options if isinstance(fn, Task) else self._options
+        # Retries and time limits are those of what travels together.
+        alone = bool(options.get("retries") or options.get("timeout"))
+        how = _worker.RAISES * alone | _worker.COPIES * (chunksize is None)
 
         def send(chunk: list[tuple]) -> futures.Future:
             made = _worker.called(_name(fn), chunk[0][own:]) + (f" and {len(chunk) - 1} more" if len(chunk) > 1 else "")
-            return self._send(known, made, lambda: _pack.chunk(chunk, _name(fn), own, known.uses.draws))
+            return self._send(known, made, lambda: _pack.chunk(chunk, how, _name(fn), own, known.uses.draws))
 
         if buffersize is not None:
             chunks = _chunked(calls, chunksize or 1)
@@ -136,7 +140,7 @@ class Executor(futures.Executor):
             return _results(sent, until, lambda: sent.extend(map(send, itertools.islice(chunks, 1))), self._drop)
         sent = collections.deque()
         if chunksize is None:
-            chunksize, calls = _size(sent, send, calls)
+            chunksize, calls = (1, calls) if alone else _size(sent, send, calls)
         sent.extend(map(send, _chunked(calls, chunksize)))
         return _results(sent, until, lambda: None, self._drop)
 

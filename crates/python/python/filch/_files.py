@@ -83,6 +83,12 @@ def remove_with(owner: Any, path: str) -> str:
     return path
 
 
+def states(file: File) -> list[tuple]:
+    """Returns what differs after a change of a file, or of one in a directory."""
+    inside = [os.path.join(directory, name) for directory, _, names in os.walk(file.path) for name in names]
+    return [_state(path) for path in [str(file.path), *inside] if os.path.exists(path)]
+
+
 def _state(path: str) -> tuple:
     found = os.stat(path)
     return found.st_ino, found.st_size, found.st_ctime_ns
@@ -126,6 +132,9 @@ class File(os.PathLike[str]):
         else:
             _copy(self.path, to)
         return to
+
+    def __deepcopy__(self, memo: dict) -> File:
+        return File(self.path)
 
     def __reduce_ex__(self, protocol):
         if not self.path.is_file() and not self.path.is_dir():
@@ -207,7 +216,10 @@ def _results() -> tempfile.TemporaryDirectory:
 
 
 def _returned(name: str, directories: list[str], parts: list[tuple[str, bytes | memoryview, bool]]) -> File:
-    if "filch_worker" in sys.modules:  # It is an argument of another call.
+    worker = sys.modules.get("filch_worker")
+    if worker and worker.lasting:
+        place = tempfile.mkdtemp(dir=worker.lasting)
+    elif worker:  # It is an argument of another call.
         os.makedirs("files", exist_ok=True)
         place = tempfile.mkdtemp(dir=os.path.abspath("files"))
     else:

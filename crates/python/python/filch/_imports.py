@@ -8,6 +8,7 @@ import contextlib
 import functools
 import os
 import pathlib
+import pickle
 import re
 import site
 import sys
@@ -119,6 +120,13 @@ def needs(requirement: str) -> set[str]:
 def own() -> list[types.ModuleType]:
     """Returns the user's own modules that are imported."""
     return [sys.modules[name] for name in list(_known) if name in sys.modules]
+
+
+@functools.lru_cache(maxsize=1)
+def marks(count: int) -> frozenset[bytes]:
+    """Returns texts of which a pickle has one if there is code of the user in it. `count` is that of this module."""
+    tops = {name.partition(".")[0].encode() for name in list(_known)}
+    return frozenset({b"_main__", b"getattr", *(pickle.SHORT_BINUNICODE + bytes([len(top)]) + top for top in tops), *(top + b"." for top in tops)})
 
 
 def look(module: types.ModuleType, name: str) -> Variable:

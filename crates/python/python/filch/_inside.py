@@ -15,6 +15,8 @@ from typing import Any
 
 from cloudpickle import cloudpickle
 
+from ._files import File, states
+
 #: Types whose values cannot change inside.
 _FIXED = frozenset([int, float, complex, str, bytes, bool, type(None), type(...), range, types.ModuleType])
 #: What each process has for itself: the variables of a function get a new one of these.
@@ -75,6 +77,7 @@ class Inside:
         #: Those of functions and classes: the owner, their names, and their values.
         self.attributes: list[tuple[Any, tuple, tuple]] = []
         self.cells: list[tuple[Any, Any]] = []
+        self.files: list[tuple[File, list[tuple]]] = []
         self.data: list[tuple[Any, bytes | None, _Same | None, int | None]] = []
         #: By their `id`, which stays theirs as long as they are here.
         self._seen: dict[int, Any] = {}
@@ -87,6 +90,8 @@ class Inside:
 
     def _parts(self, value: Any) -> Iterable[Any]:
         """Notes a value, and returns what is to be noted besides."""
+        if isinstance(value, File):
+            self.files.append((value, states(value)))
         if _is_apart(value):
             if not isinstance(value, (type, types.FunctionType)):
                 return [value.__wrapped__] if isinstance(value, functools._lru_cache_wrapper) else []
@@ -129,6 +134,7 @@ class Inside:
         self.functions += other.functions
         self.attributes += other.attributes
         self.cells += other.cells
+        self.files += other.files
         self.data += other.data
 
     def same(self) -> bool:
@@ -138,6 +144,9 @@ class Inside:
                 if function.__code__ is not code or function.__defaults__ is not defaults or function.__kwdefaults__ is not named:
                     return False
                 if len(function.__dict__) != count:
+                    return False
+            for file, known in self.files:
+                if states(file) != known:
                     return False
             for cell, value in self.cells:
                 if contents(cell) is not value:

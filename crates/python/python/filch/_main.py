@@ -10,6 +10,7 @@ import functools
 import os
 import sys
 import types
+import weakref
 
 # Pickles name this module as it is called on a worker.
 sys.modules.setdefault("filch_main", sys.modules[__name__])
@@ -171,10 +172,24 @@ def forget() -> None:
                 left.append(vars(value))
 
 
-def numbered(number: int, program: str, imported: dict) -> int:
-    """Returns the number of a call, after `restore`."""
-    restore(program, imported)
+def numbered(number: int, program: str, imported: dict, settings: dict, environment: dict, seeds: dict) -> int:
+    """Returns the number of a call, once the worker has what the code in its arguments needs."""
+    if imported:
+        restore(program, imported)
+    sys.modules["filch_worker"].functions.add(settings, environment, seeds)
     return number
+
+
+def logger(name: str, level: int, writes: bool):
+    """Returns a logger with the level that it has in the program. If it writes there, it writes to stderr here."""
+    import logging
+
+    found = logging.getLogger(name)
+    if level:
+        found.setLevel(level)
+    if writes and not found.hasHandlers():
+        found.addHandler(logging.StreamHandler())
+    return found
 
 
 #: Generators of random numbers that came with functions, by their number.
@@ -224,6 +239,10 @@ def settle(function, state: tuple) -> None:
     take(function.__globals__, versions, values)
 
 
+#: Classes that `begun` has made, and that lack their attributes.
+unsettled: "weakref.WeakSet[type]" = weakref.WeakSet()
+
+
 def begun(make, *args):
     """Returns the beginning of a class, or the class itself if it is here. It has registered where the program made it, so it does not do so again."""
     from cloudpickle import cloudpickle
@@ -237,12 +256,14 @@ def begun(make, *args):
         if kind in programs_own:  # What its metaclass does has been done, too.
             foreign = next(one for one in kind.__mro__ if one not in programs_own)
             args = functools.partial(foreign.__new__, kind), *args[1:]
-    own = [one for one in {one: 0 for base in bases for one in base.__mro__} if one in programs_own]
+    own = [one for one in {one: 0 for base in types.resolve_bases(bases) for one in base.__mro__} if one in programs_own]
     hooks = [(one, vars(one)["__init_subclass__"]) for one in own if "__init_subclass__" in vars(one)]
     for one, _ in hooks:
         one.__init_subclass__ = classmethod(lambda cls, **_: None)
     try:
-        return make(*args)
+        made = make(*args)
+        unsettled.add(made)
+        return made
     finally:
         for one, hook in hooks:
             one.__init_subclass__ = hook
@@ -253,7 +274,8 @@ def beginning(cls: type, reduced: tuple) -> tuple:
     from cloudpickle import cloudpickle
 
     make, args = reduced[:2]
-    if make is cloudpickle._make_skeleton_class and "__slots__" in vars(cls):
+    # `typing.NamedTuple` is a function that sets them itself.
+    if make is cloudpickle._make_skeleton_class and "__slots__" in vars(cls) and types.FunctionType not in map(type, args[2]):
         args[3]["__slots__"] = cls.__slots__
     return make, *args
 
@@ -271,6 +293,7 @@ def settle_class(cls: type, state: tuple) -> None:
     """Completes an unpickled class, unless it is here in this version."""
     from cloudpickle import cloudpickle
 
+    unsettled.discard(cls)
     state, variables, version = state
     known, name = variables[STATE][1], cls.__name__
     if known.get((name,)) != (version, cls):
@@ -280,10 +303,11 @@ def settle_class(cls: type, state: tuple) -> None:
 
 
 def settle_returned(cls: type, state: tuple) -> None:
-    """Completes a class of a result, unless it is the caller's own."""
+    """Completes a class of a result, unless it was here before."""
     from cloudpickle import cloudpickle
 
-    if getattr(sys.modules.get(cls.__module__), cls.__name__, None) is not cls:
+    if cls in unsettled:
+        unsettled.remove(cls)
         cloudpickle._class_setstate(cls, state)
 
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import functools
 import importlib.util
 import io
@@ -48,18 +49,6 @@ def dumps(value: Any, what: str, uses: _pickler.Uses | None = None) -> bytes:
         raise TypeError(f"{what} cannot be sent to a worker: {error}{hint}") from error
 
 
-def parts(value: Any) -> list[Any]:
-    """Packs a value as `_worker.pack` does. What the main program defines is unknown on a worker, so cloudpickle sends it along. Methods, which
-    pickle as `getattr`, may be functions of a module."""
-    try:
-        packed = _pack(value, pickle.dumps)
-        if b"_main__" not in packed[0] and b"getattr" not in packed[0]:
-            return packed
-    except Exception:
-        pass
-    return _pack(value, _pickler.dumps)
-
-
 def _pack(value: Any, dumps: Callable[..., bytes]) -> list[Any]:
     luggage = _files.travelling.get()
     if luggage:
@@ -67,14 +56,21 @@ def _pack(value: Any, dumps: Callable[..., bytes]) -> list[Any]:
     return _worker.pack(value, dumps)
 
 
-class Number(int):
-    """The number of a call, from which random numbers on workers follow. If its function travels with the arguments, it brings along what the
-    program has changed in the modules that this function uses."""
+class Number:
+    """The number of a call, from which random numbers on workers follow. It is pickled after the arguments, and brings along what their code
+    uses: changes in the user's modules, settings, variables of the environment, generators."""
 
-    imported: dict[str, dict[str, tuple[int, bytes]]] = {}
+    def __init__(self, number: int, uses: _pickler.Uses):
+        self.number, self.uses = number, uses
 
     def __reduce__(self) -> tuple:
-        return _main.numbered, (int(self), _pickler.program(), self.imported)
+        return _main.numbered, (self.number, _pickler.program(), *_needs(self.uses), self.uses.seeds())
+
+
+def _needs(uses: _pickler.Uses) -> tuple[dict, dict, dict]:
+    """Returns what code needs that is no function of a task: variables of modules, settings, variables of the environment."""
+    imported, texts = uses.imported(), [uses.texts, *map(_words, uses.sources().values())]
+    return imported, uses.named_settings(), _surroundings.variables(name for name in os.environ if any(name in words for words in texts))
 
 
 #: How many calls got a number.
@@ -82,31 +78,31 @@ _numbered = 0
 _lock = threading.Lock()
 
 
-def _number(calls: int, own: bool, draws: bool) -> list[int]:
-    """Returns the number of the first of some calls that are made now, if they need one."""
+def _number(calls: int) -> int:
+    """Returns the number of the first of some calls that are made now."""
     global _numbered
-    if not own and not draws:
-        return []
     with _lock:
         _numbered += calls
-        return [Number(_numbered - calls) if own and _imports.own() else _numbered - calls]
+        return _numbered - calls
 
 
-def _numbered_parts(value: Any, number: list[int]) -> list[Any]:
-    """Packs calls with their number."""
-    if not number or not isinstance(number[0], Number):
-        return parts(value)
+def _calls(value: Callable[[Any], Any], calls: int, own: bool, draws: bool) -> list[Any]:
+    """Packs calls as `_worker.pack` does; `value` makes them from their number, which may be `None`. Arguments can have code: what the user's program
+    and modules define, and methods, which pickle as `getattr`. That needs cloudpickle, and a `Number`."""
+    number = _number(calls) if own or draws else None
+    if not own:
+        with contextlib.suppress(Exception):
+            packed = _pack(value(number), pickle.dumps)
+            if not any(map(packed[0].__contains__, _imports.marks(_imports.count))):
+                return packed
     uses = _pickler.Uses()
-    packed = _pack(value, functools.partial(_pickler.dumps, uses=uses))
-    number[0].imported = uses.imported()
-    return parts(value) if number[0].imported else packed
+    return _pack(value(Number(_number(calls) if number is None else number, uses)), functools.partial(_pickler.dumps, uses=uses))
 
 
-def chunk(calls: list[tuple], name: str, own: bool = False, draws: bool = False) -> list[Any]:
-    """Packs the positional arguments of several calls. `own`: the first one is the function. `draws`: it draws random numbers."""
+def chunk(calls: list[tuple], how: int, name: str, own: bool = False, draws: bool = False) -> list[Any]:
+    """Packs the positional arguments of several calls, for `_worker.call_each`. `own`: the first one is the function. `draws`: it draws random numbers."""
     try:
-        number = _number(len(calls), own, draws)
-        return _numbered_parts([*number, *calls], number)
+        return _calls(lambda number: [calls, how, number], len(calls), own, draws)
     except Exception:
         for args in calls:
             arguments(args, {}, name, own)  # Names what cannot be packed.
@@ -116,8 +112,7 @@ def chunk(calls: list[tuple], name: str, own: bool = False, draws: bool = False)
 def arguments(args: Sequence[Any], kwargs: dict[str, Any], name: str, own: bool = False, draws: bool = False) -> list[Any]:
     """Packs the arguments of one call in the same way. If that fails, the message names the argument."""
     try:
-        number = _number(1, own, draws)
-        return _numbered_parts((tuple(args), kwargs, *number), number)
+        return _calls(lambda number: (tuple(args), kwargs) if number is None else (tuple(args), kwargs, number), 1, own, draws)
     except Exception as error:
         named = [(f"argument {n}" if n else "the function", value) for n, value in enumerate(args, 0 if own else 1)]
         named += [(f"argument {key!r}", value) for key, value in kwargs.items()]
@@ -308,7 +303,7 @@ def initializer(first: Callable[..., Any], args: tuple) -> bytes:
     """Packs what each worker calls before its first function. No two are equal."""
     uses = _pickler.Uses()
     packed = dumps((first, args), "the initializer", uses)
-    return pickle.dumps((os.urandom(8), _pickler.program(), uses.imported())) + packed
+    return pickle.dumps((os.urandom(8), _pickler.program(), *_needs(uses))) + packed
 
 
 @functools.lru_cache(maxsize=1)

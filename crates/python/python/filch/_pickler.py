@@ -7,6 +7,7 @@ import functools
 import hashlib
 import io
 import linecache
+import logging
 import operator
 import os
 import pickle
@@ -158,9 +159,9 @@ class Uses:
         """Nothing more is used than what `function` has used so far."""
         limit, locale, filters, environment = _surroundings()
         self._surroundings = limit, locale, list(filters), dict(environment)
-        used = [name for name in _worker.SETTINGS if name in sys.modules and (name in _ALWAYS or name in self.words)]
-        self.settings = {name: _worker.SETTINGS[name][0](sys.modules[name]) for name in used}
-        self._settings = [(_worker.SETTINGS[name][0], sys.modules[name], self.settings[name]) for name in used if name not in _ALWAYS]
+        named = self.named_settings()
+        self.settings = {name: _worker.SETTINGS[name][0](sys.modules[name]) for name in _ALWAYS if name in sys.modules} | named
+        self._settings = [(_worker.SETTINGS[name][0], sys.modules[name], value) for name, value in named.items()]
         self._inside = Inside(function)
         for space, names in self._names.values():
             if space.own and names:
@@ -169,6 +170,11 @@ class Uses:
                     self._inside.add(known.inside)
         self._inside.add(self._modules)
         self._has_data = bool(self._inside.data or self._large)
+
+    def named_settings(self) -> dict[str, Any]:
+        """Returns what the program has set in the modules that the code names."""
+        named = [name for name in _worker.SETTINGS if name in self.words and name in sys.modules and name not in _ALWAYS]
+        return {name: _worker.SETTINGS[name][0](sys.modules[name]) for name in named}
 
     def same(self) -> bool:
         """Whether all of it is as it was. Each call asks, so this takes few steps."""
@@ -433,6 +439,8 @@ class Pickler(cloudpickle.Pickler):
             return _main.cached, (options["maxsize"], options["typed"]), obj.__wrapped__, None, None, _main.settle_cached
         if kind is object:  # It means that it is the same wherever it is.
             return _main.mark, (program(), _marks.setdefault(id(obj), (len(_marks), obj))[0])
+        if kind is logging.Logger and logging.getLogger(obj.name) is obj:
+            return _main.logger, (obj.name, obj.level, any(not isinstance(one, logging.NullHandler) for one in obj.handlers))
         if isinstance(obj, Future):
             raise TypeError("a result that is still to come cannot travel")
         if (kind.__module__, kind.__name__) == ("filch._app", "Task"):

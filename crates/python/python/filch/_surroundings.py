@@ -8,7 +8,7 @@ import os
 import pathlib
 import re
 import sys
-from collections.abc import Collection
+from collections.abc import Collection, Iterable
 
 #: Variables that each machine has for itself.
 _LOCAL = ("TMPDIR", "PWD", "OLDPWD", "PATH")
@@ -20,13 +20,15 @@ _NEAR = 1000
 _ZONES, _HERE = "/usr/share/zoneinfo/", "/etc/localtime"
 
 
+def variables(names: Iterable[str]) -> dict[str, str]:
+    """Returns those of these variables of the environment that may travel."""
+    return {name: os.environ[name] for name in names if name not in _LOCAL and not name.startswith("FILCH_")}
+
+
 def environment(named: Collection[str] | None) -> tuple[dict[str, str], str]:
     """Returns the variables that the functions of this program have on workers: all, or on nodes that serve others, too, those that its code
     names. Also the rule of its time zone, for machines that do not know the name."""
-    found = {
-        name: value for name, value in os.environ.items()
-        if name not in _LOCAL and not name.startswith("FILCH_") and (named is None or name in named or _GENERAL.fullmatch(name))
-    }
+    found = variables(name for name in os.environ if named is None or name in named or _GENERAL.fullmatch(name))
     if named is None:
         return {"PATH": path(), **found}, ""
     zone = os.environ.get("TZ")

@@ -1,7 +1,7 @@
 """The worker: a program that runs calls of Python functions. It travels to the nodes, and needs nothing there but Python.
 
 Protocol: docs/workers.md. The function is in the file `function` of the call's directory. A call's data is a packed `(args, kwargs)`, or a
-packed list of tuples of arguments for one after the other.
+packed list with the arguments of `call_each`.
 
 Packed is a pickle, or if it has large buffers, such as those of arrays: MAGIC, the number of buffers, the lengths of the pickle and of each
 buffer (all little-endian, 8 bytes), the pickle, and each buffer at the next multiple of 64 bytes. In a file they are used where they are.
@@ -15,6 +15,7 @@ Before a result there can be a note for the person who called: NOTED, the length
 """
 
 import faulthandler
+import itertools
 import json
 import linecache
 import mmap
@@ -42,19 +43,25 @@ MARKS = (MAGIC, SHARED, NOTED)
 PLAIN = frozenset([type(None), bool, int, float, str, bytes])
 #: Bytes that are written at a time.
 PIECE = 1 << 20
-#: Files that are in memory. Each needs a file descriptor, so beyond MAX_MAPPED they are read.
-mapped: "weakref.WeakSet[mmap.mmap]" = weakref.WeakSet()
+#: Files that are in memory, with their paths. Each needs a file descriptor, so beyond MAX_MAPPED they are read.
+mapped: "weakref.WeakKeyDictionary[mmap.mmap, str]" = weakref.WeakKeyDictionary()
 MAX_MAPPED = 128
 #: Files in memory up to this size are kept for the next value.
 MAX_SPARE = 1 << 28
-#: The file that was mapped last.
-latest = None
 #: Whether another process may have inherited mapped files.
 forked = False
 #: Functions that are kept unpickled.
 KEPT = 32
 #: The files of the function that runs, and what is known of its surroundings.
 running = None
+#: The `Functions` of this worker.
+functions = None
+#: The directory for files that must outlast the call, as long as a function or an initializer is unpickled.
+lasting = None
+#: How calls that travel together are made: each with copies of its arguments; an exception ends all, so that they are retried.
+COPIES, RAISES = 1, 2
+#: Seconds in which a call cannot have written a file.
+INSTANT = 3e-6
 #: Begins the traceback at the end of a call's log.
 RAISED = "filch: an exception ended "
 #: Longest text for a call, in characters.
@@ -146,6 +153,7 @@ class Functions:
     """Unpickled functions, the latest ones."""
 
     def __init__(self, home: str):
+        self.home = home
         self.known = {}
         self.last = None
         #: Variables of the caller's environment that were set here. The node sets these three for all who do not say.
@@ -174,7 +182,7 @@ class Functions:
                     filch_main.restore(head["program"], head["imported"])
                     filch_main.arrived.clear()
                     filch_main.drawing.clear()
-                    known = pickle.load(file), head, tuple(filch_main.arrived), tuple(filch_main.drawing)
+                    known = self.load(file), head, tuple(filch_main.arrived), tuple(filch_main.drawing)
                     self.versions = head["versions"]
             else:
                 self.prepare(known[1])
@@ -192,6 +200,23 @@ class Functions:
         filch_main.drawing[:] = *drawing, *self.seeds
         return function
 
+    def load(self, file):
+        """Unpickles what serves many calls."""
+        global lasting
+        lasting = self.home
+        try:
+            return pickle.load(file)
+        finally:
+            lasting = None
+
+    def add(self, settings: dict, environment: dict, seeds: dict) -> None:
+        """Adds what code in the arguments of a call needs to the surroundings of its function."""
+        import filch_main
+
+        self.set(settings)
+        self.set_environment(running[1], environment)
+        filch_main.drawing += [(sys.modules[name], seed) for name, seed in seeds.items() if found(name)]
+
     def compare(self) -> None:
         """Notes which packages that a function has used have another version here."""
         for name, version in self.versions.items():
@@ -208,7 +233,21 @@ class Functions:
         filch_main.enter(head["program"])
         sys.argv = head["argv"]
         os.umask(head["umask"])
-        environment = head["environment"]
+        self.set_environment(head, {})
+        self.set(head["settings"])
+        if self.initializer:
+            with open(self.initializer, "rb") as file:
+                _, program, imported, settings, environment = pickle.load(file)
+                filch_main.restore(program, imported)
+                self.set(settings)
+                self.set_environment(head, environment)
+                first, args = self.load(file)
+            first(*args)
+            self.initializer = None
+
+    def set_environment(self, head: dict, further: dict) -> None:
+        """Sets the variables of the environment that a function has, and further ones."""
+        environment = {**further, **head["environment"]}
         if environment != self.environment:
             for name in self.environment.keys() - environment.keys():
                 os.environ.pop(name, None)
@@ -219,14 +258,6 @@ class Functions:
             if head["zone"] and not os.path.exists("/usr/share/zoneinfo/" + os.environ.get("TZ", "")):
                 os.environ["TZ"] = head["zone"]
             time.tzset()
-        self.set(head["settings"])
-        if self.initializer:
-            with open(self.initializer, "rb") as file:
-                _, program, imported = pickle.load(file)
-                filch_main.restore(program, imported)
-                first, args = pickle.load(file)
-            first(*args)
-            self.initializer = None
 
     def set(self, settings: dict) -> None:
         """Sets what the caller has set in modules that its function uses."""
@@ -414,7 +445,6 @@ def unpack(packed):
 def read(path: str, last: bool = False):
     """Returns the value that is packed in a file. Changes of its arrays stay in this process. `last`: the file retires when the value is not
     used any more."""
-    global latest
     with open(path, "rb") as file:
         if len(mapped) >= MAX_MAPPED:
             whole = bytearray(os.fstat(file.fileno()).st_size)
@@ -423,8 +453,7 @@ def read(path: str, last: bool = False):
                 retire(path)
             return unpack(whole)
         whole = mmap.mmap(file.fileno(), 0, access=mmap.ACCESS_COPY)
-    mapped.add(whole)
-    latest = weakref.ref(whole)
+    mapped[whole] = path
     if last:
         weakref.finalize(whole, retire, path).atexit = False
     return unpack(whole)
@@ -504,26 +533,77 @@ def finished(result):
     return result
 
 
-def call(function, given, dumps, draw):
-    """Calls the function as often as the data says. For a list, returns the results up to the first error, what `described` says of that,
-    and the seconds that this took, or `None` if modules were imported meanwhile. The data has a number if the function draws random numbers, which
-    `draw` makes follow from it."""
-    if isinstance(given, tuple):
-        args, kwargs, *number = given
-        if number:
-            draw(*number)
-        return finished(function(*args, **kwargs))
-    results, modules = [], len(sys.modules)
-    number = given.pop(0) if isinstance(given[0], int) else None
-    began = time.perf_counter()
-    for args in given:
+def call(function, given, directory: str, dumps, draw):
+    """Calls the function as the data says. That has a number if the function draws random numbers, which `draw` makes follow from it."""
+    if isinstance(given, list):
+        return call_each(function, given, directory, dumps, draw)
+    args, kwargs, *number = given
+    if number:
+        draw(*number)
+    return finished(function(*args, **kwargs))
+
+
+def call_each(function, given: list, directory: str, dumps, draw) -> tuple:
+    """Calls the function with each of some tuples of arguments, as if each call had come alone. Returns the results up to the first error, what
+    `described` says of that, and the seconds that this took, or `None` if modules were imported meanwhile."""
+    calls, how, number = given
+    results, failure, modules, clock = [], None, len(sys.modules), time.perf_counter
+    copies = how & COPIES and not PLAIN.issuperset(map(type, itertools.chain.from_iterable(calls)))
+    last, spent = len(calls) - 1, 0.0
+    for index, args in enumerate(calls):
         if number is not None:
-            draw(number + len(results))
+            draw(number + index)
+        if copies and index < last:
+            args = copied(args)
+        began = clock()
         try:
-            results.append(finished(function(*args)))
+            value = finished(function(*args))
         except Exception as error:
-            return results, *described(hinted(error), dumps, function, args), None
-    return results, None, None, time.perf_counter() - began if len(sys.modules) == modules else None
+            if how & RAISES:
+                given[:] = args, {}  # For the message.
+                raise
+            value, failure = None, failure or described(hinted(error), dumps, function, args)
+        took = clock() - began
+        spent += took
+        if took > INSTANT and index < last:
+            value = cleared(directory, value, dumps)
+        if not failure:
+            results.append(value)
+    return results, *(failure or (None, None)), spent if len(sys.modules) == modules and not failure else None
+
+
+def copied(args: tuple) -> tuple:
+    """Returns a copy of arguments that other calls may share."""
+    import copy
+
+    try:
+        return copy.deepcopy(args, {id(mark): mark for mark in sys.modules["filch_main"].marks.values()})
+    except Exception:  # Such as a module, which is the same for all calls anyway.
+        return args if len(args) == 1 else tuple(copied((one,))[0] for one in args)
+
+
+class Pickled:
+    """A value that is pickled already."""
+
+    def __init__(self, data: bytes):
+        self.data = data
+
+    def __reduce__(self):
+        return pickle.loads, (self.data,)
+
+
+def cleared(directory: str, value, dumps):
+    """Makes the directory of a call ready for the next one. Returns the result of the call, with the files in it as they were."""
+    names = written(directory)
+    if names:
+        import shutil
+
+        value = Pickled(dumps(value, 5))
+        os.chdir(directory)
+        for name in names:
+            shutil.rmtree(name, ignore_errors=True)
+            remove(name)
+    return value
 
 
 def written(directory: str) -> list:
@@ -584,7 +664,7 @@ def serve(tasks, answers, functions, dumps, draw, memory) -> None:
             os.chdir(task["dir"])
             function = functions.get(task["call"])
             given = read(task["file"]) if "file" in task else unpack(data)
-            parts = pack_result(call(function, given, dumps, draw), dumps)
+            parts = pack_result(call(function, given, task["dir"], dumps, draw), dumps)
             if functions.versions:
                 functions.compare()
             if len(parts) > 1 or len(parts[0]) > LONG:
@@ -621,7 +701,7 @@ def serve(tasks, answers, functions, dumps, draw, memory) -> None:
         # The next call may need the memory.
         function = given = parts = None
         lent = data and shared(data)
-        if lent and task["attempt"] == 1 and "error" not in answer and latest() is None:
+        if lent and task["attempt"] == 1 and "error" not in answer and lent not in mapped.values():
             retire(lent)
 
 
@@ -657,7 +737,7 @@ def main() -> None:
     import filch_main
     import filch_sought
 
-    global sought
+    global functions, sought
     sought = filch_sought
     if setup["log"] is not None:
         import logging
