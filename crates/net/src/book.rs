@@ -31,9 +31,11 @@ pub(crate) enum Target {
 pub(crate) enum Failure {
     /// No answer, or the connection broke.
     Unreachable,
+    /// Another node of this cluster answered.
+    Other,
     /// The program that answered is not a member of this cluster.
     Refused,
-    /// The address is this node's own. It is not dialled again.
+    /// The address is this node's own. It is dialled seldom: anybody can pass a connection back.
     Self_,
 }
 
@@ -59,6 +61,8 @@ struct Dials {
 struct BookEntry {
     /// Addresses, the most promising first.
     addrs: Vec<Multiaddr>,
+    /// Addresses at which another node has answered. A stranger can arrange that, so they count again when no other one is of use.
+    doubted: Vec<Multiaddr>,
     connected: bool,
     dials: Dials,
     used: u64,
@@ -207,8 +211,13 @@ impl Book {
 
     /// Records that a dial failed.
     pub fn failed(&mut self, target: &Target, failure: Failure, now: Instant) {
-        if failure == Failure::Self_ {
-            return self.drop_self(target);
+        if let Target::Peer(peer) = target
+            && let Some(entry) = self.entries.get_mut(peer)
+            && (failure != Failure::Other || entry.addrs.is_empty())
+        {
+            entry.doubted.retain(|addr| !entry.addrs.contains(addr));
+            entry.addrs.append(&mut entry.doubted);
+            entry.addrs.truncate(limits::MAX_ADDRS);
         }
         let random = self.next_random();
         if let Some(dials) = self.dials(target) {
@@ -233,8 +242,8 @@ impl Book {
         }
     }
 
-    /// Records that another node than expected answered at an address, which the expected node
-    /// therefore loses.
+    /// Records that another node than expected answered at an address, which is left out
+    /// of the next dial.
     pub fn answered_by_other(
         &mut self,
         expected: Option<PeerId>,
@@ -243,7 +252,11 @@ impl Book {
         now: Instant,
     ) {
         if let Some(entry) = expected.and_then(|p| self.entries.get_mut(&p)) {
-            entry.addrs.retain(|a| a != addr);
+            entry.doubted.truncate(limits::MAX_ADDRS);
+            entry.doubted.extend(entry.addrs.extract_if(.., |a| a == addr));
+        }
+        if found == self.own {
+            return;
         }
         self.learn(found, std::slice::from_ref(addr), LearntBy::Lan, now);
         self.answered(addr, found);
@@ -354,13 +367,6 @@ impl Book {
         true
     }
 
-    fn drop_self(&mut self, target: &Target) {
-        match target {
-            Target::Peer(peer) => drop(self.entries.remove(peer)),
-            Target::Seed(addr) => self.seeds.retain(|s| s.addr != *addr),
-        }
-    }
-
     fn up_to(&mut self, max: Duration) -> Duration {
         jitter(max, self.next_random())
     }
@@ -377,7 +383,13 @@ impl Book {
 
 impl BookEntry {
     fn new(next: Instant) -> Self {
-        Self { addrs: Vec::new(), connected: false, dials: Dials::new(next), used: 0 }
+        Self {
+            addrs: Vec::new(),
+            doubted: Vec::new(),
+            connected: false,
+            dials: Dials::new(next),
+            used: 0,
+        }
     }
 
     fn is_idle(&self) -> bool {
@@ -405,7 +417,7 @@ impl Dials {
     /// Doubles the wait, with jitter over its second half.
     fn failed(&mut self, failure: Failure, now: Instant, random: u64) {
         self.busy = false;
-        self.refused = failure == Failure::Refused;
+        self.refused = matches!(failure, Failure::Refused | Failure::Self_);
         let (min, max) =
             if self.refused { (REFUSED_MIN, REFUSED_MAX) } else { (RETRY_MIN, RETRY_MAX) };
         let wait = min.saturating_mul(1 << self.failures.min(16)).min(max);

@@ -106,6 +106,9 @@ fn a_seed_is_dialled_until_somebody_answers() {
     book.answered_by_other(Some(others[0]), others[1], &addr(1), now);
     assert_eq!(book.addresses(&others[0]), &[] as &[Multiaddr]);
     assert_eq!(book.addresses(&others[1]), &[addr(1)]);
+    // A stranger may have passed the connection on, so the only address is tried again.
+    book.failed(&Target::Peer(others[0]), Failure::Other, now);
+    assert_eq!(book.addresses(&others[0]), &[addr(1)]);
 }
 
 #[test]
@@ -147,7 +150,7 @@ fn a_full_mesh_dials_nobody_but_seeds() {
 }
 
 #[test]
-fn this_node_is_never_dialled_twice() {
+fn an_address_that_leads_to_this_node_is_dialled_seldom() {
     let (own, _) = ids();
     let now = Instant::now();
     let mut book = book(own);
@@ -155,5 +158,5 @@ fn this_node_is_never_dialled_twice() {
     book.seed(addr(1), now);
     book.due(now);
     book.failed(&Target::Seed(addr(1)), Failure::Self_, now);
-    assert_eq!(book.deadline(), None);
+    assert!(book.deadline().is_some_and(|at| at >= now + REFUSED_MIN / 2));
 }

@@ -161,7 +161,7 @@ impl Driver {
                     self.book_changed = true;
                     self.book.answered_by_other(peer, *obtained, &found.addr, now);
                 }
-                (Failure::Unreachable, "another node answered there".to_string())
+                (Failure::Other, "another node answered there".to_string())
             }
             DialError::Transport(errors) => self.dial_errors(errors, now),
             DialError::Denied { cause } => (Failure::Unreachable, cause.to_string()),
@@ -248,7 +248,7 @@ impl Driver {
             },
             Target::Peer(_) => return,
         };
-        if failure == Failure::Unreachable {
+        if matches!(failure, Failure::Unreachable | Failure::Other) {
             self.refused(who, format!("it cannot be reached: {why}; still trying"), now);
         }
     }
