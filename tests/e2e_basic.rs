@@ -625,3 +625,27 @@ fn nobody_gets_more_rights_than_task_and_person_gave() {
     assert_eq!(modes("027", &fetch, "again/a again/a/p"), ["750", "640"]);
     c.down();
 }
+
+#[test]
+fn what_another_user_has_put_into_a_place_for_all_is_not_used() {
+    use std::os::unix::fs::PermissionsExt;
+    if !crate::harness::root("what_another_user_has_put_into_a_place_for_all_is_not_used") {
+        return;
+    }
+    let dir = tempfile::tempdir().unwrap();
+    std::fs::set_permissions(dir.path(), std::fs::Permissions::from_mode(0o1777)).unwrap();
+    let (data, socket) = (dir.path().join("data"), dir.path().join("s"));
+    std::fs::create_dir(&data).unwrap();
+    std::os::unix::fs::chown(&data, Some(65534), None).unwrap();
+    let filch = || Cmd::new(crate::harness::FILCH).env("HOME", dir.path());
+    filch().args(["up", "--data-dir"]).arg(&data).run().refused(2, &["another user"]);
+    // This changes the user of one thread only.
+    let path = socket.clone();
+    let listen = move || {
+        let nobody = rustix::process::Uid::from_raw(65534);
+        rustix::thread::set_thread_uid(nobody).unwrap();
+        std::os::unix::net::UnixListener::bind(path).unwrap()
+    };
+    let _listener = std::thread::spawn(listen).join().unwrap();
+    filch().args(["nodes", "--socket"]).arg(&socket).run().refused(4, &["another user"]);
+}

@@ -647,3 +647,63 @@ fn an_input_that_no_node_has_is_named_and_can_be_given_again() {
     }
     c.down();
 }
+
+#[test]
+fn a_job_changes_no_file_that_it_did_not_get() {
+    let c = Cluster::of(&[NodeOptions { slots: Some(1), ..NodeOptions::default() }]);
+    transcript(
+        &c.nodes[0],
+        &[
+            // An input from elsewhere only has the name of a file here.
+            (
+                "mkdir far; echo far > far/a; echo mine > a; filch run --collect -i far/a=a 'gzip {in}'; cat a far/a; rm a.gz",
+                "mine\nfar\n",
+            ),
+            (
+                "filch run --collect -i far/a=a 'echo more >> {in}'; echo $?; cat a a.filch-*",
+                "125\nmine\nfar\nmore\n",
+            ),
+            // To know what a file has is not to have got it.
+            (
+                r#"echo known > lic; printf 'f=li; case $1 in 1) echo known > ${f}c;; 2) touch e; ln -s e ${f}c;; esac' > t.sh
+                filch map -j1 --collect sh t.sh ::: 1 2; echo $?; cat lic"#,
+                "4\nknown\n",
+            ),
+            // Outputs of --results do not go through a link that a task has made.
+            (
+                r#"printf 'if [ $1 = z ]; then mkdir res; ln -s ../a res/y.log; fi; echo evil' > t.sh
+                filch run -q --collect sh t.sh z > /dev/null; filch map --results 'res/{}.log' sh t.sh ::: y || cat a"#,
+                "mine\n",
+            ),
+            // What would not come back is not removed.
+            (
+                "filch run --collect 'n=.hid; mv a $n' 2>&1 | grep -c 'only if -o names it'; cat a",
+                "1\nmine\n",
+            ),
+            // A retry has the old input, so an edit since then is newer.
+            (
+                r#"echo old > paper; job=$(filch submit -q --collect "test -e '$PWD'/go && gzip {}" ::: paper); filch wait -q $job
+                echo edit >> paper; touch go; filch retry $job; echo $?; cat paper"#,
+                "4\nold\nedit\n",
+            ),
+        ],
+    );
+    c.down();
+}
+
+#[test]
+fn what_a_task_leaves_does_not_keep_its_slot() {
+    let c = Cluster::of(&[NodeOptions { slots: Some(1), ..NodeOptions::default() }]);
+    transcript(
+        &c.nodes[0],
+        &[
+            (r#"filch run -o out/ 'mkfifo "$PWD.tar"; echo x > out/x'; cat out/x"#, "x\n"),
+            // One more byte than the disk has, or the file system does not allow so many.
+            (
+                r#"filch run -o out/ 'truncate -s $(($(stat -f -c "%b * %S" .) + 1)) out/y' 2> said; echo $(($? > 0)); ls out"#,
+                "1\nx\n",
+            ),
+        ],
+    );
+    c.down();
+}

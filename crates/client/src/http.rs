@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use filch_api::paths::SocketAddress;
+use filch_api::paths::is_planted;
 use filch_api::{Problem, routes};
 use futures::TryStreamExt;
 use http_body_util::combinators::UnsyncBoxBody;
@@ -84,11 +85,13 @@ impl Client {
             let address = SocketAddress::of(&self.socket)?;
             UnixStream::connect(&address).await
         };
-        let connected = connected.await;
-        if connected.is_ok() {
-            self.answered.store(true, Relaxed);
+        let stream = connected.await.map_err(|e| unreachable(e, self.socket()))?;
+        let me = rustix::process::geteuid().as_raw();
+        if stream.peer_cred().is_ok_and(|node| is_planted(&self.socket, node.uid(), me)) {
+            return Err(ClientError::Forbidden { socket: self.socket.to_path_buf() });
         }
-        connected.map_err(|e| unreachable(e, self.socket()))
+        self.answered.store(true, Relaxed);
+        Ok(stream)
     }
 
     /// Returns the id of the process that listens on the socket. `None` if there is none, or if it is in

@@ -95,6 +95,27 @@ impl Before {
         all
     }
 
+    /// Returns one of these removed files that is still there at a hidden path, and that path.
+    pub(crate) fn hidden(&self, dir: &Path, removed: &[PathBuf]) -> Option<(PathBuf, PathBuf)> {
+        let files = removed.iter().filter_map(|path| Some((self.0.get(path)?.file?, path)));
+        let files: HashMap<_, _> = files.collect();
+        let mut directories = Vec::from_iter((!files.is_empty()).then(PathBuf::new));
+        while let Some(inner) = directories.pop() {
+            for entry in fs::read_dir(dir.join(&inner)).into_iter().flatten().flatten() {
+                let path = inner.join(entry.file_name());
+                if entry.file_type().is_ok_and(|kind| kind.is_dir()) {
+                    directories.push(path);
+                } else if is_hidden(&path)
+                    && let Some(now) = entry.metadata().ok().and_then(|meta| Stamp::of(&meta).file)
+                    && let Some(from) = files.get(&now)
+                {
+                    return Some((from.to_path_buf(), path));
+                }
+            }
+        }
+        None
+    }
+
     /// Returns an example of each kind of change.
     pub(crate) fn examples(&self, dir: &Path) -> Vec<Unclaimed> {
         let mut found: Vec<Unclaimed> = Vec::new();

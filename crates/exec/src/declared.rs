@@ -26,6 +26,8 @@ pub struct Declared {
     patterns: Vec<Pattern>,
     /// Paths of the inputs that the submitter has sent, if all changes are outputs.
     changes: Option<Vec<PathBuf>>,
+    /// Paths of those of them that have another one at the submitter's.
+    moved: Vec<PathBuf>,
     /// Files to which the command sends output, if all changes are outputs.
     written: Vec<PathBuf>,
 }
@@ -45,6 +47,9 @@ impl Declared {
                 let inputs = paths.inputs.iter().filter(|path| !path.starts_with(DATA_DIR));
                 let inputs = inputs.map(|p| if p == "." { "" } else { p });
                 all.changes = Some(inputs.map(|path| text::to_path(path).into_owned()).collect());
+                let moved = task.inputs().zip(&paths.inputs).filter(|(file, _)| file.moved);
+                let moved = moved.map(|(_, p)| if p == "." { "" } else { p });
+                all.moved = moved.map(|path| text::to_path(path).into_owned()).collect();
                 all.written = written(task, &paths)?;
             } else if let Some(output) = anywhere(output, paths.inputs.len()) {
                 all.patterns.push(Pattern::new(&task.pattern(&output, &paths), ""));
@@ -66,8 +71,17 @@ impl Declared {
 
     /// Returns whether the job has said nothing of this path: the task may make such a file, but not replace one of the submitter.
     pub fn is_addition(&self, path: &Path) -> bool {
-        let named = self.paths.iter().chain(&self.written).any(|output| path.starts_with(output));
-        !named && !self.patterns.iter().any(|pattern| pattern.has(path)) && !self.was_sent(path)
+        let among = |all: &[PathBuf]| all.iter().any(|output| path.starts_with(output));
+        let declared = among(&self.paths) || self.patterns.iter().any(|pattern| pattern.has(path));
+        let known = among(&self.written) || self.was_sent(path);
+        !declared && (!known || self.is_from_elsewhere(path))
+    }
+
+    /// Returns whether the task got what is at this path from another path, as with `-i ../a` or `-i a=b`. What the submitter has at this
+    /// one has nothing to do with it.
+    pub fn is_from_elsewhere(&self, path: &Path) -> bool {
+        let around = self.changes.iter().flatten().filter(|input| path.starts_with(input));
+        around.max().is_some_and(|input| self.moved.contains(input))
     }
 
     /// Returns whether the submitter has sent what is at this path, if all changes are outputs.

@@ -118,7 +118,7 @@ impl Workspace {
         }
         // What a file system reports as free is not what it gives: to root more, to others less.
         let probe = self.root.join("probe");
-        let room = File::create(&probe)
+        let room = new_file(&probe)
             .and_then(|f| Ok(rustix::fs::fallocate(f, FallocateFlags::empty(), 0, PROBE)?));
         let _ = fs::remove_file(&probe);
         room.is_err_and(|e| filch_disk::is_full(&e))
@@ -157,6 +157,11 @@ impl Workspace {
     /// Returns the files that the task has removed.
     pub(crate) fn removed(&self) -> Vec<PathBuf> {
         self.work.as_ref().map_or_else(Vec::new, |work| self.before.removed(&work.path))
+    }
+
+    /// Returns one of these removed files that is still there at a hidden path, and that path.
+    pub(crate) fn hidden(&self, removed: &[PathBuf]) -> Option<(PathBuf, PathBuf)> {
+        self.before.hidden(&self.work.as_ref()?.path, removed)
     }
 
     /// Returns examples of what the task has changed in its working directory.
@@ -224,6 +229,14 @@ pub(crate) fn clear(dir: &Path) -> io::Result<()> {
         }
     }
     Ok(())
+}
+
+/// Makes a file in place of whatever a task has put there, such as a pipe, which would never open.
+pub(crate) fn new_file(path: &Path) -> io::Result<File> {
+    File::create_new(path).or_else(|e| {
+        fs::remove_file(path).map_err(|_| e)?;
+        File::create_new(path)
+    })
 }
 
 #[cfg(test)]

@@ -59,7 +59,8 @@ impl CapturedOutput<'_> {
 /// Copies `len` bytes of `file` into a new file.
 pub(crate) fn copy(mut file: &File, from: u64, len: u64, to: &Path) -> io::Result<()> {
     file.seek(SeekFrom::Start(from))?;
-    let copied = File::create(to).and_then(|mut to| io::copy(&mut file.take(len), &mut to));
+    let copied =
+        crate::dirs::new_file(to).and_then(|mut to| io::copy(&mut file.take(len), &mut to));
     if copied.is_err() {
         let _ = std::fs::remove_file(to);
     }

@@ -4,7 +4,7 @@
 
 use std::borrow::Cow;
 use std::collections::HashMap;
-use std::fs::{self, File};
+use std::fs;
 use std::io::{BufWriter, ErrorKind, Write};
 use std::os::fd::BorrowedFd;
 use std::path::Path;
@@ -15,7 +15,7 @@ use rustix::fs::{Mode as Bits, OFlags, ResolveFlags, openat2};
 
 use crate::collect::{self, CollectError, inline_left};
 use crate::declared::Declared;
-use crate::dirs::Workspace;
+use crate::dirs::{Workspace, new_file};
 use crate::executor::Fault;
 use crate::executor_pool::clip;
 use crate::host::Host;
@@ -122,6 +122,12 @@ fn changes(
     };
     let mut removed = workspace.removed();
     removed.retain(|path| declared.has_removal(path));
+    if let Some((from, to)) = workspace.hidden(&removed).filter(|(_, to)| !declared.has(to)) {
+        let (from, to) = (from.display(), to.display());
+        return odd(format!(
+            "of --collect lacks `{from}`: it was moved to `{to}`, which is hidden and comes back only if -o names it"
+        ));
+    }
     let may_lead = &|to: &Path| declared.has(to);
     let picked = Selection { pick: changed, may_lead, removed: &removed };
     may_lack(true, "", matches("", picked, workspace, host, output))
@@ -222,7 +228,7 @@ fn pack(
     let archive = root.with_extension("tar");
     let io =
         |e: std::io::Error| CollectError::Fault(Fault::once(format!("cannot pack an output: {e}")));
-    let written = File::create(&archive).map_err(TreeError::from).and_then(|file| {
+    let written = new_file(&archive).map_err(TreeError::from).and_then(|file| {
         let mut file = BufWriter::new(Sparse(&file));
         let entries = tree::pack_changes(at, Outside::Within(root), picked, &mut file)?;
         file.flush()?;

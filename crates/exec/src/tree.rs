@@ -119,6 +119,11 @@ pub(crate) fn pack_changes(
         above: Vec::new(),
         reach: 0o777,
         entries: 0,
+        // Holes take no room, but the time to read them.
+        room: filch_disk::space(dir)
+            .map(|disk| disk.total)
+            .filter(|all| *all > 0)
+            .unwrap_or(u64::MAX),
     };
     packer.directory(dir, Path::new(""), false)?;
     for path in selection.removed {
@@ -137,6 +142,8 @@ struct Packer<'a, W: Write> {
     /// Permission bits that have an effect below directories that are not packed themselves.
     reach: u32,
     entries: usize,
+    /// Bytes that further files may have.
+    room: u64,
 }
 
 impl<W: Write> Packer<'_, W> {
@@ -221,6 +228,12 @@ impl<W: Write> Packer<'_, W> {
         }
         if !meta.is_file() {
             return odd("is neither a file nor a directory".to_owned());
+        }
+        if self.outside != Outside::Follow {
+            let Some(room) = self.room.checked_sub(meta.len()) else {
+                return odd("is larger than the whole disk, with the other files".to_owned());
+            };
+            self.room = room;
         }
         self.unlock(at, &meta, 0o400).map_err(failed)?;
         let mut file = File::open(at).map_err(failed)?;

@@ -2,12 +2,14 @@
 
 use std::fs::File;
 use std::io::Write;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use filch_api::{Stream, TaskResult, TaskState};
 use filch_client::Plan;
 use filch_types::template::{Context as Placeholders, Part, Template};
 use filch_types::{JobId, text};
+use rustix::fs::{Mode, OFlags, mkdirat, open, openat};
+use rustix::io::Errno;
 
 use super::joblog::{Joblog, digest};
 use crate::context::Context;
@@ -68,6 +70,8 @@ pub(crate) struct ResultsDir {
     path: Template,
     /// True if the path names a file or a directory for each task.
     named: bool,
+    /// The directories at its beginning that have no placeholder. Below them no link is followed: a task may have made it.
+    top: PathBuf,
     /// Names of the sources; empty ones have a number.
     names: Vec<String>,
 }
@@ -84,7 +88,16 @@ impl ResultsDir {
         }
         let path = names.template(path)?;
         let named = path.uses_value() || path.is_numbered();
-        Ok(Self { path, named, names: names.columns.clone() })
+        let begin = match path.0.first() {
+            Some(Part::Text(text)) if path.0.len() == 1 => text,
+            Some(Part::Text(text)) => {
+                text.get(..text.rfind('/').map_or(0, |at| at + 1)).unwrap_or("")
+            }
+            _ => "",
+        };
+        let top = text::to_path(begin).into_owned();
+        std::fs::create_dir_all(&top).map_err(|e| unwritten(&top, &e))?;
+        Ok(Self { path, named, top, names: names.columns.clone() })
     }
 
     /// Writes the output of the task with this number, from 1.
@@ -126,11 +139,34 @@ impl ResultsDir {
             ["stdout", "stderr", "seq"].map(|name| at.join(name))
         };
         let [stdout, stderr, number] = &files;
-        let parent = stdout.parent().unwrap_or(Path::new("."));
-        std::fs::create_dir_all(parent).map_err(|e| unwritten(parent, &e))?;
         self.stream(cx, job, &r.stdout, stdout).await?;
         self.stream(cx, job, &r.stderr, stderr).await?;
-        std::fs::write(number, seq.to_string()).map_err(|e| unwritten(number, &e))
+        let written =
+            self.create(number).and_then(|mut file| file.write_all(seq.to_string().as_bytes()));
+        written.map_err(|e| unwritten(number, &e))
+    }
+
+    /// Opens an empty file below `top`, and makes the directories on the way.
+    fn create(&self, path: &Path) -> std::io::Result<File> {
+        let (dir, all) = (OFlags::PATH | OFlags::DIRECTORY | OFlags::CLOEXEC, Mode::from(0o777));
+        let mut below = path.strip_prefix(&self.top).unwrap_or(path).iter();
+        let name = below.next_back().unwrap_or_default();
+        let mut opened = || {
+            let mut at = open(Path::new(".").join(&self.top), dir, all)?;
+            for part in below.by_ref() {
+                mkdirat(&at, part, all)
+                    .or_else(|e| if e == Errno::EXIST { Ok(()) } else { Err(e) })?;
+                at = openat(&at, part, dir | OFlags::NOFOLLOW, all)?;
+            }
+            let new = OFlags::WRONLY | OFlags::CREATE | OFlags::TRUNC | OFlags::CLOEXEC;
+            openat(&at, name, new | OFlags::NOFOLLOW, Mode::from(0o666))
+        };
+        opened().map(File::from).map_err(|e| match e {
+            Errno::LOOP | Errno::NOTDIR => {
+                std::io::Error::other("a symbolic link or a file is in the way")
+            }
+            e => e.into(),
+        })
     }
 
     /// Returns the values with the names of their sources, in the order of the numbers that these begin
@@ -156,7 +192,7 @@ impl ResultsDir {
         to: &Path,
     ) -> Result<(), Error> {
         let bad = |e: std::io::Error| unwritten(to, &e);
-        let mut file = File::create(to).map_err(bad)?;
+        let mut file = self.create(to).map_err(bad)?;
         let copied = async {
             let mut chunks = cx.client.data(&from.kept, job).await?;
             while let Some(chunk) = chunks.next().await? {

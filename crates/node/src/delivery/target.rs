@@ -156,7 +156,7 @@ impl Target {
     ) -> Result<Written, DeliverError> {
         if !self.changed(place) {
             let written = rename(place)?;
-            self.same(place);
+            self.stamp(place);
             return Ok(written);
         }
         if there(place) {
@@ -186,12 +186,24 @@ impl Target {
         Err(DeliverError::Changed(format!("{stays} stays, as do all files beside it")))
     }
 
-    /// Notes that the file is as the job wants it.
+    /// Notes that the file was as the job wants it. One that the job may not replace does not become its own by that.
     fn same(&self, place: &TargetFile) -> Written {
+        if !place.stat().is_ok_and(|stat| self.is_foreign(&stat)) {
+            self.stamp(place);
+        }
+        Written::Same
+    }
+
+    /// Notes that the file is of this job.
+    fn stamp(&self, place: &TargetFile) {
         if let (Ok(stat), true) = (place.stat(), self.read_ms != u64::MAX) {
             self.stamps.note(&stat, self.read_ms);
         }
-        Written::Same
+    }
+
+    /// Returns true if no job has written the file, and this one has said nothing of it.
+    fn is_foreign(&self, stat: &Stat) -> bool {
+        self.only_adds_files && self.stamps.last(stat).is_none()
     }
 
     /// Removes what a task has removed, unless it has changed here or a directory is not empty.
@@ -244,9 +256,8 @@ impl Target {
     /// or an earlier one.
     fn changed(&self, place: &TargetFile) -> bool {
         let Ok(stat) = place.stat() else { return false };
-        let last = self.stamps.last(&stat);
-        let foreign = self.only_adds_files && last.is_none();
-        (foreign || last.unwrap_or(changed_ms(&stat)) > self.read_ms)
+        (self.is_foreign(&stat)
+            || self.stamps.last(&stat).unwrap_or(changed_ms(&stat)) > self.read_ms)
             && FileType::from_raw_mode(stat.st_mode) != FileType::Directory
     }
 

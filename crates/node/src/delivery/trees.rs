@@ -105,7 +105,7 @@ pub(super) fn write(target: &mut Target, from: &TaskOutputs<'_>, out: &mut Outco
             Node::Directory => target.directory(path, Mode::of(mode)).map(|()| None),
             Node::Link(to) => target.link(path, &to).map(Some),
             // What a task made of a file that it removed may be among what could not be written.
-            Node::Removed if makers.has(path) => Ok(None),
+            Node::Removed if makers.has(path) || declared.is_from_elsewhere(&place) => Ok(None),
             Node::Removed if out.problems.len() > before => target.spare(path).map(|()| None),
             // Of what is around the files that were sent, a task can remove directories, not links.
             Node::Removed if !declared.was_sent(&place) && !target.leads_here(path) => Ok(None),

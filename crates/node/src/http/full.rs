@@ -40,7 +40,11 @@ pub async fn disk(app: &App, view: &JobView) -> Option<(NodeId, String)> {
         let may = |id: NodeId| fitting.is_empty() || fitting.contains(&id);
         let mut able = n.peers();
         able.retain(|p| p.alive && p.slots > 0 && may(p.id));
-        let lacks = |p: &PeerView| for_job(p, manifest.as_deref());
+        let each = manifest
+            .as_ref()
+            .map_or(0, |m| m.spec.closure_bytes / u64::from(m.spec.total().max(1)));
+        let too_small = |load: Load| load.disk > 0 && load.disk_free < each;
+        let lacks = |p: &PeerView| for_job(p, manifest.as_deref()) || p.load.is_some_and(too_small);
         let nowhere = !(has_slots && may(n.id())) && able.iter().all(lacks);
         able.first().map(|p| p.id).filter(|_| nowhere)
     };

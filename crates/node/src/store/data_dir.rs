@@ -184,6 +184,13 @@ const EARLY: [&str; 6] =
 /// The directory has such files, or cannot be read and written.
 pub fn check_ours(path: &Path) -> Result<(), UpError> {
     crate::store::rights::check(path)?;
+    let owner = fs::symlink_metadata(path).map(|meta| std::os::unix::fs::MetadataExt::uid(&meta));
+    let me = rustix::process::geteuid().as_raw();
+    if owner.is_ok_and(|owner| filch_api::paths::is_planted(path, owner, me)) {
+        let message =
+            format!("{} belongs to another user, who could read the keys", path.display());
+        return Err(UpError::usage(message, "give --data-dir a new directory, or one of your own"));
+    }
     let entries = match fs::read_dir(path) {
         Ok(entries) => entries,
         Err(e) if e.kind() == io::ErrorKind::NotFound => return Ok(()),

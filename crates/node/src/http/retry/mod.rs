@@ -292,7 +292,12 @@ impl Old {
             files::check_directories(vec![dir]).await?;
         }
         // As with `filch fetch`, nothing of this machine gives way to files whose names come from elsewhere.
-        let read_ms = Some(if self.foreign { 0 } else { Clock.wall_ms() });
+        let read_ms = Some(match app.deliveries.destination(self.view.job) {
+            _ if self.foreign => 0,
+            // The tasks get the old inputs, so what was edited since is newer. What the old job has written is not.
+            Some(old) if !request.fresh => old.read_ms.saturating_add(1),
+            _ => Clock.wall_ms(),
+        });
         Ok(SubmitRequest { nonce, spec, deliver_to, umask, read_ms, copies: None })
     }
 }
