@@ -110,6 +110,20 @@ PROGRAMS = {
         def use(f): return f(2)
         print(call(price, work.Shop(2)), call(functools.partial(third, 1), 3), call(use, functools.partial(third, 1)), call(use, work.price))
     """,
+    "calls of map share nothing inside of arguments and results": """
+        import decimal, itertools
+        row = {}
+        class Model:
+            def __init__(self): self.seen = []; self.note = self.seen.append
+            def step(self, n): self.note(n); return len(self.seen)
+        def fill(n): row["n"] = n; return row
+        def model(n): return Model()
+        with Pool() as pool:
+            for _ in range(2): print(set(pool.map(Model().step, range(300))), sum(row["n"] for row in pool.map(fill, range(300))))
+            print({type(one) is Model for one in pool.map(model, range(300))})
+        decimal.getcontext().rounding = decimal.ROUND_HALF_UP
+        print(call(round, decimal.Decimal("2.665"), 2))
+    """,
     "what an initializer sets stays": """
         import decimal
         def begin(): decimal.getcontext().prec = 4
@@ -487,12 +501,35 @@ class Same(unittest.TestCase):
         """
         self.prints(text, "True\n")
 
+    def test_changes_reach_tasks_of_tasks_and_methods_of_results(self):
+        text = """
+            import filch, settings, work
+            app, rate = filch.Filch(), 1
+            class Order:
+                def price(self): return rate
+            @app.task
+            def leaf(): return rate
+            @app.task
+            def middle(): return leaf.delay().id
+            @app.task
+            def order(): return Order()
+            @app.task
+            def shop(): return work.Shop(1)
+            @app.task
+            def bill(one): return one.price()
+            first, second = order.delay(), shop.delay()
+            for rate in 2, 5, 9:
+                settings.rate = rate
+                print(app.result(middle.delay().get()).get(), bill.delay(first).get(), bill.delay(second).get()[0])
+        """
+        self.prints(text, "2 2 2\n5 5 5\n9 9 9\n")
+
     def test_a_logger_writes_as_in_the_program(self):
         text = """
             import logging
             sys.stderr = sys.stdout
             log = logging.getLogger("app"); log.setLevel(logging.INFO); log.addHandler(logging.StreamHandler())
-            def work(): log.info("done"); log.debug("detail")
+            def work(): logging.getLogger("app.work").info("done"); log.debug("detail")
             call(work)
         """
         self.prints(text, "done\n")

@@ -195,11 +195,11 @@ class Task(Generic[P, R]):
 
     def delay(self, /, *args: Any, **kwargs: Any) -> AsyncResult[Any]:
         """Calls the function somewhere in the cluster and returns at once."""
-        app, name, session, function, uses, _, plain = self.known()
+        app, name, session, function, uses, _, plain, result = self.known()
         call = _session.Call()
         call.unread = name
         if plain and not kwargs and session.call_plainly(function, name, args, call):
-            return AsyncResult(app, call)
+            return result(app, call)
         luggage = None
         if not kwargs and not uses.draws and _worker.PLAIN.issuperset(map(type, args)):
             data = [pickle.dumps((args, {}), 5)]
@@ -213,7 +213,7 @@ class Task(Generic[P, R]):
         session.call(function, data, luggage, call, app.detached, _worker.called(name, args, kwargs))
         if _nested.worker and not call.wait_sent():  # The worker may end soon.
             call.result()
-        return AsyncResult(app, call)
+        return result(app, call)
 
     def apply_async(
         self, args: Sequence[Any] = (), kwargs: Mapping[str, Any] | None = None, **options: Any
@@ -271,7 +271,9 @@ class Task(Generic[P, R]):
         )
         if any(self.app.packages) or options["requirements"]:
             session.tell_of_packages()
-        return Declared(self.app, self.name, session, number, uses, data, not (uses.draws or self.app.detached or _nested.worker))
+        plain, classes = not (uses.draws or self.app.detached or _nested.worker), uses.classes()
+        result = functools.partial(_WithClasses, classes) if classes else AsyncResult
+        return Declared(self.app, self.name, session, number, uses, data, plain, result)
 
 
 class Declared(NamedTuple):
@@ -285,6 +287,8 @@ class Declared(NamedTuple):
     data: _pack.DataFiles | None
     #: Whether its calls need nothing but their arguments.
     plain: bool
+    #: Makes the result of a call.
+    result: Callable[[Filch, _session.Pending], AsyncResult[Any]]
 
 
 def _needs(options: Mapping[str, Any]) -> Iterator[tuple[str, str]]:
@@ -504,3 +508,15 @@ class AsyncResult(Generic[R]):
         if call and not call.job:
             return f"<result of {what or 'a call'}, which is being sent>"
         return f"<result {self.id}{' of ' * bool(what)}{what}>"
+
+
+class _WithClasses(AsyncResult[Any]):
+    """The result of a function that names classes of the user. As an argument it takes them along, for their methods use the program's variables."""
+
+    def __init__(self, classes: tuple[type, ...], app: Filch, call: _session.Pending):
+        super().__init__(app, call)
+        self._classes = classes
+
+    def __reduce__(self):
+        get, (number,) = super().__reduce__()
+        return get, (number, *self._classes)

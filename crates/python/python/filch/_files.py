@@ -133,9 +133,6 @@ class File(os.PathLike[str]):
             _copy(self.path, to)
         return to
 
-    def __deepcopy__(self, memo: dict) -> File:
-        return File(self.path)
-
     def __reduce_ex__(self, protocol):
         if not self.path.is_file() and not self.path.is_dir():
             raise FileNotFoundError(errno.ENOENT, "no such file", str(self.path))

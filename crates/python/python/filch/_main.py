@@ -5,9 +5,12 @@ with the variables that they name, each with a version. A variable is set when a
 functions have made of it: a connection, a loaded model, a counter.
 """
 
+import _thread
 import copyreg
 import functools
+import io
 import os
+import pickle
 import sys
 import types
 import weakref
@@ -120,7 +123,6 @@ def enter(program: str) -> None:
 def restore(program: str, imported: dict) -> None:
     """Sets variables of imported modules that the program has changed since it imported them."""
     import importlib
-    import pickle
 
     enter(program)
     # All before the first change, for they import variables from each other.
@@ -180,18 +182,6 @@ def numbered(number: int, program: str, imported: dict, settings: dict, environm
     return number
 
 
-def logger(name: str, level: int, writes: bool):
-    """Returns a logger with the level that it has in the program. If it writes there, it writes to stderr here."""
-    import logging
-
-    found = logging.getLogger(name)
-    if level:
-        found.setLevel(level)
-    if writes and not found.hasHandlers():
-        found.addHandler(logging.StreamHandler())
-    return found
-
-
 #: Generators of random numbers that came with functions, by their number.
 generators: dict = {}
 #: Most of them that are kept.
@@ -202,8 +192,6 @@ drawing: list = []
 
 def generator(number: int, packed: bytes):
     """Returns a generator of random numbers of the program."""
-    import pickle
-
     found = generators.pop(number, None)
     found = generators[number] = pickle.loads(packed) if found is None else found
     if len(generators) > GENERATORS:
@@ -313,8 +301,6 @@ def settle_returned(cls: type, state: tuple) -> None:
 
 def dumps(value, protocol=None, buffer_callback=None) -> bytes:
     """Pickles a result for the caller."""
-    import io
-
     from cloudpickle import cloudpickle
 
     class Pickler(cloudpickle.Pickler):
@@ -327,6 +313,60 @@ def dumps(value, protocol=None, buffer_callback=None) -> bytes:
     with io.BytesIO() as file:
         Pickler(file, protocol, buffer_callback).dump(value)
         return file.getvalue()
+
+
+class Frozen:
+    """A value as it is now: a pickle, and beside it the classes, functions and marks in it, which stay themselves. So do the `File`s among arguments."""
+
+    #: What is beside the pickle that a thread reads.
+    reading = _thread._local()
+
+    def __init__(self, value, is_argument: bool = False):
+        self.beside: list = []
+        try:
+            self.data = pickle.dumps(value, 5)
+            if b"_main__" not in self.data and not (is_argument and (b"filch" in self.data or b"object" in self.data)):
+                return
+        except Exception:
+            pass
+        with io.BytesIO() as file:
+            pickler = _freezer()(file, 5)
+            pickler.beside, pickler.is_argument = self.beside, is_argument
+            pickler.dump(value)
+            self.data = file.getvalue()
+
+    def thaw(self):
+        """Returns a copy of the value."""
+        return thaw(self.data, self.beside)
+
+    def __reduce__(self):
+        return (thaw, (self.data, self.beside)) if self.beside else (pickle.loads, (self.data,))
+
+
+@functools.lru_cache(maxsize=1)
+def _freezer() -> type:
+    from cloudpickle import cloudpickle
+
+    class Freezer(cloudpickle.Pickler):
+        def reducer_override(self, obj):
+            stays = isinstance(obj, (type, types.FunctionType, types.ModuleType, functools._lru_cache_wrapper)) or type(obj) is object
+            if obj is beside or not (stays or self.is_argument and type(obj).__module__.startswith("filch.")):
+                return NotImplemented
+            self.beside.append(obj)
+            return beside, (len(self.beside) - 1,)
+
+    return Freezer
+
+
+def thaw(data: bytes, values: list):
+    """Returns the value of a `Frozen`."""
+    Frozen.reading.values = values
+    return pickle.loads(data)
+
+
+def beside(number: int):
+    """Returns what is beside the pickle that `thaw` reads."""
+    return Frozen.reading.values[number]
 
 
 def cached(maxsize, typed):
@@ -357,8 +397,8 @@ def settle_dispatching(wrapper, state: tuple) -> None:
     functools.update_wrapper(wrapper, function)
 
 
-def result(number: int):
-    """Returns the result of another call that an argument names."""
+def result(number: int, *classes: type):
+    """Returns the result of another call that an argument names. Its classes have brought along what their methods use."""
     import filch_results
 
     return filch_results.get(number)

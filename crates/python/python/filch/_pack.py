@@ -294,9 +294,22 @@ def head(private: bool, env: Mapping[str, str], words: frozenset[str]) -> Callab
         return {
             "program": _pickler.program(), "argv": sys.argv, "environment": {**environment, **env}, "zone": zone,
             "near": _surroundings.near(), "umask": _surroundings.umask(), "settings": uses.settings, "versions": uses.versions(),
+            "loggers": _loggers(),
         }
 
     return head
+
+
+def _loggers() -> list[tuple[str, int, bool]]:
+    """Returns the loggers that the program has set up, but not those of installed packages: name, level, and whether it has a handler."""
+    found = []
+    for name, logger in sorted(logging.root.manager.loggerDict.copy().items()):
+        file = getattr(sys.modules.get(name.partition(".")[0]), "__file__", None)
+        if isinstance(logger, logging.Logger) and (not file or is_own(file)):
+            writes = any(not isinstance(one, logging.NullHandler) for one in logger.handlers)
+            if logger.level or writes:
+                found.append((name, logger.level, writes))
+    return found
 
 
 def initializer(first: Callable[..., Any], args: tuple) -> bytes:

@@ -7,7 +7,6 @@ import functools
 import hashlib
 import io
 import linecache
-import logging
 import operator
 import os
 import pickle
@@ -97,6 +96,12 @@ class _Space:
 _LONG, _SLOW = 0.001, 2
 #: Modules whose settings matter to functions that do not name them.
 _ALWAYS = ("sys", "warnings", "locale")
+#: The other modules with settings, and whether they compute as they do by default. Those that once did not are `_unusual` for good.
+_USUAL: dict[str, Callable[[Any], bool]] = {
+    "decimal": lambda decimal: ((now := decimal.getcontext()).prec, now.rounding) == (28, "ROUND_HALF_EVEN"),
+    "numpy": lambda numpy: numpy.geterr() == {"divide": "warn", "over": "warn", "under": "ignore", "invalid": "warn"},
+}
+_unusual: set[str] = set()
 
 
 class Uses:
@@ -108,8 +113,10 @@ class Uses:
         self._surroundings: tuple = ()
         #: What the program has set in modules, by their names.
         self.settings: dict[str, Any] = {}
-        #: The same without `_ALWAYS`: how to read it, the module, and the value.
-        self._settings: list[tuple[Callable, types.ModuleType, Any]] = []
+        #: The same without `_ALWAYS`; `None` as long as nothing is to be compared.
+        self._settings: dict[str, Any] | None = None
+        #: On a worker: the directory of the function that has brought this one along.
+        self.brought_by: str | None = None
         self.files: set[str] = set()
         #: The tasks that it names, by their key.
         self.tasks: dict[str, Any] = {}
@@ -159,9 +166,8 @@ class Uses:
         """Nothing more is used than what `function` has used so far."""
         limit, locale, filters, environment = _surroundings()
         self._surroundings = limit, locale, list(filters), dict(environment)
-        named = self.named_settings()
+        named = self._settings = self.named_settings()
         self.settings = {name: _worker.SETTINGS[name][0](sys.modules[name]) for name in _ALWAYS if name in sys.modules} | named
-        self._settings = [(_worker.SETTINGS[name][0], sys.modules[name], value) for name, value in named.items()]
         self._inside = Inside(function)
         for space, names in self._names.values():
             if space.own and names:
@@ -172,9 +178,21 @@ class Uses:
         self._has_data = bool(self._inside.data or self._large)
 
     def named_settings(self) -> dict[str, Any]:
-        """Returns what the program has set in the modules that the code names."""
-        named = [name for name in _worker.SETTINGS if name in self.words and name in sys.modules and name not in _ALWAYS]
-        return {name: _worker.SETTINGS[name][0](sys.modules[name]) for name in named}
+        """Returns what the program has set in the modules that the code names, and in those where it has changed how numbers are computed."""
+        found = {}
+        for name, is_usual in _USUAL.items():
+            module = sys.modules.get(name)
+            if module is None:
+                continue
+            try:
+                if name not in _unusual and name not in self.words:
+                    if is_usual(module):
+                        continue
+                    _unusual.add(name)
+                found[name] = _worker.SETTINGS[name][0](module)
+            except AttributeError:  # Another thread imports it right now.
+                pass
+        return found
 
     def same(self) -> bool:
         """Whether all of it is as it was. Each call asks, so this takes few steps."""
@@ -184,9 +202,10 @@ class Uses:
         for names, count in self._counted:
             if len(names) != count:
                 return False
-        for read, module, value in self._settings:
-            if read(module) != value:
-                return False
+        if self._settings is not None and self._settings != self.named_settings():
+            return False
+        if self.brought_by and self.brought_by != sys.modules["filch_worker"].running[0]:
+            return False
         if self._surroundings and self._surroundings != _surroundings():
             return False
         if not self._has_data:
@@ -271,6 +290,13 @@ class Uses:
         found = {name: seed(sys.modules[name]) for name in used}
         self.draws = self.draws or bool(found)
         return found
+
+    def classes(self) -> tuple[type, ...]:
+        """Returns the user's classes that the functions name."""
+        found = [known.value for space, names in self._names.values() if space.own for known in names.values()]
+        found += [value for _, _, values in self._checks for value in values]
+        own = {"__main__", *(module.__name__ for module in _imports.own())}
+        return tuple({id(one): one for one in found if isinstance(one, type) and one.__module__ in own}.values())
 
     def culprit(self) -> str | None:
         """Returns the name of a variable that cannot be pickled."""
@@ -439,8 +465,6 @@ class Pickler(cloudpickle.Pickler):
             return _main.cached, (options["maxsize"], options["typed"]), obj.__wrapped__, None, None, _main.settle_cached
         if kind is object:  # It means that it is the same wherever it is.
             return _main.mark, (program(), _marks.setdefault(id(obj), (len(_marks), obj))[0])
-        if kind is logging.Logger and logging.getLogger(obj.name) is obj:
-            return _main.logger, (obj.name, obj.level, any(not isinstance(one, logging.NullHandler) for one in obj.handlers))
         if isinstance(obj, Future):
             raise TypeError("a result that is still to come cannot travel")
         if (kind.__module__, kind.__name__) == ("filch._app", "Task"):

@@ -140,6 +140,16 @@ SETTINGS = {
 }
 
 
+def set_logger(name: str, level: int, writes: bool) -> None:
+    """Gives a logger the level that it has in the program. If it writes there, it writes to stderr here."""
+    import logging
+
+    logger = logging.getLogger(name)
+    logger.setLevel(level)
+    if writes and not logger.hasHandlers():
+        logger.addHandler(logging.StreamHandler())
+
+
 def found(module: str) -> bool:
     """Imports a module that a function names. If the node lacks it, the function will see."""
     try:
@@ -160,6 +170,8 @@ class Functions:
         self.environment = {"LC_CTYPE": "", "TZ": "", "HOME": ""}
         #: Settings of the caller that were set here.
         self.settings = {}
+        #: Names of those that the initializer has changed, which stay so.
+        self.fixed = set()
         #: Versions of the caller's packages that are to be compared after the next call.
         self.versions = {}
         first = os.path.join(home, "initializer")
@@ -179,6 +191,8 @@ class Functions:
                     self.prepare(head)
                     for name in head["modules"]:  # Before the variables that are shared with them.
                         found(name)
+                    for one in head["loggers"]:
+                        set_logger(*one)
                     filch_main.restore(head["program"], head["imported"])
                     filch_main.arrived.clear()
                     filch_main.drawing.clear()
@@ -242,7 +256,9 @@ class Functions:
                 self.set(settings)
                 self.set_environment(head, environment)
                 first, args = self.load(file)
+            before = {name: read(sys.modules[name]) for name, (read, _) in SETTINGS.items() if name in sys.modules}
             first(*args)
+            self.fixed = {name for name, value in before.items() if SETTINGS[name][0](sys.modules[name]) != value}
             self.initializer = None
 
     def set_environment(self, head: dict, further: dict) -> None:
@@ -262,7 +278,7 @@ class Functions:
     def set(self, settings: dict) -> None:
         """Sets what the caller has set in modules that its function uses."""
         for name, value in settings.items():
-            if self.settings.get(name) != value:
+            if self.settings.get(name) != value and name not in self.fixed:
                 if found(name):
                     SETTINGS[name][1](sys.modules[name], value)
                 self.settings[name] = value
@@ -469,8 +485,13 @@ def pack_result(value, dumps) -> list:
             return parts
     except Exception:
         pass
+    return sendable(lambda value: pack(value, dumps), value)
+
+
+def sendable(packed, value):
+    """Returns what `packed` makes of a result, or says why that cannot be sent back."""
     try:
-        return pack(value, dumps)
+        return packed(value)
     except Exception as error:
         hint = "; return a list" if isinstance(value, types.GeneratorType) else ""
         raise TypeError("the result cannot be sent back: %s%s" % (error, hint)) from error
@@ -549,61 +570,40 @@ def call_each(function, given: list, directory: str, dumps, draw) -> tuple:
     calls, how, number = given
     results, failure, modules, clock = [], None, len(sys.modules), time.perf_counter
     copies = how & COPIES and not PLAIN.issuperset(map(type, itertools.chain.from_iterable(calls)))
-    last, spent = len(calls) - 1, 0.0
+    last, spent, frozen = len(calls) - 1, 0.0, sys.modules["filch_main"].Frozen
     for index, args in enumerate(calls):
         if number is not None:
             draw(number + index)
         if copies and index < last:
-            args = copied(args)
+            args = frozen(args, True).thaw()
         began = clock()
         try:
             value = finished(function(*args))
-        except Exception as error:
+            took = clock() - began
+            if last and type(value) not in PLAIN:  # The next call may change it, or its files.
+                value = sendable(frozen, value)
+        except (Exception, SystemExit) as error:
             if how & RAISES:
                 given[:] = args, {}  # For the message.
                 raise
             value, failure = None, failure or described(hinted(error), dumps, function, args)
-        took = clock() - began
+            took = clock() - began
         spent += took
         if took > INSTANT and index < last:
-            value = cleared(directory, value, dumps)
+            clear(directory)
         if not failure:
             results.append(value)
     return results, *(failure or (None, None)), spent if len(sys.modules) == modules and not failure else None
 
 
-def copied(args: tuple) -> tuple:
-    """Returns a copy of arguments that other calls may share."""
-    import copy
-
-    try:
-        return copy.deepcopy(args, {id(mark): mark for mark in sys.modules["filch_main"].marks.values()})
-    except Exception:  # Such as a module, which is the same for all calls anyway.
-        return args if len(args) == 1 else tuple(copied((one,))[0] for one in args)
-
-
-class Pickled:
-    """A value that is pickled already."""
-
-    def __init__(self, data: bytes):
-        self.data = data
-
-    def __reduce__(self):
-        return pickle.loads, (self.data,)
-
-
-def cleared(directory: str, value, dumps):
-    """Makes the directory of a call ready for the next one. Returns the result of the call, with the files in it as they were."""
-    names = written(directory)
-    if names:
+def clear(directory: str) -> None:
+    """Makes the directory of a call ready for the next one."""
+    os.chdir(directory)
+    for name in written("."):
         import shutil
 
-        value = Pickled(dumps(value, 5))
-        os.chdir(directory)
-        for name in names:
-            shutil.rmtree(name, ignore_errors=True)
-            remove(name)
-    return value
+        shutil.rmtree(name, ignore_errors=True)
+        remove(name)
 
 
 def written(directory: str) -> list:
