@@ -354,6 +354,23 @@ fn results_that_reached_nobody_are_not_fetched() {
 }
 
 #[test]
+fn that_results_were_fetched_outlasts_a_full_disk_and_a_restart() {
+    let name = "that_results_were_fetched_outlasts_a_full_disk_and_a_restart";
+    let Some(mut c) = with_disk(name, 48) else { return };
+    let n = &mut c.nodes[0];
+    let job = job_id(&n.shell("filch submit echo once").run().ok());
+    n.succeeded(&job, LONG);
+    disk::fill(&n.data().join("ballast"));
+    assert_eq!(n.filch(["wait", &job]).run().ok().text(), "once\n");
+    std::fs::remove_file(n.data().join("ballast")).unwrap();
+    n.down();
+    n.restart();
+    n.filch(["prune", "--yes"]).run().ok();
+    assert_eq!(n.jobs(), Ok(vec![]));
+    c.down();
+}
+
+#[test]
 fn a_prune_spares_what_somebody_may_still_want() {
     let c = Cluster::start(1);
     let n = &c.nodes[0];

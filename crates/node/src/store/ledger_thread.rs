@@ -2,7 +2,7 @@
 //! durable (P1), commits their records in one transaction, and answers group by group, in order.
 //! The queue needs no limit, because the core bounds the number of its groups. None may be lost.
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, Sender, channel};
 
@@ -15,6 +15,9 @@ use tokio::sync::oneshot;
 
 use crate::driver::Inbox;
 use crate::process::stats::Stats;
+
+/// Maximum number of notes that wait for room on the disk. Further ones are dropped.
+const REFUSED: usize = 4096;
 
 /// Maximum number of records in one transaction, unless a single group has more.
 const GROUP: usize = 4096;
@@ -57,7 +60,15 @@ impl Disk {
         fatal: Fatal,
     ) -> (Self, impl FnOnce() + Send + 'static) {
         let (queue, jobs) = channel();
-        let writer = LedgerWriter { ledger, blobs, inbox, stats, fatal, full: false };
+        let writer = LedgerWriter {
+            ledger,
+            blobs,
+            inbox,
+            stats,
+            fatal,
+            full: false,
+            refused: BTreeMap::new(),
+        };
         (Self { queue }, move || writer.run(&jobs))
     }
     /// Commits records. The core gets `Input::Committed` or `Input::CommitFailed` as the answer.
@@ -88,6 +99,8 @@ struct LedgerWriter {
     fatal: Fatal,
     /// The last group was refused, because the disk is full.
     full: bool,
+    /// Notes for which there was no room, by their keys.
+    refused: BTreeMap<String, Option<Vec<u8>>>,
 }
 
 /// Reason why a group was not committed.
@@ -200,8 +213,16 @@ impl LedgerWriter {
     }
 
     /// Writes the last one of several notes with the same key, and answers all who wait for that
-    /// key.
+    /// key. Notes that a full disk has refused are written first, as soon as there is room.
     fn write_notes(&mut self, notes: Vec<Note>) {
+        for note in &notes {
+            self.refused.remove(&note.key);
+        }
+        while let Some(note) = self.refused.first_entry()
+            && self.ledger.put_meta(note.key(), note.get().as_deref()).is_ok()
+        {
+            note.remove();
+        }
         let mut last: HashMap<String, usize> = HashMap::new();
         for (n, note) in notes.iter().enumerate() {
             last.insert(note.key.clone(), n);
@@ -217,7 +238,13 @@ impl LedgerWriter {
                     (self.fatal)(&why);
                     Err(why)
                 }
-                Err(e) => Err(e.to_string()),
+                Err(e) => {
+                    // Who waits for a note hears that it was refused, and does without it.
+                    if note.done.is_none() && self.refused.len() < REFUSED {
+                        self.refused.insert(note.key.clone(), note.value.clone());
+                    }
+                    Err(e.to_string())
+                }
             };
             results.insert(note.key.clone(), result);
         }

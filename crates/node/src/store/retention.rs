@@ -237,15 +237,16 @@ impl Keeper {
             let there: HashSet<NodeId> =
                 n.peers().into_iter().filter(|p| p.alive).map(|p| p.id).collect();
             let mut jobs = n.jobs();
+            // That results were fetched must outlast a time in which the job cannot go, such as that until it is accepted.
+            let known: HashSet<JobId> = jobs.iter().map(|j| j.job).collect();
             jobs.retain(|j| j.state.is_over() && j.role == Role::Replica && !j.awaited);
             // Named data stay until somebody removes them.
             jobs.retain(|j| j.data.is_none());
             jobs.retain(|j| !there.contains(&j.owner) || j.passed_on);
-            jobs
+            (jobs, known)
         };
         // Without an answer the state is unknown, so nothing is removed.
-        let Ok(jobs) = self.tools.driver.read(over).await else { return Vec::new() };
-        let known: HashSet<JobId> = jobs.iter().map(|j| j.job).collect();
+        let Ok((jobs, known)) = self.tools.driver.read(over).await else { return Vec::new() };
         let (passed, mut all) = (&self.tools.passed, self.ended.lock());
         all.retain(|job, ended| {
             let stays = known.contains(job);
