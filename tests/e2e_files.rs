@@ -680,6 +680,21 @@ fn a_job_changes_no_file_that_it_did_not_get() {
                 "filch run --collect 'n=.hid; mv a $n' 2>&1 | grep -c 'only if -o names it'; cat a",
                 "1\nmine\n",
             ),
+            ("filch run --collect 'n=.hid; mv a $n; echo >> $n' || cat a", "mine\n"),
+            // Who appends gets what is there, also by an absolute path.
+            ("echo 1 > log; filch run --collect 'mkdir -p new; echo 2 >> log'; cat log", "1\n2\n"),
+            (r#"filch run --collect -i "$(pwd -P)/log" 'sed -i 1d {in}'; cat log"#, "2\n"),
+            // In another directory are other files.
+            (
+                "mkdir to; echo other > to/a; filch map --collect --output-dir to gzip ::: a; cat a to/a",
+                "mine\nother\n",
+            ),
+            // So are those of a directory that takes the place of the old one.
+            (
+                r#"mkdir d e2; echo 1 > d/f; echo 2 > e2/f; wait="until test -e '$PWD'/moved; do sleep 0.1; done"
+                job=$(filch submit -q --collect "$wait; gzip {}" ::: d/f); mv d d1; mv e2 d; touch moved; filch wait $job; echo $?; cat d/f"#,
+                "4\n2\n",
+            ),
             // A retry has the old input, so an edit since then is newer.
             (
                 r#"echo old > paper; job=$(filch submit -q --collect "test -e '$PWD'/go && gzip {}" ::: paper); filch wait -q $job
@@ -698,6 +713,10 @@ fn what_a_task_leaves_does_not_keep_its_slot() {
         &c.nodes[0],
         &[
             (r#"filch run -o out/ 'mkfifo "$PWD.tar"; echo x > out/x'; cat out/x"#, "x\n"),
+            (
+                r#"filch run 'mkdir "$PWD.tar"'; filch run -o out/ 'echo z > out/x'; cat out/x"#,
+                "z\n",
+            ),
             // One more byte than the disk has, or the file system does not allow so many.
             (
                 r#"filch run -o out/ 'truncate -s $(($(stat -f -c "%b * %S" .) + 1)) out/y' 2> said; echo $(($? > 0)); ls out"#,

@@ -102,6 +102,9 @@ pub struct SubmitRequest {
     /// absent. What changed in `deliver_to` later stays, and the file of the job gets a name beside it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub read_ms: Option<u64>,
+    /// True if the input files are not from `deliver_to`. What has their names there is then neither removed nor replaced for them.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub elsewhere: bool,
     /// Number of copies to make before the job counts as accepted, 1 to 8. Default min(3, live
     /// members).
     #[serde(default, skip_serializing_if = "Option::is_none")]

@@ -131,13 +131,14 @@ fn absolute(var: &Option<OsString>) -> Option<PathBuf> {
     var.as_ref().map(PathBuf::from).filter(|p| p.is_absolute())
 }
 
-/// Returns true if anybody could have put this there: its `owner` is another user than `me` or root, and all may write to the
+/// Returns true if anybody could have put this there: its `owner` is another user than `me` or root, and all may write to a
 /// directory above it, as to `/tmp`.
 pub fn is_planted(path: &Path, owner: u32, me: u32) -> bool {
     use std::os::unix::fs::MetadataExt;
     let open = |dir: std::fs::Metadata| dir.mode() & 0o002 != 0;
-    let above = || std::fs::metadata(std::path::absolute(path).ok()?.parent()?).ok();
-    ![0, me].contains(&owner) && above().is_some_and(open)
+    let below_open =
+        |path: PathBuf| path.ancestors().skip(1).any(|dir| dir.metadata().is_ok_and(open));
+    ![0, me].contains(&owner) && std::path::absolute(path).is_ok_and(below_open)
 }
 
 #[cfg(test)]

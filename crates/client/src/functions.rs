@@ -264,7 +264,8 @@ impl Sender {
         // No files are delivered, so the umask does not matter, and to find it takes time.
         let (nonce, umask) = (crate::nonce()?, Mode::from(0o022));
         let (deliver_to, read_ms, copies) = (None, None, self.function.copies);
-        let job = SubmitRequest { nonce, spec, deliver_to, umask, read_ms, copies };
+        let job =
+            SubmitRequest { nonce, spec, deliver_to, umask, read_ms, elsewhere: false, copies };
         let short = list.len() <= routes::MAX_CALLS_LIST;
         let request = CallsRequest::new(job, short.then_some(&list));
         if !short {

@@ -257,7 +257,15 @@ fn request() -> SubmitRequest {
     let spec: JobSpec =
         serde_json::from_str(r#"{"groups":[{"program":{"command":{"argv":["true"]}}}]}"#).unwrap();
     let (nonce, umask) = (Nonce([3; 16]), filch_client::umask());
-    SubmitRequest { nonce, spec, deliver_to: None, umask, read_ms: None, copies: Some(2) }
+    SubmitRequest {
+        nonce,
+        spec,
+        deliver_to: None,
+        umask,
+        read_ms: None,
+        elsewhere: false,
+        copies: Some(2),
+    }
 }
 
 #[tokio::test]

@@ -22,12 +22,23 @@ const MAX_LOOKED_AT: usize = 20_000;
 struct Stamp {
     mode: u32,
     file: Option<(u64, u64, i64, i64)>,
+    /// Time at which it was made, if the file system tells.
+    born: Option<SystemTime>,
 }
 
 impl Stamp {
     fn of(meta: &Metadata) -> Self {
         let file = (meta.ino(), meta.len(), meta.mtime(), meta.mtime_nsec());
-        Self { mode: meta.mode(), file: (!meta.is_dir()).then_some(file) }
+        Self {
+            mode: meta.mode(),
+            file: (!meta.is_dir()).then_some(file),
+            born: meta.created().ok(),
+        }
+    }
+
+    /// Returns what a file keeps under another name, and another file with its inode has not.
+    fn identity(&self) -> Option<(u64, Result<SystemTime, i64>)> {
+        self.file.map(|(inode, _, changed, _)| (inode, self.born.ok_or(changed)))
     }
 }
 
@@ -97,7 +108,7 @@ impl Before {
 
     /// Returns one of these removed files that is still there at a hidden path, and that path.
     pub(crate) fn hidden(&self, dir: &Path, removed: &[PathBuf]) -> Option<(PathBuf, PathBuf)> {
-        let files = removed.iter().filter_map(|path| Some((self.0.get(path)?.file?, path)));
+        let files = removed.iter().filter_map(|path| Some((self.0.get(path)?.identity()?, path)));
         let files: HashMap<_, _> = files.collect();
         let mut directories = Vec::from_iter((!files.is_empty()).then(PathBuf::new));
         while let Some(inner) = directories.pop() {
@@ -106,7 +117,8 @@ impl Before {
                 if entry.file_type().is_ok_and(|kind| kind.is_dir()) {
                     directories.push(path);
                 } else if is_hidden(&path)
-                    && let Some(now) = entry.metadata().ok().and_then(|meta| Stamp::of(&meta).file)
+                    && let Some(now) =
+                        entry.metadata().ok().and_then(|meta| Stamp::of(&meta).identity())
                     && let Some(from) = files.get(&now)
                 {
                     return Some((from.to_path_buf(), path));

@@ -3,6 +3,7 @@
 //! files for a user, checks them by the same rule, because the node that sent them may run another
 //! program than this one.
 
+use std::collections::HashMap;
 use std::fs::File;
 use std::io::{self, Cursor};
 use std::path::{Component, Path, PathBuf};
@@ -11,7 +12,7 @@ use filch_types::manifest::DATA_DIR;
 use filch_types::ranges::Range;
 use filch_types::result::OutFile;
 use filch_types::template::{Part, Template};
-use filch_types::{Content, Manifest, Output, OutputKind, ResultRun, paths, shell, text};
+use filch_types::{BlobRef, Content, Manifest, Output, OutputKind, ResultRun, paths, shell, text};
 
 use crate::host::{Host, HostError};
 use crate::pattern::Pattern;
@@ -28,6 +29,8 @@ pub struct Declared {
     changes: Option<Vec<PathBuf>>,
     /// Paths of those of them that have another one at the submitter's.
     moved: Vec<PathBuf>,
+    /// Contents of those that are files.
+    contents: HashMap<PathBuf, BlobRef>,
     /// Files to which the command sends output, if all changes are outputs.
     written: Vec<PathBuf>,
 }
@@ -50,6 +53,10 @@ impl Declared {
                 let moved = task.inputs().zip(&paths.inputs).filter(|(file, _)| file.moved);
                 let moved = moved.map(|(_, p)| if p == "." { "" } else { p });
                 all.moved = moved.map(|path| text::to_path(path).into_owned()).collect();
+                let files =
+                    task.inputs().zip(&paths.inputs).filter(|(f, _)| !f.path.ends_with('/'));
+                all.contents =
+                    files.map(|(f, p)| (text::to_path(p).into_owned(), f.content())).collect();
                 all.written = written(task, &paths)?;
             } else if let Some(output) = anywhere(output, paths.inputs.len()) {
                 all.patterns.push(Pattern::new(&task.pattern(&output, &paths), ""));
@@ -70,11 +77,17 @@ impl Declared {
     }
 
     /// Returns whether the job has said nothing of this path: the task may make such a file, but not replace one of the submitter.
-    pub fn is_addition(&self, path: &Path) -> bool {
+    /// `elsewhere` is true if files go into another directory than that of the inputs.
+    pub fn is_addition(&self, path: &Path, elsewhere: bool) -> bool {
         let among = |all: &[PathBuf]| all.iter().any(|output| path.starts_with(output));
         let declared = among(&self.paths) || self.patterns.iter().any(|pattern| pattern.has(path));
-        let known = among(&self.written) || self.was_sent(path);
+        let known = if self.was_sent(path) { !elsewhere } else { among(&self.written) };
         !declared && (!known || self.is_from_elsewhere(path))
+    }
+
+    /// Returns the content of the input file at this path, if all changes are outputs.
+    pub fn content(&self, path: &Path) -> Option<BlobRef> {
+        self.contents.get(path).copied()
     }
 
     /// Returns whether the task got what is at this path from another path, as with `-i ../a` or `-i a=b`. What the submitter has at this

@@ -234,7 +234,7 @@ pub(crate) fn clear(dir: &Path) -> io::Result<()> {
 /// Makes a file in place of whatever a task has put there, such as a pipe, which would never open.
 pub(crate) fn new_file(path: &Path) -> io::Result<File> {
     File::create_new(path).or_else(|e| {
-        fs::remove_file(path).map_err(|_| e)?;
+        fs::remove_file(path).or_else(|_| fs::remove_dir_all(path)).map_err(|_| e)?;
         File::create_new(path)
     })
 }

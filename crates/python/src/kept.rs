@@ -25,8 +25,15 @@ pub async fn keep(
     }
     let spec = JobSpec { name, groups: vec![group], ..JobSpec::default() };
     let (nonce, umask) = (filch_client::nonce()?, Mode::from(0o022));
-    let request =
-        SubmitRequest { nonce, spec, deliver_to: None, umask, read_ms: None, copies: Some(1) };
+    let request = SubmitRequest {
+        nonce,
+        spec,
+        deliver_to: None,
+        umask,
+        read_ms: None,
+        elsewhere: false,
+        copies: Some(1),
+    };
     let mut submission = client.submit(&request.into()).await?;
     loop {
         if let SubmitLine::Accepted { job, .. } = submission.next().await? {

@@ -97,7 +97,8 @@ pub fn words(line: &Template, variable: &dyn Fn(&str) -> Option<String>) -> Vec<
                 CharRole::Space => words.end(),
                 CharRole::Output => {
                     words.end();
-                    words.writes = true;
+                    // Who appends needs what is there.
+                    words.writes = !rest.starts_with('>') && !text[..at].ends_with('>');
                 }
                 CharRole::End => words.end_command(),
                 CharRole::Unknown => words.open.is_unknown = true,
@@ -620,7 +621,7 @@ mod tests {
     fn words_without_their_quotes() {
         for (line, want) in [
             ("grep -h host{} logs/*.log | wc -l", "grep -h host{} *:logs/*.log wc -l"),
-            ("cp {} kept/; x < in >> out/{/}.n 2>&1", "cp {} kept/ x in >out/{}.n 2 1"),
+            ("cp {} kept/; x < in >> out/{/}.n 2>&1", "cp {} kept/ x in out/{}.n 2 1"),
             ("ls 'ab' \"c*\" d\\* 'e*'*", "ls ab c* d* *:e[*]*"),
             ("echo \"$(cat x/*.y)\" `ls z`; w", "echo cat *:x/*.y ls z w"),
             (

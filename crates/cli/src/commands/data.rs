@@ -252,6 +252,7 @@ async fn put(
         deliver_to: None,
         umask: filch_client::umask(),
         read_ms: None,
+        elsewhere: false,
         copies,
     };
     let (job, holders) = kept(send(cx, request.into()).await?, cx).await?;

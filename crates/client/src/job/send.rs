@@ -182,8 +182,10 @@ impl Plan {
                 let file = files.get(number as usize).ok_or_else(|| bad("was not read"))?;
                 let mut path = place.map_err(|why| bad(&why))?;
                 let same = |there: &str| there == path;
-                let moved = !same(from.trim_end_matches('/'))
-                    && !paths::place(&from).is_ok_and(|(there, _)| same(&there));
+                let from_here = |here: PathBuf| here.join(&path) == Path::new(&from);
+                let moved = !(same(from.trim_end_matches('/'))
+                    || paths::place(&from).is_ok_and(|(there, _)| same(&there))
+                    || from.starts_with('/') && crate::working_dir().is_ok_and(from_here));
                 path.push_str(if self.files.is_directory(&from) { "/" } else { "" });
                 Ok(InFile { path, blob: file.blob, len: file.len, mode: file.mode, moved })
             })

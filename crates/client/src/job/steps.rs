@@ -300,7 +300,9 @@ impl StepsPlan {
         checked(&spec)?;
         let values = Values::new(&spec, lists)?;
         let (nonce, umask) = (crate::nonce()?, crate::umask());
-        let request = SubmitRequest { nonce, spec, deliver_to, umask, read_ms, copies };
+        let real = |dir: &str| std::fs::canonicalize(dir).ok();
+        let elsewhere = deliver_to.as_deref().is_some_and(|dir| real(dir) != real("."));
+        let request = SubmitRequest { nonce, spec, deliver_to, umask, read_ms, elsewhere, copies };
         Ok(Prepared { submit: Submit { request, given, absences }, values })
     }
 }

@@ -136,8 +136,10 @@ fn a_task_leaves_what_its_job_declares() {
         }
         // What the job has said nothing of may be new, but does not replace anything.
         if outputs == ["+"] {
-            let new = ["a", "src/lib.rs", "d/.x"].map(|path| declared.is_addition(Path::new(path)));
-            let named = ["src/main.rs", "data/x"].map(|path| declared.is_addition(Path::new(path)));
+            let new = ["a", "src/lib.rs", "d/.x"]
+                .map(|path| declared.is_addition(Path::new(path), false));
+            let named =
+                ["src/main.rs", "data/x"].map(|path| declared.is_addition(Path::new(path), false));
             assert_eq!((new, named), ([true; 3], [false; 2]));
         }
         // Only what was sent can be removed, and only if all changes come back.

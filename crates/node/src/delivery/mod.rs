@@ -460,7 +460,7 @@ fn write(target: &mut Target, from: &TaskOutputs<'_>, out: &mut Outcome) {
         return trees::write(target, from, out);
     }
     let path = text::to_path(&file.path);
-    target.only_adds_files = from.declared.is_addition(&path);
+    target.expect(from.declared, &path);
     let written = match from.declared.has(&path) {
         true => target.write(file),
         false => Err(from.undeclared(&file.path)),

@@ -8,6 +8,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use filch_blobs::{BlobStore, ReadError};
+use filch_exec::Declared;
 use filch_types::result::OutFile;
 use filch_types::{BlobId, BlobRef, Content, Mode, paths, text};
 use rustix::fs::{
@@ -59,7 +60,7 @@ pub struct Destination {
     /// Time at which the job read its input files, in milliseconds since 1970. What changed here
     /// later stays, unless an earlier job has written it.
     pub read_ms: u64,
-    /// True if what tasks have removed stays here.
+    /// True if the inputs are from another directory: what has their names here is neither removed nor replaced for them.
     pub only_adds: bool,
 }
 
@@ -70,7 +71,7 @@ pub struct Target {
     read_ms: u64,
     only_adds: bool,
     /// True while files are written of which the job has said nothing: what is there stays, unless a job has written it.
-    pub(super) only_adds_files: bool,
+    only_adds_files: bool,
     stamps: Arc<Stamps>,
     /// Subdirectory that was used last. Most outputs of a job go to few directories.
     last: Option<(String, OwnedFd)>,
@@ -96,6 +97,12 @@ impl Target {
         let Destination { umask, read_ms, only_adds, .. } = *to;
         let only_adds_files = false;
         Ok(Self { dir, umask, read_ms, only_adds, only_adds_files, stamps, last: None, store })
+    }
+
+    /// Notes what the job has said of the path that is written next.
+    pub(super) fn expect(&mut self, declared: &Declared, path: &Path) {
+        self.only_adds_files =
+            self.read_ms != u64::MAX && declared.is_addition(path, self.only_adds);
     }
 
     /// Checks that files can be made in the directory, so that a mistake shows before a job has run
@@ -206,8 +213,8 @@ impl Target {
         self.only_adds_files && self.stamps.last(stat).is_none()
     }
 
-    /// Removes what a task has removed, unless it has changed here or a directory is not empty.
-    pub fn remove(&mut self, path: &str) -> Result<(), DeliverError> {
+    /// Removes what a task has removed, unless it has changed here or a directory is not empty. `sent` is what the task got, if that is known.
+    pub fn remove(&mut self, path: &str, sent: Option<BlobRef>) -> Result<(), DeliverError> {
         let path = paths::normalise(path)?;
         let parent = path.rsplit_once('/').map_or("", |(parent, _)| parent);
         if self.only_adds || !self.leads_here(parent) {
@@ -223,7 +230,11 @@ impl Target {
             // Another task has made it.
             return Ok(());
         }
-        if self.changed(&place) {
+        // Times do not tell if a directory on the way was replaced.
+        let is_file = FileType::from_raw_mode(stat.st_mode) == FileType::RegularFile;
+        let is_other =
+            |sent: BlobRef| is_file && self.read_ms != u64::MAX && !place.holds(&sent.into());
+        if self.changed(&place) || sent.is_some_and(is_other) {
             return Err(DeliverError::Changed(format!(
                 "`{path}` has changed here since the job was submitted, so it stays; a task removed it"
             )));

@@ -47,7 +47,7 @@ pub async fn fetch(
     let is_empty = std::fs::read_dir(&to.dir).is_ok_and(|mut dir| dir.next().is_none());
     let trusts = own.is_some() || request.force || is_empty;
     // Elsewhere are other files than those that the tasks got and removed.
-    let only_adds = own.is_none_or(|own| own.dir != to.dir);
+    let only_adds = own.is_none_or(|own| own.only_adds || own.dir != to.dir);
     let to = Destination { only_adds, ..to };
     let watched = app.clone();
     Ok(ndjson::stream(&app, move |mut lines| async move {

@@ -85,7 +85,10 @@ async fn start(
         input::job(app, &job.to_string()).await?;
     }
     let to = match request.deliver_to {
-        Some(dir) => Some(destination(app, dir, request.umask, request.read_ms).await?),
+        Some(dir) => {
+            let to = destination(app, dir, request.umask, request.read_ms).await?;
+            Some(Destination { only_adds: request.elsewhere, ..to })
+        }
         None => None,
     };
     let room = app.keeper.room_for_a_job(&app.config.data_dir).await;

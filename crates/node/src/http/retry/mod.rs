@@ -234,7 +234,7 @@ impl Old {
         }));
         // Only steps of a job file have names.
         notes.extend(self.manifest.spec.step(0).map(|_| {
-            "the job file is not read again: after a change there, submit it with `filch submit`".into()
+            "the job file is not read again, and tasks that have succeeded keep their results: `filch submit` runs all anew".into()
         }));
         Ok(changed)
     }
@@ -287,18 +287,23 @@ impl Old {
                 (deliver_to, umask) = (Some(to.dir.display().to_string()), to.umask);
             }
         }
+        let old = app.deliveries.destination(self.view.job);
+        let is_fresh = |to: &std::path::Path| {
+            request.fresh && request.directory.as_ref().is_some_and(|dir| to == &dir.path)
+        };
+        let read_ms = Some(match &old {
+            // As with `filch fetch`, nothing of this machine gives way to files whose names come from elsewhere.
+            _ if self.foreign => 0,
+            // The tasks do not get what is there now, so what was edited since is newer. What the old job has written is not.
+            Some(old) if !is_fresh(&old.dir) => old.read_ms.saturating_add(1),
+            _ => Clock.wall_ms(),
+        });
+        let elsewhere = old.is_some_and(|old| old.only_adds);
         if let Some(dir) = request.directory.filter(|_| deliver_to.is_none()) {
             deliver_to = Some(dir.path.clone());
             files::check_directories(vec![dir]).await?;
         }
-        // As with `filch fetch`, nothing of this machine gives way to files whose names come from elsewhere.
-        let read_ms = Some(match app.deliveries.destination(self.view.job) {
-            _ if self.foreign => 0,
-            // The tasks get the old inputs, so what was edited since is newer. What the old job has written is not.
-            Some(old) if !request.fresh => old.read_ms.saturating_add(1),
-            _ => Clock.wall_ms(),
-        });
-        Ok(SubmitRequest { nonce, spec, deliver_to, umask, read_ms, copies: None })
+        Ok(SubmitRequest { nonce, spec, deliver_to, umask, read_ms, elsewhere, copies: None })
     }
 }
 
