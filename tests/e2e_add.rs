@@ -93,7 +93,7 @@ impl World {
     }
 
     fn with_ssh(&self, args: &[&str]) -> Done {
-        let ssh = format!("ssh -F {}", self.at("ssh").display());
+        let ssh = format!("ssh -o ConnectTimeout=120 -F {}", self.at("ssh").display());
         self.filch(&[&args[..1], &["--ssh", &ssh], &args[1..]].concat())
     }
 }

@@ -245,10 +245,22 @@ impl Deliveries {
     }
 
     async fn work(self: Arc<Self>, id: JobId, job: Arc<JobDelivery>) {
-        let Ok(_permit) = self.at_work.acquire().await else { return };
+        while self.work_on(id, &job).await {
+            if tokio::time::timeout(PACE, self.tools.ending.cancelled()).await.is_ok() {
+                return;
+            }
+        }
+    }
+
+    /// Delivers what is final. Returns true if some files have to be tried again.
+    async fn work_on(self: &Arc<Self>, id: JobId, job: &Arc<JobDelivery>) -> bool {
+        let Ok(_permit) = self.at_work.acquire().await else { return false };
         loop {
-            let Some(span) = job.progress.lock().next(collect::SPAN) else { break };
-            let files = self.deliver(id, &job, span).await;
+            let Some(span) = job.progress.lock().next(collect::SPAN) else { return false };
+            let Some(files) = self.deliver(id, job, span).await else {
+                job.progress.lock().look_at(span);
+                return true;
+            };
             if files > 0 {
                 self.tools.stats.files_delivered.add(files);
                 let dir = job.progress.lock().kept.to.dir.display().to_string();
@@ -277,8 +289,8 @@ impl Deliveries {
         });
     }
 
-    /// Delivers what is final in the span. The rest is reported later by `finals`.
-    async fn deliver(&self, id: JobId, job: &Arc<JobDelivery>, span: Range) -> u64 {
+    /// Delivers what is final in the span. The rest is reported later by `finals`. Returns the number of files; `None` if some cannot be had now.
+    async fn deliver(&self, id: JobId, job: &Arc<JobDelivery>, span: Range) -> Option<u64> {
         let (winners, from) = self
             .tools
             .driver
@@ -296,11 +308,11 @@ impl Deliveries {
         for part in winners.chunks(RESULT_BATCHES) {
             let tasks: Vec<Range> = part.iter().map(|w| w.tasks).collect();
             if declared(&job.manifest, tasks.iter().copied()) > 0 {
-                files += self.deliver_part(id, job, part.to_vec(), &from).await;
+                files += self.deliver_part(id, job, part.to_vec(), &from).await?;
             }
             job.progress.lock().delivered(&tasks);
         }
-        files
+        Some(files)
     }
 
     async fn deliver_part(
@@ -309,7 +321,7 @@ impl Deliveries {
         job: &Arc<JobDelivery>,
         winners: Vec<Winner>,
         from: &[NodeId],
-    ) -> u64 {
+    ) -> Option<u64> {
         let result_batches = self.tools.result_batches.clone();
         let files =
             tokio::task::spawn_blocking(move || collect::files(&result_batches, id, &winners))
@@ -322,13 +334,16 @@ impl Deliveries {
             }
             Err(why) => Outcome { problems: vec![("results".into(), why)], ..Outcome::default() },
         };
+        if job.progress.lock().waits(written.may_pass) {
+            return None;
+        }
         job.progress.lock().kept.add(&written);
         for (path, why) in written.problems {
             tracing::warn!(job = ?id, path, why, "an output file could not be delivered");
             let event = EventKind::DeliveryFailed { path, why };
             self.tools.events.tell(Happening::Node(Some(id), event));
         }
-        written.files
+        Some(written.files)
     }
 
     /// Syncs the directory and then notes what is delivered, unless a note says it already.
@@ -364,6 +379,8 @@ pub struct Outcome {
     pub clashes: u64,
     /// Number of those that somebody has changed since the job took them.
     pub changed: u64,
+    /// True if some lack their blob for now: those that have it are away, or there is no room for it.
+    pub may_pass: bool,
 }
 
 /// Fetches missing blobs and writes the files. The store drops a blob when it finds it damaged, so
@@ -378,7 +395,7 @@ pub async fn write_somehow(
 ) -> Outcome {
     let mut all = Outcome::default();
     for last in [false, true] {
-        collect::bring(&tools.fetcher, manifest, &files, from).await;
+        let may_pass = collect::bring(&tools.fetcher, manifest, &files, from).await;
         let (to, makers) = (to.clone(), makers.clone());
         let (tools, manifest) = (tools.clone(), manifest.clone());
         let work = move || {
@@ -390,6 +407,7 @@ pub async fn write_somehow(
         all.bytes += written.bytes;
         // A second try changes nothing about files that somebody else has made.
         if last || written.problems.len() as u64 == written.clashes + written.changed {
+            all.may_pass = may_pass && !written.problems.is_empty();
             all.problems = written.problems;
             (all.clashes, all.changed) = (written.clashes, written.changed);
             break;

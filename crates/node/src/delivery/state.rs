@@ -1,5 +1,7 @@
 //! Progress of the delivery of one job: in memory, and as a note in the ledger.
 
+use std::time::{Duration, Instant};
+
 use filch_api::Delivery as View;
 use filch_core::view::Winner;
 use filch_types::codec;
@@ -67,6 +69,9 @@ impl Note {
     }
 }
 
+/// Time after which files whose blobs cannot be had count as not written.
+const PATIENCE: Duration = Duration::from_secs(300);
+
 /// Progress of a delivery in memory.
 #[derive(Debug, Default)]
 pub struct Progress {
@@ -78,6 +83,8 @@ pub struct Progress {
     working: bool,
     /// True if something was delivered of which no note says anything yet.
     unnoted: bool,
+    /// Time since which files wait for their blobs.
+    lacking: Option<Instant>,
 }
 
 impl From<Note> for Progress {
@@ -120,6 +127,11 @@ impl Progress {
             self.delivered.gaps(w.tasks).into_iter().map(move |tasks| Winner { tasks, ..w })
         };
         winners.into_iter().flat_map(cut).collect()
+    }
+    /// Notes whether files lack their blobs for now. Returns true if they are to be tried again, and false after `PATIENCE`.
+    pub fn waits(&mut self, lacks: bool) -> bool {
+        self.lacking = lacks.then(|| self.lacking.unwrap_or_else(Instant::now));
+        self.lacking.is_some_and(|since| since.elapsed() < PATIENCE)
     }
     /// Notes that the files of these tasks are written.
     pub fn delivered(&mut self, tasks: &[Range]) {
