@@ -39,6 +39,8 @@ const PACE: Duration = Duration::from_secs(3600);
 const SETTLE: Duration = Duration::from_secs(1);
 /// Factor by which jobs stay longer if nobody has fetched their results.
 const UNFETCHED: u32 = 3;
+/// Time for which a node remembers a job that it has given up, if jobs are kept for ever.
+const LEFT: Duration = Duration::from_secs(30 * 24 * 3600);
 /// Number of reports about unread results that are compared with requests which are still being answered.
 const UNREAD: usize = 64;
 /// Number of free bytes below which no job is taken.
@@ -65,6 +67,8 @@ struct EndedJob {
     at: u64,
     /// Whether all results of the job have reached somebody; unknown until a client has tried.
     seen: Option<bool>,
+    /// True if this node has given up its copy. It may get one again after a restart, and must know then that the results were fetched.
+    left: bool,
     /// Time until which a client may still read what the results name, such as long outputs.
     in_use: Instant,
     /// True if the ledger has a note of this state.
@@ -74,15 +78,24 @@ struct EndedJob {
 impl EndedJob {
     /// Returns the state of a job that has just ended. Somebody may be about to wait for it.
     fn at(at: u64) -> Self {
-        Self { at, seen: None, in_use: Instant::now() + READING, noted: false }
+        Self { at, seen: None, left: false, in_use: Instant::now() + READING, noted: false }
     }
     fn to_note(self) -> Vec<u8> {
-        [&self.at.to_le_bytes()[..], &[self.seen.map_or(0, |seen| 2 - u8::from(seen))]].concat()
+        [
+            &self.at.to_le_bytes()[..],
+            &[self.seen.map_or(0, |seen| 2 - u8::from(seen)), self.left.into()],
+        ]
+        .concat()
     }
     fn from_note(note: &[u8]) -> Option<Self> {
         let (at, rest) = note.split_first_chunk::<8>()?;
         let seen = rest.first().filter(|byte| **byte > 0).map(|byte| *byte == 1);
-        Some(Self { seen, noted: true, ..Self::at(u64::from_le_bytes(*at)) })
+        Some(Self {
+            seen,
+            left: rest.get(1) == Some(&1),
+            noted: true,
+            ..Self::at(u64::from_le_bytes(*at))
+        })
     }
 }
 
@@ -249,7 +262,8 @@ impl Keeper {
         let Ok((jobs, known)) = self.tools.driver.read(over).await else { return Vec::new() };
         let (passed, mut all) = (&self.tools.passed, self.ended.lock());
         all.retain(|job, ended| {
-            let stays = known.contains(job);
+            let age = Duration::from_millis(passed.now_ms().saturating_sub(ended.at));
+            let stays = known.contains(job) || ended.left && age < self.keep.unwrap_or(LEFT);
             if !stays && ended.noted {
                 self.note(*job, None);
             }
@@ -334,7 +348,7 @@ impl Keeper {
         (all && files) || job.state == JobState::Cancelled
     }
 
-    /// Has the core give up a job, and removes its blobs and its note. Returns whether it did.
+    /// Has the core give up a job, and removes its blobs. Returns whether it did.
     async fn give_up(
         &self,
         id: JobId,
@@ -352,15 +366,21 @@ impl Keeper {
         if let Ok(Err(error)) = released {
             tracing::warn!(%error, job = ?id, "the blobs of a removed job are still there");
         }
-        self.ended.lock().remove(&id);
-        self.note(id, None);
         true
     }
 
     /// Gives up the copy of a job here, if others have everything.
     async fn leave(&self, job: &Prunable) -> bool {
         let id = job.job;
-        self.give_up(id, move |client| Input::Leave { client, job: id }).await
+        let is_gone = self.give_up(id, move |client| Input::Leave { client, job: id }).await;
+        // Only the jobs of others have no time of their end here.
+        if is_gone && job.ended_ms > 0 {
+            let mut all = self.ended.lock();
+            let ended = all.entry(id).or_insert_with(|| self.ended_now());
+            (ended.seen, ended.left, ended.noted) = (Some(true), true, true);
+            self.note(id, Some(*ended));
+        }
+        is_gone
     }
 
     /// Deletes a job everywhere.
@@ -370,6 +390,8 @@ impl Keeper {
             tracing::warn!(job = ?id, "a finished job could not be removed");
             return false;
         }
+        self.ended.lock().remove(&id);
+        self.note(id, None);
         let mut removed = self.removed.lock();
         (removed.jobs, removed.last_ms) = (removed.jobs + 1, Clock.wall_ms());
         let value = serde_json::to_vec(&*removed).ok();
@@ -536,9 +558,11 @@ mod tests {
     #[test]
     fn a_note_says_when_and_whether_seen() {
         for (at, seen) in [(7, None), (8, Some(false)), (u64::MAX, Some(true))] {
-            let ended =
-                EndedJob::from_note(&EndedJob { seen, ..EndedJob::at(at) }.to_note()).unwrap();
-            assert_eq!((ended.at, ended.seen, ended.noted), (at, seen, true));
+            let ended = EndedJob::from_note(
+                &EndedJob { seen, left: at == 8, ..EndedJob::at(at) }.to_note(),
+            )
+            .unwrap();
+            assert_eq!((ended.at, ended.seen, ended.left), (at, seen, at == 8));
         }
         assert!(EndedJob::from_note(b"short").is_none());
     }
