@@ -15,7 +15,7 @@ Before a result there can be a note for the person who called: NOTED, the length
 """
 
 import faulthandler
-import itertools
+import functools
 import json
 import linecache
 import mmap
@@ -569,7 +569,7 @@ def call_each(function, given: list, directory: str, dumps, draw) -> tuple:
     `described` says of that, and the seconds that this took, or `None` if modules were imported meanwhile."""
     calls, how, number = given
     results, failure, modules, clock = [], None, len(sys.modules), time.perf_counter
-    copies = how & COPIES and not PLAIN.issuperset(map(type, itertools.chain.from_iterable(calls)))
+    copies = how & COPIES and not all(map(is_fixed, {id(one): one for args in calls for one in args if type(one) not in PLAIN}.values()))
     last, spent, frozen = len(calls) - 1, 0.0, sys.modules["filch_main"].Frozen
     for index, args in enumerate(calls):
         if number is not None:
@@ -580,7 +580,7 @@ def call_each(function, given: list, directory: str, dumps, draw) -> tuple:
         try:
             value = finished(function(*args))
             took = clock() - began
-            if last and type(value) not in PLAIN:  # The next call may change it, or its files.
+            if last and type(value) not in PLAIN and not is_fixed(value):  # The next call may change it, or its files.
                 value = sendable(frozen, value)
         except (Exception, SystemExit) as error:
             if how & RAISES:
@@ -594,6 +594,13 @@ def call_each(function, given: list, directory: str, dumps, draw) -> tuple:
         if not failure:
             results.append(value)
     return results, *(failure or (None, None)), spent if len(sys.modules) == modules and not failure else None
+
+
+def is_fixed(value) -> bool:
+    """Whether a value is one of the usual ones that nothing changes inside."""
+    if type(value) is functools.partial:
+        return type(value.func) is types.FunctionType and is_fixed((*value.args, *value.keywords.values()))
+    return type(value) is tuple and PLAIN.issuperset(map(type, value))
 
 
 def clear(directory: str) -> None:
