@@ -197,10 +197,9 @@ fn who_was_put_out_stays_out_until_somebody_lets_it_in_again() {
     });
     let out = w.filch(&["remove", "desktop"]).ok();
     assert!(out.text() == "desktop  out\n" && out.err.contains("1 job of it cancelled"), "{out:?}");
-    let nodes = w.filch(&["nodes"]).text();
-    let is_missed = |line: &str| line.contains("desktop") && line.contains("missing");
-    assert!(!nodes.lines().any(is_missed), "nobody misses it: {nodes}");
     alive(0, &[]);
+    let nodes = w.filch(&["nodes"]).text();
+    assert!(!nodes.contains("desktop"), "nobody misses it: {nodes}");
     w.at_machine(2, &["up", "--detach"]).run().ok();
     alive(0, &["attic"]);
     alive(2, &["laptop"]);

@@ -84,7 +84,7 @@ pub async fn members(app: &App) -> Result<MemberList, Fail> {
         let jobs = excluded.iter().filter(|(_, u)| u.node == node);
         jobs.map(|(job, u)| ExcludedFrom { job: *job, why: u.why.clone() }).collect()
     };
-    let peers = app.missing.complete(peers);
+    let peers = app.missing.complete(peers, app.net.members());
     let mut others: Vec<Member> = peers
         .into_iter()
         .map(|p| Member {

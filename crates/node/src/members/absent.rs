@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use filch_core::view::PeerView;
-use filch_net::Rights;
+use filch_net::{Members, Rights};
 use filch_types::{Load, MachineId, NodeId, StoreId, codec};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
@@ -108,13 +108,14 @@ impl Missing {
     }
 
     /// Returns the members that `peers` lists, without those that are not missed any more, and with
-    /// those that went away before this node started.
-    pub fn complete(&self, peers: Vec<PeerView>) -> Vec<PeerView> {
+    /// those that went away before this node started. Nobody misses a node that was removed.
+    pub fn complete(&self, peers: Vec<PeerView>, members: &Members) -> Vec<PeerView> {
         let mut gone = self.gone.lock();
-        let (list, changed) = complete(&mut gone, peers, self.passed.now_ms());
+        let (mut list, changed) = complete(&mut gone, peers, self.passed.now_ms());
         if changed {
             self.write(&gone);
         }
+        list.retain(|p| p.alive || members.rights(p.id) != Some(Rights::NONE));
         list
     }
 
@@ -150,10 +151,8 @@ impl Missing {
 
     /// Returns all members except this node, with the missing ones.
     pub async fn members(&self, tools: &Tools) -> Result<Vec<PeerView>, DriverError> {
-        let mut all = self.complete(tools.driver.read(filch_core::Node::peers).await?);
-        // Nobody misses who was put out.
-        all.retain(|p| p.alive || tools.net.members().rights(p.id) != Some(Rights::NONE));
-        Ok(all)
+        let peers = tools.driver.read(filch_core::Node::peers).await?;
+        Ok(self.complete(peers, tools.net.members()))
     }
 }
 

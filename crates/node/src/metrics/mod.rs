@@ -78,7 +78,7 @@ pub(crate) async fn metrics(app: &App) -> Result<(&'static str, String), DriverE
             tables: n.table_sizes(),
         })
         .await?;
-    known.peers = app.missing.complete(known.peers);
+    known.peers = app.missing.complete(known.peers, app.net.members());
     let mut text = Text::default();
     let version = [(env!("CARGO_PKG_VERSION"), 1)];
     text.labelled(("filch_build_info", "gauge", "Version of this node"), "version", version);

@@ -70,7 +70,8 @@ async fn targets(State(app): State<SharedApp>) -> Response {
     let known = app.driver.read(|n| (n.load().and_then(|load| load.metrics), n.peers())).await;
     match known {
         Ok((own, peers)) => {
-            let peers = app.missing.complete(peers).into_iter().filter(|p| p.alive || !p.draining);
+            let peers = app.missing.complete(peers, app.net.members());
+            let peers = peers.into_iter().filter(|p| p.alive || !p.draining);
             let others = peers.filter_map(|p| {
                 let address = p.load.and_then(|load| load.metrics)?;
                 let reachable = !address.ip().is_loopback() || here.contains(&p.id);
