@@ -54,8 +54,11 @@ enum News {
         at: u64,
         bytes: Bytes,
     },
-    /// A reader of this task has ended.
-    Over(u32),
+    /// The reader of a stream has ended.
+    Over {
+        task: u32,
+        stderr: bool,
+    },
 }
 
 #[derive(Default)]
@@ -93,14 +96,13 @@ struct Followed {
     attempt: u64,
     /// Stdout and stderr.
     streams: [ShownStream; 2],
-    /// Number of readers at work.
-    readers: usize,
-    reading: Vec<JoinHandle<()>>,
+    /// Their readers, as long as these are at work. One may have asked just before the task began, and the other one after.
+    readers: [Option<JoinHandle<()>>; 2],
 }
 
 impl Drop for Followed {
     fn drop(&mut self) {
-        self.reading.iter().for_each(JoinHandle::abort);
+        self.readers.iter().flatten().for_each(JoinHandle::abort);
     }
 }
 
@@ -181,9 +183,8 @@ impl Running {
                 tasks.into_iter().for_each(|task| self.begin(task));
                 None
             }
-            News::Over(task) => {
-                let followed = self.tasks.get_mut(&task)?;
-                followed.readers = followed.readers.saturating_sub(1);
+            News::Over { task, stderr } => {
+                self.tasks.get_mut(&task)?.readers[usize::from(stderr)] = None;
                 None
             }
             News::Piece { task, attempt, stderr, at, bytes } => {
@@ -202,18 +203,16 @@ impl Running {
     /// Reads the output of a task from now on, unless that is under way.
     fn begin(&mut self, task: u32) {
         let waits = self.ordered && task != self.first.load(Ordering::Relaxed);
-        let busy = self.tasks.values().filter(|f| f.readers > 0).count() >= MOST;
+        let read_now = self.tasks.iter().filter(|(_, f)| f.readers.iter().any(Option::is_some));
+        let busy = read_now.filter(|(other, _)| **other != task).count() >= MOST;
         if waits || busy || self.ended.contains(task) {
             return;
         }
         let followed = self.tasks.entry(task).or_default();
-        if followed.readers > 0 {
-            return;
-        }
-        let streams = [false, true].into_iter().filter(|stderr| self.wanted[usize::from(*stderr)]);
         let read = |stderr| read(self.client.clone(), (self.job, task, stderr), self.to.clone());
-        followed.reading = streams.map(|stderr| tokio::spawn(read(stderr))).collect();
-        followed.readers = followed.reading.len();
+        for stderr in [false, true].into_iter().filter(|stderr| self.wanted[usize::from(*stderr)]) {
+            followed.readers[usize::from(stderr)].get_or_insert_with(|| tokio::spawn(read(stderr)));
+        }
     }
 
     /// Notes the result of a task. Returns how many bytes of its stdout and of its stderr were
@@ -264,12 +263,23 @@ async fn read(client: Client, (job, task, stderr): (JobId, u32, bool), to: Sende
             at += len;
         }
     }
-    let _ = to.send(News::Over(task)).await;
+    let _ = to.send(News::Over { task, stderr }).await;
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[tokio::test]
+    async fn a_stream_is_asked_for_again_while_the_other_one_is_read() {
+        let mut running = Running::alone(&Client::new("nowhere"), JobId([1; 32]), [true; 2]);
+        let at_work = |running: &Running| running.tasks[&0].readers.each_ref().map(Option::is_some);
+        running.take(News::Run(vec![0]));
+        running.take(News::Over { task: 0, stderr: false });
+        assert_eq!(at_work(&running), [false, true]);
+        running.take(News::Run(vec![0]));
+        assert_eq!(at_work(&running), [true, true]);
+    }
 
     #[test]
     fn lines_are_shown_once_and_whole() {
