@@ -25,11 +25,15 @@ fn busy_nodes_end_in_an_orderly_way() {
         let who = [1, 2, 0][round % 3];
         let marks = c.path(&format!("ran-{round}"));
         let out = format!("out-{round}");
+        // Else the job may be over before a slow test has seen the node at work.
+        let hold = marks.with_extension("hold");
+        std::fs::write(&hold, "").unwrap();
         let id = job_id(&c.nodes[0].submit(TASKS, "0.05", &marks, &out).run().ok());
         until("it is busy", LONG, || {
             let running = c.nodes[who].info()?.running;
             check(running > 0, running)
         });
+        std::fs::remove_file(hold).unwrap();
         c.nodes[who].signal([Signal::TERM, Signal::HUP, Signal::INT][round % 3]);
         let status = c.nodes[who].ended();
         assert!(status.success(), "round {round}: {} ended with {status}", c.nodes[who].name);

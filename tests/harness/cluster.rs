@@ -210,10 +210,10 @@ impl User {
     }
     /// Returns the command that submits tasks which write their number to the file `ran`, take some
     /// seconds, and make a file in `out`; see `numbered`. A task that takes long on a busy machine gets
-    /// no second attempt.
+    /// no second attempt. Tasks wait as long as there is a file like `ran` with the extension `hold`.
     pub fn submit(&self, tasks: usize, seconds: &str, ran: &Path, out: &str) -> Cmd {
-        let script =
-            r#"echo $FILCH_INDEX >> "$1"; sleep "$2"; echo "result of $FILCH_INDEX" > "$3""#;
+        let script = r#"echo $FILCH_INDEX >> "$1"; while [ -e "$1.hold" ]; do sleep 0.05; done
+            sleep "$2"; echo "result of $FILCH_INDEX" > "$3""#;
         let (array, to) = (format!("1-{tasks}"), format!("{out}/{{#}}"));
         let options = ["submit", "--no-speculation", "--array", &array, "-o", &to];
         let cmd = self.filch(options).args(["--", "sh", "-c", script, "_"]);
