@@ -2,6 +2,7 @@
 
 pub mod damage;
 pub mod data_dir;
+mod ended;
 pub mod ledger_thread;
 pub mod lent_inputs;
 pub mod restore;

@@ -7,7 +7,7 @@
 //! on keeping theirs; only a job that no other node keeps is removed.
 
 use std::cmp::Reverse;
-use std::collections::{HashMap, HashSet, VecDeque};
+use std::collections::{HashMap, HashSet};
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
@@ -23,13 +23,12 @@ use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
+use super::ended::{self, Ended, READING};
 use super::sweep::{MINUTES_IN_NEED, sweep};
 use crate::clock::Clock;
 use crate::delivery::Deliveries;
 use crate::tools::Tools;
 
-/// Prefix of the keys of notes about ended jobs; the job follows.
-const PREFIX: &str = "ended/";
 /// Key of the note about jobs that were removed automatically.
 const REMOVED: &str = "removed";
 
@@ -41,8 +40,6 @@ const SETTLE: Duration = Duration::from_secs(1);
 const UNFETCHED: u32 = 3;
 /// Time for which a node remembers a job that it has given up, if jobs are kept for ever.
 const LEFT: Duration = Duration::from_secs(30 * 24 * 3600);
-/// Number of reports about unread results that are compared with requests which are still being answered.
-const UNREAD: usize = 64;
 /// Number of free bytes below which no job is taken.
 const LEAST: u64 = Load::LEAST;
 /// Number of jobs that are given up at once for want of room, if they are large enough.
@@ -51,53 +48,10 @@ const MANY: u64 = 50;
 const LOOK: Duration = Duration::from_millis(50);
 /// Time in which nodes that are there answer.
 const ANSWER: Duration = Duration::from_millis(500);
-/// Time between two things that a client reads of a job.
-const READING: Duration = Duration::from_secs(10);
-/// The same after the start of this node, for jobs that had just ended. Commands wait for a minute until it is back.
-const RETURN: Duration = Duration::from_secs(90);
 /// Least time between two sweeps for want of room.
 const SWEEP: Duration = Duration::from_secs(30);
 /// Time limit for the removal of a job.
 const PATIENCE: Duration = Duration::from_secs(30);
-
-/// State of a job that has ended.
-#[derive(Clone, Copy, Debug)]
-struct EndedJob {
-    /// Time of the end ([`Passed`]).
-    at: u64,
-    /// Whether all results of the job have reached somebody; unknown until a client has tried.
-    seen: Option<bool>,
-    /// True if this node has given up its copy. It may get one again after a restart, and must know then that the results were fetched.
-    left: bool,
-    /// Time until which a client may still read what the results name, such as long outputs.
-    in_use: Instant,
-    /// True if the ledger has a note of this state.
-    noted: bool,
-}
-
-impl EndedJob {
-    /// Returns the state of a job that has just ended. Somebody may be about to wait for it.
-    fn at(at: u64) -> Self {
-        Self { at, seen: None, left: false, in_use: Instant::now() + READING, noted: false }
-    }
-    fn to_note(self) -> Vec<u8> {
-        [
-            &self.at.to_le_bytes()[..],
-            &[self.seen.map_or(0, |seen| 2 - u8::from(seen)), self.left.into()],
-        ]
-        .concat()
-    }
-    fn from_note(note: &[u8]) -> Option<Self> {
-        let (at, rest) = note.split_first_chunk::<8>()?;
-        let seen = rest.first().filter(|byte| **byte > 0).map(|byte| *byte == 1);
-        Some(Self {
-            seen,
-            left: rest.get(1) == Some(&1),
-            noted: true,
-            ..Self::at(u64::from_le_bytes(*at))
-        })
-    }
-}
 
 /// A finished job that may be removed.
 struct Finished {
@@ -121,9 +75,7 @@ pub struct Keeper {
     deliveries: Arc<Deliveries>,
     /// Time that a finished job stays; for ever if absent.
     keep: Option<Duration>,
-    ended: Mutex<HashMap<JobId, EndedJob>>,
-    /// The last jobs whose results a client could not pass on, and when it said so.
-    unread: Mutex<VecDeque<(JobId, std::time::Instant)>>,
+    ended: Mutex<Ended>,
     removed: Mutex<Removed>,
     /// Notified when a job has ended that is not noted yet.
     news: Notify,
@@ -142,53 +94,28 @@ impl Keeper {
         deliveries: Arc<Deliveries>,
         keep: Option<Duration>,
     ) -> Result<Arc<Self>, LedgerError> {
-        let (noted, now) = (tools.reader.metas(PREFIX)?, tools.passed.now_ms());
-        let ended = noted.iter().filter_map(|(key, note)| {
-            let mut ended = EndedJob::from_note(note)?;
-            // The count may have begun anew since.
-            ended.noted = ended.at <= now;
-            ended.at = ended.at.min(now);
-            if Duration::from_millis(now - ended.at) < RETURN * 2 {
-                // Whoever read it when this node ended waits for its return.
-                ended.in_use = Instant::now() + RETURN;
+        let disk = tools.disk.clone();
+        let note = move |key, value| {
+            // Notes are for the next start of the node, which a private one does not have.
+            if !filch_disk::is_brief() {
+                disk.note(key, value);
             }
-            Some((key.strip_prefix(PREFIX)?.parse().ok()?, ended))
-        });
+        };
+        let notes = tools.reader.metas(ended::PREFIX)?;
+        let ended = Ended::new(&notes, tools.passed.now_ms(), Box::new(note));
         let removed = tools.reader.meta(REMOVED)?;
         let removed = removed.and_then(|note| serde_json::from_slice(&note).ok());
         Ok(Arc::new(Self {
             tools,
             deliveries,
             keep,
-            ended: Mutex::new(ended.collect()),
-            unread: Mutex::default(),
+            ended: Mutex::new(ended),
             removed: Mutex::new(removed.unwrap_or_default()),
             news: Notify::new(),
             short: Notify::new(),
             making: tokio::sync::Mutex::default(),
             swept: Mutex::default(),
         }))
-    }
-
-    fn note(&self, job: JobId, ended: Option<EndedJob>) {
-        // Notes are for the next start of the node, which a private one does not have.
-        if filch_disk::is_brief() {
-            return;
-        }
-        let (key, value) = (format!("{PREFIX}{job}"), ended.map(EndedJob::to_note));
-        self.tools.disk.note(key, value);
-    }
-
-    /// Notes the jobs that have ended since the last time.
-    fn note_news(&self) {
-        for (job, ended) in self.ended.lock().iter_mut().filter(|(_, ended)| !ended.noted) {
-            ended.noted = true;
-            self.note(*job, Some(*ended));
-        }
-    }
-
-    fn ended_now(&self) -> EndedJob {
-        EndedJob::at(self.tools.passed.now_ms())
     }
 
     /// Returns the counts of jobs that the node removed by itself.
@@ -199,41 +126,24 @@ impl Keeper {
     /// Takes note that the job reached another state. Does not block.
     pub fn state(&self, job: JobId, state: JobState) {
         if state.is_over() {
-            self.ended.lock().entry(job).or_insert_with(|| self.ended_now());
+            self.ended.lock().add(job, self.tools.passed.now_ms());
             self.news.notify_one();
         }
     }
 
     /// Takes note that a client has read all results of a job that is over, with a request from `begun`.
     pub fn seen(&self, job: JobId, begun: std::time::Instant) {
-        let mut all = self.ended.lock();
-        let in_vain = self.unread.lock().iter().any(|(id, at)| *id == job && *at >= begun);
-        self.set_seen(job, all.entry(job).or_insert_with(|| self.ended_now()), !in_vain);
+        self.ended.lock().seen(job, begun, self.tools.passed.now_ms());
     }
 
-    /// Takes note that a client could not pass on results. Requests that are still being answered do not change that.
+    /// Takes note that a client could not pass on results.
     pub fn unread(&self, job: JobId) {
-        let (mut all, mut unread) = (self.ended.lock(), self.unread.lock());
-        unread.truncate(UNREAD - 1);
-        unread.push_front((job, std::time::Instant::now()));
-        if let Some(ended) = all.get_mut(&job) {
-            self.set_seen(job, ended, false);
-        }
-    }
-
-    fn set_seen(&self, job: JobId, ended: &mut EndedJob, seen: bool) {
-        ended.in_use = ended.in_use.max(Instant::now() + READING);
-        if ended.seen.replace(seen) != Some(seen) {
-            ended.noted = true;
-            self.note(job, Some(*ended));
-        }
+        self.ended.lock().unread(job);
     }
 
     /// Takes note that a client reads something that the results of a job name.
     pub fn is_read(&self, job: JobId) {
-        if let Some(ended) = self.ended.lock().get_mut(&job) {
-            ended.in_use = ended.in_use.max(Instant::now() + READING);
-        }
+        self.ended.lock().is_read(job);
     }
 
     /// Returns the finished jobs that were submitted here, the oldest first, without their sizes.
@@ -261,21 +171,12 @@ impl Keeper {
         // Without an answer the state is unknown, so nothing is removed.
         let Ok((jobs, known)) = self.tools.driver.read(over).await else { return Vec::new() };
         let (passed, mut all) = (&self.tools.passed, self.ended.lock());
-        all.retain(|job, ended| {
-            let age = Duration::from_millis(passed.now_ms().saturating_sub(ended.at));
-            let stays = known.contains(job) || ended.left && age < self.keep.unwrap_or(LEFT);
-            if !stays && ended.noted {
-                self.note(*job, None);
-            }
-            stays
-        });
+        let now_ms = passed.now_ms();
+        all.retain(&known, self.keep.unwrap_or(LEFT), now_ms);
         let mut found: Vec<Finished> = jobs
             .into_iter()
             .map(|j| {
-                let ended = all.entry(j.job).or_insert_with(|| self.ended_now());
-                if !std::mem::replace(&mut ended.noted, true) {
-                    self.note(j.job, Some(*ended));
-                }
+                let ended = *all.add(j.job, now_ms);
                 let (own, passed_on) = (j.owner == me, j.passed_on);
                 let elsewhere = j.holders.iter().any(|(n, _)| *n != me);
                 let job = Prunable {
@@ -286,11 +187,11 @@ impl Keeper {
                     fetched: passed_on || ended.seen.unwrap_or_else(|| self.has_delivered(&j)),
                     name: j.name,
                 };
-                let age = Duration::from_millis(passed.now_ms().saturating_sub(ended.at));
-                let in_use = ended.in_use;
+                let (age, in_use) = (ended.age(now_ms), ended.in_use);
                 Finished { own, passed_on, elsewhere, in_use, age, job }
             })
             .collect();
+        all.note_news();
         found.sort_by_key(|f| (Reverse(f.age), f.job.job));
         found
     }
@@ -370,17 +271,8 @@ impl Keeper {
     }
 
     /// Gives up the copy of a job here, if others have everything.
-    async fn leave(&self, job: &Prunable) -> bool {
-        let id = job.job;
-        let is_gone = self.give_up(id, move |client| Input::Leave { client, job: id }).await;
-        // Only the jobs of others have no time of their end here.
-        if is_gone && job.ended_ms > 0 {
-            let mut all = self.ended.lock();
-            let ended = all.entry(id).or_insert_with(|| self.ended_now());
-            (ended.seen, ended.left, ended.noted) = (Some(true), true, true);
-            self.note(id, Some(*ended));
-        }
-        is_gone
+    async fn leave(&self, job: JobId) -> bool {
+        self.give_up(job, move |client| Input::Leave { client, job }).await
     }
 
     /// Deletes a job everywhere.
@@ -390,8 +282,7 @@ impl Keeper {
             tracing::warn!(job = ?id, "a finished job could not be removed");
             return false;
         }
-        self.ended.lock().remove(&id);
-        self.note(id, None);
+        self.ended.lock().remove(id);
         let mut removed = self.removed.lock();
         (removed.jobs, removed.last_ms) = (removed.jobs + 1, Clock.wall_ms());
         let value = serde_json::to_vec(&*removed).ok();
@@ -420,7 +311,7 @@ impl Keeper {
                 () = self.news.notified() => {
                     // Other jobs may end at the same moment.
                     let _ = tokio::time::timeout(SETTLE, ending.cancelled()).await;
-                    self.note_news();
+                    self.ended.lock().note_news();
                     self.short.notify_one();
                 }
             }
@@ -526,7 +417,7 @@ impl Keeper {
                 let (name, freed) = (&job.name, Size(job.bytes));
                 if let Some(until) = in_use.get(&job.job) {
                     tokio::time::sleep_until(*until).await;
-                    if self.ended.lock().get(&job.job).is_some_and(|e| e.in_use > Instant::now()) {
+                    if self.ended.lock().is_in_use(job.job) {
                         continue;
                     }
                 }
@@ -534,7 +425,11 @@ impl Keeper {
                     if self.remove(job).await {
                         tracing::info!(job = ?job.job, name, %freed, "removed: the disk is full, and no other node keeps it");
                     }
-                } else if self.leave(job).await {
+                } else if self.leave(job.job).await {
+                    // Whether the jobs of others were fetched is known there.
+                    if in_use.contains_key(&job.job) {
+                        self.ended.lock().left(job.job, self.tools.passed.now_ms());
+                    }
                     tracing::info!(job = ?job.job, name, %freed, "no longer kept here: the disk is full, and other nodes keep it");
                 } else {
                     left.push(job);
@@ -548,22 +443,5 @@ impl Keeper {
             }
         }
         false
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_note_says_when_and_whether_seen() {
-        for (at, seen) in [(7, None), (8, Some(false)), (u64::MAX, Some(true))] {
-            let ended = EndedJob::from_note(
-                &EndedJob { seen, left: at == 8, ..EndedJob::at(at) }.to_note(),
-            )
-            .unwrap();
-            assert_eq!((ended.at, ended.seen, ended.left), (at, seen, at == 8));
-        }
-        assert!(EndedJob::from_note(b"short").is_none());
     }
 }

@@ -1,0 +1,239 @@
+//! Marks of the jobs that have ended: when that was, and whether somebody has fetched their results. A job that loses its mark counts as
+//! not fetched and cannot make room, so marks are noted in the ledger and outlast this node's copy of the job.
+
+use std::collections::{HashMap, HashSet, VecDeque};
+use std::time::Duration;
+
+use filch_types::JobId;
+use tokio::time::Instant;
+
+/// Prefix of the keys of notes about ended jobs; the job follows.
+pub const PREFIX: &str = "ended/";
+/// Time between two things that a client reads of a job.
+pub const READING: Duration = Duration::from_secs(10);
+/// The same after the start of this node, for jobs that had just ended. Commands wait for a minute until it is back.
+const RETURN: Duration = Duration::from_secs(90);
+/// Number of reports about unread results that are compared with requests which are still being answered.
+const UNREAD: usize = 64;
+
+/// State of a job that has ended.
+#[derive(Clone, Copy, Debug)]
+pub struct Mark {
+    /// Time of the end ([`Passed`](crate::process::elapsed::Passed)).
+    pub at: u64,
+    /// Whether all results of the job have reached somebody; unknown until a client has tried.
+    pub seen: Option<bool>,
+    /// Time until which a client may still read what the results name, such as long outputs.
+    pub in_use: Instant,
+    /// True if this node has given up its copy. It may get one again after a restart, and must know then that the results were fetched.
+    left: bool,
+    /// True if the ledger has a note of this state.
+    noted: bool,
+}
+
+impl Mark {
+    /// Returns the mark of a job that has just ended. Somebody may be about to wait for it.
+    fn at(at: u64) -> Self {
+        Self { at, seen: None, left: false, in_use: Instant::now() + READING, noted: false }
+    }
+
+    /// Returns the time since the end.
+    pub fn age(&self, now_ms: u64) -> Duration {
+        Duration::from_millis(now_ms.saturating_sub(self.at))
+    }
+
+    fn to_note(self) -> Vec<u8> {
+        let seen = self.seen.map_or(0, |seen| 2 - u8::from(seen));
+        [&self.at.to_le_bytes()[..], &[seen, self.left.into()]].concat()
+    }
+
+    fn from_note(note: &[u8], now_ms: u64) -> Option<Self> {
+        let (at, rest) = note.split_first_chunk::<8>()?;
+        let at = u64::from_le_bytes(*at);
+        let mut mark = Self {
+            seen: rest.first().filter(|byte| **byte > 0).map(|byte| *byte == 1),
+            left: rest.get(1) == Some(&1),
+            // The count may have begun anew since.
+            noted: at <= now_ms,
+            ..Self::at(at.min(now_ms))
+        };
+        if mark.age(now_ms) < RETURN * 2 {
+            // Whoever read it when this node ended waits for its return.
+            mark.in_use = Instant::now() + RETURN;
+        }
+        Some(mark)
+    }
+}
+
+/// Writes the note with a key, or removes it.
+type Note = Box<dyn Fn(String, Option<Vec<u8>>) + Send>;
+
+/// The marks of all ended jobs. Times in milliseconds are those of [`Passed`](crate::process::elapsed::Passed).
+pub struct Ended {
+    marks: HashMap<JobId, Mark>,
+    /// The last jobs whose results a client could not pass on, and when it said so.
+    unread: VecDeque<(JobId, std::time::Instant)>,
+    note: Note,
+}
+
+impl Ended {
+    /// Continues with the notes whose keys begin with [`PREFIX`].
+    pub fn new(notes: &[(String, Vec<u8>)], now_ms: u64, note: Note) -> Self {
+        let marks = notes.iter().filter_map(|(key, note)| {
+            Some((key.strip_prefix(PREFIX)?.parse().ok()?, Mark::from_note(note, now_ms)?))
+        });
+        Self { marks: marks.collect(), unread: VecDeque::new(), note }
+    }
+
+    /// Takes note that a job has ended. It reaches the ledger with [`Ended::note_news`].
+    pub fn add(&mut self, job: JobId, now_ms: u64) -> &mut Mark {
+        self.marks.entry(job).or_insert_with(|| Mark::at(now_ms))
+    }
+
+    /// Writes the marks that have changed.
+    pub fn note_news(&mut self) {
+        let news = self.marks.iter().filter(|(_, mark)| !mark.noted).map(|(job, _)| *job);
+        news.collect::<Vec<_>>().into_iter().for_each(|job| self.write(job));
+    }
+
+    /// Makes the note of a job agree with its mark.
+    fn write(&mut self, job: JobId) {
+        let note = self.marks.get_mut(&job).map(|mark| {
+            mark.noted = true;
+            mark.to_note()
+        });
+        (self.note)(format!("{PREFIX}{job}"), note);
+    }
+
+    /// Takes note that a client has read all results of a job that is over, with a request from `begun`.
+    pub fn seen(&mut self, job: JobId, begun: std::time::Instant, now_ms: u64) {
+        let in_vain = self.unread.iter().any(|(id, at)| *id == job && *at >= begun);
+        self.add(job, now_ms);
+        self.set_seen(job, !in_vain);
+    }
+
+    /// Takes note that a client could not pass on results. Requests that are still being answered do not change that.
+    pub fn unread(&mut self, job: JobId) {
+        self.unread.truncate(UNREAD - 1);
+        self.unread.push_front((job, std::time::Instant::now()));
+        self.set_seen(job, false);
+    }
+
+    fn set_seen(&mut self, job: JobId, seen: bool) {
+        self.is_read(job);
+        if self.marks.get_mut(&job).is_some_and(|mark| mark.seen.replace(seen) != Some(seen)) {
+            self.write(job);
+        }
+    }
+
+    /// Takes note that a client reads something that the results of a job name.
+    pub fn is_read(&mut self, job: JobId) {
+        if let Some(mark) = self.marks.get_mut(&job) {
+            mark.in_use = mark.in_use.max(Instant::now() + READING);
+        }
+    }
+
+    /// Returns whether a client may still read something of the job.
+    pub fn is_in_use(&self, job: JobId) -> bool {
+        self.marks.get(&job).is_some_and(|mark| mark.in_use > Instant::now())
+    }
+
+    /// Takes note that this node has given up its copy of a job whose results were fetched.
+    pub fn left(&mut self, job: JobId, now_ms: u64) {
+        let mark = self.add(job, now_ms);
+        (mark.seen, mark.left) = (Some(true), true);
+        self.write(job);
+    }
+
+    /// Drops the mark of a job that is deleted.
+    pub fn remove(&mut self, job: JobId) {
+        if self.marks.remove(&job).is_some() {
+            self.write(job);
+        }
+    }
+
+    /// Drops the marks of jobs that are not `known`. That of a job which this node has left stays until `remembered` after its end.
+    pub fn retain(&mut self, known: &HashSet<JobId>, remembered: Duration, now_ms: u64) {
+        let stays =
+            |job, mark: &Mark| known.contains(job) || mark.left && mark.age(now_ms) < remembered;
+        let gone = self.marks.iter().filter(|(job, mark)| !stays(*job, mark)).map(|(job, _)| *job);
+        gone.collect::<Vec<_>>().into_iter().for_each(|job| self.remove(job));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeMap;
+    use std::sync::Arc;
+
+    use parking_lot::Mutex;
+
+    use super::*;
+
+    const JOB: JobId = JobId([1; 32]);
+    const DAY: Duration = Duration::from_secs(86_400);
+
+    /// The notes of a node.
+    #[derive(Clone, Default)]
+    struct Ledger(Arc<Mutex<BTreeMap<String, Vec<u8>>>>);
+
+    impl Ledger {
+        fn start(&self, now_ms: u64) -> Ended {
+            let (notes, all) = (Vec::from_iter(self.0.lock().clone()), self.0.clone());
+            let note = move |key, value| match value {
+                Some(value) => drop(all.lock().insert(key, value)),
+                None => drop(all.lock().remove(&key)),
+            };
+            Ended::new(&notes, now_ms, Box::new(note))
+        }
+    }
+
+    #[test]
+    fn a_mark_outlasts_a_restart() {
+        let ledger = Ledger::default();
+        let mut ended = ledger.start(0);
+        ended.add(JOB, 7);
+        ended.note_news();
+        let mut ended = ledger.start(8);
+        assert_eq!((ended.add(JOB, 8).at, ended.add(JOB, 8).seen), (7, None));
+        ended.seen(JOB, std::time::Instant::now(), 9);
+        assert_eq!(ledger.start(10).add(JOB, 10).seen, Some(true));
+        assert_eq!(ledger.start(3).add(JOB, 4).at, 3, "the count of time has begun anew");
+        assert!(Mark::from_note(b"short", 0).is_none());
+    }
+
+    #[test]
+    fn a_job_that_was_left_is_still_fetched_when_it_comes_back() {
+        let ledger = Ledger::default();
+        let mut ended = ledger.start(0);
+        ended.left(JOB, 0);
+        ended.retain(&HashSet::new(), DAY, 1);
+        let mut ended = ledger.start(2);
+        ended.retain(&HashSet::new(), DAY, 3);
+        assert_eq!(ended.add(JOB, 4).seen, Some(true));
+        ended.retain(&HashSet::new(), DAY, DAY.as_millis() as u64);
+        assert!(ledger.0.lock().is_empty());
+    }
+
+    #[test]
+    fn a_mark_stays_as_long_as_its_job_is_known() {
+        let ledger = Ledger::default();
+        let mut ended = ledger.start(0);
+        ended.seen(JOB, std::time::Instant::now(), 0);
+        ended.retain(&HashSet::from([JOB]), Duration::ZERO, 1);
+        assert_eq!(ended.add(JOB, 2).seen, Some(true));
+        ended.retain(&HashSet::new(), DAY, 3);
+        assert!(ledger.0.lock().is_empty());
+    }
+
+    #[test]
+    fn results_that_could_not_be_passed_on_are_not_fetched() {
+        let mut ended = Ledger::default().start(0);
+        let begun = std::time::Instant::now();
+        ended.unread(JOB);
+        ended.seen(JOB, begun, 0);
+        assert_eq!(ended.add(JOB, 0).seen, Some(false));
+        ended.seen(JOB, std::time::Instant::now() + DAY, 0);
+        assert_eq!(ended.add(JOB, 0).seen, Some(true));
+    }
+}
