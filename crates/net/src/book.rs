@@ -1,6 +1,7 @@
 //! The address book: which nodes to dial, and when. It has no swarm and no clock, and its
 //! randomness comes from a seed.
 
+use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
@@ -64,6 +65,8 @@ struct BookEntry {
     /// Addresses at which another node has answered. A stranger can arrange that, so they count again when no other one is of use.
     doubted: Vec<Multiaddr>,
     connected: bool,
+    /// True as long as only mDNS has told of the node. Anybody on the LAN can make up thousands of those.
+    hearsay: bool,
     dials: Dials,
     used: u64,
 }
@@ -121,6 +124,7 @@ impl Book {
         self.tick += 1;
         let entry = self.entries.entry(peer).or_insert_with(|| BookEntry::new(now + head_start));
         entry.used = self.tick;
+        entry.hearsay &= source == LearntBy::Lan;
         let fresh: Vec<Multiaddr> =
             addrs.iter().filter(|a| !entry.addrs.contains(a)).cloned().collect();
         if fresh.is_empty() {
@@ -184,7 +188,7 @@ impl Book {
             self.answered(addr, peer);
         }
         if let Some(entry) = self.entries.get_mut(&peer) {
-            entry.connected = true;
+            (entry.connected, entry.hearsay) = (true, false);
             entry.dials.answered();
         }
         news
@@ -283,12 +287,12 @@ impl Book {
         if !self.wants_more() {
             return list;
         }
-        let mut due: Vec<(Instant, PeerId)> = self
-            .entries
-            .iter()
-            .filter(|(_, e)| e.is_due(now))
-            .map(|(p, e)| (e.dials.next, *p))
-            .collect();
+        // Hearsay comes last, and of it what is new first: a member need not wait until all that a flood has left was tried.
+        let turn = |e: &BookEntry| {
+            (e.hearsay.then_some((e.dials.failures, Reverse(e.used))), e.dials.next)
+        };
+        let due = self.entries.iter().filter(|(_, e)| e.is_due(now));
+        let mut due: Vec<_> = due.map(|(p, e)| (turn(e), *p)).collect();
         due.sort();
         for (_, peer) in due.into_iter().take(room) {
             if let Some(entry) = self.entries.get_mut(&peer) {
@@ -349,7 +353,7 @@ impl Book {
         self.entries.values().filter(|e| e.connected).count() < self.mesh
     }
 
-    /// Makes room for one more node by forgetting the idle one with the most failures, the one
+    /// Makes room for one more node by forgetting an idle one: hearsay first, then the one with the most failures, the one
     /// unused for longest among equals. Returns false if no node is idle.
     fn make_room(&mut self) -> bool {
         if self.entries.len() < self.max_peers {
@@ -357,7 +361,7 @@ impl Book {
         }
         let worst = self.entries.iter().filter(|(_, e)| e.is_idle());
         let worst = worst
-            .max_by_key(|(_, e)| (e.dials.refused, e.dials.failures, std::cmp::Reverse(e.used)))
+            .max_by_key(|(_, e)| (e.hearsay, e.dials.refused, e.dials.failures, Reverse(e.used)))
             .map(|(p, _)| *p);
         let Some(worst) = worst else { return false };
         self.entries.remove(&worst);
@@ -387,6 +391,7 @@ impl BookEntry {
             addrs: Vec::new(),
             doubted: Vec::new(),
             connected: false,
+            hearsay: true,
             dials: Dials::new(next),
             used: 0,
         }

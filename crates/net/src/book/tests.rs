@@ -160,3 +160,18 @@ fn an_address_that_leads_to_this_node_is_dialled_seldom() {
     book.failed(&Target::Seed(addr(1)), Failure::Self_, now);
     assert!(book.deadline().is_some_and(|at| at >= now + REFUSED_MIN / 2));
 }
+
+#[test]
+fn a_flood_on_the_lan_displaces_no_member_and_delays_nobody_who_comes_after_it() {
+    let (own, others) = ids();
+    let (t, mut book) = (Instant::now(), book(own));
+    book.learn(others[0], &[addr(1)], LearntBy::Own, t);
+    book.due(t);
+    book.failed(&Target::Peer(others[0]), Failure::Unreachable, t);
+    for n in 100..200 {
+        book.learn(peer(n), &[addr(2)], LearntBy::Lan, t);
+    }
+    book.learn(others[1], &[addr(3)], LearntBy::Lan, t + second(5));
+    let first: Vec<Target> = book.due(t + second(9)).into_iter().map(|(to, _)| to).collect();
+    assert_eq!(first[..2], [Target::Peer(others[0]), Target::Peer(others[1])]);
+}
