@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use filch_client::api::files::StoredBlob;
 use filch_client::api::routes::MAX_PAGE;
-use filch_client::api::{Code, JobState, Member, TaskState};
+use filch_client::api::{Code, JobState, Member, TaskCause, TaskState};
 use filch_client::needs::Needs;
 use filch_client::types::items::DATA;
 use filch_client::types::manifest::InFile;
@@ -371,6 +371,7 @@ impl Session {
         let job = id(job)?;
         let page = finish(py, &self.runtime, self.client.tasks(job, None, task, Some(1)))?;
         match page.tasks.first() {
+            Some(row) if row.cause == Some(TaskCause::Cancelled) => Ok(TaskState::Cancelled.word()),
             Some(row) => Ok(row.state.word()),
             None => Err(NodeError::new_err(format!("job {} has no task {task}", job.short()))),
         }

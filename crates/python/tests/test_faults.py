@@ -175,6 +175,38 @@ class Faults(unittest.TestCase):
         output, errors = program.communicate("go on\n", timeout=60)
         self.assertEqual(output, "SUCCESS over SUCCESS\n", errors)
 
+    def test_calls_that_were_not_sent_when_the_node_stayed_away_say_so(self):
+        node = nodes.Node(self, "--slots", "2")
+        program = self.program(
+            f"""
+            import os, time
+            from filch import Executor, Filch, NodeError
+            from test_faults import wait_for
+            app, pool = Filch(), Executor(1)
+            first = app.task(wait_for).delay({str(self.file)!r})
+            second = app.task(len).delay(first)
+            queued = [pool.submit(wait_for, {str(self.file)!r}) for _ in range(1000)]
+            while first.status != "STARTED": time.sleep(0.02)
+            os.kill({node.process.pid}, 9)
+            for ask in second.get, lambda: second.id:
+                try: ask()
+                except NodeError as error: print("was not sent" in str(error))
+            print({{type(one.exception()).__name__ for one in queued}})
+            """,
+            node, FILCH_RECONNECT="1s",
+        )
+        output, errors = program.communicate(timeout=120)
+        self.assertEqual(output, "True\nTrue\n{'NodeError'}\n", errors)
+
+    def test_a_cancelled_call_is_revoked_also_by_its_id(self):
+        app = nodes.Node(self, "--slots", "1").app()
+        running, waiting = (app.task(wait_for).delay(str(self.file)) for _ in range(2))
+        nodes.until(self, self.count, "a call runs")
+        for call in waiting, running:
+            call.cancel()
+            self.assertRaises(CancelledError, call.get, nodes.LIMIT)
+            self.assertEqual((app.result(call.id).status, app.result(call.id).traceback), ("REVOKED", None))
+
     def test_the_node_restarts_while_get_waits(self):
         node = nodes.Node(self, "--slots", "1")
         task = node.app().task(wait_for)

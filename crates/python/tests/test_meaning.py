@@ -399,7 +399,7 @@ class Meaning(unittest.TestCase):
             def fine(file):
                 tempfile.NamedTemporaryFile().close()
                 os.makedirs("data/new")
-                seen = os.listdir("."), os.path.exists("nowhere"), glob.glob("*.png"), os.path.exists("/etc/nothing"), near.own()
+                seen = sorted(os.listdir(".")), os.path.exists("nowhere"), glob.glob("*.png"), os.path.exists("/etc/nothing"), near.own()
                 here = os.getcwd()
                 os.mkdir("gone"); os.chdir("gone"); os.rmdir("../gone")
                 assert os.listdir("/") and not os.path.exists("a\\0b")
@@ -422,7 +422,7 @@ class Meaning(unittest.TestCase):
         )
         first, *rest = done.stdout.splitlines()
         self.assertIn("looked for '*.txt'", first)
-        self.assertEqual(rest[-1], "(['files', 'data'], False, [], False, True) few", done.stderr)
+        self.assertEqual(rest[-1], "(['data', 'filch-files'], False, [], False, True) few", done.stderr)
         said = [line.split(" has looked for ") for line in done.stderr.splitlines()]
         self.assertEqual([name for name, *_ in said], [f"filch: {name}()" for name in "some all exists walk listed is_dir found read far".split()])
         self.assertIn("'data/*.csv', which is not there: functions run in a directory of their own. Pass filch.File('data')", said[0][1])

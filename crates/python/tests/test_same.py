@@ -458,6 +458,7 @@ class Same(unittest.TestCase):
             import os, time
             from filch import File
             def render(n):
+                os.mkdir("files")
                 with open("out", "a") as file: file.write(str(n))
                 return File("out")
             def flaky(path):
@@ -533,6 +534,70 @@ class Same(unittest.TestCase):
             call(work)
         """
         self.prints(text, "done\n")
+
+    def test_a_module_is_as_it_was_imported(self):
+        text = """
+            import importlib, pathlib
+            def save(factor): pathlib.Path("model.py").write_text(f"def score(x): return x * {factor}")
+            save(1)
+            import model
+            def run(): return model.score(2) + offset
+            save(1000)
+            for offset in 0, 1: print(call(run)); import csv, sqlite3
+            importlib.reload(model)
+            print(call(run))
+        """
+        self.prints(text, "2\n3\n2001\n")
+
+    def test_who_may_write_into_a_memmap_is_told_that_it_is_a_copy(self):
+        text = """
+            import warnings, numpy as np
+            def first(array): return array[0]
+            def own(): return out[0]
+            out = np.memmap("out", mode="w+", shape=4)
+            for args in (first, out), (own,), (first, np.memmap("out", mode="r")):
+                with warnings.catch_warnings(record=True) as said:
+                    warnings.simplefilter("always")
+                    call(*args)
+                print(any("travels as a copy" in str(one.message) for one in said))
+        """
+        self.prints(text, "True\nTrue\nFalse\n")
+
+    def test_a_task_has_the_options_of_its_executor_unless_it_has_its_own(self):
+        text = """
+            import os, filch
+            @filch.Filch().task(env={"B": "own"})
+            def read(): return os.environ["A"], os.environ["B"]
+            with Pool(env={"A": "pool", "B": "pool"}) as pool: print(*pool.submit(read).result())
+        """
+        self.prints(text, "pool own\n")
+
+    def test_joblib_ends_after_an_item_that_cannot_be_sent_and_after_its_time_limit(self):
+        text = """
+            import threading, time
+            from joblib import Parallel, delayed, parallel_config
+            with parallel_config(backend="filch"):
+                for options, function, items in ({}, str, [*range(30), threading.Lock(), 1]), ({"timeout": 3}, time.sleep, [600] * 3):
+                    try: Parallel(2, batch_size=1, **options)(map(delayed(function), items))
+                    except Exception as error: print(type(error).__name__)
+                print(Parallel(2)(map(delayed(abs), [-1, -2])))
+        """
+        self.prints(text, "TypeError\nTimeoutError\n[1, 2]\n")
+
+    def test_all_calls_that_wait_for_max_workers_end_if_they_cannot_be_sent(self):
+        text = """
+            import os, pathlib, time, filch
+            def wait(path):
+                while not os.path.exists(path): time.sleep(0.02)
+            big = pathlib.Path("big"); big.write_bytes(bytes(2 << 20))
+            with Pool(1) as pool:
+                pool._limit = 1  # Also on a machine with one core.
+                pool.submit(wait, os.path.abspath("over"))
+                later = [pool.submit(str, filch.File(big)) for _ in range(500)]
+                big.write_bytes(bytes(3 << 20)); pathlib.Path("over").touch()
+            print({"RecursionError" not in repr(one.exception()) and one.exception() is not None for one in later})
+        """
+        self.prints(text, "{True}\n")
 
     def test_functions_may_use_joblib(self):
         text = """

@@ -452,15 +452,16 @@ class AsyncResult(Generic[R]):
         """The value or the exception; `None` while there is neither."""
         if not self.ready():
             return None
-        if self.future.cancelled():
-            return CancelledError()
-        return self.future.exception() or self.future.result()
+        try:
+            return self.future.exception() or self.future.result()
+        except CancelledError as error:
+            return error
 
     @property
     def traceback(self) -> str | None:
         """The remote traceback as text, if the function raised."""
-        error = self.future.exception() if self.ready() and not self.future.cancelled() else None
-        return str(error.__cause__) if error is not None and error.__cause__ else None
+        error = self.result if self.failed() else None
+        return str(error.__cause__) if isinstance(error, BaseException) and error.__cause__ else None
 
     def cancel(self) -> bool:
         """Ends the call, also if it runs; `get` then raises `CancelledError`. False if it is over already."""

@@ -16,7 +16,7 @@ from collections.abc import Callable, Iterable, Iterator
 from concurrent import futures
 from typing import Any, TypeVar
 
-from . import _files, _main, _nested, _pack, _pickler, _session, _worker
+from . import _files, _main, _nested, _pack, _pickler, _session, _worker, errors
 from ._app import Declared, Filch, Task
 
 T = TypeVar("T")
@@ -43,10 +43,10 @@ _callbacks = threading.local()
 class Future(futures.Future):
     """The future of an executor's call."""
 
-    #: Withdraws the call from the cluster, once it is sent.
-    withdraw: Callable[[], bool] | None = None
+    #: `Session.withdraw` for the call, once it is sent.
+    withdraw: Callable[..., bool] | None = None
 
-    def __init__(self, ended: Callable[[futures.Future], None]):
+    def __init__(self, ended: Callable[[Future], None]):
         super().__init__()
         #: Called after all callbacks.
         self._ended = ended
@@ -94,9 +94,11 @@ class Executor(futures.Executor):
         self._apply = Task(self._app, _main.apply, **{"name": "call", **options})
         self._apply.prints = True
         #: Futures whose callbacks have not run.
-        self._open: set[futures.Future] = set()
-        self._queue: collections.deque[tuple[futures.Future, Callable[[], Any]]] = collections.deque()
+        self._open: set[Future] = set()
+        self._queue: collections.deque[tuple[futures.Future, _session.Session, Callable[[], Any]]] = collections.deque()
         self._running = 0
+        #: Threads that send calls of the queue now.
+        self._pumping: set[int] = set()
         #: How many calls may be sent at a time; `None` before the first one.
         self._limit: float | None = None
         self._lock = threading.Condition()
@@ -124,7 +126,7 @@ class Executor(futures.Executor):
         until = None if timeout is None else time.monotonic() + timeout
         known, own = self._known_as(fn)
         calls = zip(itertools.repeat(fn), *iterables) if own else zip(*iterables)
-        options = fn.options if isinstance(fn, Task) else self._options
+        options = self._options_of(fn)
         # Retries and time limits are those of what travels together.
         alone = bool(options.get("retries") or options.get("timeout"))
         how = _worker.RAISES * alone | _worker.COPIES * (chunksize is None)
@@ -150,7 +152,7 @@ class Executor(futures.Executor):
             self._closed = True
             if cancel_futures:
                 while self._queue:
-                    future, _ = self._queue.popleft()
+                    future, *_ = self._queue.popleft()
                     if future.cancel():
                         future.set_running_or_notify_cancel()
             pending = list(self._open)
@@ -159,13 +161,24 @@ class Executor(futures.Executor):
         if wait:
             self._wait()
 
+    def kill_workers(self) -> None:
+        """Takes nothing more, and cancels all calls, also those that run."""
+        self.shutdown(wait=False, cancel_futures=True)
+        with self._lock:
+            left = list(self._open)
+        for future in left:
+            if future.withdraw and not future.done():
+                future.withdraw(begun=True)
+
+    terminate_workers = kill_workers
+
     def _wait(self) -> None:
         """Waits until all calls have ended, and what is called then."""
         if not getattr(_callbacks, "here", False):
             with self._lock:
                 self._lock.wait_for(lambda: not self._open)
 
-    def _forget(self, future: futures.Future) -> None:
+    def _forget(self, future: Future) -> None:
         with self._lock:
             self._open.discard(future)
             self._lock.notify_all()
@@ -192,6 +205,14 @@ class Executor(futures.Executor):
             self._app.session.cancel_all()
         return super().__exit__(kind, error, trace)
 
+    def _options_of(self, fn: Callable[..., Any]) -> dict[str, Any]:
+        """Returns the options of this executor, and in their place those that a task has itself."""
+        if not isinstance(fn, Task):
+            return self._options
+        ours, own = self._options, {name: value for name, value in fn.options.items() if value}
+        both = {"env": {**(ours.get("env") or {}), **own.get("env", {})}, "requirements": (*ours.get("requirements", ()), *own.get("requirements", ()))}
+        return {**ours, **own, **both}
+
     def _known_as(self, fn: Callable[..., Any]) -> tuple[Declared, bool]:
         """Returns the function that the session knows, and whether `fn` must travel with its arguments: what is made anew for each call, such as
         methods."""
@@ -203,7 +224,7 @@ class Executor(futures.Executor):
         if isinstance(fn, (Task, *_FUNCTIONS)) or inspect.isbuiltin(fn) and inspect.ismodule(fn.__self__) or _pickler.offered(fn):
             task = self._tasks.get(fn)
             if task is None:
-                run, options = (fn.run, fn.options) if isinstance(fn, Task) else (fn, self._options)
+                run, options = fn.run if isinstance(fn, Task) else fn, self._options_of(fn)
                 task = self._tasks[fn] = Task(self._app, run, **{"name": _name(fn), **options})
                 task.files, task.prints = self._files, True
                 if len(self._tasks) > _TASKS:
@@ -231,7 +252,7 @@ class Executor(futures.Executor):
             if self._closed or _session.exiting():
                 raise RuntimeError("cannot schedule new futures after shutdown")
             self._open.add(future)
-            self._queue.append((future, send))
+            self._queue.append((future, known.session, send))
         self._pump()
         return future
 
@@ -241,20 +262,31 @@ class Executor(futures.Executor):
             with self._lock:
                 if not self._queue or self._limit is None or self._running >= self._limit:
                     return
-                future, send = self._queue.popleft()
+                future, session, send = self._queue.popleft()
                 if not future.set_running_or_notify_cancel():
                     continue
                 self._running += 1
-            future.add_done_callback(self._ended)
+            future.add_done_callback(functools.partial(self._ended, session))
+            self._pumping.add(threading.get_ident())
             try:
                 send()
             except BaseException as error:
                 future.set_exception(error)
+            finally:
+                self._pumping.discard(threading.get_ident())
 
-    def _ended(self, _: futures.Future) -> None:
+    def _ended(self, session: _session.Session, future: futures.Future) -> None:
+        """Makes room for the next call. If the node has stayed away for too long, those that wait fail, too, and not one in each minute."""
+        error = None if future.cancelled() else future.exception()
+        is_away = isinstance(error, errors.NodeError) and self._queue and session.is_away()
         with self._lock:
             self._running -= 1
-        self._pump()
+            waiting = [self._queue.popleft()[0] for _ in range(len(self._queue))] if is_away else ()
+        for one in waiting:
+            if one.set_running_or_notify_cancel():
+                one.set_exception(error)
+        if threading.get_ident() not in self._pumping:  # Else calls that fail at once would nest.
+            self._pump()
 
 
 def _at_exit() -> None:

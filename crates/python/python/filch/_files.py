@@ -146,7 +146,7 @@ class File(os.PathLike[str]):
         luggage = travelling.get()
         if luggage is None:
             return _returned, (self.name, directories, [(part, _contents(file, protocol), os.access(file, os.X_OK)) for part, file in parts])
-        place = f"files/{len(luggage.files)}/{self.name}"
+        place = f"filch-files/{len(luggage.files)}/{self.name}"
         luggage.files += [(os.path.normpath(f"{place}/{part}"), str(file.resolve(strict=True))) for part, file in parts]
         return _arrived, (place, directories)
 
@@ -164,7 +164,7 @@ class Data:
         luggage = travelling.get()
         if luggage is None:
             raise TypeError(f"{self!r} can be an argument of a call, but nothing else")
-        place = f"files/{len(luggage.files)}/{self.name.partition('@')[0]}"
+        place = f"filch-files/{len(luggage.files)}/{self.name.partition('@')[0]}"
         luggage.files.append((place, f"data:{self.name}"))
         return _arrived, (place, [])
 
@@ -217,8 +217,8 @@ def _returned(name: str, directories: list[str], parts: list[tuple[str, bytes | 
     if worker and worker.lasting:
         place = tempfile.mkdtemp(dir=worker.lasting)
     elif worker:  # It is an argument of another call.
-        os.makedirs("files", exist_ok=True)
-        place = tempfile.mkdtemp(dir=os.path.abspath("files"))
+        os.makedirs("filch-files", exist_ok=True)
+        place = tempfile.mkdtemp(dir=os.path.abspath("filch-files"))
     else:
         place = tempfile.mkdtemp(dir=_results().name)
     file = _make(pathlib.Path(place, name), directories)

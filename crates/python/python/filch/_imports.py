@@ -49,6 +49,8 @@ class Variable(NamedTuple):
 
 #: Variables by the names of their module and their own.
 _known: dict[str, dict[str, Variable]] = {}
+#: The texts of the modules as they were imported, by their real paths.
+_texts: dict[str, bytes] = {}
 #: How often one was imported or reloaded.
 count = 0
 
@@ -122,11 +124,18 @@ def own() -> list[types.ModuleType]:
     return [sys.modules[name] for name in list(_known) if name in sys.modules]
 
 
+def source(file: pathlib.Path) -> bytes:
+    """Returns a file as workers get it. That of a module is as it was imported, unless IPython's `autoreload` follows the file."""
+    imported = None if "IPython.extensions.autoreload" in sys.modules else _texts.get(os.path.realpath(file))
+    return file.read_bytes() if imported is None else imported
+
+
 @functools.lru_cache(maxsize=1)
 def marks(count: int) -> frozenset[bytes]:
-    """Returns texts of which a pickle has one if there is code of the user in it. `count` is that of this module."""
+    """Returns texts of which a pickle has one if there is code of the user in it, or a mapped file. `count` is that of this module."""
     tops = {name.partition(".")[0].encode() for name in list(_known)}
-    return frozenset({b"_main__", b"getattr", *(pickle.SHORT_BINUNICODE + bytes([len(top)]) + top for top in tops), *(top + b"." for top in tops)})
+    whole = (pickle.SHORT_BINUNICODE + bytes([len(top)]) + top for top in tops)
+    return frozenset({b"_main__", b"getattr", b"memmap", *whole, *(top + b"." for top in tops)})
 
 
 def look(module: types.ModuleType, name: str) -> Variable:
@@ -194,6 +203,8 @@ def _remember(module: types.ModuleType, is_new: bool = True) -> None:
         return
     global count
     count += 1
+    with contextlib.suppress(OSError):
+        _texts[os.path.realpath(file)] = pathlib.Path(file).read_bytes()
     changed = set() if is_new else _set_before(module)
     _known[module.__name__] = {
         name: _variable(int(name in changed), value)

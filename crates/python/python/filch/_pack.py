@@ -233,7 +233,7 @@ def modules() -> Modules:
 def _modules(count: tuple[int, int], typed: float) -> Modules:
     files = _sources()
     calling = {"delay", "apply_async"}
-    texts = [path.read_text(errors="replace") for path in files.values() if path.suffix == ".py"]
+    texts = [_imports.source(path).decode(errors="replace") for path in files.values() if path.suffix == ".py"]
     if any(".delay(" in text or ".apply_async(" in text for text in texts):
         calling |= {name.partition("/")[0].removesuffix(".py") for name in files}
     # Own modules may say `from filch import Filch` at their top.
@@ -256,7 +256,7 @@ def _modules(count: tuple[int, int], typed: float) -> Modules:
         for place in sorted({f"{parent}/" for name in files for parent in pathlib.PurePath(name).parents if parent.name}):
             archive.writestr(zipfile.ZipInfo(place, DATE), b"")
         for name, path in sorted(files.items()):
-            archive.writestr(zipfile.ZipInfo(name, DATE), path.read_bytes())
+            archive.writestr(zipfile.ZipInfo(name, DATE), _imports.source(path))
     return Modules(out.getvalue(), frozenset(calling), frozenset().union(*map(_words, texts)), data if data.stamps else None)
 
 

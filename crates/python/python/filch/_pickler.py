@@ -465,6 +465,8 @@ class Pickler(cloudpickle.Pickler):
             return _main.cached, (options["maxsize"], options["typed"]), obj.__wrapped__, None, None, _main.settle_cached
         if kind is object:  # It means that it is the same wherever it is.
             return _main.mark, (program(), _marks.setdefault(id(obj), (len(_marks), obj))[0])
+        if kind.__name__ == "memmap" and getattr(obj, "mode", None) in ("r+", "w+"):
+            warnings.warn('a np.memmap travels as a copy, and what functions write into it is lost: return the values, or open it with mode="r"')
         if isinstance(obj, Future):
             raise TypeError("a result that is still to come cannot travel")
         if (kind.__module__, kind.__name__) == ("filch._app", "Task"):

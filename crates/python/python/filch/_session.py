@@ -77,6 +77,8 @@ class Pending:
     needed = False
     #: The result as it came, if the program could change it: short ones themselves, of those in memory the path.
     packed: bytes | str | None = None
+    #: Whether the cluster says that it has failed. Other errors are this program's, which could not get or read the result.
+    has_failed = False
     #: The call whose end this one shares, without having been sent.
     reason: Pending | None = None
     #: Where workers find the result, once somebody has asked.
@@ -307,8 +309,7 @@ class Session:
             pending.session = None
             reason = _graph.failed(uses)
             if reason:
-                pending.reason = reason.reason or reason
-                self._end_with(number, pending, reason.future)
+                self._end_with(number, pending, reason)
                 return
             try:
                 places = [self._place(call) if isinstance(call, Pending) else call for call in found]
@@ -355,14 +356,17 @@ class Session:
                 call.kept = str(call.job), call.task
         return call.kept or (str(call.job), call.task)
 
-    def _end_with(self, number: int, pending: Pending, reason: Future) -> None:
+    def _end_with(self, number: int, pending: Pending, reason: Pending) -> None:
         """Ends a call that was not sent, in the way in which one that it needs has ended."""
         self.calls.pop(number, None)
         self._take_back(number)
-        if reason.cancelled():
+        if reason.has_failed or reason.future.cancelled():
+            pending.reason, pending.has_failed = reason.reason or reason, reason.has_failed
+        if reason.future.cancelled():
             _cancel(pending.future)
         else:
-            pending.future.set_exception(reason.exception())
+            why = "was not sent, because the node was away when the result that it needs was due: make this call again"
+            pending.future.set_exception(errors.NodeError(f"{pending.made} {why}") if reason.lost else reason.future.exception())
             if pending.unread:
                 _unread.append(pending)
         self._ended(pending)
@@ -414,18 +418,24 @@ class Session:
 
     def outlook(self) -> str:
         """Says whether calls without a result go on."""
+        if self.is_away():
+            path = self.native.socket()
+            return f"the node does not run any more: nothing listens on {path}. `filch up` starts it again, and then the call goes on"
+        return "the call goes on"
+
+    def is_away(self) -> bool:
+        """Whether nothing listens on the socket of the node."""
         import socket  # Takes long to import.
 
-        path = self.native.socket()
         try:
             with socket.socket(socket.AF_UNIX) as probe:
                 probe.settimeout(1)
-                probe.connect(str(path))
+                probe.connect(str(self.native.socket()))
         except (FileNotFoundError, ConnectionRefusedError):
-            return f"the node does not run any more: nothing listens on {path}. `filch up` starts it again, and then the call goes on"
+            return True
         except OSError:
             pass  # The path is too long, or the node is busy.
-        return "the call goes on"
+        return False
 
     def _tell_of_others(self) -> None:
         """Says what runs in the cluster, if none of this program's calls does."""
@@ -480,8 +490,8 @@ class Session:
             _news.notify_all()
         return True
 
-    def withdraw(self, number: int) -> bool:
-        """Cancels a call that no worker has begun. Returns whether it was one."""
+    def withdraw(self, number: int, begun: bool = False) -> bool:
+        """Cancels a call that no worker has begun, or with `begun` one that runs, too. Returns whether it was one."""
         pending = self.calls.get(number)
         if pending is None or self.drop(pending):
             return pending is not None
@@ -490,7 +500,7 @@ class Session:
             return pending.future.cancelled()
         place = str(pending.job), pending.task
         try:
-            if self.native.state(*place) != "waiting":
+            if not begun and self.native.state(*place) != "waiting":
                 return False
             self.native.cancel(*place)
         except errors.NodeError:
@@ -690,6 +700,7 @@ def _complete(pending: Pending, what: str, value: bytes | None, text: str, stder
             future.set_result(_worker.read(text))
         else:
             pending.lost = what == "lost" and pending.job is not None
+            pending.has_failed = what != "lost"
             future.set_exception(failure(what, value, text, stderr, pending.made))
             if pending.unread:
                 _unread.append(pending)

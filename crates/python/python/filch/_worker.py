@@ -615,7 +615,7 @@ def clear(directory: str) -> None:
 
 def written(directory: str) -> list:
     """Returns what a function has made in the directory of its call."""
-    return [name for name in os.listdir(directory) if name not in ("files", ".data")]
+    return [name for name in os.listdir(directory) if name not in ("filch-files", ".data")]
 
 
 def look_around(directory: str, function, result: bytes) -> bool:

@@ -41,7 +41,11 @@ class FilchBackend(AutoBatchingMixin, ParallelBackendBase):
         """Sends a batch."""
         if self._pool is None:
             self._pool = Executor(app=self._app, **self._options)
-        future = self._pool.submit(func)
+        try:
+            future = self._pool.submit(func)
+        except Exception as error:  # Later batches are sent in callbacks, whose errors nobody sees.
+            future = Future()
+            future.set_exception(error)
         if callback is not None:
             future.add_done_callback(callback)
         return future
@@ -60,5 +64,7 @@ class FilchBackend(AutoBatchingMixin, ParallelBackendBase):
 
     def abort_everything(self, ensure_ready: bool = True) -> None:
         """A batch has failed: the others are not wanted any more."""
-        self.terminate()
+        pool, self._pool = self._pool, None
+        if pool is not None:
+            pool.kill_workers()
 
