@@ -8,7 +8,7 @@ use std::process::{Child, Command, Stdio};
 
 use crate::harness::cluster::job_id;
 use crate::harness::netns::{Lan, missing};
-use crate::harness::{Cmd, Done, FILCH, LONG, Running, check, skip, until};
+use crate::harness::{Cmd, Done, FILCH, LONG, Running, check, disk, skip, until};
 
 const SSHD: &str = "/usr/sbin/sshd";
 /// The first one has the person, the others are reached with ssh.
@@ -225,7 +225,7 @@ fn who_was_put_out_stays_out_until_somebody_lets_it_in_again() {
 fn invite(w: &World) -> (Running, String) {
     let mut invites = w.at_machine(0, &["invite"]).start();
     let line = invites.until("a line", |out, _| {
-        let rest = out.split_once("filch join ")?.1;
+        let rest = out.split_once("this line:\n  ")?.1;
         rest.contains("Both show").then(|| rest.lines().next().unwrap_or_default().to_owned())
     });
     (invites, line)
@@ -260,4 +260,28 @@ fn a_machine_joins_by_a_line() {
     invites.wait().ok();
     let both = w.filch(&["remove", "laptop"]);
     assert!(both.code() == 4 && both.err.contains("are 2 members"), "{both:?}");
+}
+
+#[test]
+fn a_removal_is_written_down_when_a_full_disk_has_room_again() {
+    let test = "a_removal_is_written_down_when_a_full_disk_has_room_again";
+    let Some(w) = disk::possible(test).then(|| World::new(test)).flatten() else { return };
+    disk::mount(&w.at("attic"), 64).unwrap();
+    for n in [1, 2] {
+        let (invites, line) = invite(&w);
+        w.at_machine(n, &["join"]).input(format!("{line}\n")).run().ok();
+        invites.wait().ok();
+    }
+    let data = fs::read_dir(w.at("attic/.local/share/filch")).unwrap().map(|e| e.unwrap().path());
+    let file = data.into_iter().find(|path| path.to_string_lossy().contains("/members-")).unwrap();
+    let before = fs::read(&file).unwrap();
+    disk::fill(&w.at("attic/filler"));
+    w.filch(&["remove", "desktop"]).ok();
+    until("it has heard of it", LONG, || {
+        let members = w.at_machine(2, &["members"]).run().text();
+        check(members.contains("laptop") && !members.contains("desktop"), members)
+    });
+    fs::remove_file(w.at("attic/filler")).unwrap();
+    until("it is written down", LONG, || check(fs::read(&file).unwrap() != before, "as before"));
+    disk::unmount(&w.at("attic"));
 }

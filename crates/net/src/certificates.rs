@@ -2,7 +2,7 @@
 //!
 //! Every member knows all certificates, and passes new ones on. The latest one about a node counts. A node shows its own one, and those of the
 //! members that lead from the founder to it, before it reaches any protocol: so somebody who does not know it yet can check it. What a node
-//! has signed counts as long as it may invite. So who puts a node out signs anew what that one has decided.
+//! has signed counts as long as it may invite. So who puts a node out signs anew what that one has decided, as far as it knows of it.
 //!
 //! A cluster without certificates is an open one: everybody who has its key is a member.
 
@@ -139,7 +139,21 @@ pub struct Members {
 }
 
 fn may(table: &Table, node: NodeId, what: Rights) -> bool {
-    table.get(&node).is_some_and(|c| c.rights.include(what))
+    rights(table, node).is_some_and(|rights| rights.include(what))
+}
+
+/// Returns what a node may do: nothing if its certificate goes back to a node that is out, unless it has put that one out itself.
+fn rights(table: &Table, node: NodeId) -> Option<Rights> {
+    let own = table.get(&node)?;
+    let mut guest = own;
+    for _ in 0..MAX_PATH {
+        match table.get(&guest.by).filter(|host| host.node != guest.node) {
+            Some(host) if host.rights != Rights::NONE => guest = host,
+            Some(host) if host.by != guest.node => return Some(Rights::NONE),
+            _ => break,
+        }
+    }
+    Some(own.rights)
 }
 
 impl Members {
@@ -208,7 +222,8 @@ impl Members {
         }
         let mut new = vec![self.certify(table, node, name, rights, at_ms)];
         if rights == Rights::NONE {
-            let let_in = table.values().filter(|c| c.by == node && c.rights != Rights::NONE);
+            let let_in =
+                table.values().filter(|c| c.by == node && may(table, c.node, Rights::MEMBER));
             let others = let_in.filter(|c| c.node != node && c.node != self.keys.id());
             new.extend(others.map(|c| self.certify(table, c.node, &c.name, c.rights, c.at_ms)));
         }
@@ -254,7 +269,7 @@ impl Members {
     pub fn rights(&self, node: NodeId) -> Option<Rights> {
         match self.table.read().as_ref() {
             None => Some(Rights::MEMBER),
-            Some(table) => table.get(&node).map(|c| c.rights),
+            Some(table) => rights(table, node),
         }
     }
     /// Returns a hash of all certificates; that of nothing in an open cluster.
@@ -338,6 +353,41 @@ mod tests {
         c.decide(id(&b), "b", Rights::MEMBER, 0).unwrap();
         assert_eq!(a.take(c.all().unwrap()).len(), 1);
         assert!(meets(&a, &b));
+    }
+
+    #[test]
+    fn guests_of_a_removed_node_of_whom_the_remover_knew_nothing_are_out_for_all() {
+        let a = founder();
+        let (b, c) = (join(&a, 2, Rights::INVITE), join(&a, 3, Rights::INVITE));
+        a.decide(id(&b), "b", Rights::NONE, 0).unwrap();
+        let e = join(&b, 5, Rights::INVITE);
+        let f = join(&e, 6, Rights::INVITE);
+        assert!(meets(&c, &e) && meets(&c, &f), "it was away");
+        c.take(a.all().unwrap());
+        let d = join(&c, 4, Rights::INVITE);
+        for member in [&a, &c, &d] {
+            assert!(!meets(member, &e) && !meets(member, &f) && meets(member, &c));
+        }
+        c.decide(id(&e), "e", Rights::NONE, 0).unwrap();
+        assert!(!meets(&c, &f), "it is not signed anew");
+        c.decide(id(&f), "f", Rights::MEMBER, 0).unwrap();
+        a.take(c.all().unwrap());
+        assert!(meets(&a, &f) && !meets(&a, &e));
+    }
+
+    #[test]
+    fn who_removes_its_host_stays() {
+        let a = founder();
+        let (b, c) = (join(&a, 2, Rights::INVITE), join(&a, 3, Rights::INVITE));
+        assert!(meets(&b, &c));
+        let d = join(&b, 4, Rights::INVITE);
+        b.decide(id(&a), "a", Rights::NONE, 0).unwrap();
+        c.take(b.all().unwrap());
+        assert!(meets(&c, &b) && meets(&b, &c) && meets(&c, &d) && !meets(&c, &a));
+        d.take(b.all().unwrap());
+        d.decide(id(&b), "b", Rights::NONE, 0).unwrap();
+        c.take(d.all().unwrap());
+        assert!(meets(&c, &d) && meets(&d, &c) && !meets(&c, &b) && !meets(&c, &a));
     }
 
     #[test]

@@ -110,8 +110,7 @@ impl Pump {
             }
             NetEvent::Reachable(peer, addresses) => self.app.remembered.learn(peer, addresses),
             NetEvent::Certificates => {
-                let app = self.app.clone();
-                tokio::task::spawn_blocking(move || http::members::keep(&app));
+                tokio::spawn(http::members::keep_at_last(self.app.clone()));
             }
             NetEvent::Refused { who, why, other_key } => {
                 let address = other_key.as_ref().map(|k| k.address.as_str());

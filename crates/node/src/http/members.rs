@@ -1,6 +1,7 @@
 //! Requests about who belongs to the cluster.
 
 use std::collections::HashMap;
+use std::time::Duration;
 
 use axum::Json;
 use axum::body::Body;
@@ -17,14 +18,32 @@ use super::{App, SharedApp, input};
 use crate::clock::Clock;
 use crate::store::data_dir;
 
+/// Time between two attempts to write the certificates.
+const AGAIN: Duration = Duration::from_secs(5);
+
 /// Writes the certificates into the data directory. Says so in the log if that fails.
-pub fn keep(app: &App) -> bool {
+fn keep(app: &App) -> bool {
     let kept =
         app.net.members().save(|all| data_dir::keep_members(&app.config.data_dir, &app.key, all));
     if let Err(e) = &kept {
         tracing::warn!(%e, "who belongs to the cluster cannot be written down");
     }
     kept.is_ok()
+}
+
+/// Writes the certificates, and if that fails, again and again: after a restart, a node that was removed would be a member here.
+pub async fn keep_at_last(app: SharedApp) {
+    let mut one = None;
+    loop {
+        let keeper = app.clone();
+        if tokio::task::spawn_blocking(move || keep(&keeper)).await.unwrap_or(false) {
+            return;
+        }
+        one = one.or_else(|| app.keeping_members.try_lock().ok());
+        if one.is_none() || tokio::time::timeout(AGAIN, app.ending.cancelled()).await.is_ok() {
+            return;
+        }
+    }
 }
 
 fn refused(e: Refused) -> Fail {
@@ -43,6 +62,10 @@ async fn current_names(app: &App) -> Result<HashMap<NodeId, String>, Fail> {
     Ok(app.missing.members(app).await?.into_iter().map(|p| (p.id, p.name)).collect())
 }
 
+fn is_member(app: &App, node: NodeId) -> bool {
+    app.net.members().rights(node).is_some_and(|rights| rights.include(Rights::MEMBER))
+}
+
 /// `GET /v1/members`.
 pub async fn list(State(app): State<SharedApp>) -> Result<Json<Admissions>, Fail> {
     let Some(all) = app.net.members().all() else {
@@ -59,7 +82,7 @@ pub async fn list(State(app): State<SharedApp>) -> Result<Json<Admissions>, Fail
         _ => app.missing.since(id).map(|at| app.passed.wall_ms(at)),
     };
     let removals = all.iter().map(Certificate::removals).sum();
-    let inside = all.into_iter().filter(|c| c.rights.include(Rights::MEMBER));
+    let inside = all.into_iter().filter(|c| is_member(&app, c.node));
     let mut members: Vec<Admitted> = inside
         .map(|c| Admitted {
             id: c.node,
@@ -79,7 +102,7 @@ pub async fn admit(State(app): State<SharedApp>, body: Body) -> Result<Json<Admi
     let request: AdmitRequest = input::json(body).await?;
     let (members, now) = (app.net.members(), Clock.wall_ms());
     let wanted = if request.invites { Rights::INVITE } else { Rights::MEMBER };
-    let known = members.rights(request.id).is_some_and(|r| r.include(Rights::MEMBER));
+    let known = is_member(&app, request.id);
     // The rights of a member stay as they are.
     if !known {
         let news = members.decide(request.id, &request.name, wanted, now).map_err(refused)?;
@@ -102,7 +125,7 @@ pub async fn remove(State(app): State<SharedApp>, body: Body) -> Result<Json<Exp
         *name == request.node || by_id && c.node.to_string().starts_with(&request.node)
     });
     let inside: Vec<String> =
-        meant.iter().filter(|c| c.rights.include(Rights::MEMBER)).map(|c| c.node.short()).collect();
+        meant.iter().filter(|c| is_member(&app, c.node)).map(|c| c.node.short()).collect();
     if inside.len() > 1 {
         let why = format_args!("`{}` are {} members", request.node, inside.len());
         return Err(fail(Code::Refused, why).hint(format!("say which: {}", inside.join(" or "))));
@@ -136,6 +159,7 @@ async fn decided(app: &SharedApp, news: Vec<Certificate>) -> Result<(), Fail> {
     let told = app.net.command(Command::Certified(news));
     let keeper = app.clone();
     if !tokio::task::spawn_blocking(move || keep(&keeper)).await.unwrap_or(false) {
+        tokio::spawn(keep_at_last(app.clone()));
         return Err(fail(Code::DiskFull, "who belongs to the cluster cannot be written down"));
     }
     told.map_err(|_| fail(Code::Refused, "the node is busy").hint("try again in a moment"))

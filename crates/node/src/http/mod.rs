@@ -82,6 +82,8 @@ pub struct App {
     pub remembered: Remembered,
     /// Members that went away without a word.
     pub missing: Arc<Missing>,
+    /// Held by the one task that tries again to write who belongs to the cluster.
+    pub keeping_members: tokio::sync::Mutex<()>,
     /// Nodes with another cluster key.
     pub strangers: Strangers,
     /// Activity that members report of themselves.

@@ -123,9 +123,10 @@ impl DataDir {
     pub fn members(&self, key: &ClusterKey) -> Result<Members, UpError> {
         let path = members_file(&self.path, key);
         match fs::read(&path) {
-            Ok(saved) => {
-                Members::read(&self.secret, &saved).map_err(|e| damaged(&path, &e.to_string()))
-            }
+            Ok(saved) => Members::read(&self.secret, &saved).map_err(|e| {
+                let hint = "copy the file of this name from another member; without it, everybody who ever had the key gets in";
+                UpError::failed(format!("{} is damaged: {e}", path.display()), hint)
+            }),
             Err(e) if e.kind() == io::ErrorKind::NotFound => Ok(Members::open(&self.secret)),
             Err(e) => Err(io_at(&path)(e)),
         }

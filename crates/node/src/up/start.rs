@@ -163,6 +163,7 @@ impl RunningNode {
             web: Default::default(),
             remembered,
             missing,
+            keeping_members: Default::default(),
             strangers: Default::default(),
             identities: Default::default(),
             copying: Default::default(),

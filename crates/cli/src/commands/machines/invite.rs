@@ -4,7 +4,7 @@
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
-use std::io::{Read, Write};
+use std::io::{BufRead, IsTerminal, Read, Write};
 use std::net::{IpAddr, Shutdown, SocketAddr, TcpListener, TcpStream};
 use std::os::unix::process::CommandExt;
 use std::process::Command;
@@ -37,7 +37,7 @@ const STRANGERS: usize = 16;
 
 /// Let a machine join the cluster that you do not reach with ssh
 ///
-/// Prints a line to run there, and waits until it was used. It no longer holds when a member is removed meanwhile.
+/// Prints a line for `filch join` there, and waits until it was used. It no longer holds when a member is removed meanwhile.
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:
@@ -60,9 +60,10 @@ pub(crate) struct InviteArgs {
 /// Starts a node on this machine, which comes back with it.
 #[derive(Debug, Args)]
 pub(crate) struct JoinArgs {
-    /// The line, which begins with fl1-; `-` reads it from stdin
+    /// The line, which begins with fl1-. Without it, or with `-`, it is read from stdin: other
+    /// users of a machine can see the arguments of programs
     #[arg(value_name = "LINE")]
-    line: String,
+    line: Option<String>,
     /// Options of `filch up`
     #[arg(last = true, value_name = "OPTIONS")]
     up: Vec<String>,
@@ -193,7 +194,7 @@ pub(crate) fn invite(args: &InviteArgs, global: &Global) -> Result<u8, Error> {
         crate::render::object(&serde_json::json!({ "line": text, "words": line.words() }))?;
     } else {
         crate::render::put(&format!(
-            "On the other machine run:\n  filch join {text}\nBoth show: {}\n",
+            "On the other machine run `filch join`, and give it this line:\n  {text}\nBoth show: {}\n",
             line.words()
         ))?;
     }
@@ -344,11 +345,14 @@ fn receive_guest(mut channel: Channel, welcome: &Host<'_>, guests: &Guests) -> R
 }
 
 pub(crate) fn join(args: &JoinArgs, global: &Global) -> Result<u8, Error> {
-    if args.line != "-" {
-        return hide(&args.line);
+    if let Some(line) = args.line.as_ref().filter(|line| *line != "-") {
+        return hide(line);
     }
-    let mut text = String::new();
-    std::io::stdin().take(LONGEST as u64).read_to_string(&mut text)?;
+    let (mut text, stdin) = (String::new(), std::io::stdin());
+    if stdin.is_terminal() {
+        say("the line that `filch invite` shows:");
+    }
+    stdin.lock().take(LONGEST as u64).read_line(&mut text)?;
     let line = Line::parse(text.trim())?;
     if let Some(minutes) = line.over_since() {
         let ago = words::span(u64::from(minutes) * 60_000);
