@@ -26,6 +26,28 @@ def call(f, *args):
 
 #: Modules that the programs may import.
 FILES = {
+    "far.py": "F = 1\ndef far(): return F",
+    "ways.py": """
+        import functools
+        from far import far
+        A = B = C = D = 1
+        MISSING = object()
+        class Base:
+            def run(self): return A
+        class Model(Base): pass
+        SOLVERS = {"near": lambda: B, "far": far}
+        class Client:
+            def fetch(self): return C
+        client = Client()
+        scale = functools.partial(lambda k: k * D, 1)
+    """,
+    "store.py": """
+        import pathlib, sqlite3
+        DB = pathlib.Path(__file__).with_name("rows.db")
+        def count(): return sqlite3.connect(DB).execute("select count(*) from r").fetchone()
+        def add():
+            with sqlite3.connect(DB) as db: db.execute("insert into r values (1)")
+    """,
     "plans.py": "rate, names = 1, []",
     "early.py": "import plans; plans.rate = 3; plans.names.append('a')",
     "settings.py": "rate, options, names, nothing = 1, {'add': 0}, [], object()",
@@ -61,6 +83,23 @@ FILES = {
 }
 
 PROGRAMS = {
+    "settings for code that is reached in other ways than by its name": """
+        import far, ways
+        ways.A = ways.B = ways.C = ways.D = far.F = 2
+        def default(x=ways.MISSING): return x is ways.MISSING
+        for f in lambda: ways.Model().run(), lambda: [f() for f in ways.SOLVERS.values()], lambda: ways.client.fetch(), lambda: ways.scale():
+            def run(): return f()
+            print(call(run))
+        print(call(default))
+    """,
+    "settings after a reload": """
+        import importlib, settings
+        def read(i): return settings.rate, tuple(settings.names)
+        for name, value in ("rate", 2), ("rate", 3), ("names", [4]):
+            importlib.reload(settings)
+            setattr(settings, name, value)
+            with Pool() as pool: print(set(pool.map(read, range(8))))
+    """,
     "classes of typing": """
         from typing import Generic, NamedTuple, Protocol, TypedDict, TypeVar
         T = TypeVar("T")
@@ -534,6 +573,36 @@ class Same(unittest.TestCase):
             call(work)
         """
         self.prints(text, "done\n")
+
+    def test_a_call_that_runs_late_has_the_settings_of_its_time(self):
+        text = """
+            import os, pathlib, time, filch, settings
+            app = filch.Filch()
+            @app.task
+            def wait(path):
+                while not os.path.exists(path): time.sleep(0.02)
+            @app.task
+            def read(_): return settings.rate
+            gate = wait.delay(os.path.abspath("over"))
+            early = [read.delay(gate) for _ in range(8)]
+            settings.rate = 2
+            print({read.delay(None).get() for _ in range(8)})
+            pathlib.Path("over").touch()
+            print({one.get() for one in early})
+        """
+        self.assertEqual(self.run_program(text, "filch", FILCH_SOCKET=str(self.node.socket)), "{2}\n{1}\n")
+
+    def test_what_is_written_in_vain_is_said_whatever_the_result_is(self):
+        text = """
+            import contextlib, io, sqlite3, numpy as np, store
+            sqlite3.connect("rows.db").execute("create table r (i)")
+            def short(): open("model", "w").close(); return np.zeros(10_000)
+            def long(): open("model", "w").close(); return np.zeros(1_000_000)
+            for f in short, long, store.count, store.add:
+                with contextlib.redirect_stderr(io.StringIO()) as said: result = call(f)
+                print(np.size(result), "has written" in said.getvalue())
+        """
+        self.prints(text, "10000 True\n1000000 True\n1 False\n1 True\n")
 
     def test_a_module_is_as_it_was_imported(self):
         text = """

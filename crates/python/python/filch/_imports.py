@@ -6,6 +6,7 @@ from __future__ import annotations
 import ast
 import contextlib
 import functools
+import itertools
 import os
 import pathlib
 import pickle
@@ -31,7 +32,7 @@ LARGEST = 1 << 30
 class Variable(NamedTuple):
     """A variable of a module as it was last."""
 
-    #: 0 after the import.
+    #: 0 after the import. Each change has a number of its own, also after a reload.
     version: int
     value: Callable[[], Any]
     inside: Inside
@@ -49,6 +50,7 @@ class Variable(NamedTuple):
 
 #: Variables by the names of their module and their own.
 _known: dict[str, dict[str, Variable]] = {}
+_versions = itertools.count(1)
 #: The texts of the modules as they were imported, by their real paths.
 _texts: dict[str, bytes] = {}
 #: How often one was imported or reloaded.
@@ -124,6 +126,21 @@ def own() -> list[types.ModuleType]:
     return [sys.modules[name] for name in list(_known) if name in sys.modules]
 
 
+def defines(code: Any) -> bool:
+    """Whether a function or a class is of one of them."""
+    place = getattr(code, "__module__", None)
+    return type(place) is str and place in _known
+
+
+def made_by(value: Any) -> tuple[types.ModuleType, str] | None:
+    """Returns one of them that has had a value since its import, and the name of the variable."""
+    for module in own():
+        for name, known in list(_known[module.__name__].items()):
+            if not known.version and known.value() is value and vars(module).get(name) is value:
+                return module, name
+    return None
+
+
 def source(file: pathlib.Path) -> bytes:
     """Returns a file as workers get it. That of a module is as it was imported, unless IPython's `autoreload` follows the file."""
     imported = None if "IPython.extensions.autoreload" in sys.modules else _texts.get(os.path.realpath(file))
@@ -142,7 +159,7 @@ def look(module: types.ModuleType, name: str) -> Variable:
     """Returns a variable of one of them as it is now. Its version is another one if the program has changed it."""
     value, known = vars(module)[name], _known[module.__name__].get(name)
     if known is None or known.value() is not value or not known.same():
-        known = _known[module.__name__][name] = _variable(known.version + 1 if known else 1, value)
+        known = _known[module.__name__][name] = _variable(next(_versions), value)
     return known
 
 
@@ -205,9 +222,11 @@ def _remember(module: types.ModuleType, is_new: bool = True) -> None:
     count += 1
     with contextlib.suppress(OSError):
         _texts[os.path.realpath(file)] = pathlib.Path(file).read_bytes()
-    changed = set() if is_new else _set_before(module)
+    # A reload leaves variables as they are that the module does not set.
+    before = _known.get(module.__name__, {})
+    changed = {name for name, known in before.items() if known.version} if is_new else _set_before(module)
     _known[module.__name__] = {
-        name: _variable(int(name in changed), value)
+        name: _variable(next(_versions) if name in changed else 0, value)
         for name, value in vars(module).items() if not name.startswith("__") and not isinstance(value, types.ModuleType)
     }
 

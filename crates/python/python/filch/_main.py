@@ -96,7 +96,7 @@ def take(variables: dict, versions: dict, values: dict) -> None:
 runs: dict = {}
 #: The run whose modules are there.
 run = None
-#: Variables of them that the program has changed: their versions, and what brought them, by module and name.
+#: Variables of them that the program has changed: their versions, what brought them, and their values after the import, by module and name.
 replaced: dict = {}
 
 
@@ -121,16 +121,19 @@ def enter(program: str) -> None:
 
 
 def restore(program: str, imported: dict) -> None:
-    """Sets variables of imported modules that the program has changed since it imported them."""
+    """Makes variables of imported modules what they were in the program when it made a call."""
     import importlib
 
     enter(program)
     # All before the first change, for they import variables from each other.
-    modules = [importlib.import_module(place) for place in imported]
-    for module, (place, variables) in zip(modules, imported.items()):
+    modules = {place: importlib.import_module(place) for place, variables in imported.items() if any(one[0] for one in variables.values())}
+    for place, variables in imported.items():
+        module = modules.get(place) or sys.modules.get(place)
         for name, (version, packed) in variables.items():
             known = replaced.get((place, name))
-            if known is None or known[1] != packed:
+            if not version:
+                replace(module, name, 0, None)
+            elif known is None or known[1] != packed:
                 try:
                     value = pickle.loads(packed)  # Functions in it bring their variables along.
                 except ImportError:
@@ -143,11 +146,15 @@ def restore(program: str, imported: dict) -> None:
 
 
 def replace(module, name: str, version: int, value, packed=None) -> None:
-    """Sets a variable of an imported module, unless it is here in this version."""
-    known, _ = replaced.get((module.__name__, name), (None, None))
-    replaced[module.__name__, name] = version, packed
+    """Sets a variable of an imported module, unless it is here in this version. Version 0 is what the import has made."""
+    key = getattr(module, "__name__", None), name
+    if not version and key not in replaced:
+        return
+    known, _, first = replaced.pop(key, None) or (0, None, getattr(module, name, None))
+    if version:
+        replaced[key] = version, packed, first
     if known != version:
-        setattr(module, name, value)
+        setattr(module, name, value if version else first)
         forget()
 
 
@@ -157,8 +164,7 @@ def attribute(place: str, name: str, version: int, value):
     module = sys.modules.get(place)
     if module is None:
         return value
-    if version:
-        replace(module, name, version, value)
+    replace(module, name, version, value)
     return getattr(module, name, value)
 
 

@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+import contextlib
 import dis
 import functools
 import hashlib
 import io
+import itertools
 import linecache
 import operator
 import os
@@ -236,8 +238,8 @@ class Uses:
             )
 
     def imported(self) -> dict[str, dict[str, tuple[int, bytes]]]:
-        """Returns the variables of the user's imported modules that the functions may name and the program has changed, with their versions. What
-        cannot be pickled stays as a worker imports it."""
+        """Returns the variables of the user's imported modules that the functions may name, with their versions, and pickled if the program has
+        changed them. What cannot be pickled stays as a worker imports it."""
         found: dict[str, dict[str, tuple[int, bytes]]] = {}
         seen: set[tuple[str, str]] = set()
         while True:
@@ -272,6 +274,8 @@ class Uses:
                         found.setdefault(place, {})[name] = known.version, dumps(_Attribute(home, name, value) if home else value, uses=self)
                     except Exception:
                         pass
+                else:  # A worker may have had a later call before.
+                    found.setdefault(place, {})[name] = 0, b""
 
     def _named(self, module: types.ModuleType) -> set[str]:
         """Returns the variables of a module that the functions may read."""
@@ -316,31 +320,51 @@ class Uses:
 
 
 #: What has code.
-_CODE = (type, types.CodeType, types.FunctionType, types.MethodType, functools._lru_cache_wrapper, staticmethod, classmethod, property)
+_CODE = (
+    types.FunctionType, types.MethodType, functools._lru_cache_wrapper, functools.partial, functools.cached_property, staticmethod, classmethod, property,
+)
+_MANY = (list, tuple, set, frozenset)
+#: Most values that are looked through for code, from one variable.
+_REACH = 10_000
 
 
 def _words(value: Any) -> tuple[set[str], set[str]]:
-    """Returns the names in the code of a function or a class, and of the functions around which they are; then the modules of classes."""
+    """Returns the names in all code that a value leads to, and the modules of its classes and of the user's functions."""
     words: set[str] = set()
     places: set[str] = set()
     left, seen = [value], set()
-    while left:
-        one = left.pop()
+    for one in left:
         if id(one) in seen:
             continue
         seen.add(id(one))
-        parts: Iterable[Any] = ()
-        if isinstance(one, types.CodeType):
+        kind = type(one)
+        if kind is types.CodeType:
             words.update(_names(one))
-            parts = one.co_consts
-        elif isinstance(one, type):
+        elif issubclass(kind, type):
             places.update(base.__module__ for base in one.__mro__)
-            parts = vars(one).values()
-        elif isinstance(one, _CODE) or type(one).__module__ == "filch._app":
-            names = ("__code__", "__func__", "__wrapped__", "fget", "fset", "run")
-            parts = [getattr(one, name, None) for name in names] + [contents(cell) for cell in getattr(one, "__closure__", None) or ()]
-        left += [part for part in parts if isinstance(part, _CODE)]
+        elif kind is types.FunctionType and _imports.defines(one):
+            places.add(one.__module__)
+        parts = itertools.islice(_parts(one), max(0, _REACH - len(left)))
+        left += [part for part in parts if type(part) not in _worker.PLAIN]
     return words, places
+
+
+def _parts(value: Any) -> Iterable[Any]:
+    """Returns what is in a value and may be code, or lead to code."""
+    kind = type(value)
+    if kind is types.CodeType:
+        return value.co_consts
+    if issubclass(kind, type):
+        return *filter(_imports.defines, value.__bases__), *vars(value).values()
+    if issubclass(kind, _CODE) or kind.__module__ == "filch._app":
+        names = ("__code__", "__func__", "__self__", "__wrapped__", "__defaults__", "__kwdefaults__", "fget", "fset", "func", "args", "keywords", "run")
+        return [getattr(value, name, None) for name in names] + [contents(cell) for cell in getattr(value, "__closure__", None) or ()]
+    parts = list(itertools.islice(dict.values(value) if issubclass(kind, dict) else value if kind in _MANY else (), _REACH))
+    if _imports.defines(kind):
+        with contextlib.suppress(AttributeError):  # It has slots.
+            parts += object.__getattribute__(value, "__dict__").values()
+        parts.insert(0, kind)
+    return parts
 
 
 @functools.lru_cache(maxsize=1024)
@@ -464,7 +488,8 @@ class Pickler(cloudpickle.Pickler):
             options = obj.cache_parameters()
             return _main.cached, (options["maxsize"], options["typed"]), obj.__wrapped__, None, None, _main.settle_cached
         if kind is object:  # It means that it is the same wherever it is.
-            return _main.mark, (program(), _marks.setdefault(id(obj), (len(_marks), obj))[0])
+            home = _imports.made_by(obj)
+            return (getattr, home) if home else (_main.mark, (program(), _marks.setdefault(id(obj), (len(_marks), obj))[0]))
         if kind.__name__ == "memmap" and getattr(obj, "mode", None) in ("r+", "w+"):
             warnings.warn('a np.memmap travels as a copy, and what functions write into it is lost: return the values, or open it with mode="r"')
         if isinstance(obj, Future):

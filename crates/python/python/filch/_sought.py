@@ -6,13 +6,19 @@ import sys
 
 worker = sys.modules["filch_worker"]
 #: Events of Python in which somebody looks for files.
-EVENTS = frozenset(["open", "os.listdir", "os.scandir", "glob.glob", "pathlib.Path.glob", "pathlib.Path.rglob"])
+EVENTS = frozenset(["open", "os.listdir", "os.scandir", "glob.glob", "pathlib.Path.glob", "pathlib.Path.rglob", "sqlite3.connect"])
 #: Modules that list directories for others.
 LISTING = frozenset(["glob", "pathlib", "pathlib._local", "pathlib._abc", "importlib._bootstrap_external"])
 #: Paths that were looked for since the last call, the first ones.
 paths: list = []
 MOST = 64
 _stat = os.stat
+#: The directory of the user's modules.
+MODULES = os.path.join(os.path.dirname(worker.__file__), "modules")
+#: Beginnings of paths that are none of the program's. An import looks for hundreds of them.
+foreign: tuple = ()
+#: Files beside the user's modules that were opened for writing, and how they were then; `None` once the program has heard of one.
+copies: "dict | None" = {}
 
 
 def stat(path, *, dir_fd=None, follow_symlinks=True):
@@ -20,20 +26,25 @@ def stat(path, *, dir_fd=None, follow_symlinks=True):
     try:
         return _stat(path, dir_fd=dir_fd, follow_symlinks=follow_symlinks)
     except (FileNotFoundError, NotADirectoryError):
-        if len(paths) < MOST:
-            paths.append(path)
+        add(path)
         raise
+
+
+def add(path) -> None:
+    """Notes a path that is looked for."""
+    if len(paths) < MOST and not (type(path) is str and path.startswith(foreign)):
+        paths.append(path)
 
 
 def hear(event: str, args: tuple) -> None:
     """Notes what is looked for. Python calls this for many events, so it takes few steps."""
-    if event in EVENTS and len(paths) < MOST:
+    if event in EVENTS:
         try:
             path = wanted(event, args, sys._getframe(1).f_globals.get("__name__"))
         except Exception:  # The function would get it, for example if its directory is gone.
             return
         if path is not None:
-            paths.append(path)
+            add(path)
 
 
 def wanted(event: str, args: tuple, caller):
@@ -41,8 +52,15 @@ def wanted(event: str, args: tuple, caller):
     path = args[0]
     if caller in ("filch_worker", __name__):
         return None
+    if event == "open" and isinstance(path, int):
+        return None
+    if event == "sqlite3.connect" or event == "open" and args[2] & (os.O_WRONLY | os.O_RDWR):
+        path = os.fsdecode(path)
+        if copies is not None and len(copies) < MOST and path.startswith(MODULES + os.sep) and "__pycache__" not in path:
+            copies.setdefault(path, stamp(path))
+        return None
     if event == "open":
-        return None if isinstance(path, int) or args[2] & (os.O_WRONLY | os.O_RDWR) else path
+        return path
     if event.startswith("os."):
         path = "." if path is None else path
         if isinstance(path, int) or caller in LISTING:
@@ -52,8 +70,30 @@ def wanted(event: str, args: tuple, caller):
     return os.path.join(path, args[1]) if event.startswith("pathlib") else path
 
 
+def stamp(path: str):
+    """Returns what changes with a file, or with the log that SQLite writes first."""
+    found = []
+    for name in path, path + "-wal":
+        with contextlib.suppress(OSError):
+            state = _stat(name)
+            found += [(state.st_size, state.st_mtime_ns)] * (state.st_size > 0)
+    return found
+
+
+def lost() -> str:
+    """Says which file beside the user's modules was written to, once."""
+    global copies
+    path = next((path for path, before in list((copies or {}).items()) if stamp(path) != before), None)
+    if path is None:
+        return ""
+    copies = None
+    return "has written to %r beside its module, of which a worker has a copy: your program does not see that. Return it" % path[len(MODULES) + 1 :]
+
+
 def begin() -> None:
     """Listens from now on."""
+    global foreign
+    foreign = "/proc/", "/sys/", *(place + os.sep for place in sys.path if "python" in place and not MODULES.startswith(place))
     for functions in os.supports_dir_fd, os.supports_fd, os.supports_follow_symlinks:
         functions.add(stat)  # type: ignore[arg-type]
     os.stat = stat  # type: ignore[assignment]
@@ -81,8 +121,7 @@ def fitting(path: str, directory: str, near: list) -> list:
     import glob
 
     here = os.path.normpath(os.path.join(directory, path))
-    modules = os.path.join(os.path.dirname(worker.__file__), "modules")
-    for place, names in [(directory, near[0][1]), *near, (modules, near[-1][1]), (modules + ".zip", near[-1][1])]:
+    for place, names in [(directory, near[0][1]), *near, (MODULES, near[-1][1]), (MODULES + ".zip", near[-1][1])]:
         if here == directory == place:
             return names
         if here.startswith(place + os.sep):

@@ -74,8 +74,10 @@ AROUND = {list: "[%s]", tuple: "(%s)", set: "{%s}", dict: "{%s}"}
 FEW = 8
 #: The module `filch_sought`, which notes what functions look for.
 sought = None
-#: What the person who calls should know. It goes back with the next short result.
+#: What the person who calls should know. It goes back with the next result.
 notes: list = []
+#: Beginnings of those that went to stderr.
+printed_notes: set = set()
 #: Results of other calls that the arguments name: values, or (job, first task, task after the last one).
 asked: list = []
 
@@ -625,9 +627,21 @@ def look_around(directory: str, function, result: bytes) -> bool:
         text = "%s() has written %r into the directory of its call, which is removed now: return filch.File(%r) to get it"
         notes.append(text % (name, min(names), min(names)))
     missed = sought.paths and sought.missed(directory)
-    if missed:
-        notes.append("%s() %s" % (name, missed))
+    for text in missed, sought.copies and sought.lost():
+        if text:
+            notes.append("%s() %s" % (name, text))
     return bool(notes)
+
+
+def noted(parts: list) -> list:
+    """Puts the last note before a result. With a long one it goes to stderr, once."""
+    note = notes.pop().encode(errors="replace")
+    if len(note) + sum(len(part) + 128 for part in parts) <= LONG:
+        return [b"".join([NOTED, struct.pack("<I", len(note)), note, *joined(parts)])]
+    if note.partition(b"'")[0] not in printed_notes:
+        printed_notes.add(note.partition(b"'")[0])
+        os.write(2, b"filch: %s\n" % note)
+    return parts
 
 
 def asking(places: list) -> bytes:
@@ -674,6 +688,8 @@ def serve(tasks, answers, functions, dumps, draw, memory) -> None:
             parts = pack_result(call(function, given, task["dir"], dumps, draw), dumps)
             if functions.versions:
                 functions.compare()
+            if look_around(task["dir"], function, parts[0]):
+                parts = noted(parts)
             if len(parts) > 1 or len(parts[0]) > LONG:
                 short = memory and share(parts, memory, "%s-%d" % (task["job"], task["task"]))
                 if not short:
@@ -681,9 +697,6 @@ def serve(tasks, answers, functions, dumps, draw, memory) -> None:
                     write(parts, ".result")
                     answer["file"] = ".result"
                 parts = [short or b""]
-            elif look_around(task["dir"], function, parts[0]):
-                note = notes.pop().encode()
-                parts = [NOTED + struct.pack("<I", len(note)) + note + parts[0]]
         except (KeyboardInterrupt, SystemExit) as error:
             parts = [dumps(logged(described(error, dumps, function, *(given or ())[:2])))]
             answer.update(ok=False, error=repr(error))
