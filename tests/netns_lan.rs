@@ -100,5 +100,8 @@ fn a_large_file_for_all_is_sent_about_once() {
     let same: BTreeSet<&str> = text.lines().collect();
     assert!(same.len() == 1 && text.lines().count() == 5, "{out:?}");
     let times = (lan.sent(0) - before) as f64 / BYTES as f64;
-    assert!(times < 2.0, "the source has sent it {times:.1} times to four hosts");
+    let logs = c.nodes.iter().map(|n| std::fs::read_to_string(&n.log).unwrap());
+    // A relay gives up if little arrives for five seconds, as on a busy machine. Each time the source may have to send it once more.
+    let given_up: usize = logs.map(|log| log.matches("little arrives here").count()).sum();
+    assert!(times < 2.0 + given_up as f64, "the source has sent it {times:.1} times to four hosts");
 }

@@ -105,7 +105,9 @@ impl Server {
             frame::write_head(to, Head::Here(len))?;
             let sent = match whole {
                 Some(_) => self.store.encode(id, from, to),
-                None => self.store.encode_arriving(id, (len, from), to),
+                None => self.store.encode_arriving(id, (len, from), to).inspect_err(|error| {
+                    tracing::info!(%error, %peer, "a file that is on its way here is not passed on");
+                }),
             };
             drop(served);
             self.sent(id, sent)?;
