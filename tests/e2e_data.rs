@@ -1,6 +1,8 @@
 //! Named data with versions: files and directories that the cluster keeps, and that jobs read by name.
 
-use crate::harness::{Cluster, Node, NodeOptions};
+use rustix::process::Signal;
+
+use crate::harness::{Cluster, LONG, Node, NodeOptions, check, until};
 
 /// Runs lines of shell as a user would, and compares what they print.
 #[track_caller]
@@ -147,5 +149,39 @@ fn a_put_that_fails_adds_no_version() {
     let put = n.shell("head -c 110000000 /dev/zero > x; filch data put x --copies 2").run();
     put.expect(4).tells(&["nothing was added", "--copies"]);
     transcript(n, &[("filch run --data x -- sh -c 'cat $FILCH_DATA/x'", "1\n")]);
+    c.down();
+}
+
+#[test]
+fn a_put_that_is_interrupted_adds_no_version() {
+    let config = |more: &str| format!("{more}[timing]\nsubmit = \"600s\"\n");
+    let small = NodeOptions { config: config("disk = \"100MB\"\n"), ..NodeOptions::default() };
+    let c = Cluster::of(&[NodeOptions { config: config(""), ..NodeOptions::default() }, small]);
+    let n = &c.nodes[0];
+    // The second copy of the next version never comes.
+    n.shell("echo 1 > x; filch data put x --copies 1; head -c 110000000 /dev/zero > x").run().ok();
+    let put = n.filch(["data", "put", "x", "--copies", "2"]).start();
+    until("the node has the version", LONG, || {
+        let versions = n.filch(["data", "log", "x"]).run().text();
+        check(versions.lines().count() == 3, versions)
+    });
+    put.signal(Signal::INT);
+    put.wait().expect(130).tells(&["interrupted"]);
+    until("the first version is the newest", LONG, || {
+        let versions = n.filch(["data", "log", "x"]).run().text();
+        check(versions.lines().count() == 2, versions)
+    });
+    c.down();
+}
+
+#[test]
+fn a_put_does_not_rely_on_a_damaged_copy() {
+    let c = Cluster::start(1);
+    let n = &c.nodes[0];
+    transcript(n, &[("seq 500000 > x; filch data put x >/dev/null", "")]);
+    crate::e2e_files::damage(n);
+    let again =
+        "filch data put x >/dev/null; rm x; filch data get x >/dev/null; seq 500000 | cmp x";
+    transcript(n, &[(again, "")]);
     c.down();
 }

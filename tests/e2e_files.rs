@@ -583,7 +583,7 @@ fn what_is_newer_stays_whichever_job_ends_first() {
 }
 
 /// Changes some bytes of the largest file that a node keeps.
-fn damage(n: &harness::Node) {
+pub fn damage(n: &harness::Node) {
     let files = tree(&n.data().join("blobs/files"));
     let (name, mut bytes) = files.into_iter().max_by_key(|(_, bytes)| bytes.len()).unwrap();
     let at = bytes.len() / 2;

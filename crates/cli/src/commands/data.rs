@@ -3,21 +3,27 @@
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
+use std::pin::pin;
+use std::time::Duration;
 
 use clap::{Args, Subcommand};
 use filch_api::{IngestedFile, JobSummary, NodeRef, SubmitRequest};
 use filch_client::{ClientError, Version, Versions};
 use filch_types::manifest::{DATA_DIR, Group, InFile, JobSpec, NamedData, Program};
-use filch_types::{JobId, NodeId, limits};
+use filch_types::{BlobId, JobId, NodeId, limits};
+use tokio::signal::unix::{SignalKind, signal};
 
 use super::fetch::{self, FetchArgs};
 use super::submit::copies_of;
 use crate::context::Context;
 use crate::error::Error;
-use crate::follow::Progress;
+use crate::follow::{Progress, code};
 use crate::render::table::table;
 use crate::render::words::{self, age, bytes, tame};
-use crate::submit::{Pending, send, utf8};
+use crate::submit::{send, utf8};
+
+/// Time that the node has to withdraw a version after Ctrl-C.
+const ANSWER: Duration = Duration::from_secs(5);
 
 /// Keep files and directories in the cluster, under a name and in versions
 ///
@@ -222,14 +228,18 @@ async fn put(
     checked(&name)?;
     let before = versions(cx, Some(&name)).await?;
     let end = if Path::new(&path).is_dir() { "/" } else { "" };
-    let file = read(cx, format!("{path}{end}")).await?;
+    let mut file = read(cx, format!("{path}{end}")).await?;
     let (newest, only) = (before.all.first(), before.named("").len() == 1);
     let known = match newest {
         Some((_, job)) => content(cx, job).await.ok(),
         None => None,
     };
-    if let (Some((data, job)), Some((known, _))) = (newest, &known)
-        && known.blob == file.blob
+    let is_same = known.as_ref().is_some_and(|(known, _)| known.blob == file.blob);
+    if is_same && !is_whole(cx, file.blob).await {
+        cx.say("the copy that this node had was damaged");
+        file = read(cx, format!("{path}{end}")).await?;
+    } else if let Some((data, job)) = newest
+        && is_same
         && only
         // A put that was interrupted, or had fewer copies, is none to rely on.
         && job.copies >= copies.unwrap_or(job.want_copies)
@@ -255,7 +265,7 @@ async fn put(
         elsewhere: false,
         copies,
     };
-    let (job, holders) = kept(send(cx, request.into()).await?, cx).await?;
+    let Some((job, holders)) = kept(request, cx).await? else { return Ok(code::DETACHED) };
     let answer = serde_json::json!({ "job": job, "data": data, "holders": holders });
     cx.print(&answer, |_| {
         let (size, copies) = (bytes(data.bytes), words::copies(&holders));
@@ -264,15 +274,62 @@ async fn put(
     Ok(0)
 }
 
-/// Waits for the copies of a new version. If they cannot be made, removes it: the one before stays the newest.
-async fn kept(pending: Pending, cx: &Context) -> Result<(JobId, Vec<NodeRef>), Error> {
+/// Returns false if a blob of this node cannot be read to its end. The node drops a damaged one.
+async fn is_whole(cx: &Context, blob: BlobId) -> bool {
+    let Ok(mut chunks) = cx.client.blob(blob, None).await else { return false };
+    loop {
+        match chunks.next().await {
+            Ok(Some(_)) => {}
+            end => return end.is_ok(),
+        }
+    }
+}
+
+/// Adds a version and waits for its copies. If they cannot be made, removes it: the one before stays the newest. So does a signal; then there is
+/// `None`.
+async fn kept(
+    request: SubmitRequest,
+    cx: &Context,
+) -> Result<Option<(JobId, Vec<NodeRef>)>, Error> {
+    let (mut interrupt, mut terminate) =
+        (signal(SignalKind::interrupt())?, signal(SignalKind::terminate())?);
+    let mut stopped = pin!(async {
+        tokio::select! {
+            _ = interrupt.recv() => {}
+            _ = terminate.recv() => {}
+        }
+    });
+    let mut sent = pin!(send(cx, request.into()));
+    let pending = tokio::select! {
+        pending = &mut sent => pending?,
+        () = &mut stopped => {
+            withdraw(async { Some(sent.await.ok()?.submission.job) }, cx).await;
+            return Ok(None);
+        }
+    };
     let job = pending.submission.job;
-    match copies_of(pending, cx).await {
+    let copies = tokio::select! {
+        copies = copies_of(pending, cx) => copies,
+        () = stopped => {
+            withdraw(async { Some(job) }, cx).await;
+            return Ok(None);
+        }
+    };
+    match copies {
         Err(ClientError::Problem(problem)) if cx.client.delete(job).await.is_ok() => {
             let hint = "nothing was added; make room on the nodes or start them, or ask for fewer --copies";
             Err(ClientError::Problem(Box::new(problem.hint(hint))).into())
         }
-        kept => Ok(kept?),
+        kept => Ok(Some(kept?)),
+    }
+}
+
+/// Removes a version whose put was interrupted, once its job is known.
+async fn withdraw(job: impl Future<Output = Option<JobId>>, cx: &Context) {
+    let delete = async { cx.client.delete(job.await?).await.ok() };
+    match tokio::time::timeout(ANSWER, delete).await {
+        Ok(Some(_)) => cx.say("interrupted: nothing was added"),
+        _ => cx.warn("interrupted: `filch data ls` shows whether the version was added"),
     }
 }
 
