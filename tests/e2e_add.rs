@@ -262,16 +262,37 @@ fn a_machine_joins_by_a_line() {
     assert!(both.code() == 4 && both.err.contains("are 2 members"), "{both:?}");
 }
 
+/// Lets a machine in by an invitation.
+fn join(w: &World, n: usize) {
+    let (invites, line) = invite(w);
+    w.at_machine(n, &["join"]).input(format!("{line}\n")).run().ok();
+    invites.wait().ok();
+}
+
+#[test]
+fn a_job_that_only_a_removed_machine_keeps_saves_none_of_its_others() {
+    let test = "a_job_that_only_a_removed_machine_keeps_saves_none_of_its_others";
+    let Some(w) = World::new(test) else { return };
+    join(&w, 1);
+    for copies in ["2", "1", "2"] {
+        let submit = ["submit", "--copies", copies, "--array", "1-100", "--", "sleep", "600"];
+        let job = job_id(&w.at_machine(1, &submit).run().ok());
+        until("laptop knows the job", LONG, || {
+            let jobs = w.filch(&["ls"]).text();
+            check(jobs.contains(&job[..10]), jobs)
+        });
+    }
+    let out = w.filch(&["remove", "desktop"]).ok();
+    assert!(out.text() == "desktop  out\n" && out.err.contains("jobs of it cancelled"), "{out:?}");
+}
+
 #[test]
 fn a_removal_is_written_down_when_a_full_disk_has_room_again() {
     let test = "a_removal_is_written_down_when_a_full_disk_has_room_again";
     let Some(w) = disk::possible(test).then(|| World::new(test)).flatten() else { return };
     disk::mount(&w.at("attic"), 64).unwrap();
-    for n in [1, 2] {
-        let (invites, line) = invite(&w);
-        w.at_machine(n, &["join"]).input(format!("{line}\n")).run().ok();
-        invites.wait().ok();
-    }
+    join(&w, 1);
+    join(&w, 2);
     let data = fs::read_dir(w.at("attic/.local/share/filch")).unwrap().map(|e| e.unwrap().path());
     let file = data.into_iter().find(|path| path.to_string_lossy().contains("/members-")).unwrap();
     let before = fs::read(&file).unwrap();

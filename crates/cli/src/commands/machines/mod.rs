@@ -13,7 +13,7 @@ use std::process::Stdio;
 use std::time::{Duration, Instant};
 
 use clap::Args;
-use filch_api::{Admissions, AdmitAnswer, AdmitRequest, Expelled, JobState, NodeInfo};
+use filch_api::{Admissions, AdmitAnswer, AdmitRequest, Expelled, JobState, NodeInfo, routes};
 use filch_client::Client;
 use serde::{Deserialize, Serialize};
 use tokio::runtime::Runtime;
@@ -185,13 +185,16 @@ impl Door {
                 "it had let in {name}, which stays: `filch remove {id}` puts it out, too"
             ));
         }
-        let jobs =
-            self.runtime.block_on(self.client.jobs(None, Some(JobState::Active), true))?.jobs;
+        let active = self.client.jobs(Some(routes::MAX_PAGE), Some(JobState::Active), true);
+        let jobs = self.runtime.block_on(active)?.jobs;
         let theirs = jobs.iter().filter(|job| out.nodes.iter().any(|node| node.id == job.owner.id));
         let mut cancelled = 0;
         for job in theirs {
-            self.runtime.block_on(self.client.cancel(job.job))?;
-            cancelled += 1;
+            // The node that is out may be the only one that keeps it.
+            match self.runtime.block_on(self.client.cancel(job.job)) {
+                Ok(_) => cancelled += 1,
+                Err(e) => say(format_args!("job {} of it is not cancelled: {e}", job.job.short())),
+            }
         }
         if cancelled > 0 {
             say(format_args!("{} of it cancelled", words::count(cancelled, "job")));
