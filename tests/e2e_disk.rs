@@ -3,7 +3,9 @@
 
 use crate::harness::cluster::job_id;
 use crate::harness::disk::{self, possible};
-use crate::harness::{Cluster, Cmd, LONG, Node, NodeOptions, check, tree, until, write_files};
+use crate::harness::{
+    Cluster, Cmd, LONG, Node, NodeOptions, check, http, tree, until, write_files,
+};
 
 /// Returns options for a node with a disk of so many megabytes.
 fn small(megabytes: u32) -> NodeOptions {
@@ -208,6 +210,25 @@ fn on_a_full_disk_jobs_are_ended_and_deleted_and_the_node_goes_on_when_there_is_
         check(done.text() == "again\n", &done)
     });
     c.down();
+}
+
+#[test]
+fn a_submit_that_is_repeated_on_a_full_disk_gets_the_job_that_runs() {
+    let test = "a_submit_that_is_repeated_on_a_full_disk_gets_the_job_that_runs";
+    let Some(mut c) = with_disk(test, 24) else { return };
+    let submit = |n: &Node, nonce: u8| {
+        let spec = r#"{"name":"long","groups":[{"program":{"command":{"argv":["sleep","600"]}}}]}"#;
+        let request = format!(r#"{{"spec":{spec},"nonce":"{nonce:032}"}}"#);
+        http::post(&n.socket, "/v1/jobs", &request).unwrap()
+    };
+    let n = &mut c.nodes[0];
+    assert!(submit(n, 1).contains("accepted"));
+    n.kill();
+    disk::fill(&n.data().join("ballast"));
+    n.restart();
+    let (new, again) = (submit(n, 2), submit(n, 1));
+    assert!(new.contains("disk is full") && again.contains("accepted"), "{new}\n{again}");
+    n.kill();
 }
 
 #[test]

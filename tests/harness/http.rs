@@ -11,9 +11,20 @@ use serde::de::DeserializeOwned;
 /// Sends a GET request. Returns the status and the body, which ends with the connection: HTTP/1.0
 /// has no chunks.
 pub fn open(socket: &Path, path: &str) -> std::io::Result<(String, BufReader<UnixStream>)> {
+    send(socket, &format!("GET {path} HTTP/1.0\r\nHost: localhost\r\n\r\n"))
+}
+
+/// Sends JSON, and returns the whole body of the answer.
+pub fn post(socket: &Path, path: &str, json: &str) -> std::io::Result<String> {
+    let head = format!("Content-Type: application/json\r\nContent-Length: {}", json.len());
+    let request = format!("POST {path} HTTP/1.0\r\nHost: localhost\r\n{head}\r\n\r\n{json}");
+    std::io::read_to_string(send(socket, &request)?.1)
+}
+
+fn send(socket: &Path, request: &str) -> std::io::Result<(String, BufReader<UnixStream>)> {
     let mut stream = UnixStream::connect(&SocketAddress::of(socket)?)?;
     stream.set_read_timeout(Some(Duration::from_secs(20)))?;
-    write!(stream, "GET {path} HTTP/1.0\r\nHost: localhost\r\n\r\n")?;
+    stream.write_all(request.as_bytes())?;
     let mut from = BufReader::new(stream);
     let (mut status, mut line) = (String::new(), String::new());
     from.read_line(&mut status)?;

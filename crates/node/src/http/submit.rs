@@ -10,7 +10,7 @@ use filch_api::{CallsRequest, Code, Problem, SubmitLine, SubmitRequest, routes};
 use filch_core::Input;
 use filch_core::io::Reply;
 use filch_core::view::{JobView, PeerView};
-use filch_types::{JobId, JobSpec, Mode, NodeId};
+use filch_types::{JobId, JobSpec, Mode, NodeId, Nonce};
 
 use super::ndjson::{self, Gone, Lines};
 use super::problem::{Fail, disk_full, fail, internal, of_client};
@@ -91,11 +91,12 @@ async fn start(
         }
         None => None,
     };
-    let room = app.keeper.room_for_a_job(&app.config.data_dir).await;
-    room.map_err(|why| Fail(disk_full(&why)))?;
     let nonce = request.nonce;
-    if let Some(to) = &to {
-        app.deliveries.announce(nonce, to).await.map_err(|why| Fail(disk_full(&why)))?;
+    // A client that asks again after a restart must not hear that a job is refused which runs.
+    if let Err(why) = prepare(app, nonce, to.as_ref()).await
+        && app.driver.read(move |n| n.submitted(&nonce)).await?.is_none()
+    {
+        return Err(Fail(disk_full(&why)));
     }
     let asked = Asked { spec, to, now_ms: Clock.wall_ms() };
     let (copies, now_ms, spec) = (request.copies, asked.now_ms, Box::new(asked.spec.clone()));
@@ -109,6 +110,15 @@ async fn start(
             }
             Err(fail)
         }
+    }
+}
+
+/// Makes room for a job and notes where its files go. Returns the reason if the disk is too full.
+async fn prepare(app: &SharedApp, nonce: Nonce, to: Option<&Destination>) -> Result<(), String> {
+    app.keeper.room_for_a_job(&app.config.data_dir).await?;
+    match to {
+        Some(to) => app.deliveries.announce(nonce, to).await,
+        None => Ok(()),
     }
 }
 
