@@ -40,6 +40,15 @@ FILES = {
             def fetch(self): return C
         client = Client()
         scale = functools.partial(lambda k: k * D, 1)
+        @functools.lru_cache
+        def model(): return []
+        def price(): return 1
+    """,
+    "app/config.py": "RATE = 1",
+    "arrays.py": """
+        import numpy
+        RATE = 1
+        scale = numpy.vectorize(lambda x: x * RATE)
     """,
     "store.py": """
         import pathlib, sqlite3
@@ -91,6 +100,31 @@ PROGRAMS = {
             def run(): return f()
             print(call(run))
         print(call(default))
+    """,
+    "settings for a function that imports them itself, or that a library holds": """
+        import app.config, arrays
+        app.config.RATE = arrays.RATE = 2
+        def read():
+            from app.config import RATE
+            return RATE
+        def scale(): return arrays.scale(1)
+        print(call(read), call(scale))
+    """,
+    "a function that is replaced for a while": """
+        import ways
+        from unittest import mock
+        def read(i): return ways.price()
+        def prices():
+            with Pool() as pool: return set(pool.map(read, range(8)))
+        with mock.patch.object(ways, "price", lambda: 2): print(prices())
+        print(prices())
+    """,
+    "a cache that an initializer has filled": """
+        import ways
+        ways.A = 2
+        def load(): ways.model().append("trained")
+        def use(): return ways.A, ways.model()
+        with Pool(initializer=load) as pool: print(pool.submit(use).result())
     """,
     "settings after a reload": """
         import importlib, settings
@@ -465,6 +499,7 @@ class Same(unittest.TestCase):
     def run_program(self, text, how, *flags, **env):
         with tempfile.TemporaryDirectory() as directory:
             for name, content in {**FILES, "program.py": HEAD + textwrap.dedent(text)}.items():
+                pathlib.Path(directory, name).parent.mkdir(exist_ok=True)
                 pathlib.Path(directory, name).write_text(textwrap.dedent(content))
             known = {name: value for name, value in os.environ.items() if name not in ("FILCH_SOCKET", "TZ")}
             program = [sys.executable, *flags, pathlib.Path(directory, "program.py"), how, "word"]

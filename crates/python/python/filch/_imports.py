@@ -50,6 +50,8 @@ class Variable(NamedTuple):
 
 #: Variables by the names of their module and their own.
 _known: dict[str, dict[str, Variable]] = {}
+#: Their functions and classes as they were imported. A pickle only names these, so one that was replaced and is put back gets version 0 again.
+_code: dict[str, dict[str, Any]] = {}
 _versions = itertools.count(1)
 #: The texts of the modules as they were imported, by their real paths.
 _texts: dict[str, bytes] = {}
@@ -132,6 +134,11 @@ def defines(code: Any) -> bool:
     return type(place) is str and place in _known
 
 
+def was_wrapped(place: str, name: str, value: Any) -> bool:
+    """Whether the program has replaced a function of one of them with another one of the same name. Its pickle would be only that name."""
+    return type(value) is types.FunctionType and (value.__module__, value.__qualname__) == (place, name) and _code[place].get(name, value) is not value
+
+
 def made_by(value: Any) -> tuple[types.ModuleType, str] | None:
     """Returns one of them that has had a value since its import, and the name of the variable."""
     for module in own():
@@ -159,7 +166,8 @@ def look(module: types.ModuleType, name: str) -> Variable:
     """Returns a variable of one of them as it is now. Its version is another one if the program has changed it."""
     value, known = vars(module)[name], _known[module.__name__].get(name)
     if known is None or known.value() is not value or not known.same():
-        known = _known[module.__name__][name] = _variable(next(_versions), value)
+        is_back = known is not None and value is not None and _code[module.__name__].get(name) is value
+        known = _known[module.__name__][name] = _variable(0 if is_back else next(_versions), value)
     return known
 
 
@@ -224,7 +232,9 @@ def _remember(module: types.ModuleType, is_new: bool = True) -> None:
         _texts[os.path.realpath(file)] = pathlib.Path(file).read_bytes()
     # A reload leaves variables as they are that the module does not set.
     before = _known.get(module.__name__, {})
-    changed = {name for name, known in before.items() if known.version} if is_new else _set_before(module)
+    changed = {name for name, known in before.items() if known.version and known.value() is vars(module).get(name)}
+    changed = changed if is_new else _set_before(module)
+    _code[module.__name__] = {name: value for name, value in vars(module).items() if type(value) is types.FunctionType or issubclass(type(value), type)}
     _known[module.__name__] = {
         name: _variable(next(_versions) if name in changed else 0, value)
         for name, value in vars(module).items() if not name.startswith("__") and not isinstance(value, types.ModuleType)

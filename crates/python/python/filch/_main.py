@@ -98,6 +98,8 @@ runs: dict = {}
 run = None
 #: Variables of them that the program has changed: their versions, what brought them, and their values after the import, by module and name.
 replaced: dict = {}
+#: Those that functions have named, changed or not.
+named: set = set()
 
 
 def enter(program: str) -> None:
@@ -126,13 +128,14 @@ def restore(program: str, imported: dict) -> None:
 
     enter(program)
     # All before the first change, for they import variables from each other.
-    modules = {place: importlib.import_module(place) for place, variables in imported.items() if any(one[0] for one in variables.values())}
     for place, variables in imported.items():
-        module = modules.get(place) or sys.modules.get(place)
+        if any(version for version, _ in variables.values()):
+            importlib.import_module(place)
+    for place, variables in imported.items():
         for name, (version, packed) in variables.items():
             known = replaced.get((place, name))
             if not version:
-                replace(module, name, 0, None)
+                replace(place, name, 0, None)
             elif known is None or known[1] != packed:
                 try:
                     value = pickle.loads(packed)  # Functions in it bring their variables along.
@@ -142,12 +145,15 @@ def restore(program: str, imported: dict) -> None:
                     text = "%r, which this program has changed, cannot be unpickled on workers (%r): functions see what its module makes of it"
                     sys.modules["filch_worker"].notes.append(text % ("%s.%s" % (place, name), error))
                 else:
-                    replace(module, name, version, value, packed)
+                    replace(place, name, version, value, packed)
 
 
-def replace(module, name: str, version: int, value, packed=None) -> None:
+def replace(place: str, name: str, version: int, value, packed=None) -> None:
     """Sets a variable of an imported module, unless it is here in this version. Version 0 is what the import has made."""
-    key = getattr(module, "__name__", None), name
+    key, module = (place, name), sys.modules.get(place)
+    # Before a function has named it, no cache follows from it. One that an initializer has filled stays.
+    is_used = key in named
+    named.add(key)
     if not version and key not in replaced:
         return
     known, _, first = replaced.pop(key, None) or (0, None, getattr(module, name, None))
@@ -155,7 +161,8 @@ def replace(module, name: str, version: int, value, packed=None) -> None:
         replaced[key] = version, packed, first
     if known != version:
         setattr(module, name, value if version else first)
-        forget()
+        if is_used:
+            forget()
 
 
 def attribute(place: str, name: str, version: int, value):
@@ -164,7 +171,7 @@ def attribute(place: str, name: str, version: int, value):
     module = sys.modules.get(place)
     if module is None:
         return value
-    replace(module, name, version, value)
+    replace(place, name, version, value)
     return getattr(module, name, value)
 
 

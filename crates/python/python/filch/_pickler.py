@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import contextlib
 import dis
 import functools
 import hashlib
@@ -162,7 +161,7 @@ class Uses:
     def note(self, names: Iterable[str], *places: str) -> None:
         """Adds names that code has, and modules."""
         self.names.update(names)
-        self.words.update(names, *(place.split(".") for place in places))
+        self.words.update(names, *(place.split(".") for place in (*places, *names) if "." in place), places)
 
     def close(self, function: Any) -> None:
         """Nothing more is used than what `function` has used so far."""
@@ -269,6 +268,8 @@ class Uses:
                 names, places = _words(value)
                 self.note(names, *places)
                 if known.version:
+                    if _imports.was_wrapped(place, name, value):
+                        warnings.warn(f"{place}.{name} was wrapped under its own name, and workers call it as its file says: wrap it there", stacklevel=7)
                     home = _imports.home(module, name, value)
                     try:
                         found.setdefault(place, {})[name] = known.version, dumps(_Attribute(home, name, value) if home else value, uses=self)
@@ -359,12 +360,15 @@ def _parts(value: Any) -> Iterable[Any]:
     if issubclass(kind, _CODE) or kind.__module__ == "filch._app":
         names = ("__code__", "__func__", "__self__", "__wrapped__", "__defaults__", "__kwdefaults__", "fget", "fset", "func", "args", "keywords", "run")
         return [getattr(value, name, None) for name in names] + [contents(cell) for cell in getattr(value, "__closure__", None) or ()]
-    parts = list(itertools.islice(dict.values(value) if issubclass(kind, dict) else value if kind in _MANY else (), _REACH))
+    parts = list(itertools.islice(dict.values(value) if issubclass(kind, dict) else value if kind in _MANY or issubclass(kind, tuple) else (), _REACH))
+    try:
+        inside = [] if issubclass(kind, types.ModuleType) else list(object.__getattribute__(value, "__dict__").values())
+    except AttributeError:
+        inside = []
     if _imports.defines(kind):
-        with contextlib.suppress(AttributeError):  # It has slots.
-            parts += object.__getattribute__(value, "__dict__").values()
-        parts.insert(0, kind)
-    return parts
+        return kind, *parts, *inside
+    # Objects of libraries may hold a function of the user, as `np.vectorize` does.
+    return *parts, *(one for one in inside if type(one) is types.FunctionType and _imports.defines(one))
 
 
 @functools.lru_cache(maxsize=1024)
