@@ -726,3 +726,22 @@ fn what_a_task_leaves_does_not_keep_its_slot() {
     );
     c.down();
 }
+
+#[test]
+fn an_input_that_is_moved_to_where_nothing_comes_back_stays() {
+    let c = Cluster::start(1);
+    let n = &c.nodes[0];
+    let moves = [
+        ("mkdir -p ../archive; mv $1 ../archive", Some("outside of the task's directory")),
+        ("mv $1 .hidden", Some("is hidden")),
+        ("mv $1 $TMPDIR", None),
+    ];
+    for (script, why) in moves {
+        std::fs::write(n.work().join("a.csv"), "only copy").unwrap();
+        std::fs::write(n.work().join("s.sh"), script).unwrap();
+        let done = n.filch(["map", "--collect", "sh", "s.sh", ":::", "a.csv"]).run();
+        assert_eq!(n.work().join("a.csv").exists(), why.is_some(), "{done:?}");
+        done.expect(why.is_some().into()).tells(why.as_slice());
+    }
+    c.down();
+}

@@ -106,17 +106,26 @@ impl Before {
         all
     }
 
-    /// Returns one of these removed files that is still there at a hidden path, and that path.
-    pub(crate) fn hidden(&self, dir: &Path, removed: &[PathBuf]) -> Option<(PathBuf, PathBuf)> {
+    /// Returns one of these removed files that is still there at a hidden path or beside the directory, and that path. `temp` is left out.
+    pub(crate) fn hidden(
+        &self,
+        dir: &Path,
+        temp: Option<&Path>,
+        removed: &[PathBuf],
+    ) -> Option<(PathBuf, PathBuf)> {
         let files = removed.iter().filter_map(|path| Some((self.0.get(path)?.identity()?, path)));
         let files: HashMap<_, _> = files.collect();
-        let mut directories = Vec::from_iter((!files.is_empty()).then(PathBuf::new));
+        let mut directories =
+            if files.is_empty() { Vec::new() } else { vec!["..".into(), PathBuf::new()] };
+        let own = [Some(dir), temp].map(|own| Some(Path::new("..").join(own?.file_name()?)));
         while let Some(inner) = directories.pop() {
             for entry in fs::read_dir(dir.join(&inner)).into_iter().flatten().flatten() {
                 let path = inner.join(entry.file_name());
                 if entry.file_type().is_ok_and(|kind| kind.is_dir()) {
-                    directories.push(path);
-                } else if is_hidden(&path)
+                    directories.extend(
+                        Some(path).filter(|path| !own.iter().flatten().any(|own| own == path)),
+                    );
+                } else if (path.starts_with("..") || is_hidden(&path))
                     && let Some(now) =
                         entry.metadata().ok().and_then(|meta| Stamp::of(&meta).identity())
                     && let Some(from) = files.get(&now)

@@ -159,9 +159,10 @@ impl Workspace {
         self.work.as_ref().map_or_else(Vec::new, |work| self.before.removed(&work.path))
     }
 
-    /// Returns one of these removed files that is still there at a hidden path, and that path.
+    /// Returns one of these removed files that is still there at a hidden path or beside the directory, and that path.
     pub(crate) fn hidden(&self, removed: &[PathBuf]) -> Option<(PathBuf, PathBuf)> {
-        self.before.hidden(&self.work.as_ref()?.path, removed)
+        let temp = self.temp.as_ref().map(|temp| temp.path.as_path());
+        self.before.hidden(&self.work.as_ref()?.path, temp, removed)
     }
 
     /// Returns examples of what the task has changed in its working directory.

@@ -7,7 +7,7 @@ use std::collections::HashMap;
 use std::fs;
 use std::io::{BufWriter, ErrorKind, Write};
 use std::os::fd::BorrowedFd;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use filch_types::result::OutFile;
 use filch_types::{Cause, Mode, Outcome, Output, OutputKind, TaskOutput, text};
@@ -122,11 +122,14 @@ fn changes(
     };
     let mut removed = workspace.removed();
     removed.retain(|path| declared.has_removal(path));
-    if let Some((from, to)) = workspace.hidden(&removed).filter(|(_, to)| !declared.has(to)) {
+    let is_lost = |(_, to): &(PathBuf, PathBuf)| to.starts_with("..") || !declared.has(to);
+    if let Some((from, to)) = workspace.hidden(&removed).filter(is_lost) {
+        let why = match to.starts_with("..") {
+            true => "is outside of the task's directory; start filch in a directory that has both",
+            false => "is hidden and comes back only if -o names it",
+        };
         let (from, to) = (from.display(), to.display());
-        return odd(format!(
-            "of --collect lacks `{from}`: it was moved to `{to}`, which is hidden and comes back only if -o names it"
-        ));
+        return odd(format!("of --collect lacks `{from}`: it was moved to `{to}`, which {why}"));
     }
     let may_lead = &|to: &Path| declared.has(to);
     let picked = Selection { pick: changed, may_lead, removed: &removed };
