@@ -130,6 +130,24 @@ fn a_second_stage_starts_when_the_first_has_succeeded_and_not_otherwise() {
 }
 
 #[test]
+fn a_retry_waits_for_what_came_first() {
+    let c = Cluster::start(1);
+    let flag = c.path("flag").display().to_string();
+    let submit = |args: &[&str]| job_id(&c.filch(["submit"]).args(args).run().ok());
+    let first = submit(&["--", "sh", "-c", r#"until test -e "$0"; do sleep 0.05; done"#, &flag]);
+    let second = submit(&["--after", &first, "--", "test", "-e", &flag]);
+    c.filch(["cancel", &first]).run().ok();
+    c.filch(["wait", &second]).run().expect(3);
+    c.filch(["retry", &second]).run().expect(4).tells(&["which comes first, is cancelled"]);
+    let [_, second] =
+        [first, second].map(|job| job_id(&c.filch(["retry", "--detach", &job]).run().ok()));
+    c.filch(["wait", "--timeout", "0s", &second]).run().expect(124);
+    std::fs::write(&flag, "").unwrap();
+    c.filch(["wait", &second]).run().ok();
+    c.down();
+}
+
+#[test]
 fn a_retry_names_what_has_changed_and_takes_it_if_told_to() {
     let c = Cluster::start(1);
     let n = &c.nodes[0];

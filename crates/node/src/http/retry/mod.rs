@@ -15,7 +15,7 @@ use filch_core::view::JobView;
 use filch_types::items::DATA;
 use filch_types::jobs::{Kept, MAX_LISTED, Wanted};
 use filch_types::ranges::{Range, RangeSet};
-use filch_types::{BlobId, JobId, Manifest, Mode, Nonce, text};
+use filch_types::{BlobId, JobId, JobSpec, Manifest, Mode, Nonce, text};
 
 use super::problem::{Fail, fail, internal};
 use super::{App, SharedApp, files, find, input, ndjson, submit};
@@ -56,9 +56,10 @@ pub async fn retry(
             Old { lists: lists(&app, &view, &manifest).await?, view, manifest, tasks, foreign };
         let mut notes = vec![format!("{} again", count(old.tasks.len(), "task"))];
         let files = old.files(&app, &request, &mut notes).await?;
-        let nonce = repeat::nonce(old.view.job, &format!("{:?} {files:?}", old.tasks));
-        let Some(job) = old.repeated(&app, nonce).await? else {
-            let submit = old.request(&app, request, nonce, &files).await?;
+        let nonce = nonce_of(old.view.job, &old.tasks, &files);
+        let Some(job) = repeated(&app, &old.view, nonce).await? else {
+            let mut submit = old.request(&app, request, nonce, &files).await?;
+            submit.spec.after = awaited(&app, &old.manifest.spec).await?;
             return submit::answer(app, submit, notes).await;
         };
         // The same tasks were repeated before: what matters is what came of that.
@@ -71,7 +72,15 @@ pub async fn retry(
                 continue;
             }
         };
-        let first = SubmitLine::Submitted { job, known: true, notes: vec![note.to_owned()] };
+        let mut notes = vec![note.to_owned()];
+        if view.owner != app.net.id() && manifest.spec.groups.iter().any(|g| !g.outputs.is_empty())
+        {
+            notes.push(format!(
+                "its files go to another machine; `filch fetch {}` writes them here",
+                job.short()
+            ));
+        }
+        let first = SubmitLine::Submitted { job, known: true, notes };
         let holders: Vec<_> = view.holders.iter().map(|(node, _)| *node).collect();
         let last = SubmitLine::Accepted { job, holders: app.names.of(&holders).await };
         return Ok(ndjson::stream(&app, move |mut lines| async move {
@@ -79,6 +88,52 @@ pub async fn retry(
             lines.now(&last).await
         }));
     }
+}
+
+fn nonce_of(job: JobId, tasks: &RangeSet, files: &Files) -> Nonce {
+    repeat::nonce(job, &format!("{tasks:?} {files:?}"))
+}
+
+/// Returns the job with this nonce, which repeats tasks of an old one, whichever node took it.
+async fn repeated(app: &App, old: &JobView, nonce: Nonce) -> Result<Option<JobId>, Fail> {
+    let here = app.driver.read(move |n| n.submitted(&nonce)).await?;
+    if here.is_some() {
+        return Ok(here);
+    }
+    let list = Wanted::list(None, None, MAX_LISTED as u16);
+    for Kept { summary: s, .. } in find::find(app, list).await?.jobs {
+        if s.name == old.name
+            && s.created_ms > old.created_ms
+            && let Ok((_, manifest)) = input::current_job(app, &s.job.to_string()).await
+            && manifest.nonce == nonce
+        {
+            return Ok(Some(s.job));
+        }
+    }
+    Ok(None)
+}
+
+/// Returns the jobs of `--after` that still run, or their retries. Refuses if one has ended without success.
+async fn awaited(app: &App, spec: &JobSpec) -> Result<Vec<JobId>, Fail> {
+    let mut active = Vec::new();
+    for mut job in spec.after.iter().copied().filter(|_| !spec.after_any) {
+        // One that is deleted holds nothing up.
+        while let Ok((view, manifest)) = input::current_job(app, &job.to_string()).await {
+            if matches!(view.state, JobState::Active | JobState::Succeeded) {
+                active.extend((view.state == JobState::Active).then_some(job));
+                break;
+            }
+            let tasks = unsuccessful(app, &view, &manifest, false).await.unwrap_or_default();
+            job = repeated(app, &view, nonce_of(job, &tasks, &Files::new())).await?.ok_or_else(
+                || {
+                    let (job, state) = (job.short(), view.state.word());
+                    fail(Code::Refused, format_args!("job {job}, which comes first, is {state}"))
+                        .hint(format!("`filch retry {job}` before, or submit this one anew"))
+                },
+            )?;
+        }
+    }
+    Ok(active)
 }
 
 /// Returns true if somebody has chosen the names of the job's files who is not of this machine, or if it repeats such a job.
@@ -142,25 +197,6 @@ struct Old {
 type Files = BTreeMap<String, IngestedFile>;
 
 impl Old {
-    /// Returns the job with this nonce, which repeats these tasks, whichever node took it.
-    async fn repeated(&self, app: &App, nonce: Nonce) -> Result<Option<JobId>, Fail> {
-        let here = app.driver.read(move |n| n.submitted(&nonce)).await?;
-        if here.is_some() {
-            return Ok(here);
-        }
-        let list = Wanted::list(None, None, MAX_LISTED as u16);
-        for Kept { summary: s, .. } in find::find(app, list).await?.jobs {
-            if s.name == self.view.name
-                && s.created_ms > self.view.created_ms
-                && let Ok((_, manifest)) = input::current_job(app, &s.job.to_string()).await
-                && manifest.nonce == nonce
-            {
-                return Ok(Some(s.job));
-            }
-        }
-        Ok(None)
-    }
-
     fn repeat(&self, left: &Left, look: &mut InputVisitor<'_>) -> Result<Retry, Fail> {
         let new = repeat::retry(&self.manifest.spec, &self.lists, &self.tasks, left, look);
         new.map_err(|e| Fail(internal(format_args!("the values of the tasks are damaged: {e}"))))
