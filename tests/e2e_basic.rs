@@ -419,6 +419,18 @@ fn retry_runs_what_failed() {
 }
 
 #[test]
+fn a_map_that_is_ended_says_that_the_rest_of_its_input_was_not_submitted() {
+    let c = Cluster::start(1);
+    // The pipe stays open.
+    let line = "mkfifo values; filch map --line-buffer 'echo {}; sleep 600' < values > out & exec 3> values
+        echo 1 >&3; until [ -s out ]; do sleep 0.05; done; kill $!; wait $!";
+    c.nodes[0].shell(line).run().expect(143).tells(&["the rest of the input was not submitted"]);
+    let job = c.nodes[0].jobs().unwrap()[0].job.to_string();
+    c.filch(["cancel", &job]).run().ok();
+    c.down();
+}
+
+#[test]
 fn ctrl_c_once_detaches_and_twice_cancels() {
     let c = Cluster::start(1);
     let n = &c.nodes[0];

@@ -138,11 +138,11 @@ const LINES: &[(&str, &str)] = &[
         "task=\"test {} = 1 || until test -e '$PWD'/cut.go; do sleep 0.1; done; echo {}\"
         filch map -k --joblog cut.tsv \"$task\" ::: 1 2 3 > part &
         until test -s part; do sleep 0.1; done; kill $!; wait $!; echo $?
-        touch cut.go; filch wait $(cut -d' ' -f1 cut.tsv.jobs) > /dev/null
-        cp cut.tsv other.tsv; cp cut.tsv.jobs other.tsv.jobs; cp cut.tsv.jobs gone.tsv.jobs
+        touch cut.go; filch wait $(cut -d' ' -f1 cut.tsv.filch-jobs) > /dev/null
+        cp cut.tsv other.tsv; cp cut.tsv.filch-jobs other.tsv.filch-jobs; cp cut.tsv.filch-jobs gone.tsv.filch-jobs
         filch map -k --joblog cut.tsv --resume \"$task\" ::: 1 2 x 4 >> part; cat part; wc -l < cut.tsv
         filch map -k --joblog other.tsv --resume echo new ::: 1 2 3
-        filch map -k --joblog gone.tsv --resume \"$task\" ::: 1 2; ls *.tsv.jobs",
+        filch map -k --joblog gone.tsv --resume \"$task\" ::: 1 2; ls *.tsv.filch-jobs",
         "143\n1\n2\n3\n4\n5\nnew 2\nnew 3\n1\n2\n",
     ),
     // Failures and missing files of a command that was killed count for the next one, and its log becomes
@@ -161,10 +161,10 @@ const LINES: &[(&str, &str)] = &[
     // Tasks that the log lacks run anew if their script or a variable has changed.
     (
         "task=\"until test -e '$PWD'/anew.go; do sleep 0.1; done; sh anew.sh {} \\$REF\"; export REF=1
-        again() { cp cut.log $1.log; cp cut.log.jobs $1.log.jobs; filch map -k --joblog $1.log --resume \"$task\" ::: a b 2> $1.said; }
+        again() { cp cut.log $1.log; cp cut.log.filch-jobs $1.log.filch-jobs; filch map -k --joblog $1.log --resume \"$task\" ::: a b 2> $1.said; }
         echo 'echo old $*' > anew.sh; rm -f said; filch map -j1 --joblog cut.log \"$task\" ::: a b 2> said & until grep -qs accepted said; do sleep 0.1; done
         kill $!; wait $!; echo 'echo new $*' > anew.sh; again script & until grep -qs 'filch cancel' script.said; do sleep 0.1; done
-        touch anew.go; wait $!; filch wait $(cut -d' ' -f1 cut.log.jobs) > /dev/null; echo 'echo old $*' > anew.sh; again same
+        touch anew.go; wait $!; filch wait $(cut -d' ' -f1 cut.log.filch-jobs) > /dev/null; echo 'echo old $*' > anew.sh; again same
         REF=2 again variable; cat script.said same.said variable.said | grep -o '.* has changed since'; rm cut* script* same* variable* anew*",
         "new a 1\nnew b 1\nold a 1\nold b 1\nold a 2\nold b 2\nfilch: `anew.sh` has changed since\nfilch: $REF has changed since\n",
     ),
@@ -172,7 +172,7 @@ const LINES: &[(&str, &str)] = &[
     (
         "packs=\"until test -e '$PWD'/gz.go; do sleep 0.1; done; gzip {}\"; echo 1 > 1.p; echo 2 > 2.p; echo 3 > 3.p
         rm -f said; filch map --joblog gz.log --collect \"$packs\" ::: 1.p 2.p 2> said & until grep -qs accepted said; do sleep 0.1; done
-        kill $!; wait $!; echo mine > 2.p; touch gz.go; filch wait -q $(cut -d' ' -f1 gz.log.jobs) 2> /dev/null
+        kill $!; wait $!; echo mine > 2.p; touch gz.go; filch wait -q $(cut -d' ' -f1 gz.log.filch-jobs) 2> /dev/null
         filch map --joblog gz.log --resume --collect \"$packs\" ::: 1.p 2.p 2> said; echo $?; grep -c '2.p. has changed .* 1 task anew' said
         rm gz.go; rm -f said; filch map --collect \"$packs\" ::: 3.p 2> said & until grep -qs accepted said; do sleep 0.1; done
         echo mine > 3.p; touch gz.go; wait $!; echo $?; $(grep -o 'filch fetch --force [0-9a-f]*' said) > /dev/null; echo $?
@@ -184,7 +184,7 @@ const LINES: &[(&str, &str)] = &[
         "own=\"until test -e '$PWD'/own.go; do sleep 0.1; done; ls many > many/{}.list; sed -i s/one/ONE/ {}; echo ran\"
         mkdir many; echo one | tee many/a 1.w > 2.w
         rm -f said; filch map --joblog own.log --collect \"$own\" ::: 1.w 2.w 2> said & until grep -qs accepted said; do sleep 0.1; done; kill $!; wait $!
-        touch own.go; filch wait -q $(cut -d' ' -f1 own.log.jobs) > /dev/null
+        touch own.go; filch wait -q $(cut -d' ' -f1 own.log.filch-jobs) > /dev/null
         filch map --joblog own.log --resume --collect \"$own\" ::: 1.w 2.w 2> said; cat ?.w; grep -c anew said; rm -r own* many *.w",
         "ran\nran\nONE\nONE\n0\n",
     ),
@@ -193,7 +193,7 @@ const LINES: &[(&str, &str)] = &[
         "rm -f said; filch map --joblog late.log 'sleep 1000; : {}' ::: a 2> said & until grep -qs accepted said; do sleep 0.1; done; kill $!; wait $!
         again() { rm -f said; filch map --joblog late.log --resume 'sleep 1000; : {}' ::: a 2> said & until grep -qs 'still runs' said; do sleep 0.1; done
             for press in $1; do kill -INT $!; until grep -q 'again to cancel' said; do sleep 0.1; done; done; wait $!; echo $?; }
-        again 1; grep -c 'detached: job' said; again '1 2'; filch wait -q $(cut -d' ' -f1 late.log.jobs); echo $?; rm late*",
+        again 1; grep -c 'detached: job' said; again '1 2'; filch wait -q $(cut -d' ' -f1 late.log.filch-jobs); echo $?; rm late*",
         "130\n1\n3\n3\n",
     ),
     // A value in the middle gives others the numbers of logged tasks.

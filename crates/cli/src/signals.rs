@@ -4,7 +4,6 @@
 //! reads, a stopped terminal, a node that does not answer. It asks the command to end, and ends the process
 //! if that takes too long.
 
-use std::collections::BTreeMap;
 use std::io::{IsTerminal, Write};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::sync_channel;
@@ -38,8 +37,8 @@ pub(crate) struct Signals(Arc<Watched>);
 struct Watched {
     client: Client,
     quiet: bool,
-    /// Jobs, with whether some of their copies are still missing.
-    jobs: Mutex<BTreeMap<JobId, bool>>,
+    /// Jobs in their order, with whether some of their copies are still missing.
+    jobs: Mutex<Vec<(JobId, bool)>>,
     /// Exit code with which the command is to end now.
     left: watch::Sender<Option<u8>>,
     listening: OnceLock<()>,
@@ -56,7 +55,12 @@ impl Signals {
     /// Adds a job, or notes whether its copies are still missing. The first one replaces what signals do
     /// otherwise: end the process.
     pub(crate) fn watch(&self, job: JobId, is_thin: bool) -> Result<(), Error> {
-        self.0.jobs().insert(job, is_thin);
+        let mut jobs = self.0.jobs();
+        match jobs.iter_mut().find(|(known, _)| *known == job) {
+            Some((_, was_thin)) => *was_thin = is_thin,
+            None => jobs.push((job, is_thin)),
+        }
+        drop(jobs);
         if self.0.listening.set(()).is_ok() {
             listen(self.0.clone())?;
         }
@@ -65,7 +69,7 @@ impl Signals {
 
     /// Removes a job that the command has followed to its end.
     pub(crate) fn over(&self, job: JobId) {
-        self.0.jobs().remove(&job);
+        self.0.jobs().retain(|(known, _)| *known != job);
     }
 
     /// Waits until the command is to leave its jobs. Returns its exit code.
@@ -107,7 +111,7 @@ fn listen(state: Arc<Watched>) -> std::io::Result<()> {
 }
 
 impl Watched {
-    fn jobs(&self) -> MutexGuard<'_, BTreeMap<JobId, bool>> {
+    fn jobs(&self) -> MutexGuard<'_, Vec<(JobId, bool)>> {
         self.jobs.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -150,7 +154,7 @@ impl Watched {
             _ = interrupt.recv() => {}
         }
         self.say(&format!("cancelling {names}"));
-        let jobs: Vec<JobId> = self.jobs().keys().copied().collect();
+        let jobs: Vec<JobId> = self.jobs().iter().map(|(job, _)| *job).collect();
         let cancel = async {
             for job in jobs {
                 self.client.cancel(job).await?;
@@ -172,14 +176,14 @@ impl Watched {
     }
 
     fn names(&self) -> Vec<String> {
-        self.jobs().keys().map(JobId::short).collect()
+        self.jobs().iter().map(|(job, _)| job.short()).collect()
     }
 
     fn way_back(&self) -> String {
         let names = self.names();
         let jobs = names.join(" ");
         let go_on = if names.len() == 1 { "job {} goes on" } else { "jobs {} go on" };
-        let safe = if self.jobs().values().any(|is_thin| *is_thin) {
+        let safe = if self.jobs().iter().any(|(_, is_thin)| *is_thin) {
             ". Keep this node up: the job has not all its copies yet"
         } else {
             ""

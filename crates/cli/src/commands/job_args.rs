@@ -191,7 +191,8 @@ impl JobArgs {
             Err(e) if e.is_nothing() => Vec::new(),
             all => all?.0,
         };
-        let all = (words, &task.inputs, &task.outputs, &task.output_dir, self.pipe.pipe);
+        let all =
+            (words, &task.inputs, &task.outputs, &task.output_dir, &task.data, self.pipe.pipe);
         let all = format!("{all:?} {:?} {:?} {:?}", task.handler, task.worker, task.files);
         Ok(BlobId::of(all.as_bytes()).to_string().chars().take(16).collect())
     }

@@ -107,6 +107,9 @@ pub(crate) async fn run(mut args: MapArgs, cx: &mut Context) -> Result<u8, Error
         tokio::select! {
             result = &mut send, if sent.is_none() => sent = Some(result),
             code = &mut show => {
+                if sent.is_none() && matches!(code, Ok(code::DETACHED | code::TERMINATED)) {
+                    cx.warn("filch: the rest of the input was not submitted; with --joblog, --resume goes on with it");
+                }
                 sent.unwrap_or(Ok(()))?;
                 return Ok(output.end(cx, &done, code?.max(before)).await);
             }

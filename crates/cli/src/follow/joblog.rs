@@ -64,7 +64,7 @@ pub(super) fn digest(text: &[u8]) -> u64 {
 /// Returns the path of the file with the jobs of a log.
 fn beside(log: &Path) -> PathBuf {
     let mut path = log.as_os_str().to_owned();
-    path.push(".jobs");
+    path.push(".filch-jobs");
     path.into()
 }
 
@@ -387,10 +387,10 @@ mod tests {
         std::fs::create_dir(beside(&path)).unwrap();
         let refused = Joblog::open(&path, false, "").unwrap_err();
         assert_eq!(refused.exit(), 2);
-        assert!(refused.to_string().contains("log.jobs"), "{refused}");
+        assert!(refused.to_string().contains("log.filch-jobs"), "{refused}");
         // A device has no jobs beside it.
         Joblog::open(Path::new("/dev/null"), false, "").unwrap().note(JobId::default()).unwrap();
-        assert!(!Path::new("/dev/null.jobs").exists());
+        assert!(!Path::new("/dev/null.filch-jobs").exists());
     }
 
     #[test]
