@@ -228,6 +228,16 @@ class Faults(unittest.TestCase):
         self.assertEqual(size.delay(bytes(3_000_000)).get(timeout=nodes.LIMIT), 3_000_000)
         start.join()
 
+    def test_the_node_restarts_while_a_call_with_a_long_argument_waits_for_a_result(self):
+        node = nodes.Node(self, "--slots", "1")
+        app = node.app()
+        call = app.task(lambda first, long: len(long)).delay(app.task(wait_for).delay(str(self.file)), bytes(3_000_000))
+        nodes.until(self, self.count, "the first call runs")
+        node.kill()
+        node.start()
+        self.file.touch()
+        self.assertEqual(call.get(timeout=nodes.LIMIT), 3_000_000)
+
     def test_the_node_has_gone(self):
         node = nodes.Node(self, "--slots", "1")
         program = self.program(

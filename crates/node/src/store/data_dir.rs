@@ -30,6 +30,22 @@ fn damaged(path: &Path, what: &str) -> UpError {
     UpError::failed(format!("{path} is damaged: {what}"), hint)
 }
 
+/// Removes what a node has left in the directory for incoming files. Programs put long arguments of calls there and may still want to send
+/// them, so those stay for a day.
+fn clear_incoming(dir: &Path) -> io::Result<()> {
+    const DAY: std::time::Duration = std::time::Duration::from_secs(86_400);
+    for entry in fs::read_dir(dir).into_iter().flatten().flatten() {
+        let Ok(meta) = entry.metadata() else { continue };
+        let is_old = meta.modified()?.elapsed().is_ok_and(|age| age > DAY);
+        if meta.is_dir() {
+            fs::remove_dir_all(entry.path())?;
+        } else if is_old || !entry.file_name().as_encoded_bytes().starts_with(b"call-") {
+            filch_disk::remove(&entry.path())?;
+        }
+    }
+    Ok(())
+}
+
 /// Data directory that is open and locked until this value is dropped.
 #[derive(Debug)]
 pub struct DataDir {
@@ -54,10 +70,7 @@ impl DataDir {
         let store = StoreId(fixed(&path.join("store"), random::<16>)?);
         let boot = count_boot(&path.join("boot"))?;
         let incoming = path.join("incoming");
-        match fs::remove_dir_all(&incoming) {
-            Err(e) if e.kind() != io::ErrorKind::NotFound => return Err(io_at(&incoming)(e)),
-            _ => {}
-        }
+        clear_incoming(&incoming).map_err(io_at(&incoming))?;
         for sub in ["blobs", "work", "incoming"] {
             make_private(&path.join(sub))?;
         }
@@ -88,7 +101,7 @@ impl DataDir {
         self.path.join("work")
     }
     /// Returns the path of the directory for bodies of clients that are not in the store yet.
-    /// Emptied at the start.
+    /// Emptied at the start, except for the arguments of calls.
     pub fn incoming(&self) -> PathBuf {
         self.path.join("incoming")
     }

@@ -397,7 +397,7 @@ class Session:
                 _worker.remove(f"{self.memory}/{name}")
 
     def _file(self, data: list[Any]) -> str:
-        """Writes packed arguments into a file that the node can take."""
+        """Writes packed arguments into a file that the node can take. By its name, it outlasts a restart of the node."""
         incoming = self.native.incoming()
         file, path = tempfile.mkstemp(prefix="call-", dir=incoming if os.access(incoming, os.W_OK) else None)
         try:
