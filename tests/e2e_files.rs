@@ -734,6 +734,10 @@ fn an_input_that_is_moved_to_where_nothing_comes_back_stays() {
     let moves = [
         ("mkdir -p ../archive; mv $1 ../archive", Some("outside of the task's directory")),
         ("mv $1 .hidden", Some("is hidden")),
+        ("gzip $1; mkdir .done; mv $1.gz .done", Some("`.done/a.csv.gz`, which is hidden")),
+        ("mv $1 .hidden; sed -i s/o/0/ .hidden", Some("is hidden")),
+        ("gzip -c $1 > ../packed; rm $1", Some("`../packed`, which is outside")),
+        ("test ! -e ../packed && mkdir .cache && touch .cache/x && rm $1", None),
         ("mv $1 $TMPDIR", None),
     ];
     for (script, why) in moves {

@@ -22,23 +22,12 @@ const MAX_LOOKED_AT: usize = 20_000;
 struct Stamp {
     mode: u32,
     file: Option<(u64, u64, i64, i64)>,
-    /// Time at which it was made, if the file system tells.
-    born: Option<SystemTime>,
 }
 
 impl Stamp {
     fn of(meta: &Metadata) -> Self {
         let file = (meta.ino(), meta.len(), meta.mtime(), meta.mtime_nsec());
-        Self {
-            mode: meta.mode(),
-            file: (!meta.is_dir()).then_some(file),
-            born: meta.created().ok(),
-        }
-    }
-
-    /// Returns what a file keeps under another name, and another file with its inode has not.
-    fn identity(&self) -> Option<(u64, Result<SystemTime, i64>)> {
-        self.file.map(|(inode, _, changed, _)| (inode, self.born.ok_or(changed)))
+        Self { mode: meta.mode(), file: (!meta.is_dir()).then_some(file) }
     }
 }
 
@@ -106,31 +95,20 @@ impl Before {
         all
     }
 
-    /// Returns one of these removed files that is still there at a hidden path or beside the directory, and that path. `temp` is left out.
-    pub(crate) fn hidden(
+    /// Returns a new file that is no output. What is in `.cache` does not count: by its name, nobody needs it.
+    pub(crate) fn left_behind(
         &self,
         dir: &Path,
-        temp: Option<&Path>,
-        removed: &[PathBuf],
-    ) -> Option<(PathBuf, PathBuf)> {
-        let files = removed.iter().filter_map(|path| Some((self.0.get(path)?.identity()?, path)));
-        let files: HashMap<_, _> = files.collect();
-        let mut directories =
-            if files.is_empty() { Vec::new() } else { vec!["..".into(), PathBuf::new()] };
-        let own = [Some(dir), temp].map(|own| Some(Path::new("..").join(own?.file_name()?)));
+        is_output: &dyn Fn(&Path) -> bool,
+    ) -> Option<PathBuf> {
+        let mut directories = vec![PathBuf::new()];
         while let Some(inner) = directories.pop() {
             for entry in fs::read_dir(dir.join(&inner)).into_iter().flatten().flatten() {
                 let path = inner.join(entry.file_name());
                 if entry.file_type().is_ok_and(|kind| kind.is_dir()) {
-                    directories.extend(
-                        Some(path).filter(|path| !own.iter().flatten().any(|own| own == path)),
-                    );
-                } else if (path.starts_with("..") || is_hidden(&path))
-                    && let Some(now) =
-                        entry.metadata().ok().and_then(|meta| Stamp::of(&meta).identity())
-                    && let Some(from) = files.get(&now)
-                {
-                    return Some((from.to_path_buf(), path));
+                    directories.extend(Some(path).filter(|path| path != Path::new(".cache")));
+                } else if !self.0.contains_key(&path) && !is_output(&path) {
+                    return Some(path);
                 }
             }
         }

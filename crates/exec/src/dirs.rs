@@ -145,7 +145,11 @@ impl Workspace {
     /// Notes the files in the working directory, if the changes of the task are `wanted`. Otherwise
     /// everything counts as new.
     pub(crate) fn note(&mut self, wanted: bool) -> io::Result<()> {
-        self.before = if wanted { Before::of(self.work()?)? } else { Before::default() };
+        self.before = Before::default();
+        if wanted {
+            self.remove_strays();
+            self.before = Before::of(self.work()?)?;
+        }
         Ok(())
     }
 
@@ -159,10 +163,16 @@ impl Workspace {
         self.work.as_ref().map_or_else(Vec::new, |work| self.before.removed(&work.path))
     }
 
-    /// Returns one of these removed files that is still there at a hidden path or beside the directory, and that path.
-    pub(crate) fn hidden(&self, removed: &[PathBuf]) -> Option<(PathBuf, PathBuf)> {
-        let temp = self.temp.as_ref().map(|temp| temp.path.as_path());
-        self.before.hidden(&self.work.as_ref()?.path, temp, removed)
+    /// Returns a file that the task has made in its working directory, and that is no output.
+    pub(crate) fn left_behind(&self, is_output: &dyn Fn(&Path) -> bool) -> Option<PathBuf> {
+        self.before.left_behind(&self.work.as_ref()?.path, is_output)
+    }
+
+    /// Removes what tasks have made beside their directories, and returns the name of one such entry.
+    pub(crate) fn remove_strays(&self) -> Option<PathBuf> {
+        let entries = fs::read_dir(&self.root).into_iter().flatten().flatten();
+        let strays = entries.filter(|entry| !is_of_slot(&entry.file_name().to_string_lossy()));
+        strays.inspect(|entry| remove(&entry.path())).map(|entry| entry.file_name().into()).min()
     }
 
     /// Returns examples of what the task has changed in its working directory.
@@ -196,6 +206,13 @@ impl Workspace {
             std::mem::swap(&mut self.work, &mut self.ahead.0);
         }
     }
+}
+
+/// Returns whether the node itself gives this name to something in the directory of a slot.
+fn is_of_slot(name: &str) -> bool {
+    let number = name.strip_prefix(['w', 't']).map(|rest| rest.trim_end_matches(".tar"));
+    number.is_some_and(|number| number.parse::<u64>().is_ok())
+        || ["stdin", "stdout", "stderr", "task", "worker", "probe"].contains(&name)
 }
 
 /// Free bytes of a disk from which on it is not full, whatever is kept back for root.

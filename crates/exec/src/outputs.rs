@@ -7,7 +7,7 @@ use std::collections::HashMap;
 use std::fs;
 use std::io::{BufWriter, ErrorKind, Write};
 use std::os::fd::BorrowedFd;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use filch_types::result::OutFile;
 use filch_types::{Cause, Mode, Outcome, Output, OutputKind, TaskOutput, text};
@@ -122,14 +122,20 @@ fn changes(
     };
     let mut removed = workspace.removed();
     removed.retain(|path| declared.has_removal(path));
-    let is_lost = |(_, to): &(PathBuf, PathBuf)| to.starts_with("..") || !declared.has(to);
-    if let Some((from, to)) = workspace.hidden(&removed).filter(is_lost) {
-        let why = match to.starts_with("..") {
-            true => "is outside of the task's directory; start filch in a directory that has both",
-            false => "is hidden and comes back only if -o names it",
-        };
-        let (from, to) = (from.display(), to.display());
-        return odd(format!("of --collect lacks `{from}`: it was moved to `{to}`, which {why}"));
+    if let Some(name) = workspace.remove_strays() {
+        return odd(format!(
+            "of --collect lacks `../{}`, which is outside of the task's directory; start filch in a directory that has both",
+            name.display()
+        ));
+    }
+    // The file may be what has become of the input.
+    if let Some(input) = removed.first()
+        && let Some(left) = workspace.left_behind(&|path| declared.has(path))
+    {
+        let (input, left) = (input.display(), left.display());
+        return odd(format!(
+            "of --collect lacks `{left}`, which is hidden and comes back only if -o names it; so `{input}` is not removed"
+        ));
     }
     let may_lead = &|to: &Path| declared.has(to);
     let picked = Selection { pick: changed, may_lead, removed: &removed };

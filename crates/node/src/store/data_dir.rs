@@ -135,13 +135,18 @@ impl DataDir {
     /// Returns who belongs to the cluster with this key, as [`keep_members`] has written it.
     pub fn members(&self, key: &ClusterKey) -> Result<Members, UpError> {
         let path = members_file(&self.path, key);
+        let refuse = |what: String| {
+            let hint = "copy the file of this name from another member, or remove cluster.key beside it to begin a new cluster";
+            UpError::failed(format!("{} is {what}", path.display()), hint)
+        };
         match fs::read(&path) {
-            Ok(saved) => Members::read(&self.secret, &saved).map_err(|e| {
-                let hint = "copy the file of this name from another member; without it, everybody who ever had the key gets in";
-                UpError::failed(format!("{} is damaged: {e}", path.display()), hint)
-            }),
-            Err(e) if e.kind() == io::ErrorKind::NotFound => Ok(Members::open(&self.secret)),
-            Err(e) => Err(io_at(&path)(e)),
+            Ok(saved) => {
+                mark_closed(&path);
+                Members::read(&self.secret, &saved).map_err(|e| refuse(format!("damaged: {e}")))
+            }
+            Err(e) if e.kind() != io::ErrorKind::NotFound => Err(io_at(&path)(e)),
+            Err(_) if closed_mark(&path).exists() => Err(refuse("missing".into())),
+            Err(_) => Ok(Members::open(&self.secret)),
         }
     }
     /// Returns the id of the machine: `/etc/machine-id`, hashed so that it stays private, or a
@@ -163,7 +168,21 @@ pub fn members_file(data_dir: &Path, key: &ClusterKey) -> PathBuf {
 /// Writes who belongs to the cluster with a key into a data directory.
 pub fn keep_members(data_dir: &Path, key: &ClusterKey, certificates: &[u8]) -> Result<(), UpError> {
     make_private(data_dir)?;
-    replace(&members_file(data_dir, key), certificates)
+    let path = members_file(data_dir, key);
+    replace(&path, certificates)?;
+    mark_closed(&path);
+    Ok(())
+}
+
+/// Returns the empty file which says that a key alone lets nobody in, also if its file of members gets lost.
+fn closed_mark(members: &Path) -> PathBuf {
+    let name = members.file_name().unwrap_or_default().to_string_lossy();
+    members.with_file_name(name.replacen("members", "closed", 1))
+}
+
+/// Makes that file. On a full disk, the next start does.
+fn mark_closed(members: &Path) {
+    let _ = fs::File::create_new(closed_mark(members));
 }
 
 /// Returns the id of the node with this data directory, which is made if there is none. Fails if a node uses it.
@@ -404,6 +423,19 @@ mod tests {
             let got = fs::metadata(dir.join(name)).unwrap().permissions().mode() & 0o777;
             assert_eq!(got, mode, "{name}");
         }
+    }
+
+    #[test]
+    fn a_cluster_does_not_open_when_its_file_of_members_is_lost() {
+        let tmp = tempfile::tempdir().unwrap();
+        let dir = DataDir::open(tmp.path()).unwrap();
+        let key = dir.cluster_key(None).unwrap();
+        let members = dir.members(&key).unwrap();
+        members.found("a", 0);
+        members.save(|all| keep_members(tmp.path(), &key, all)).unwrap();
+        fs::remove_file(members_file(tmp.path(), &key)).unwrap();
+        assert!(dir.members(&key).is_err_and(|e| e.to_string().ends_with("is missing")));
+        assert!(dir.members(&ClusterKey::generate().unwrap()).is_ok());
     }
 
     #[test]
