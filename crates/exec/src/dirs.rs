@@ -3,6 +3,7 @@
 //! them, as long as the next attempt needs directories of these names.
 
 mod fresh;
+mod large_inputs;
 mod trash;
 
 use std::fs::{self, File, Permissions};
@@ -14,6 +15,7 @@ use std::path::{Path, PathBuf};
 use filch_types::Unclaimed;
 use fresh::Fresh;
 pub(crate) use fresh::{changes_show, leads_to};
+pub(crate) use large_inputs::LargeInputs;
 use rustix::fs::FallocateFlags;
 use trash::remove;
 pub(crate) use trash::{Trash, empty, remove_tree};
@@ -53,12 +55,23 @@ pub struct Workspace {
     ahead: (Option<Fresh>, bool),
     /// Files before the task starts, if its changes matter.
     before: Before,
+    pub(crate) inputs: LargeInputs,
 }
 
 impl Workspace {
     pub(crate) fn new(root: PathBuf, trash: Trash, reuse: bool) -> Self {
-        let before = Before::default();
-        Self { root, trash, reuse, number: 0, work: None, temp: None, ahead: (None, false), before }
+        let (before, inputs) = Default::default();
+        Self {
+            root,
+            trash,
+            reuse,
+            number: 0,
+            work: None,
+            temp: None,
+            ahead: (None, false),
+            before,
+            inputs,
+        }
     }
 
     /// Returns the working directory of the attempt: empty, mode 0700.
@@ -146,10 +159,12 @@ impl Workspace {
     /// everything counts as new.
     pub(crate) fn note(&mut self, wanted: bool) -> io::Result<()> {
         self.before = Before::default();
+        self.inputs.predate();
         if wanted {
             self.remove_strays();
             self.before = Before::of(self.work()?)?;
         }
+        self.inputs.note();
         Ok(())
     }
 
@@ -192,6 +207,7 @@ impl Workspace {
 
     /// Cleans up after an attempt whose last process is dead.
     pub fn clean(&mut self) {
+        self.inputs.rescue(&self.root);
         for kept in [&mut self.work, &mut self.temp] {
             if let Some(mut f) = kept.take() {
                 if (self.reuse && f.untouched()) || f.renew() {
@@ -210,7 +226,7 @@ impl Workspace {
 
 /// Returns whether the node itself gives this name to something in the directory of a slot.
 fn is_of_slot(name: &str) -> bool {
-    let number = name.strip_prefix(['w', 't']).map(|rest| rest.trim_end_matches(".tar"));
+    let number = name.strip_prefix(['w', 't', 'i']).map(|rest| rest.trim_end_matches(".tar"));
     number.is_some_and(|number| number.parse::<u64>().is_ok())
         || ["stdin", "stdout", "stderr", "task", "worker", "probe"].contains(&name)
 }

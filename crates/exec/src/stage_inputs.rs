@@ -12,20 +12,21 @@ use filch_types::manifest::InFile;
 use filch_types::template::is_wild;
 use filch_types::text;
 
+use crate::dirs::LargeInputs;
 use crate::executor::Fault;
 use crate::host::Host;
 use crate::stop::Stop;
 use crate::task::{Paths, Task, Unusable};
 use crate::tree;
 
-/// Prepares the new directory `dir` for `task`.
+/// Prepares the new directory of `task`.
 pub(crate) fn stage(
     task: &Task<'_>,
     paths: &Paths,
-    dir: &Path,
+    to: (&Path, &mut LargeInputs),
     host: &dyn Host,
 ) -> Result<(), Stop> {
-    stage_some(|_, _| true, task, paths, dir, host)
+    stage_some(|_, _| true, task, paths, to, host)
 }
 
 /// Returns true if [`stage`] makes a directory of this name in that of the task.
@@ -37,25 +38,26 @@ pub(crate) fn makes(task: &Task<'_>, paths: &Paths, name: &str) -> bool {
         && !paths.inputs.iter().any(|p| p == name)
 }
 
-/// Puts the files of a worker's task into the new directory `dir`, except those of its group and its
+/// Puts the files of a worker's task into its new directory, except those of its group and its
 /// data.
 pub(crate) fn stage_own(
     task: &Task<'_>,
     paths: &Paths,
-    dir: &Path,
+    to: (&Path, &mut LargeInputs),
     host: &dyn Host,
 ) -> Result<(), Stop> {
     let shared = task.group.inputs.len();
-    stage_some(|n, file| n >= shared && file.path != items::DATA, task, paths, dir, host)
+    stage_some(|n, file| n >= shared && file.path != items::DATA, task, paths, to, host)
 }
 
 fn stage_some(
     wanted: impl Fn(usize, &InFile) -> bool,
     task: &Task<'_>,
     paths: &Paths,
-    dir: &Path,
+    (dir, large): (&Path, &mut LargeInputs),
     host: &dyn Host,
 ) -> Result<(), Stop> {
+    large.keep_only(task.inputs());
     let mut made = BTreeSet::new();
     let mut placed = BTreeSet::new();
     let inputs = || {
@@ -74,6 +76,9 @@ fn stage_some(
         parents(dir, path, &mut made)
             .map_err(|e| refuse(&e, |why| Unusable::Input { path: path.clone(), why }))?;
         let to = dir.join(text::to_path(path));
+        if file.path.ends_with('/') {
+            large.forget();
+        }
         if file.path.ends_with('/') && directories > 1 {
             let of = if n < task.declared() { path.as_str() } else { "" };
             let packed = host.open(file.blob)?;
@@ -85,7 +90,10 @@ fn stage_some(
         if directories > 0 && !file.path.ends_with('/') && to.symlink_metadata().is_ok() {
             fs::remove_file(&to).map_err(|e| refuse_input(file, &e))?;
         }
-        put(file, &to, host)?;
+        match file.path.ends_with('/') {
+            true => put(file, &to, host)?,
+            false => large.put(file, &to, || put(file, &to, host))?,
+        }
     }
     for (output, path) in task.group.outputs.iter().zip(&paths.outputs) {
         // The directory of the output as far as it is known, or the output itself if it is declared

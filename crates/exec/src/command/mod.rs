@@ -130,7 +130,12 @@ impl CommandRunner {
         let temp = attempt.workspace.temp().map_err(no_dir)?.to_owned();
         let needed = |name: &str| stage_inputs::makes(&attempt.task, paths, name);
         let dir = attempt.workspace.work_with(&needed).map_err(no_dir)?.to_owned();
-        stage_inputs::stage(&attempt.task, paths, &dir, &*self.info.host)?;
+        stage_inputs::stage(
+            &attempt.task,
+            paths,
+            (&dir, &mut attempt.workspace.inputs),
+            &*self.info.host,
+        )?;
         let watched = self.loses_changes(attempt) && attempt.task.inputs().next().is_some();
         let changes = group.outputs.iter().any(Output::is_changes);
         attempt.workspace.note(watched || changes).map_err(no_dir)?;

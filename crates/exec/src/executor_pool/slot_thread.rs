@@ -58,6 +58,7 @@ impl SlotThread {
                     // Spawners and workers are processes that take megabytes of memory.
                     idle = limit.unwrap_or(idle);
                     let usual = self.shared.config.rest;
+                    self.workspace.inputs.keep_only(std::iter::empty());
                     for runner in &mut self.runners {
                         runner.take_if(|r| r.rest(usual) <= idle);
                     }

@@ -161,7 +161,12 @@ impl HandlerRunner {
             let made = attempt.workspace.work().map(std::path::Path::to_owned);
             let made =
                 made.map_err(|e| Fault::lasting(format!("cannot make a task's directory: {e}")))?;
-            stage_inputs::stage(&attempt.task, &paths, &made, host)?;
+            stage_inputs::stage(
+                &attempt.task,
+                &paths,
+                (&made, &mut attempt.workspace.inputs),
+                host,
+            )?;
             dir = Some(made);
         }
         let value = call(handler, &HandlerCx::new(attempt, &args, &paths, dir.as_deref()));

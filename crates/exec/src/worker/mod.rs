@@ -165,7 +165,12 @@ impl WorkerRunner {
         let no_dir = |e| Fault::lasting(format!("cannot make a task's directory: {e}"));
         let dir = attempt.workspace.work().map_err(no_dir)?.to_owned();
         let paths = attempt.task.paths()?;
-        stage_inputs::stage_own(&attempt.task, &paths, &dir, &*self.info.host)?;
+        stage_inputs::stage_own(
+            &attempt.task,
+            &paths,
+            (&dir, &mut attempt.workspace.inputs),
+            &*self.info.host,
+        )?;
         attempt.workspace.note(group.outputs.iter().any(Output::is_changes)).map_err(no_dir)?;
         let args = attempt.task.expand(args, &absolute(&paths, group.inputs.len(), &dir))?;
         let data = attempt.task.inputs().find(|file| file.path == items::DATA);

@@ -13,6 +13,7 @@ use crate::world::{With, World, command, eventually, shell};
 tests![
     a_program_that_found_a_disk_full_has_not_failed,
     inputs_are_not_writable_through,
+    a_large_input_is_copied_again_only_if_a_task_has_touched_it,
     every_attempt_has_a_fresh_private_directory,
     directories_do_not_pile_up,
     only_plain_files_are_collected,
@@ -37,6 +38,23 @@ fn inputs_are_not_writable_through() {
         w.store.get(&Content::Blob(BlobRef { id: input.blob, len: input.len })),
         b"original"
     );
+}
+
+fn a_large_input_is_copied_again_only_if_a_task_has_touched_it() {
+    let mut w = World::new();
+    let script = "head -c 1 data; stat -c ' %a %w' data
+        case $FILCH_TASK in 1) printf b | dd of=data conv=notrunc status=none;; 2) chmod 600 data;; 3) mv data x; touch data;; esac; sleep 0.02";
+    let mut g = shell(script).array(0, 1, 6);
+    g.inputs = vec![w.store.input("data", &vec![b'a'; 2 << 20], false)];
+    let said: Vec<String> =
+        w.run(&g.job()).iter().map(|out| w.stdout(out.as_ref().unwrap())).collect();
+    assert!(said.iter().all(|line| line.starts_with("a 644 ")), "{said:?}");
+    let is_roomy = filch_disk::space(w.dir.path()).is_some_and(|space| space.free > 2 << 30);
+    // Not every file system tells when a file was made.
+    if is_roomy && !said[0].ends_with("-\n") {
+        let same: Vec<bool> = said.windows(2).map(|two| two[0] == two[1]).collect();
+        assert_eq!(same, [true, false, false, false, true], "{said:?}");
+    }
 }
 
 fn every_attempt_has_a_fresh_private_directory() {
@@ -153,7 +171,7 @@ fn a_task_leaves_what_its_job_declares() {
 
 fn all_kinds_of_outputs_are_taken_by_other_nodes() {
     let mut w = World::new();
-    let script = "mkdir -p plots other .new; echo a > plots/a.png; echo b > other/b; echo c > .new/c
+    let script = "mkdir -p plots other .cache; echo a > plots/a.png; echo b > other/b; echo c > .cache/c
         ln -s ../other/b plots/b.png; ln -s a.png plots/c.png; echo changed > .cfg; rm gone; ln -s other/b link";
     for (outputs, want) in [
         (vec!["plots/*.png", "other", "?none"], "other/b plots/a.png plots/b.png plots/c.png"),
