@@ -259,6 +259,8 @@ impl Driver {
                     }
                 }
             }
+            // It would be signed for nobody.
+            Command::Publish(_) if self.peers.is_empty() => {}
             Command::Publish(summary) => match codec::encode(&summary, limits::MAX_SUMMARY) {
                 Ok(bytes) => {
                     self.count(|c| &c.gossip_out);

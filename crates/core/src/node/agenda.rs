@@ -8,6 +8,8 @@ use filch_types::JobId;
 #[derive(Clone, Debug, Default)]
 pub(super) struct Agenda {
     live: BTreeSet<JobId>,
+    /// Those of them that may be active or have tasks here. A program that makes one call after the other leaves thousands of others.
+    busy: BTreeSet<JobId>,
     leaving: Vec<JobId>,
     ended: Vec<JobId>,
 }
@@ -16,10 +18,20 @@ impl Agenda {
     /// Notes that something may have to be said or done about a job.
     pub fn add(&mut self, id: JobId) {
         self.live.insert(id);
+        self.busy.insert(id);
     }
     /// Notes that nothing is to be said or done about a job until something of it changes.
     pub fn remove(&mut self, id: &JobId) {
         self.live.remove(id);
+        self.busy.remove(id);
+    }
+    /// Notes that a job has ended, and that this node holds nothing of it.
+    pub fn rest(&mut self, id: &JobId) {
+        self.busy.remove(id);
+    }
+    /// Returns the jobs that may be active or have tasks here.
+    pub fn busy(&self) -> impl Iterator<Item = &JobId> {
+        self.busy.iter()
     }
     /// Returns the jobs about which something may still have to be said or done.
     pub fn live(&self) -> impl Iterator<Item = &JobId> {

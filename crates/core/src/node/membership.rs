@@ -178,7 +178,7 @@ impl Node {
     /// Renews the leases of this node where it is its own steward, by the same rules as those of others.
     fn beat_self(&mut self) {
         let mut any = false;
-        self.at_live(|job, cx| any |= job.stewardship.steward_id() == cx.me && job.beat_self(cx));
+        self.at_busy(|job, cx| any |= job.stewardship.steward_id() == cx.me && job.beat_self(cx));
         if any {
             self.cx.timers.set(Timer::Beat(self.cx.me), self.cx.now + self.cx.cfg.timing.beat);
         }

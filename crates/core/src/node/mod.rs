@@ -38,6 +38,7 @@ mod work;
 use std::collections::BTreeMap;
 
 use filch_types::sign::Keyring;
+use filch_types::wire::JobState;
 use filch_types::{JobId, NodeId, Timestamp};
 
 use crate::Config;
@@ -183,6 +184,18 @@ impl Node {
     fn at_live(&mut self, mut what: impl FnMut(&mut Job, &mut Cx)) {
         let live: Vec<JobId> = self.cx.agenda.live().copied().collect();
         live.into_iter().for_each(|id| self.at(id, &mut what));
+    }
+
+    /// Passes something to those of them that are active or have tasks here.
+    fn at_busy(&mut self, mut what: impl FnMut(&mut Job, &mut Cx)) {
+        for id in self.cx.agenda.busy().copied().collect::<Vec<_>>() {
+            self.at(id, |job, cx| {
+                what(job, cx);
+                if job.state != JobState::Active && !job.has_news_for_steward() {
+                    cx.agenda.rest(&id);
+                }
+            });
+        }
     }
 
     /// Does what concerns more than one job, or ends one: after each input and each timer.

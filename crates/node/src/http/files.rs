@@ -40,6 +40,8 @@ const BATCH: usize = 256 * 1024;
 const CHUNK: usize = 128 * 1024;
 /// Maximum number of files that are read at the same time. More would only make a disk seek.
 const READERS: usize = 2;
+/// Number of turns in which they read the files of a request, if it has more.
+const TURNS: usize = 64;
 
 pub fn put_problem(e: &PutError, path: Option<&str>) -> Problem {
     if e.is_full() {
@@ -215,43 +217,40 @@ pub async fn files(State(app): State<SharedApp>, body: Body) -> Result<Response,
         (true, true) => Take::Later,
     };
     let without = Arc::new(Without::new(&request.without));
-    Ok(ndjson::stream(&app, move |mut lines| async move {
-        let reads = request.paths.into_iter().enumerate().map(|(n, path)| {
+    let read = Arc::new(move |index: u32, path: String| {
+        if let Some(part) = part {
+            return ingest_part(&store, &path, part, take);
+        }
+        let written_ms = deliveries.written_ms(&path);
+        let file = ingest(&store, &incoming, index, &path, (take, &without))?;
+        if matches!(take, Take::Copy | Take::Lend) {
             let (store, incoming, without) = (store.clone(), incoming.clone(), without.clone());
-            let fetcher = fetcher.clone();
-            let deliveries = deliveries.clone();
-            let index = u32::try_from(n).unwrap_or(u32::MAX);
-            async move {
-                let work = move || {
-                    if let Some(part) = part {
-                        return ingest_part(&store, &path, part, take);
-                    }
-                    let written_ms = deliveries.written_ms(&path);
-                    let file = ingest(&store, &incoming, index, &path, (take, &without))?;
-                    if matches!(take, Take::Copy | Take::Lend) {
-                        let again = move || {
-                            _ = ingest(&store, &incoming, index, &path, (take, &without));
-                        };
-                        fetcher.origins.add(file.blob, Arc::new(again));
-                    }
-                    Ok(IngestedFile { written_ms, ..file })
-                };
-                let read = tokio::task::spawn_blocking(work).await;
-                (index, read.unwrap_or_else(|e| Err(internal(e))))
-            }
+            let again = move || _ = ingest(&store, &incoming, index, &path, (take, &without));
+            fetcher.origins.add(file.blob, Arc::new(again));
+        }
+        Ok(IngestedFile { written_ms, ..file })
+    });
+    // To change the thread takes longer than to read a small file.
+    let together = (request.paths.len() / TURNS).max(1);
+    Ok(ndjson::stream(&app, move |mut lines| async move {
+        let turns = futures::stream::iter((0..).zip(request.paths)).chunks(together).map(|paths| {
+            let read = read.clone();
+            let all = move || paths.into_iter().map(|(n, path)| read(n, path)).collect::<Vec<_>>();
+            let all = tokio::task::spawn_blocking(all);
+            async { futures::stream::iter(all.await.unwrap_or_else(|e| vec![Err(internal(e))])) }
         });
-        let mut reads = std::pin::pin!(futures::stream::iter(reads).buffered(READERS));
+        let mut reads = std::pin::pin!(turns.buffered(READERS).flatten());
         let quiet = Duration::from_millis(routes::HEARTBEAT_MS);
         let mut index = 0;
         loop {
             match tokio::time::timeout(quiet, reads.next()).await {
                 Err(_) => lines.now(&FileLine::Progress { index, bytes: 0 }).await?,
                 Ok(None) => return lines.flush().await,
-                Ok(Some((n, Ok(file)))) => {
-                    index = n.saturating_add(1);
+                Ok(Some(Ok(file))) => {
+                    index = file.index.saturating_add(1);
                     lines.line(&FileLine::File(file)).await?;
                 }
-                Ok(Some((_, Err(problem)))) => return lines.now(&FileLine::Problem(problem)).await,
+                Ok(Some(Err(problem))) => return lines.now(&FileLine::Problem(problem)).await,
             }
         }
     }))

@@ -11,6 +11,8 @@ use parking_lot::Mutex;
 
 /// Maximum size of the result batches in memory, in encoded form.
 const KEEP: usize = 8 * 1024 * 1024;
+/// Maximum number of them: each one that is not there is looked for among all.
+const MOST: usize = 1024;
 
 #[derive(Debug)]
 pub struct ResultBatch {
@@ -65,7 +67,7 @@ impl ResultBatches {
         let mut kept = self.kept.lock();
         kept.bytes += size;
         kept.result_batches.push((id, size, result_batch.clone()));
-        while kept.bytes > KEEP && kept.result_batches.len() > 1 {
+        while kept.result_batches.len() > if kept.bytes > KEEP { 1 } else { MOST } {
             let (_, size, _) = kept.result_batches.remove(0);
             kept.bytes = kept.bytes.saturating_sub(size);
         }

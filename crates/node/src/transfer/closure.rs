@@ -17,6 +17,8 @@ use super::{Fetcher, Kind, Lists, TransferError};
 /// Number of blobs that are fetched, held and synced together. Limits the memory for closures of
 /// millions of blobs.
 const WINDOW: usize = 16 * 1024;
+/// Number of blobs that a job of calls has without files.
+const FEW: usize = 16;
 
 /// Fetches blobs and holds them for jobs.
 #[derive(Clone)]
@@ -64,7 +66,7 @@ impl Holder {
         }
         let ids: Vec<BlobId> = blobs.iter().map(|b| b.id).collect();
         let (store, wanted) = (self.store.clone(), ids.clone());
-        let here = blocking(move || {
+        let look = move || {
             store.retain(job, &wanted)?;
             let here = wanted.iter().all(|id| store.has(*id));
             match here.then(|| store.sync(&wanted)) {
@@ -72,8 +74,12 @@ impl Holder {
                 None | Some(Err(SyncError::Missing(_))) => Ok(false),
                 Some(Err(e)) => Err(e.into()),
             }
-        });
-        if here.await? {
+        };
+        // Without a wait for the disk, this takes less time than to change the thread.
+        let is_quick = filch_disk::is_brief() && ids.len() <= FEW;
+        let is_here: Result<bool, TransferError> =
+            if is_quick { look() } else { blocking(look).await };
+        if is_here? {
             return Ok(());
         }
         self.fetcher.fetch(&blobs, from, progress).await?;
@@ -132,7 +138,7 @@ impl Holder {
         if items_have_inputs(&manifest) {
             self.hold_items(job, &manifest, from, &step).await?;
         }
-        if manifest.k > 1 && manifest.spec.data.is_none() {
+        if manifest.k > 1 && manifest.spec.data.is_none() || !self.store.has_lent() {
             return Ok(());
         }
         // No other node has to have the inputs before the job is accepted, or they are named data, which outlive their file.

@@ -22,7 +22,7 @@ use std::fmt::Display;
 
 use filch_blobs::{PutError, SyncError};
 use filch_types::manifest::InFile;
-use filch_types::{BlobId, NodeId};
+use filch_types::{BlobId, JobId, NodeId};
 use tokio::io::{AsyncRead, AsyncWrite};
 
 pub use fetch::Fetcher;
@@ -68,6 +68,17 @@ impl TransferError {
     fn naming(mut self, mut inputs: impl Iterator<Item = InFile>) -> Self {
         if let Some(file) = inputs.find(|file| self.missing == Some(file.blob)) {
             self.why = format!("no node that answers has input `{}`", file.path);
+        }
+        self
+    }
+
+    /// Names the missing blob, if it is one of these files that tasks of a job have made, and says what to do.
+    fn made_by(mut self, files: &[(u32, InFile)], job: JobId) -> Self {
+        if let Some((task, file)) = files.iter().find(|(_, file)| self.missing == Some(file.blob)) {
+            let (path, job) = (&file.path, job.short());
+            self.why = format!(
+                "no node that answers has a whole copy of `{path}`, which task {task} has made; unless one that is away has, `filch cancel {job}` and submit it again"
+            );
         }
         self
     }

@@ -130,7 +130,8 @@ pub async fn left(
     let files = blocking(move || found.into_iter().map(|left| input(&store, left)).collect());
     let files: Vec<(u32, InFile)> = files.await?;
     let blobs: Vec<BlobRef> = files.iter().map(|(_, f)| f.content()).collect();
-    tools.holder().get(job, &blobs, from).await?;
+    let got = tools.holder().get(job, &blobs, from).await;
+    got.map_err(|e| e.made_by(&files, job))?;
     Ok(files)
 }
 

@@ -14,10 +14,14 @@ impl Job {
         cx.beat_soon(self.stewardship.steward_id());
     }
 
+    /// Returns whether a heartbeat has something to say of this job.
+    pub fn has_news_for_steward(&self) -> bool {
+        self.holds_any() || self.work.outdated || self.work.unsaid.is_some()
+    }
+
     /// Returns the job's part of a heartbeat to the steward, if there is anything to tell.
     pub fn job_beat(&self, cx: &Cx) -> Option<JobBeat> {
-        let something = self.holds_any() || self.work.outdated || self.work.unsaid.is_some();
-        if !something || cx.now < self.outbox.quiet_until() {
+        if !self.has_news_for_steward() || cx.now < self.outbox.quiet_until() {
             return None;
         }
         Some(JobBeat {

@@ -151,9 +151,13 @@ impl OpenFailures {
     }
 }
 
-/// Returns whether the program is missing or not executable, by the exit codes that shells use.
+/// Returns whether the program is missing or not executable, by the exit codes that shells use, or a worker says that it lacks something
+/// (`docs/workers.md`).
 fn lacks(outcome: &Outcome) -> bool {
-    matches!(outcome, Outcome::Failed(Cause::Exit(126 | 127), _))
+    match outcome {
+        Outcome::Failed(Cause::Handler(why), _) => why.ends_with("(missing on this node)"),
+        _ => matches!(outcome, Outcome::Failed(Cause::Exit(126 | 127), _)),
+    }
 }
 
 /// Returns the reason of a failure for people: the last line of stderr, or else the cause.
