@@ -2,6 +2,7 @@
 //! of room. Jobs that read it pin its content, whatever comes later.
 
 use std::collections::BTreeSet;
+use std::ops::ControlFlow;
 use std::path::{Path, PathBuf};
 use std::pin::pin;
 use std::time::Duration;
@@ -265,7 +266,10 @@ async fn put(
         elsewhere: false,
         copies,
     };
-    let Some((job, holders)) = kept(request, cx).await? else { return Ok(code::DETACHED) };
+    let (job, holders) = match kept(request, cx).await? {
+        ControlFlow::Continue(kept) => kept,
+        ControlFlow::Break(code) => return Ok(code),
+    };
     let answer = serde_json::json!({ "job": job, "data": data, "holders": holders });
     cx.print(&answer, |_| {
         let (size, copies) = (bytes(data.bytes), words::copies(&holders));
@@ -285,34 +289,34 @@ async fn is_whole(cx: &Context, blob: BlobId) -> bool {
     }
 }
 
-/// Adds a version and waits for its copies. If they cannot be made, removes it: the one before stays the newest. So does a signal; then there is
-/// `None`.
+/// Adds a version and waits for its copies. If they cannot be made, removes it: the one before stays the newest. So does a signal, which
+/// gives an exit code.
 async fn kept(
     request: SubmitRequest,
     cx: &Context,
-) -> Result<Option<(JobId, Vec<NodeRef>)>, Error> {
+) -> Result<ControlFlow<u8, (JobId, Vec<NodeRef>)>, Error> {
     let (mut interrupt, mut terminate) =
         (signal(SignalKind::interrupt())?, signal(SignalKind::terminate())?);
     let mut stopped = pin!(async {
         tokio::select! {
-            _ = interrupt.recv() => {}
-            _ = terminate.recv() => {}
+            _ = interrupt.recv() => code::DETACHED,
+            _ = terminate.recv() => code::TERMINATED,
         }
     });
     let mut sent = pin!(send(cx, request.into()));
     let pending = tokio::select! {
         pending = &mut sent => pending?,
-        () = &mut stopped => {
+        code = &mut stopped => {
             withdraw(async { Some(sent.await.ok()?.submission.job) }, cx).await;
-            return Ok(None);
+            return Ok(ControlFlow::Break(code));
         }
     };
     let job = pending.submission.job;
     let copies = tokio::select! {
         copies = copies_of(pending, cx) => copies,
-        () = stopped => {
+        code = stopped => {
             withdraw(async { Some(job) }, cx).await;
-            return Ok(None);
+            return Ok(ControlFlow::Break(code));
         }
     };
     match copies {
@@ -320,7 +324,7 @@ async fn kept(
             let hint = "nothing was added; make room on the nodes or start them, or ask for fewer --copies";
             Err(ClientError::Problem(Box::new(problem.hint(hint))).into())
         }
-        kept => Ok(Some(kept?)),
+        kept => Ok(ControlFlow::Continue(kept?)),
     }
 }
 
