@@ -7,6 +7,7 @@
 Each system runs in a process of its own, for at most LIMIT seconds. What is not installed is left out. The last three are cases for filch alone.
 """
 
+import contextlib
 import importlib.util
 import io
 import os
@@ -54,17 +55,23 @@ class Filch:
 
     def first(self):
         """Returns the seconds that a program takes for its first result, when a node runs already."""
-        from filch._session import program
-
-        with tempfile.TemporaryDirectory() as directory:
-            env = dict(os.environ, FILCH_SOCKET=f"{directory}/s", FILCH_DATA_DIR=f"{directory}/d")
-            subprocess.run([program(), "up", "--detach"], env=env, check=True, capture_output=True)
+        with own_node() as env:
             text = "import filch; assert filch.Filch().task(lambda: 1).delay().get()"
-            run = lambda: subprocess.run([sys.executable, "-c", text], env=env, check=True)
-            try:
-                return min(1 / rate(1, run) for _ in range(5))
-            finally:
-                subprocess.run([program(), "down"], env=env, capture_output=True)
+            return min(1 / rate(1, lambda: subprocess.run([sys.executable, "-c", text], env=env, check=True)) for _ in range(5))
+
+
+@contextlib.contextmanager
+def own_node():
+    """Starts a node as a person does. Yields the environment in which programs find it."""
+    from filch._session import program
+
+    with tempfile.TemporaryDirectory() as directory:
+        env = dict(os.environ, FILCH_SOCKET=f"{directory}/s", FILCH_DATA_DIR=f"{directory}/d")
+        subprocess.run([program(), "up", "--detach"], env=env, check=True, capture_output=True)
+        try:
+            yield env
+        finally:
+            subprocess.run([program(), "down"], env=env, capture_output=True)
 
 
 class Dask:
@@ -159,19 +166,29 @@ def measure(system, many):
 
 
 def graph():
-    """seconds until 100,000 elements through three functions are accepted"""
+    """seconds until a node on disk has 100,000 elements through three functions while others run them; until the loop has ended, and the node has
+    them, while it runs them itself"""
     import filch
 
-    one, two, three = (filch.Filch().task(name=name)(same) for name in ("one", "two", "three"))
-    three.delay(two.delay(one.delay(0))).get()
-    began = time.perf_counter()
-    calls = [three.delay(two.delay(one.delay(n))) for n in range(100_000)]
-    yield time.perf_counter() - began
-    assert [call.get() for call in calls] == list(range(100_000))
+    for runs in False, True:
+        with own_node() as env:
+            app = filch.Filch(socket=env["FILCH_SOCKET"])
+            one, two, three = (app.task(name=name)(same) for name in ("one", "two", "three"))
+            three.delay(two.delay(one.delay(0))).get()
+            if not runs:
+                subprocess.run([filch._session.program(), "pause"], env=env, check=True, capture_output=True)
+            began = time.perf_counter()
+            calls = [three.delay(two.delay(one.delay(n))) for n in range(100_000)]
+            if runs:
+                yield time.perf_counter() - began
+            app.session.send_all()  # As at the end of a program.
+            yield time.perf_counter() - began
+            if runs:
+                assert [call.get() for call in calls] == list(range(100_000))
 
 
 def file():
-    """seconds until the node has 1,000 calls with the same file of 500 MB"""
+    """seconds until the node has 1,000 calls with the same file of 500 MB, and until all have ended"""
     import filch
 
     task = filch.Filch().task(noop)
@@ -186,7 +203,8 @@ def file():
         calls = [task.delay(filch.File(large.name)) for _ in range(1000)]
         assert all(call.id for call in calls)
         yield time.perf_counter() - began
-        task.app.session.cancel_all()
+        [call.get() for call in calls]
+        yield time.perf_counter() - began
 
 
 def thumbnail(photo):
@@ -224,7 +242,7 @@ SYSTEMS["celery"] = (Celery, "celery", 1000)
 
 
 def show(figure):
-    return f"{figure:,.0f}" if figure >= 100 else f"{figure:.1f}"
+    return f"{figure:,.0f}" if figure >= 100 else f"{figure:.3g}"
 
 
 def figures(name):
@@ -260,7 +278,7 @@ def main():
             continue
         row = figures(name)
         if name in CASES:
-            print(f"\n{CASES[name][0].__doc__}:", *row, flush=True)
+            print(f"\n{' '.join(CASES[name][0].__doc__.split())}:", ", ".join(row), flush=True)
             continue
         print(f"| {name} |", " | ".join(row + [""] * (len(HEAD) - len(row))), "|", flush=True)
 

@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
+use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -13,9 +13,10 @@ use filch_api::{CallsRequest, Data, SubmitRequest, TaskCause, TaskResult, TaskSt
 use filch_types::items::{Item, Writer};
 use filch_types::manifest::{Generator, Group, InFile, Program, TaskLimits, Timeout};
 use filch_types::template::Template;
-use filch_types::{BlobId, JobId, JobSpec, Mode, NodeId, limits};
+use filch_types::{BlobId, BlobRef, JobId, JobSpec, Mode, NodeId, limits};
 use tokio::sync::mpsc;
 use tokio::sync::mpsc::error::TrySendError;
+use tokio::time::{Instant, timeout_at};
 
 use crate::needs::Needs;
 use crate::streams::{Following, Streams};
@@ -33,6 +34,10 @@ const MAX_WAITING: usize = 200_000;
 /// each job costs the node some milliseconds, however few calls it has.
 const EACH: Duration = Duration::from_micros(20);
 const MAX_GATHERING: Duration = Duration::from_millis(100);
+/// Longest time for which a job is followed after its last result.
+const LINGER: Duration = Duration::from_millis(10);
+/// Longest time for which a call waits for those that follow it.
+const FOLLOWING: Duration = Duration::from_millis(10);
 /// Size in bytes from which on a result is read from the node's own file if possible.
 const LONG_VALUE: u64 = 1024 * 1024;
 /// Maximum size in bytes of the output of a call that is passed on.
@@ -86,6 +91,8 @@ pub struct Call {
     pub sources: Box<[NodeId]>,
     /// Jobs that must have ended before it begins, in whatever way.
     pub after: Vec<JobId>,
+    /// True if another call follows at once. This one waits for it for a moment, so that they are tasks of one job and begin in their order.
+    pub has_more: bool,
 }
 
 /// News about a call.
@@ -126,6 +133,8 @@ pub enum Ending {
     /// The call succeeded, and this file has the result. It belongs to the node, which may remove it:
     /// open it soon, and only for reading.
     File(PathBuf),
+    /// The call succeeded, and its result has stayed on the node, as a blob of this job ([`value_left`]).
+    Left(JobId, BlobRef),
     /// The call failed: the cause, the value that the worker returned nevertheless, and the end of
     /// its stderr.
     Failed(TaskCause, Vec<u8>, String),
@@ -135,22 +144,28 @@ pub enum Ending {
     Lost(ClientError),
 }
 
+/// Says of a call whether its result stays on the node, if it is too long to come with the news of its end.
+pub type Leaves = Arc<dyn Fn(u64) -> bool + Send + Sync>;
+
 /// Sends the calls of one function.
 #[derive(Clone, Debug)]
 pub struct Calls {
     queue: mpsc::Sender<Call>,
-    closed: Arc<AtomicBool>,
 }
 
 impl Calls {
     /// Begins to accept calls of a function. News about them go to `news`; when that is closed, the
     /// calls end. Needs a tokio runtime.
-    pub fn new(streams: Streams, function: Function, news: mpsc::Sender<News>) -> Self {
+    pub fn new(
+        streams: Streams,
+        function: Function,
+        news: mpsc::Sender<News>,
+        leaves: Leaves,
+    ) -> Self {
         let (queue, calls) = mpsc::channel(MAX_WAITING);
-        let closed = Arc::new(AtomicBool::new(false));
-        let sender = Sender { streams, function: Arc::new(function), news, closed: closed.clone() };
+        let sender = Sender { streams, function: Arc::new(function), news, leaves };
         tokio::spawn(sender.run(calls));
-        Self { queue, closed }
+        Self { queue }
     }
     /// Makes a call. Waits while too many calls wait to be sent. Returns false if nobody receives
     /// the news any more.
@@ -158,16 +173,12 @@ impl Calls {
         self.queue.send(call).await.is_ok()
     }
     /// Makes a call, unless that needs waiting: then the call comes back.
-    pub fn try_call(&self, call: Call) -> Result<(), Call> {
-        self.queue.try_send(call).map_err(TrySendError::into_inner)
+    pub fn try_call(&self, call: Call) -> Option<Call> {
+        self.queue.try_send(call).err().map(TrySendError::into_inner)
     }
     /// Makes a call like [`Calls::call`], but from a thread outside of the runtime.
     pub fn call_blocking(&self, call: Call) -> bool {
         self.queue.blocking_send(call).is_ok()
-    }
-    /// Stops sending. Calls that still wait end as cancelled.
-    pub fn close(&self) {
-        self.closed.store(true, Ordering::Release);
     }
 }
 
@@ -175,12 +186,12 @@ struct Sender {
     streams: Streams,
     function: Arc<Function>,
     news: mpsc::Sender<News>,
-    closed: Arc<AtomicBool>,
+    leaves: Leaves,
 }
 
 impl Sender {
     async fn run(self, mut calls: mpsc::Receiver<Call>) {
-        let mut batch = Vec::new();
+        let mut batch: Vec<Call> = Vec::new();
         let mut left: VecDeque<Call> = VecDeque::new();
         // Number of calls in jobs that have not ended.
         let open_calls = Arc::new(AtomicU32::new(0));
@@ -189,8 +200,13 @@ impl Sender {
                 if calls.recv_many(&mut batch, MAX_BATCH).await == 0 {
                     return;
                 }
+                let until = Instant::now() + FOLLOWING;
+                while batch.last().is_some_and(|call| call.has_more)
+                    && let Ok(1..) = timeout_at(until, calls.recv_many(&mut batch, MAX_BATCH)).await
+                {
+                }
                 let enough = EACH.saturating_mul(open_calls.load(Ordering::Relaxed));
-                if enough.as_millis() > 0 {
+                if enough.as_millis() > 0 && batch.len() < MAX_BATCH {
                     tokio::time::sleep(enough.min(MAX_GATHERING)).await;
                 }
             }
@@ -202,11 +218,6 @@ impl Sender {
                 left.push_back(call);
             }
             let now = take(&mut left);
-            if self.closed.load(Ordering::Acquire) {
-                let ids = now.iter().map(|c| c.id);
-                self.all(ids, || Ending::Cancelled).await;
-                continue;
-            }
             let ids: Vec<u64> = now.iter().map(|c| c.id).collect();
             match self.send(now).await {
                 Ok((updates, how)) => {
@@ -217,11 +228,12 @@ impl Sender {
                     let (streams, news) = (self.streams.clone(), self.news.clone());
                     let count = u32::try_from(ids.len()).unwrap_or(u32::MAX);
                     let (open, printed) = ((0..).zip(ids).collect(), self.function.printed);
-                    let open_calls = open_calls.clone();
+                    let (open_calls, leaves) = (open_calls.clone(), self.leaves.clone());
                     open_calls.fetch_add(count, Ordering::Relaxed);
                     tokio::spawn(async move {
                         let updates = Following::begin(&streams, how, (updates, permit));
-                        follow(streams.client(), Ok(updates), open, printed, &news).await;
+                        follow(streams.client(), Ok(updates), open, (printed, &*leaves), &news)
+                            .await;
                         open_calls.fetch_sub(count, Ordering::Relaxed);
                     });
                 }
@@ -350,7 +362,8 @@ pub async fn follow_task(
     let how = Follow { task: Some(task), ..how() };
     let open = streams.open(job, &how).await;
     let updates = open.map(|open| Following::begin(&streams, how, open));
-    follow(streams.client(), updates, BTreeMap::from([(task, id)]), false, &news).await;
+    follow(streams.client(), updates, BTreeMap::from([(task, id)]), (false, &|_| false), &news)
+        .await;
 }
 
 fn how() -> Follow {
@@ -362,7 +375,7 @@ async fn follow(
     client: &Client,
     updates: Result<Following, ClientError>,
     mut open: BTreeMap<u32, u64>,
-    printed: bool,
+    (printed, leaves): (bool, &(dyn Fn(u64) -> bool + Send + Sync)),
     news: &mpsc::Sender<News>,
 ) {
     let end = async {
@@ -379,10 +392,8 @@ async fn follow(
                         {
                             let _ = news.send(News::Printed { id, stdout, stderr }).await;
                         }
-                        let ending = match ending(client, job, &result).await {
-                            Ok(ending) => ending,
-                            Err(e) => Ending::Lost(e),
-                        };
+                        let ending = ending(client, job, &result, || leaves(id)).await;
+                        let ending = ending.unwrap_or_else(Ending::Lost);
                         if news.send(News::Done { id, ending }).await.is_err() {
                             return Ok(());
                         }
@@ -398,6 +409,9 @@ async fn follow(
                 Some(_) => {}
             }
         }
+        // The end follows at once, mostly, and then the connection serves the next job.
+        let rest = async { while let Ok(Some(_)) = updates.next().await {} };
+        let _ = tokio::time::timeout(LINGER, rest).await;
         Ok::<(), ClientError>(())
     };
     let end = end.await.err().map(|e| e.to_string());
@@ -410,14 +424,35 @@ async fn follow(
     }
 }
 
-async fn ending(client: &Client, job: JobId, result: &TaskResult) -> Result<Ending, ClientError> {
-    if let (TaskState::Succeeded, Data::Blob { id, len }) = (result.state, &result.value)
-        && *len >= LONG_VALUE
-        && let Some(path) = client.blob_file(*id, Some(job)).await?.path.map(PathBuf::from)
+/// Returns a result that has stayed on the node, as [`Ending::Value`] or [`Ending::File`].
+///
+/// # Errors
+/// The node cannot be reached, or no node has the result any more.
+pub async fn value_left(client: &Client, job: JobId, blob: BlobRef) -> Result<Ending, ClientError> {
+    let BlobRef { id, len } = blob;
+    if len >= LONG_VALUE
+        && let Some(path) = client.blob_file(id, Some(job)).await?.path.map(PathBuf::from)
         // The node may be in a container with other files.
         && std::fs::File::open(&path).is_ok()
     {
         return Ok(Ending::File(path));
+    }
+    client.data_bytes(&Data::Blob { id, len }, job, MAX_VALUE).await.map(Ending::Value)
+}
+
+async fn ending(
+    client: &Client,
+    job: JobId,
+    result: &TaskResult,
+    leaves: impl Fn() -> bool,
+) -> Result<Ending, ClientError> {
+    if let (TaskState::Succeeded, &Data::Blob { id, len }) = (result.state, &result.value) {
+        let blob = BlobRef { id, len };
+        return if leaves() {
+            Ok(Ending::Left(job, blob))
+        } else {
+            value_left(client, job, blob).await
+        };
     }
     let value = client.data_bytes(&result.value, job, MAX_VALUE).await?;
     Ok(match (&result.state, &result.cause) {

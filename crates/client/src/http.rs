@@ -1,9 +1,11 @@
-//! HTTP/1.1 over the Unix socket, with one connection per request.
+//! HTTP/1.1 over the Unix socket, with one connection per request, unless a client keeps its last one.
 
+use std::collections::VecDeque;
 use std::io::ErrorKind;
 use std::path::Path;
 use std::sync::atomic::Ordering::Relaxed;
-use std::time::Duration;
+use std::sync::{Mutex, PoisonError};
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use filch_api::paths::SocketAddress;
@@ -13,6 +15,7 @@ use futures::TryStreamExt;
 use http_body_util::combinators::UnsyncBoxBody;
 use http_body_util::{BodyExt, Full, Limited, StreamBody};
 use hyper::body::{Frame, Incoming};
+use hyper::client::conn::http1::{SendRequest, handshake};
 use hyper::header::{CONTENT_TYPE, HOST};
 use hyper::{Method, Request, Response};
 use hyper_util::rt::TokioIo;
@@ -27,6 +30,9 @@ use crate::{Client, ClientError};
 const HEAD: Duration = Duration::from_secs(60);
 /// The same if the node has to read or fetch a lot of data first.
 const HEAD_DATA: Duration = Duration::from_secs(900);
+/// Maximum number of connections that are kept, and time for which one is used again: the node closes it much later.
+const MAX_KEPT: usize = 4;
+const FRESH: Duration = Duration::from_secs(1);
 /// Maximum length of a JSON answer.
 const MAX_ANSWER: usize = 64 * 1024 * 1024;
 
@@ -38,6 +44,26 @@ pub(crate) enum Body {
 }
 
 type Sent = UnsyncBoxBody<Bytes, std::io::Error>;
+
+/// The connections of the latest requests, with their times.
+#[derive(Debug, Default)]
+pub(crate) struct Kept(Mutex<VecDeque<(SendRequest<Sent>, Instant)>>);
+
+impl Kept {
+    /// Returns one whose answer was read to its end.
+    fn take(&self) -> Option<SendRequest<Sent>> {
+        let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        all.retain(|(sender, at)| !sender.is_closed() && at.elapsed() < FRESH);
+        let free = all.iter().rposition(|(sender, _)| sender.is_ready())?;
+        all.remove(free).map(|(sender, _)| sender)
+    }
+
+    fn add(&self, sender: SendRequest<Sent>) {
+        let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        all.push_front((sender, Instant::now()));
+        all.truncate(MAX_KEPT);
+    }
+}
 
 impl Body {
     pub(crate) fn json<T: Serialize>(value: &T) -> Result<Self, ClientError> {
@@ -150,18 +176,24 @@ impl Client {
         limit: Duration,
     ) -> Result<Response<Incoming>, ClientError> {
         let work = async {
-            let (mut sender, connection) =
-                hyper::client::conn::http1::handshake(TokioIo::new(self.connect().await?))
-                    .await
-                    .map_err(lost)?;
-            // The task ends when the answer was read or dropped.
-            tokio::spawn(connection);
+            let mut sender = match self.kept.as_ref().and_then(|kept| kept.take()) {
+                Some(sender) => sender,
+                None => {
+                    let io = TokioIo::new(self.connect().await?);
+                    let (sender, connection) = handshake(io).await.map_err(lost)?;
+                    // The task ends when the answer was read or dropped, and the sender is.
+                    tokio::spawn(connection);
+                    sender
+                }
+            };
             let mut request = Request::builder().method(method).uri(path).header(HOST, "localhost");
             if let Some(kind) = kind {
                 request = request.header(CONTENT_TYPE, kind);
             }
             let request = request.body(body).map_err(|e| ClientError::Protocol(e.to_string()))?;
-            sender.send_request(request).await.map_err(lost)
+            let response = sender.send_request(request).await.map_err(lost)?;
+            self.kept.as_ref().inspect(|kept| kept.add(sender));
+            Ok::<_, ClientError>(response)
         };
         let response = tokio::time::timeout(limit, work)
             .await

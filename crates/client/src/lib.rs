@@ -53,7 +53,7 @@ pub use filch_api as api;
 /// News about a followed job: the lines of the API, and what a client notes between them.
 pub use filch_api::ResultLine as Update;
 pub use filch_types as types;
-pub use functions::{Call, Calls, Ending, Function, News, follow_task};
+pub use functions::{Call, Calls, Ending, Function, Leaves, News, follow_task, value_left};
 pub use job::{
     JobBuilder, JobError, JobHandle, Need, Plan, PlannedTask, Prepared, Rows, Stdin, Step,
     StepsError, StepsPlan,
@@ -81,6 +81,7 @@ pub struct Client {
     /// True if the id in a request may be mistyped.
     shortened: bool,
     listener: reconnect::Listener,
+    kept: Option<Arc<http::Kept>>,
 }
 
 impl Client {
@@ -94,7 +95,13 @@ impl Client {
             patience: Duration::ZERO,
             shortened: false,
             listener: reconnect::Listener::default(),
+            kept: None,
         }
+    }
+    /// Returns a client that uses connections again. It and its clones must stay in one runtime, whose tasks run all the time.
+    #[must_use]
+    pub fn keeping(self) -> Self {
+        Self { kept: Some(Arc::default()), ..self }
     }
     /// Creates a client of this user's node. `filch_api::paths` describes how the socket is found.
     pub fn discover() -> Result<Self, ClientError> {

@@ -55,7 +55,8 @@ impl Streams {
         Self(Arc::new(OpenStreams { client, free, wanted, followed: Mutex::default() }))
     }
 
-    pub(crate) fn client(&self) -> &Client {
+    /// Returns the client.
+    pub fn client(&self) -> &Client {
         &self.0.client
     }
 

@@ -1,248 +1,337 @@
-//! Calls whose arguments are plain values and results of other calls. They are packed here, and wait here for these results, so that Python has
-//! little to do for each of them. Whatever else can happen is left to Python (`_graph.py`), which gets such a call back.
+//! The calls that have no result yet. Those whose arguments are plain values and results of other calls wait here for these results. Whatever
+//! else can happen is left to Python (`_graph.py`), which gets such a call back.
 
-use std::collections::BTreeMap;
+use std::collections::HashMap;
+use std::hash::{BuildHasherDefault, Hasher};
+use std::io::Write;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use data_encoding::BASE64;
-use filch_client::{Call, Calls, Ending, News};
-use pyo3::prelude::*;
-use pyo3::sync::PyOnceLock;
-use pyo3::types::{PyBool, PyBytes, PyFloat, PyInt, PySlice, PyString, PyTuple, PyType};
-use pyo3::{Bound, intern};
+use filch_client::types::{BlobRef, JobId, limits};
+use filch_client::{Call, Ending, News};
 
-/// Longest data of a call and longest result that are packed here.
-const LONG: usize = 1 << 16;
-/// Longest text for a call, in characters.
-const LINE: usize = 80;
+use crate::ticket::{Callee, Kept, Place, Record};
+
 /// First bytes of data that name results, as in `_worker.py`, and of results that are more than a pickle.
 const ASKED: &[u8] = b"filchask";
 const MARK: &[u8] = b"filch";
 /// Time for which calls whose results are there gather: for each call that the node has, and at most.
 const EACH: Duration = Duration::from_micros(250);
 const MAX_GATHERING: Duration = Duration::from_millis(500);
+/// From so many waiting calls on, all are sent if one is wanted at once: one by one, each would be a job.
+const MANY: usize = 1000;
 
-/// Arguments of a call.
-pub struct Arguments<'py> {
-    /// Their pickle.
-    pub data: Vec<u8>,
-    /// The call in a line, such as `train(0.1, prepare(…))`.
-    pub made: String,
-    /// Calls whose results are among them.
-    pub uses: Vec<Bound<'py, PyAny>>,
-    numbers: Vec<u64>,
+/// What Python has to hear.
+pub enum Line {
+    News(News),
+    /// A call needs a future, for the news that follow.
+    Adopt(Arc<Record>),
+    /// A call that Python has to look after, with its data, and whether it is wanted at once.
+    Back {
+        record: Arc<Record>,
+        uses: Vec<Arc<Record>>,
+        data: Vec<u8>,
+        is_hurried: bool,
+    },
 }
 
-impl<'py> Arguments<'py> {
-    /// Packs the arguments of a function. Returns `None` if one of them is something else than a short plain value or a result that this program
-    /// called for.
-    pub fn pack(name: &str, args: &Bound<'py, PyTuple>) -> PyResult<Option<Self>> {
-        let mut packed = Self {
-            data: b"\x80\x05(".to_vec(),
-            made: format!("{}(", name.rsplit("<locals>.").next().unwrap_or(name)),
-            uses: Vec::new(),
-            numbers: Vec::new(),
-        };
-        for (n, arg) in args.iter().enumerate() {
-            if n > 0 {
-                packed.made.push_str(", ");
-            }
-            if !packed.add(&arg)? || packed.data.len() > LONG {
-                return Ok(None);
-            }
-        }
-        packed.data.extend(b"t}\x86.");
-        packed.made.push(')');
-        if let Some((end, _)) = packed.made.char_indices().nth(LINE) {
-            let end = packed.made[..end].char_indices().nth(LINE - 2).map_or(end, |(at, _)| at);
-            packed.made.replace_range(end.., "…)");
-        }
-        Ok(Some(packed))
-    }
+/// A call that is to be sent now.
+pub type Ready = (Arc<Callee>, Call);
 
-    /// Adds an argument, if it is of a known type.
-    fn add(&mut self, arg: &Bound<'py, PyAny>) -> PyResult<bool> {
-        let data = &mut self.data;
-        let mut len = 0;
-        if arg.is_none() {
-            data.push(b'N');
-        } else if let Ok(is) = arg.cast_exact::<PyBool>() {
-            data.push(if is.is_true() { 0x88 } else { 0x89 });
-        } else if arg.is_exact_instance_of::<PyInt>() {
-            let Ok(number) = arg.extract::<i64>() else { return Ok(false) };
-            data.extend(b"\x8a\x08");
-            data.extend(number.to_le_bytes());
-            self.made.push_str(&number.to_string());
-            return Ok(true);
-        } else if let Ok(number) = arg.cast_exact::<PyFloat>() {
-            data.push(b'G');
-            data.extend(number.value().to_be_bytes());
-        } else if let Ok(text) = arg.cast_exact::<PyString>() {
-            let Ok(utf8) = text.to_str() else { return Ok(false) };
-            add_long(data, b'X', utf8.as_bytes());
-            len = text.len()?;
-        } else if let Ok(bytes) = arg.cast_exact::<PyBytes>() {
-            add_long(data, b'B', bytes.as_bytes());
-            len = bytes.as_bytes().len();
-        } else {
-            return self.add_result(arg);
-        }
-        if len > LINE / 2 {
-            let start = arg.get_item(PySlice::new(arg.py(), 0, (LINE / 2) as isize, 1))?;
-            self.made.push_str(start.repr()?.to_str()?);
-            self.made.push('…');
-        } else {
-            self.made.push_str(arg.repr()?.to_str()?);
-        }
-        Ok(true)
-    }
+enum Stage {
+    /// It waits for results, or if it is hurried only until the node has the calls that make them.
+    Held {
+        data: Vec<u8>,
+        is_hurried: bool,
+    },
+    /// Python has got it back.
+    Back,
+    Sending,
+    Sent(Place),
+}
 
-    fn add_result(&mut self, arg: &Bound<'py, PyAny>) -> PyResult<bool> {
-        static RESULT: PyOnceLock<Py<PyType>> = PyOnceLock::new();
-        let py = arg.py();
-        if !arg.get_type().is(RESULT.import(py, "filch._app", "AsyncResult")?) {
-            return Ok(false);
-        }
-        let call = arg.getattr(intern!(py, "_call"))?;
-        let (Ok(at), false) = (u8::try_from(self.numbers.len()), call.is_none()) else {
-            return Ok(false);
-        };
-        let Ok(number) = call.getattr(intern!(py, "number"))?.extract() else { return Ok(false) };
-        self.numbers.push(number);
-        self.data.extend(b"\x8c\x0afilch_main\x8c\x06result\x93K");
-        self.data.extend([at, 0x85, b'R']);
-        let made = call.getattr(intern!(py, "made"))?.extract::<String>()?;
-        self.made.push_str(made.split('(').next().unwrap_or_default());
-        self.made.push_str("(…)");
-        // Who reads the result of this call hears of it.
-        call.setattr(intern!(py, "unread"), py.None())?;
-        self.uses.push(call);
-        Ok(true)
+struct Open {
+    record: Arc<Record>,
+    stage: Stage,
+    /// Calls whose results it needs. Their files last as long as they do.
+    uses: Vec<Arc<Record>>,
+    /// Calls that need its result.
+    then: Vec<u64>,
+}
+
+/// Puts numbers that follow each other side by side in a table, where the processor's cache has them.
+#[derive(Default)]
+struct InOrder(u64);
+
+impl Hasher for InOrder {
+    fn write(&mut self, _: &[u8]) {}
+    fn write_u64(&mut self, number: u64) {
+        // The table tells neighbours apart by the highest seven bits.
+        self.0 = number ^ (number << 57);
+    }
+    fn finish(&self) -> u64 {
+        self.0
     }
 }
 
-/// Adds the pickle of bytes, or of a text, that begins with this code.
-fn add_long(data: &mut Vec<u8>, code: u8, bytes: &[u8]) {
-    data.push(code);
-    data.extend(u32::try_from(bytes.len()).unwrap_or(u32::MAX).to_le_bytes());
-    data.extend(bytes);
-}
-
-/// A call that waits for results.
-pub struct Held {
-    /// Number of its function.
-    pub function: usize,
-    pub call: Call,
-    queue: Calls,
-    /// Calls whose results it needs, and these results.
-    uses: Vec<(u64, Option<Arc<str>>)>,
-}
-
-impl Held {
-    /// Returns the call with its results, and where it is to be sent.
-    fn complete(mut self) -> (Calls, Call) {
-        let results: Vec<&str> =
-            self.uses.iter().filter_map(|(_, result)| result.as_deref()).collect();
-        let list = format!("[{}]", results.join(","));
-        let mut data = ASKED.to_vec();
-        data.extend(u32::try_from(list.len()).unwrap_or(u32::MAX).to_le_bytes());
-        data.extend(list.as_bytes());
-        data.append(&mut self.call.data);
-        self.call.data = data;
-        (self.queue, self.call)
-    }
-}
-
-/// The calls that have no result yet. Their numbers count up, so trees find the latest ones in the processor's cache.
 #[derive(Default)]
 pub struct Graph {
-    /// For each of them, those that wait for its result.
-    open: BTreeMap<u64, Vec<u64>>,
-    held: BTreeMap<u64, Held>,
-    /// Those whose results are there, and since when.
-    ready: Vec<(Calls, Call)>,
+    open: HashMap<u64, Box<Open>, BuildHasherDefault<InOrder>>,
+    /// Number of those that the node has.
+    sent: usize,
+    /// Those that can be sent, since when, and whether they must not wait for more.
+    ready: Vec<Ready>,
     since: Option<Instant>,
+    is_urgent: bool,
+    /// The job that was named last, as text.
+    named: Option<(JobId, String)>,
 }
 
 impl Graph {
-    /// Notes a call that is sent now.
-    pub fn begin(&mut self, number: u64) {
-        self.open.entry(number).or_default();
+    /// Returns the number of calls without a result, and of those among them that the node does not have yet.
+    pub fn counts(&self) -> (usize, usize) {
+        (self.open.len(), self.open.len().saturating_sub(self.sent))
     }
 
-    /// Keeps a call until the results are there that it needs. Returns what is to be sent at once. `None` if one of the results was there before.
-    pub fn hold(
-        &mut self,
-        (function, queue): (usize, Calls),
-        call: Call,
-        arguments: &Arguments<'_>,
-    ) -> Option<Option<(Calls, Call)>> {
-        if !arguments.numbers.iter().all(|number| self.open.contains_key(number)) {
-            return None;
-        }
-        self.begin(call.id);
-        if arguments.numbers.is_empty() {
-            return Some(Some((queue, call)));
-        }
-        for number in &arguments.numbers {
-            self.open.entry(*number).or_default().push(call.id);
-        }
-        let uses = arguments.numbers.iter().map(|number| (*number, None)).collect();
-        self.held.insert(call.id, Held { function, call, queue, uses });
-        Some(None)
+    /// Notes a call that is sent now. Returns its record, which is another one if it has waited here before.
+    pub fn begin(&mut self, record: &Arc<Record>) -> Arc<Record> {
+        let (uses, then) = Default::default();
+        let new = || Box::new(Open { record: record.clone(), stage: Stage::Sending, uses, then });
+        let open = self.open.entry(record.number).or_insert_with(new);
+        open.stage = Stage::Sending;
+        open.record.clone()
     }
 
-    /// Takes the news of a call. Adds to `back` which calls Python has to look after.
-    pub fn hear(&mut self, news: &News, back: &mut Vec<Held>) {
-        let News::Done { id, ending } = news else { return };
-        let Some(then) = self.open.remove(id).filter(|then| !then.is_empty()) else { return };
-        let result: Option<Arc<str>> = match ending {
-            Ending::Value(value) if value.len() <= LONG && !value.starts_with(MARK) => {
-                Some(format!(r#"{{"base64":"{}"}}"#, BASE64.encode(value)).into())
-            }
-            _ => None,
+    /// Keeps a call until the results are there that it needs. Returns false if only Python can get one of them.
+    pub fn hold(&mut self, record: &Arc<Record>, uses: &[Arc<Record>], data: Vec<u8>) -> bool {
+        let is_known = |used: &Arc<Record>| match used.end.get() {
+            Some((_, kept)) => !matches!(kept, Kept::Other),
+            // It may be of another session.
+            None => self.open.contains_key(&used.number),
         };
-        for number in then {
-            let Some(held) = self.held.get_mut(&number) else { continue };
-            for (_, place) in held.uses.iter_mut().filter(|(used, _)| used == id) {
-                place.clone_from(&result);
-            }
-            if result.is_none() {
-                back.extend(self.held.remove(&number));
-            } else if held.uses.iter().all(|(_, result)| result.is_some()) {
-                self.ready.extend(self.held.remove(&number).map(Held::complete));
-                self.since.get_or_insert_with(Instant::now);
+        if !uses.iter().all(is_known) {
+            return false;
+        }
+        let mut waits = false;
+        for used in uses {
+            if let Some(open) = self.open.get_mut(&used.number) {
+                open.then.push(record.number);
+                waits = true;
             }
         }
+        let (stage, uses) = (Stage::Held { data, is_hurried: false }, uses.to_vec());
+        self.open.insert(
+            record.number,
+            Box::new(Open { record: record.clone(), stage, uses, then: Vec::new() }),
+        );
+        if !waits {
+            self.advance(record.number);
+            self.is_urgent = true;
+        }
+        true
+    }
+
+    /// Returns the record of a call without a result, and its task if it is sent.
+    pub fn find(&self, number: u64) -> Option<(&Arc<Record>, Option<Place>)> {
+        self.open.get(&number).map(|open| (&open.record, open.place()))
+    }
+
+    /// Returns the calls that have no result.
+    pub fn records(&self) -> impl Iterator<Item = &Arc<Record>> {
+        self.open.values().map(|open| &open.record)
+    }
+
+    /// Returns whether another call needs the result of this one.
+    pub fn is_needed(&self, number: u64) -> bool {
+        self.find(number).is_some_and(|(record, _)| record.is_needed.load(Ordering::Relaxed))
+    }
+
+    /// Takes the news of a call, and adds to `lines` what Python has to hear of it.
+    pub fn hear(&mut self, news: News, lines: &mut Vec<Line>) {
+        let (News::Sent { id, .. } | News::Printed { id, .. } | News::Done { id, .. }) = news;
+        let Some(open) = self.open.get_mut(&id) else { return lines.push(Line::News(news)) };
+        let is_watched = open.record.future.get().is_some();
+        match news {
+            News::Sent { job, task, .. } => {
+                self.sent += usize::from(open.place().is_none());
+                open.stage = Stage::Sent((job, task));
+                for number in open.then.clone() {
+                    self.is_urgent |= self.advance(number);
+                }
+                lines.extend(is_watched.then_some(Line::News(news)));
+            }
+            News::Printed { .. } => lines.push(Line::News(news)),
+            News::Done { ref ending, .. } => {
+                let kept = kept(ending);
+                let is_usual = !matches!(kept, Kept::Other);
+                if !is_watched && !is_usual {
+                    lines.push(Line::Adopt(open.record.clone()));
+                }
+                lines.extend((is_watched || !is_usual).then_some(Line::News(news)));
+                self.end(id, kept, lines);
+            }
+        }
+    }
+
+    /// Ends a call. Adds to `lines` the calls that cannot get its result here.
+    pub fn end(&mut self, number: u64, kept: Kept, lines: &mut Vec<Line>) {
+        let Some(open) = self.open.remove(&number) else { return };
+        let is_usual = !matches!(kept, Kept::Other);
+        self.sent -= usize::from(open.place().is_some());
+        let _ = open.record.end.set((open.place(), kept));
+        for number in open.then {
+            if is_usual {
+                self.advance(number);
+            } else {
+                lines.extend(self.recall(number));
+            }
+        }
+    }
+
+    /// Gives back a call that still waits.
+    pub fn recall(&mut self, number: u64) -> Option<Line> {
+        let open = self.open.get_mut(&number)?;
+        let Stage::Held { data, is_hurried } = &mut open.stage else { return None };
+        let (data, is_hurried) = (std::mem::take(data), *is_hurried);
+        open.stage = Stage::Back;
+        let (record, uses) = (open.record.clone(), std::mem::take(&mut open.uses));
+        Some(Line::Back { record, uses, data, is_hurried })
+    }
+
+    /// Sends these calls, or all, without waiting for the results that they need, and those on the way to them. Returns those of them that
+    /// Python has got back.
+    pub fn hurry(&mut self, numbers: Option<Vec<u64>>) -> Vec<Arc<Record>> {
+        let waits = |number: &u64| self.open.get(number).is_some_and(|open| open.is_patient());
+        let few = |some: &Vec<u64>| self.counts().1 < MANY || !some.iter().any(waits);
+        let mut left = numbers.filter(few).unwrap_or_else(|| self.open.keys().copied().collect());
+        let (mut hurried, mut back) = (Vec::new(), Vec::new());
+        while let Some(number) = left.pop() {
+            let Some(open) = self.open.get_mut(&number) else { continue };
+            match &mut open.stage {
+                Stage::Held { is_hurried: is @ false, .. } => {
+                    *is = true;
+                    hurried.push(number);
+                    left.extend(open.uses.iter().map(|used| used.number));
+                }
+                Stage::Back => back.push(open.record.clone()),
+                _ => {}
+            }
+        }
+        hurried.sort_unstable();
+        for number in hurried {
+            self.advance(number);
+        }
+        self.is_urgent = true;
+        back
+    }
+
+    /// Makes a call ready if it need not wait any more. Returns whether it does so.
+    fn advance(&mut self, number: u64) -> bool {
+        let Some(Open { stage: Stage::Held { is_hurried, .. }, uses, .. }) =
+            self.open.get(&number).map(Box::as_ref)
+        else {
+            return false;
+        };
+        let place = |used: &Record| self.open.get(&used.number).and_then(|open| open.place());
+        let is_known =
+            |used: &Arc<Record>| used.end.get().is_some() || *is_hurried && place(used).is_some();
+        if !uses.iter().all(is_known) {
+            return false;
+        }
+        let (mut list, mut after) = (Vec::with_capacity(160), Vec::new());
+        list.extend(ASKED.iter().chain(&[0; 4]));
+        for (n, used) in uses.iter().enumerate() {
+            list.push(if n == 0 { b'[' } else { b',' });
+            let _ = match (used.end.get(), place(used)) {
+                (Some((_, Kept::Short(value))), _) => {
+                    write!(list, r#"{{"base64":"{}"}}"#, BASE64.encode(value))
+                }
+                (Some((Some((job, _)), Kept::Left(blob))), _) => {
+                    list.write_all(left(*job, *blob).as_bytes())
+                }
+                (None, Some((job, task))) => {
+                    after.push(job);
+                    let known = self.named.take().filter(|(known, _)| *known == job);
+                    let (_, job) =
+                        self.named.insert(known.unwrap_or_else(|| (job, job.to_string())));
+                    write!(list, r#"["{job}",{task},{}]"#, task.saturating_add(1))
+                }
+                _ => return false,
+            };
+        }
+        list.push(b']');
+        after.sort_unstable();
+        after.dedup();
+        self.open
+            .get_mut(&number)
+            .and_then(|open| open.send(list, after))
+            .into_iter()
+            .for_each(|ready| self.ready.push(ready));
+        self.since.get_or_insert_with(Instant::now);
+        true
     }
 
     /// Returns the time until `take_ready` has calls, if some gather. They do so as long as the node has more others: results come few at a time,
     /// and a job for each few would cost more than its calls.
     pub fn gathers(&self) -> Option<Duration> {
-        let sent = self.open.len().saturating_sub(self.held.len() + self.ready.len());
-        let more = sent.saturating_sub(self.ready.len());
+        let more = if self.is_urgent { 0 } else { self.sent.saturating_sub(self.ready.len()) };
         let enough = EACH.saturating_mul(u32::try_from(more).unwrap_or(u32::MAX));
         Some(enough.min(MAX_GATHERING).saturating_sub(self.since?.elapsed()))
     }
 
-    /// Takes the calls that are to be sent now.
-    pub fn take_ready(&mut self) -> Vec<(Calls, Call)> {
-        if self.gathers().is_none_or(|left| left.as_millis() > 0) {
+    /// Takes the calls that are to be sent now. Those that wait for the same jobs follow each other, so that they become one job.
+    pub fn take_ready(&mut self) -> Vec<Ready> {
+        let is_due = self.gathers().is_some_and(|left| left.as_millis() == 0);
+        self.is_urgent = false;
+        if !is_due {
             return Vec::new();
         }
         self.since = None;
+        self.ready.sort_by(|(_, a), (_, b)| a.after.cmp(&b.after));
         std::mem::take(&mut self.ready)
     }
+}
 
-    /// Gives back a call that still waits.
-    pub fn recall(&mut self, number: u64) -> Option<Held> {
-        self.held.remove(&number)
+impl Open {
+    fn place(&self) -> Option<Place> {
+        if let Stage::Sent(place) = self.stage { Some(place) } else { None }
     }
 
-    /// Gives back the calls that wait for one that has ended without being sent.
-    pub fn end(&mut self, number: u64) -> Vec<Held> {
-        let then = self.open.remove(&number).unwrap_or_default();
-        then.iter().filter_map(|number| self.held.remove(number)).collect()
+    fn is_patient(&self) -> bool {
+        matches!(self.stage, Stage::Held { is_hurried: false, .. })
     }
+
+    /// Returns the call, with a list of the results that it names before its data. The length of that list is still to be written.
+    fn send(&mut self, mut list: Vec<u8>, after: Vec<JobId>) -> Option<Ready> {
+        let Stage::Held { data, .. } = std::mem::replace(&mut self.stage, Stage::Sending) else {
+            return None;
+        };
+        let (head, rest) = list.split_at_mut_checked(ASKED.len() + 4)?;
+        *head.last_chunk_mut()? = u32::try_from(rest.len()).ok()?.to_le_bytes();
+        list.extend(data);
+        let (id, made) = (self.record.number, self.record.made.clone());
+        Some((
+            self.record.function.clone(),
+            Call { id, made, data: list, after, ..Call::default() },
+        ))
+    }
+}
+
+fn kept(ending: &Ending) -> Kept {
+    match ending {
+        Ending::Value(value)
+            if value.len() <= limits::INLINE_OUTPUT && !value.starts_with(MARK) =>
+        {
+            Kept::Short(value.clone())
+        }
+        Ending::Left(_, blob) => Kept::Left(*blob),
+        _ => Kept::Other,
+    }
+}
+
+/// Returns how the data of a call name a result that has stayed on the node.
+pub fn left(job: JobId, blob: BlobRef) -> String {
+    format!(r#"{{"job":"{job}","blob":{{"id":"{}","len":{}}}}}"#, blob.id, blob.len)
 }

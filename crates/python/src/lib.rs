@@ -1,14 +1,16 @@
 //! Native part of the Python package `filch`: makes `filch_client` available with blocking methods,
 //! during which other Python threads can run.
 
+mod arguments;
+mod calls;
 mod graph;
 mod kept;
 mod news;
+mod snapshot;
+mod ticket;
 
-use std::collections::HashMap;
 use std::path::PathBuf;
-use std::sync::Mutex;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use filch_client::api::files::StoredBlob;
@@ -20,16 +22,18 @@ use filch_client::types::manifest::InFile;
 use filch_client::types::{BlobId, JobId, Mode, NodeId};
 use filch_client::{Call, Calls, Client, ClientError, Function, News, Streams};
 use pyo3::exceptions::PyValueError;
+use pyo3::import_exception;
 use pyo3::prelude::*;
-use pyo3::types::{PyBytes, PyTuple};
-use pyo3::{import_exception, intern};
+use pyo3::types::PyBytes;
 use tokio::io::AsyncReadExt;
 use tokio::runtime::Runtime;
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinHandle;
 
-use graph::{Arguments, Graph};
-use news::{WAITING, line, receive, returned};
+use calls::Calling;
+use graph::Graph;
+use news::WAITING;
+use ticket::Callee;
 
 import_exception!(filch.errors, NodeError);
 
@@ -64,11 +68,6 @@ fn refused(e: &ClientError) -> PyErr {
 /// Begins the name of data of the cluster, in place of a path.
 const NAMED: &str = "data:";
 
-/// What a call brings: its number, a line that says it to people, its data, the path of a file with long data, which the node may take, and
-/// files as pairs of a path in the task's directory and an absolute local path.
-#[derive(FromPyObject)]
-struct CallParts(u64, String, Vec<u8>, Option<String>, Vec<(String, String)>);
-
 /// Connection to the node that listens on one socket. Must not be used after a fork.
 #[pyclass(frozen)]
 struct Session {
@@ -80,11 +79,10 @@ struct Session {
     /// Name of the node.
     #[pyo3(get)]
     name: String,
-    functions: Mutex<HashMap<usize, Calls>>,
-    next: AtomicUsize,
+    functions: Mutex<Vec<Arc<Callee>>>,
     sender: mpsc::Sender<News>,
     news: Mutex<mpsc::Receiver<News>>,
-    graph: Mutex<Graph>,
+    graph: Arc<Mutex<Graph>>,
     /// As long as this exists, the node knows that the program is there. With the task that tells it.
     attends: Mutex<Option<(Staying, JoinHandle<()>)>>,
 }
@@ -105,6 +103,7 @@ impl Session {
             Some(path) => Client::new(path),
             None => Client::discover().map_err(|e| refused(&e))?,
         };
+        let client = client.keeping();
         let patience = filch_client::patience().map_err(NodeError::new_err)?;
         let patient = client.clone().patient(if private { Duration::ZERO } else { patience });
         let mut builder = tokio::runtime::Builder::new_multi_thread();
@@ -118,10 +117,9 @@ impl Session {
             incoming: format!("{}/incoming", node.data_dir),
             name: node.name,
             functions: Mutex::default(),
-            next: AtomicUsize::new(0),
             sender,
             news: Mutex::new(news),
-            graph: Mutex::default(),
+            graph: Arc::default(),
             attends: Mutex::default(),
         })
     }
@@ -143,7 +141,7 @@ impl Session {
     }
 
     /// Registers a function and returns its number. `files` are the files of its worker, with their
-    /// contents. With `printed`, news tell what its calls write.
+    /// contents. `names` are its own, that for lists of jobs, and that of the program. With `printed`, news tell what its calls write.
     ///
     /// `needs` are pairs of the name of a need and its text, such as `("memory", "8GB")`.
     #[pyo3(signature = (names, argv, env, files, retries, timeout, priority, copies, printed, detached, needs))]
@@ -151,7 +149,7 @@ impl Session {
     fn function(
         &self,
         py: Python<'_>,
-        names: (String, String),
+        names: (String, String, String),
         argv: Vec<String>,
         env: Vec<(String, String)>,
         files: Vec<(String, Vec<u8>)>,
@@ -163,7 +161,7 @@ impl Session {
         detached: bool,
         needs: Vec<(String, String)>,
     ) -> PyResult<usize> {
-        let (name, program) = names;
+        let (own_name, name, program) = names;
         let mut all = Needs::default();
         needs
             .iter()
@@ -193,11 +191,14 @@ impl Session {
                 printed,
                 detached,
             };
-            Ok(Calls::new(self.streams.clone(), function, self.sender.clone()))
+            let graph = Arc::downgrade(&self.graph);
+            let leaves = move |id| graph.upgrade().is_some_and(|graph| lock(&graph).is_needed(id));
+            Ok(Calls::new(self.streams.clone(), function, self.sender.clone(), Arc::new(leaves)))
         };
         let calls = finish(py, &self.runtime, put)?;
-        let number = self.next.fetch_add(1, Ordering::Relaxed);
-        lock(&self.functions).insert(number, calls);
+        let mut functions = lock(&self.functions);
+        let number = functions.len();
+        functions.push(Arc::new(Callee::new(number, own_name, calls)));
         Ok(number)
     }
 
@@ -210,99 +211,6 @@ impl Session {
     /// here, if the node is in a container.
     fn incoming(&self) -> &str {
         &self.incoming
-    }
-
-    /// Makes a call of a function, after the jobs `after` have ended. News about it carry its number.
-    #[pyo3(signature = (function, given, after))]
-    fn call(
-        &self,
-        py: Python<'_>,
-        function: usize,
-        given: CallParts,
-        after: Vec<String>,
-    ) -> PyResult<()> {
-        let CallParts(number, made, data, long, files) = given;
-        let after = after.iter().map(|job| id(job)).collect::<PyResult<_>>()?;
-        let calls = lock(&self.functions).get(&function).cloned();
-        let Some(calls) = calls else {
-            return Err(NodeError::new_err("the function is not known any more"));
-        };
-        let mut call = Call { id: number, made, data, after, ..Call::default() };
-        lock(&self.graph).begin(number);
-        if long.is_none() && files.is_empty() {
-            // Other threads of Python get no turn at each call: to change them takes longer than a call.
-            match calls.try_call(call) {
-                Ok(()) => return Ok(()),
-                Err(back) => call = back,
-            }
-        }
-        if long.is_some() || !files.is_empty() {
-            finish(py, &self.runtime, self.store(&mut call, long, files))?;
-        }
-        if py.detach(|| calls.call_blocking(call)) {
-            Ok(())
-        } else {
-            Err(refused(&ClientError::Lost("the session is closed".into())))
-        }
-    }
-
-    /// Makes a call whose arguments are plain values and results that are still to come, and notes in `call` what it is. Returns how many results it
-    /// needs, or `None` if there are other arguments.
-    fn call_plainly(
-        &self,
-        function: usize,
-        name: &str,
-        id: u64,
-        call: &Bound<'_, PyAny>,
-        args: &Bound<'_, PyTuple>,
-    ) -> PyResult<Option<usize>> {
-        let py = call.py();
-        let Some(mut arguments) = Arguments::pack(name, args)? else { return Ok(None) };
-        let Some(queue) = lock(&self.functions).get(&function).cloned() else { return Ok(None) };
-        call.setattr(intern!(py, "made"), &arguments.made)?;
-        if !arguments.uses.is_empty() {
-            call.setattr(intern!(py, "uses"), PyTuple::new(py, &arguments.uses)?)?;
-        }
-        let made = std::mem::take(&mut arguments.made);
-        let data = std::mem::take(&mut arguments.data);
-        let new = Call { id, made, data, ..Call::default() };
-        let held = lock(&self.graph).hold((function, queue), new, &arguments);
-        Ok(held.map(|now| {
-            now.into_iter().for_each(|now| self.send(now));
-            arguments.uses.len()
-        }))
-    }
-
-    /// Gives back a call that waits for results: its function, the call in a line, and its data.
-    fn recall<'py>(&self, py: Python<'py>, number: u64) -> Option<Bound<'py, PyTuple>> {
-        let held = lock(&self.graph).recall(number)?;
-        returned(py, held).ok()
-    }
-
-    /// Says that a call has ended without being sent. Returns news of those that wait for its result.
-    fn end<'py>(&self, py: Python<'py>, number: u64) -> PyResult<Vec<Bound<'py, PyTuple>>> {
-        let back = lock(&self.graph).end(number);
-        back.into_iter().map(|held| returned(py, held)).collect()
-    }
-
-    /// Waits up to `timeout` seconds for news about calls and returns them.
-    fn news<'py>(&self, py: Python<'py>, timeout: f64) -> PyResult<Vec<Bound<'py, PyTuple>>> {
-        let timeout = Duration::try_from_secs_f64(timeout).unwrap_or(Duration::ZERO);
-        let (news, back) = py.detach(|| {
-            let mut receiver = lock(&self.news);
-            let timeout = lock(&self.graph).gathers().map_or(timeout, |left| left.min(timeout));
-            let news = self.runtime.block_on(receive(&mut receiver, timeout));
-            let mut back = Vec::new();
-            for one in &news {
-                lock(&self.graph).hear(one, &mut back);
-            }
-            let now = lock(&self.graph).take_ready();
-            now.into_iter().for_each(|now| self.send(now));
-            (news, back)
-        });
-        let mut job = None;
-        let lines = news.into_iter().map(|n| line(py, n, &mut job));
-        lines.chain(back.into_iter().map(|held| returned(py, held))).collect()
     }
 
     /// Cancels a job, or only one task of it.
@@ -411,13 +319,6 @@ impl Session {
 }
 
 impl Session {
-    /// Sends a call without waiting.
-    fn send(&self, (queue, call): (Calls, Call)) {
-        if let Err(call) = queue.try_call(call) {
-            self.runtime.spawn(async move { queue.call(call).await });
-        }
-    }
-
     /// Puts the long data and the files of a call into the store of the node.
     async fn store(
         &self,
@@ -521,5 +422,6 @@ fn lock<T>(mutex: &Mutex<T>) -> std::sync::MutexGuard<'_, T> {
 
 #[pymodule]
 fn _filch(m: &Bound<'_, PyModule>) -> PyResult<()> {
-    m.add_class::<Session>()
+    m.add_class::<Session>()?;
+    m.add_class::<Calling>()
 }

@@ -4,14 +4,15 @@ use std::time::Duration;
 
 use filch_client::api::TaskCause;
 use filch_client::types::JobId;
-use filch_client::{Call, Ending, News};
+use filch_client::{Ending, News};
 use pyo3::intern;
 use pyo3::prelude::*;
 use pyo3::types::{PyBytes, PyString, PyTuple};
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 
-use crate::graph::Held;
+use crate::graph::{self, Line};
+use crate::ticket::Ticket;
 
 /// Maximum number of news that wait to be read.
 pub const WAITING: usize = 65_536;
@@ -40,10 +41,23 @@ pub async fn receive(from: &mut mpsc::Receiver<News>, timeout: Duration) -> Vec<
 /// was named last: its calls share the text.
 pub fn line<'py>(
     py: Python<'py>,
-    news: News,
+    line: Line,
     last: &mut Option<(JobId, Bound<'py, PyString>)>,
 ) -> PyResult<Bound<'py, PyTuple>> {
     let empty = intern!(py, "");
+    let news = match line {
+        Line::News(news) => news,
+        Line::Adopt(record) => {
+            return (record.number, intern!(py, "adopt"), Ticket { record }, empty, empty)
+                .into_pyobject(py);
+        }
+        Line::Back { record, uses, data, is_hurried } => {
+            let uses: Vec<Ticket> = uses.into_iter().map(|record| Ticket { record }).collect();
+            let more = (record.function.number, PyBytes::new(py, &data), uses, is_hurried);
+            return (record.number, intern!(py, "back"), Ticket { record }, empty, more)
+                .into_pyobject(py);
+        }
+    };
     match news {
         News::Sent { id, job, task } => {
             let text = match last {
@@ -66,17 +80,12 @@ pub fn line<'py>(
     }
 }
 
-/// Returns news of a call that Python has to look after: its number, "back", its data, the call in a line, and its function.
-pub fn returned(py: Python<'_>, held: Held) -> PyResult<Bound<'_, PyTuple>> {
-    let Call { id, made, data, .. } = held.call;
-    (id, intern!(py, "back"), PyBytes::new(py, &data), made, held.function).into_pyobject(py)
-}
-
 /// Describes an ending that has no short value: the event, the value, a text, and what the call wrote
 /// to stderr.
 fn failed(ending: Ending) -> (&'static str, Option<Vec<u8>>, String, String) {
     match ending {
         Ending::Value(value) => ("value", Some(value), String::new(), String::new()),
+        Ending::Left(job, blob) => ("left", None, graph::left(job, blob), String::new()),
         Ending::File(path) => ("file", None, path.to_string_lossy().into_owned(), String::new()),
         Ending::Failed(TaskCause::Cancelled, ..) | Ending::Cancelled => {
             ("cancelled", None, String::new(), String::new())

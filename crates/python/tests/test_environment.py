@@ -8,7 +8,9 @@ import socket
 import subprocess
 import sys
 import tempfile
+import types
 import unittest
+import warnings
 import zipfile
 from unittest import mock
 
@@ -157,6 +159,22 @@ class Environment(unittest.TestCase):
             self.assertEqual([where.delay().get(LIMIT) for _ in range(3)], ["n1"] * 3)
             with self.assertRaisesRegex(errors.TaskFailed, r"(?s)no node could install.*no route"):
                 where.apply_async(on="n0").get(LIMIT)
+
+    def test_a_node_that_lacks_a_module_leaves_calls_to_others(self):
+        app = self.cluster(None, None).app()
+        where = app.task(lambda: __import__("json" if os.environ["FILCH_NODE"] == "n1" else "filchtest") and os.environ["FILCH_NODE"])
+        self.assertEqual([where.delay().get(LIMIT) for _ in range(3)], ["n1"] * 3)
+        with self.assertRaises(ModuleNotFoundError):
+            app.task(lambda: __import__("filchtest")).delay().get(LIMIT)
+
+    def test_filters_of_warnings_need_no_package(self):
+        """Importing numpy adds some."""
+        module = sys.modules["filchtest"] = types.ModuleType("filchtest")
+        self.addCleanup(sys.modules.pop, "filchtest")
+        module.Odd = type("Odd", (Warning,), {"__module__": "filchtest"})
+        with warnings.catch_warnings():
+            warnings.simplefilter("ignore", module.Odd)
+            self.assertEqual(self.cluster(None).app().task(abs).delay(-1).get(LIMIT), 1)
 
     def test_a_call_says_how_many_machines_keep_it(self):
         one = self.cluster(None, None)

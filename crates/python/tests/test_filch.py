@@ -85,7 +85,7 @@ class Calls(unittest.TestCase):
             add.delay(n, 1).get()
         node = "--socket", app.session.native.socket()
         listed = lambda *options: subprocess.run([_session.program(), "ls", *options, *node], capture_output=True, text=True).stdout
-        self.assertRegex(listed(), rf"\d+ calls in {_surroundings.program()} ")
+        self.assertRegex(listed(), rf"\d+ calls in {_surroundings.program()[:12]}")
         self.assertEqual(1, listed().count(f" in {_surroundings.program()} "))
         self.assertIn("add(2, 1) in", listed("--calls"))
 
@@ -344,7 +344,7 @@ class Mistakes(unittest.TestCase):
         with Executor() as pool:
             with self.assertRaisesRegex(TypeError, r"argument 1 of abs\(\) \(lock\)"):
                 pool.map(abs, [1, 2, threading.Lock()])
-            with self.assertRaisesRegex(TypeError, "pass its value instead"):
+            with self.assertRaisesRegex(TypeError, "pass what `f.delay"):
                 pool.submit(add, pool.submit(add, 1))
         with self.assertRaisesRegex(FileNotFoundError, "/no/such/file"):
             upper.delay(File("/no/such/file"))
@@ -483,6 +483,15 @@ class Programs(unittest.TestCase):
             **{"package/__init__": "", "package/two": "2"},
         )
         self.assertEqual((done.stdout, done.returncode), ("8\n", 0), done.stderr)
+
+    def test_a_script_that_nothing_imports_sends_no_data(self):
+        program = """
+            import os, filch, helper
+            print(filch.Filch().task(lambda: "package" in os.listdir(os.path.dirname(helper.__file__)) if os.path.isfile(helper.__file__) else False).delay().get())
+        """
+        for helper, travels in ("", False), ("def later(): import other", True):
+            done = self.run_program(program, helper=helper, other="x = 'package'", **{"package/two": "secret"})
+            self.assertEqual(done.stdout, f"{travels}\n", done.stderr)
 
     def test_a_notebook_may_change_what_a_function_uses(self):
         text = """

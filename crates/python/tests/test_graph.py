@@ -1,6 +1,9 @@
 """Results as arguments of other calls, and programs that end before their calls."""
 
 import asyncio
+import gc
+import locale
+import multiprocessing
 import os
 import pathlib
 import subprocess
@@ -9,14 +12,17 @@ import tempfile
 import textwrap
 import time
 import unittest
+import warnings
+import weakref
 from array import array
 from concurrent import futures
 
 import nodes
-from filch import Executor, File, Filch, NodeError, _worker
+from filch import Executor, File, Filch, NodeError, _pack, _worker
 
 app = Filch()
 LIMIT = 60
+RATE = 0
 
 
 @app.task
@@ -45,8 +51,8 @@ def write(text):
     return File("note.txt")
 
 
-def stays_away(test, app):
-    """Checks that a long result which another call needs is not unpickled here before `get`."""
+def stays_away(test, app, size):
+    """Checks that a result which another call needs is not unpickled here before `get`."""
     with tempfile.TemporaryDirectory() as directory:
         gate, mark = pathlib.Path(directory, "gate"), pathlib.Path(directory, "read by %d" % os.getpid())
 
@@ -57,14 +63,14 @@ def stays_away(test, app):
 
             while not gate.exists():
                 time.sleep(0.01)
-            return "x" * 2_000_000, Witness()
+            return "x" * size, Witness()
 
         long = app.task(make).delay()
         length = app.task(lambda pair: len(pair[0])).delay(long)
         gate.touch()
-        test.assertEqual(length.get(LIMIT), 2_000_000)
+        test.assertEqual(length.get(LIMIT), size)
         test.assertEqual((long.status, mark.exists()), ("SUCCESS", False))
-        test.assertEqual((long.get(LIMIT), mark.exists()), (("x" * 2_000_000, None), True))
+        test.assertEqual((long.get(LIMIT), mark.exists()), (("x" * size, None), True))
         test.assertIs(long.get(), long.get())
 
 
@@ -93,6 +99,64 @@ class Arguments(unittest.TestCase):
         self.assertEqual([one.get(LIMIT) for one in sums], [3 * n for n in range(300)])
         self.assertEqual(total.delay(sums).get(LIMIT), 3 * sum(range(300)))
 
+    def test_a_call_sees_each_change_since_the_one_before(self):
+        """The native part looks for them if all arguments are plain."""
+        step = 0
+
+        def see(default=0):
+            import locale, warnings
+
+            return RATE, step, default, see.mark, Limits.most, os.environ.get("SEEN"), sys.getrecursionlimit(), len(warnings.filters), locale.setlocale(locale.LC_TIME)
+
+        class Limits:
+            most = 0
+
+        see.mark = 0
+        task, limit = app.task(see), sys.getrecursionlimit()
+        self.addCleanup(sys.setrecursionlimit, limit)
+        self.addCleanup(locale.setlocale, locale.LC_TIME, locale.setlocale(locale.LC_TIME))
+        self.addCleanup(os.environ.pop, "SEEN", None)
+
+        def next_step():
+            nonlocal step
+            step += 1
+
+        changes = [
+            lambda: globals().update(RATE=RATE + 1), next_step, lambda: setattr(see, "__defaults__", (7,)), lambda: setattr(see, "mark", 1),
+            lambda: setattr(Limits, "most", 1), lambda: os.environ.update(SEEN="a"), lambda: os.environ.update(SEEN="b"), lambda: os.environ.pop("SEEN"),
+            lambda: sys.setrecursionlimit(limit + 1), lambda: warnings.simplefilter("ignore", BytesWarning, 7), lambda: locale.setlocale(locale.LC_TIME, "C.UTF-8"),
+        ]
+        for number, change in enumerate(changes):
+            task.delay(), task.delay()
+            change()
+            self.assertEqual(task.delay().get(LIMIT), see(), number)
+
+    def test_a_failed_call_is_not_kept_by_its_own_traceback(self):
+        def look():
+            failed = fail.delay("no paper")
+            try:
+                failed.get(LIMIT)
+            except ValueError:
+                return weakref.ref(failed)
+
+        kept = look()
+        add.delay(1).get(LIMIT)
+        gc.collect()
+        self.assertIsNone(kept())
+
+    def test_tables_travel_without_further_copies(self):
+        import polars, pyarrow
+
+        numbers = polars.int_range(100_000, eager=True)
+        frame = polars.DataFrame({"n": numbers, "x": numbers / 2, "text": numbers.cast(str), "gaps": numbers.shift(1), "day": numbers.cast(polars.Date)})
+        same = app.task(lambda value: value)
+        self.assertTrue(same.delay(numbers.sort()).get(LIMIT).flags["SORTED_ASC"])
+        for value in frame, frame.rename({"n": "", "x": "column_0"}), frame[:5], frame["x"], frame[70_000:], polars.concat([frame, frame], rechunk=False), frame.to_arrow().slice(10, 3):
+            back = same.delay(same.delay(value)).get(LIMIT)
+            self.assertTrue(back.equals(value) and getattr(back, "schema", None) == getattr(value, "schema", None), back)
+            self.assertLess(len(_pack.arguments((value,), {}, "same")[0]), 10_000)
+        self.assertEqual(len(_pack.arguments((pyarrow.array(range(100_000))[5:9],), {}, "same")), 1)
+
     def test_plain_values_arrive_as_they_are(self):
         """The native part packs them, and says the call as the worker would."""
         same = app.task(lambda *values: values, name="same")
@@ -115,7 +179,8 @@ class Arguments(unittest.TestCase):
         self.assertEqual(read.delay(write.delay("hello")).get(LIMIT), "hello")
 
     def test_a_long_result_comes_to_the_program_only_if_it_asks(self):
-        stays_away(self, app)
+        for size in 5000, 2_000_000:
+            stays_away(self, app, size)
 
     def test_what_the_program_does_to_a_result_stays_there(self):
         stays_here(self, app)
@@ -185,6 +250,26 @@ class Arguments(unittest.TestCase):
         slow.cancel()
         with self.assertRaises(futures.CancelledError):
             later.get(LIMIT)
+        with self.assertRaisesRegex(futures.CancelledError, "before it was sent"):
+            after.id
+        self.assertIn("was not sent", repr(later))
+
+        # The cluster waits for the first one.
+        slow = app.task(lambda: __import__("time").sleep(600)).delay()
+        later = add.delay(add.delay(slow))
+        self.assertTrue(later.id and slow.cancel())
+        with self.assertRaisesRegex(futures.CancelledError, "^a call whose result this one needs was cancelled"):
+            later.get(LIMIT)
+        self.assertEqual(later.status, "REVOKED")
+
+    def test_a_forked_process_waits_for_the_calls_on_its_own_node(self):
+        with tempfile.TemporaryDirectory() as directory:
+            mark = pathlib.Path(directory, "mark")
+            add.delay(1).get(LIMIT)
+            process = multiprocessing.get_context("fork").Process(target=lambda: app.task(lambda: mark.touch()).delay())
+            process.start()
+            process.join(LIMIT)
+            self.assertTrue(mark.exists())
 
 
 class Ends(unittest.TestCase):
@@ -232,10 +317,27 @@ class Ends(unittest.TestCase):
         self.assertEqual(app.task(lambda a: a[0]).delay(app.result(ids[0])).get(LIMIT), 1)
 
     def test_a_long_result_comes_to_the_program_only_if_it_asks(self):
-        stays_away(self, self.node.app())
+        for size in 5000, 2_000_000:
+            stays_away(self, self.node.app(), size)
 
     def test_what_the_program_does_to_a_result_stays_there(self):
         stays_here(self, self.node.app())
+
+    def test_a_large_graph_outlives_its_program(self):
+        subprocess.run([nodes.program(), "pause", "--socket", self.node.socket], check=True, capture_output=True)
+        ids = self.program("""
+            step = app.task(lambda n, long=False: 1 // (n - 2000) * 0 + n + 1 if not long else "x" * (5000 + n), name="step")
+            ends = [step.delay(step.delay(step.delay(n))) for n in range(3000)]
+            length = app.task(len).delay(step.delay(ends[4], True))
+            print(length.id, *(end.id for end in ends))
+        """)
+        self.assertLess(len({id.partition(":")[0] for id in ids}), 100, "the calls are sent together")
+        subprocess.run([nodes.program(), "resume", "--socket", self.node.socket], check=True, capture_output=True)
+        app = self.node.app()
+        self.assertEqual(app.result(ids[0]).get(LIMIT), 5007)
+        for n in [*range(0, 3000, 7), *range(1995, 2005)]:
+            end = app.result(ids[1 + n]).get(LIMIT, propagate=False)
+            self.assertEqual(type(end) if 1998 <= n <= 2000 else end, ZeroDivisionError if 1998 <= n <= 2000 else n + 3)
 
     def test_files_of_calls_that_wait_outlive_the_program_and_leave_nothing(self):
         with tempfile.TemporaryDirectory() as directory:

@@ -33,6 +33,8 @@ _OVER = {"succeeded": "SUCCESS", "failed": "FAILURE", "cancelled": "REVOKED"}
 _NEEDS = ("cpus", "memory", "gpus", "resources", "on", "not_on")
 #: Variables of the environment that matter when Python starts.
 _AT_START = ("LD_LIBRARY_PATH", "LD_PRELOAD", "PYTHONHASHSEED", "PYTHONPATH")
+#: For the native part, which makes results.
+_new = object.__new__
 
 
 class Node(NamedTuple):
@@ -158,6 +160,8 @@ class Task(Generic[P, R]):
             requirements=tuple(requirements), env=dict(env or {}), **needs,
         )
         self._known: Declared | None = None
+        #: Makes most calls; see `Quick` in the native part.
+        self._quick: Callable[[tuple], Any] = lambda _: None
         #: Further files for the workers, which are its own then.
         self.files: list[tuple[str, bytes]] = []
         #: Whether this program prints what the function prints.
@@ -195,11 +199,24 @@ class Task(Generic[P, R]):
 
     def delay(self, /, *args: Any, **kwargs: Any) -> AsyncResult[Any]:
         """Calls the function somewhere in the cluster and returns at once."""
-        app, name, session, function, uses, _, plain, result = self.known()
+        result = False if kwargs else self._quick(args)
+        return result or self._delay(args, kwargs, result is None)
+
+    def _delay(self, args: tuple, kwargs: dict[str, Any], has_changed: bool) -> AsyncResult[Any]:
+        """Makes a call that `_quick` has not made: it has other arguments than plain values and results, or what the function uses may have changed."""
+        known = self.known()
+        if has_changed and known.plain:
+            quick, is_current = known.quick()
+            if is_current:
+                self._quick = quick
+            result = quick(args, True)
+            if known.session.over:
+                known.session.lose_node()
+            if result:
+                return result
+        app, name, session, function, uses, _, _, classes, _ = known
         call = _session.Call()
         call.unread = name
-        if plain and not kwargs and session.call_plainly(function, name, args, call):
-            return result(app, call)
         luggage = None
         if not kwargs and not uses.draws and _worker.PLAIN.issuperset(map(type, args)):
             data = [pickle.dumps((args, {}), 5)]
@@ -210,10 +227,12 @@ class Task(Generic[P, R]):
                 data = _pack.arguments(args, kwargs, name, draws=uses.draws)
             finally:
                 _files.travelling.reset(token)
-        session.call(function, data, luggage, call, app.detached, _worker.called(name, args, kwargs))
+        _, ticket = session.call(function, data, luggage, call, app.detached, _worker.called(name, args, kwargs))
         if _nested.worker and not call.wait_sent():  # The worker may end soon.
             call.result()
-        return result(app, call)
+        result = AsyncResult(app, call)
+        result._classes, result._ticket = classes, None if classes else ticket
+        return result
 
     def apply_async(
         self, args: Sequence[Any] = (), kwargs: Mapping[str, Any] | None = None, **options: Any
@@ -265,15 +284,14 @@ class Task(Generic[P, R]):
         env = {"PYTHONHASHSEED": "0", **{name: os.environ[name] for name in at_start if name in os.environ}, **options["env"]}
         name, program = f"{self.app.name}.{self.name}" if self.app.name else self.name, _surroundings.program()
         number = session.native.function(
-            (name, program), [python, *_flags(), "-c", "import filch_worker; filch_worker.main()", program], sorted(env.items()), files,
+            (self.name, name, program), [python, *_flags(), "-c", "import filch_worker; filch_worker.main()", program], sorted(env.items()), files,
             options["retries"], options["timeout"], options["priority"], options["copies"], self.prints, self.app.detached,
             list(_needs(options)),
         )
         if any(self.app.packages) or options["requirements"]:
             session.tell_of_packages()
-        plain, classes = not (uses.draws or self.app.detached or _nested.worker), uses.classes()
-        result = functools.partial(_WithClasses, classes) if classes else AsyncResult
-        return Declared(self.app, self.name, session, number, uses, data, plain, result)
+        plain = not (uses.draws or self.app.detached or _nested.worker)
+        return Declared(self.app, self.name, session, number, uses, data, plain, uses.classes(), max(1, sum(node.slots for node in nodes)))
 
 
 class Declared(NamedTuple):
@@ -287,8 +305,18 @@ class Declared(NamedTuple):
     data: _pack.DataFiles | None
     #: Whether its calls need nothing but their arguments.
     plain: bool
-    #: Makes the result of a call.
-    result: Callable[[Filch, _session.Pending], AsyncResult[Any]]
+    #: The user's classes that it names.
+    classes: tuple[type, ...]
+    #: Slots that the cluster had.
+    slots: int
+
+    def quick(self) -> tuple[Callable[..., Any], bool]:
+        """Returns what makes calls with plain arguments as long as nothing changes, and whether nothing has changed until now."""
+        keys, attributes, wholes, rest = self.uses.places()
+        places = keys, [*attributes, (self.session, "over")], wholes, [*rest, self.data.rests] if self.data else rest
+        of_results = _session.numbers, (self.app, self.session, self.classes), "_own" if self.classes else "_ticket"
+        quick = self.session.calling.quick(self.number, places, of_results)
+        return quick.call, not self.session.over and (not keys or self.uses.same())
 
 
 def _needs(options: Mapping[str, Any]) -> Iterator[tuple[str, str]]:
@@ -326,10 +354,22 @@ class AsyncResult(Generic[R]):
     if not TYPE_CHECKING:
 
         def __getattr__(self, name):
-            raise _habits.attribute("a result", name, _habits.RESULTS)
+            if name not in ("_app", "_call", "_classes"):
+                raise _habits.attribute("a result", name, _habits.RESULTS)
+            self._app, session, self._classes = self._origin
+            self._call = session.adopt(self._ticket or self._own)
+            return getattr(self, name)
 
     #: Whether the call has begun. One that begins again, on another node or after an error, has begun.
     _begun = False
+    #: Until somebody looks at it, a call with plain arguments has only this, its app, session and classes, and a ticket.
+    _origin: tuple[Filch, _session.Session, tuple[type, ...]]
+    #: The ticket, if the native part may pass the result on as an argument, and else.
+    _ticket: Any = None
+    _own: Any
+    #: The user's classes that its function names. As an argument it takes them along, for their methods use the program's variables.
+    _classes: tuple[type, ...]
+    _found: tuple[str, int] | None = None
 
     def __init__(self, app: Filch, call: _session.Pending | None = None, place: tuple[str, int] | None = None, **_: Any):
         if not isinstance(app, Filch):
@@ -339,6 +379,7 @@ class AsyncResult(Generic[R]):
         self._call = call
         #: Job and task of a call that another program made.
         self._found = place
+        self._classes = ()
 
     @property
     def _place(self) -> tuple[str, int]:
@@ -350,6 +391,8 @@ class AsyncResult(Generic[R]):
         call.unread = None
         if not call.wait_sent():
             call = call.reason or call
+            if not call.job and call.future.cancelled():
+                raise CancelledError(f"{call.made} was cancelled before it was sent, so it has no id and no log")
             if not call.job:
                 call.future.result()  # It says why the call was not sent.
         return str(call.job), call.task
@@ -358,6 +401,8 @@ class AsyncResult(Generic[R]):
     def _pending(self) -> _session.Pending:
         """The call. Its result comes to this program from now on."""
         call = self._call
+        if call is not None and call.is_of_parent:
+            raise errors.NodeError("this process was forked before the result came, and the node serves only its parent: pass `r.get()`, or start one with `filch up`")
         if call is None or call.lost:
             call = self._call = self._app.session.follow(*self._place)
         call.unread = None
@@ -389,7 +434,7 @@ class AsyncResult(Generic[R]):
                 futures.wait([call.future], _ON_ITS_WAY)
             if not call.future.done():
                 return "STARTED" if self._begun else "PENDING"
-            if call.future.cancelled():
+            if call.future.cancelled() or isinstance(call.future.exception(), CancelledError):
                 return "REVOKED"
             return "FAILURE" if call.future.exception() else "SUCCESS"
         return _OVER.get(self._state()) or ("STARTED" if self._begun else "PENDING")
@@ -490,7 +535,7 @@ class AsyncResult(Generic[R]):
         if luggage is None:
             raise TypeError("a result that is still to come can be an argument of a call, as in `g.delay(r)`, but nothing else")
         luggage.results.append(self)
-        return _main.result, (len(luggage.results) - 1,)
+        return _main.result, (len(luggage.results) - 1, *self._classes)
 
     def __await__(self) -> Generator[Any, None, R]:
         import asyncio  # Takes longer to import than everything else here.
@@ -507,17 +552,5 @@ class AsyncResult(Generic[R]):
         call = self._call
         what = call.made if call else ""
         if call and not call.job:
-            return f"<result of {what or 'a call'}, which is being sent>"
+            return f"<result of {what or 'a call'}, which {'was not' if call.future.done() else 'is being'} sent>"
         return f"<result {self.id}{' of ' * bool(what)}{what}>"
-
-
-class _WithClasses(AsyncResult[Any]):
-    """The result of a function that names classes of the user. As an argument it takes them along, for their methods use the program's variables."""
-
-    def __init__(self, classes: tuple[type, ...], app: Filch, call: _session.Pending):
-        super().__init__(app, call)
-        self._classes = classes
-
-    def __reduce__(self):
-        get, (number,) = super().__reduce__()
-        return get, (number, *self._classes)

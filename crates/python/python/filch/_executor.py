@@ -21,9 +21,10 @@ from ._app import Declared, Filch, Task
 
 T = TypeVar("T")
 
-#: Calls of `map` that travel together: at most so many, and not more than take about so many seconds.
+#: Calls of `map` that travel together: at most so many, and not more than take about so many seconds. Towards the end they become fewer, so that
+#: all slots end at the same time, but take at least `_LEAST` seconds.
 _CHUNK = 4096
-_TOGETHER = 0.05
+_TOGETHER, _LEAST = 0.25, 0.01
 #: With fewer calls each travels alone, so that every machine gets some.
 _FEW = 64
 #: Calls that travel alone to find out how long one takes, seconds until more of them follow, and seconds from which on they follow without a pause.
@@ -131,9 +132,9 @@ class Executor(futures.Executor):
         alone = bool(options.get("retries") or options.get("timeout"))
         how = _worker.RAISES * alone | _worker.COPIES * (chunksize is None)
 
-        def send(chunk: list[tuple]) -> futures.Future:
+        def send(chunk: list[tuple], has_more: bool = False) -> futures.Future:
             made = _worker.called(_name(fn), chunk[0][own:]) + (f" and {len(chunk) - 1} more" if len(chunk) > 1 else "")
-            return self._send(known, made, lambda: _pack.chunk(chunk, how, _name(fn), own, known.uses.draws))
+            return self._send(known, made, lambda: _pack.chunk(chunk, how, _name(fn), own, known.uses.draws), has_more)
 
         if buffersize is not None:
             chunks = _chunked(calls, chunksize or 1)
@@ -141,9 +142,10 @@ class Executor(futures.Executor):
             sent = collections.deque(send(chunk) for chunk in itertools.islice(chunks, ahead))
             return _results(sent, until, lambda: sent.extend(map(send, itertools.islice(chunks, 1))), self._drop)
         sent = collections.deque()
-        if chunksize is None:
-            chunksize, calls = (1, calls) if alone else _size(sent, send, calls)
-        sent.extend(map(send, _chunked(calls, chunksize)))
+        if chunksize or alone:
+            sent.extend(map(send, _chunked(calls, chunksize or 1)))
+        else:
+            _send_measured(sent, send, calls, min(known.slots, self._limit or 1))
         return _results(sent, until, lambda: None, self._drop)
 
     def shutdown(self, wait: bool = True, *, cancel_futures: bool = False) -> None:
@@ -232,7 +234,7 @@ class Executor(futures.Executor):
             return task.known(), False
         return self._apply.known(), True
 
-    def _send(self, known: Declared, made: str, pack: Callable[[], list[Any]]) -> futures.Future:
+    def _send(self, known: Declared, made: str, pack: Callable[[], list[Any]], has_more: bool = False) -> futures.Future:
         future = Future(self._forget)
         luggage = _files.Luggage()
         token = _files.travelling.set(luggage)
@@ -245,7 +247,7 @@ class Executor(futures.Executor):
             luggage.hold()
 
         def send() -> None:
-            call = known.session.call(known.number, data, luggage, future, self._app.detached, made)
+            call, _ = known.session.call(known.number, data, luggage, future, self._app.detached, made, has_more and self._limit == float("inf"))
             future.withdraw = functools.partial(known.session.withdraw, call.number)
 
         with self._lock:
@@ -309,11 +311,17 @@ def _chunked(calls: Iterator[tuple], size: int) -> Iterator[list[tuple]]:
         yield chunk
 
 
-def _size(sent: collections.deque, send: Callable[[list[tuple]], futures.Future], calls: Iterator[tuple]):
-    """Finds how many calls should travel together: sends some alone, until one of them has told how long it takes."""
+def _send_measured(sent: collections.deque, send: Callable[..., futures.Future], calls: Iterator[tuple], slots: float) -> None:
+    """Sends some calls alone, until one of them has told how long it takes, and the others together."""
+
+    def send_all(chunks: list[list[tuple]]) -> list[futures.Future]:
+        sent.extend(new := [send(chunk, chunk is not chunks[-1]) for chunk in chunks])
+        return new
+
     first = list(itertools.islice(calls, _FEW))
     if len(first) < _FEW:
-        return 1, iter(first)
+        send_all([[call] for call in first])
+        return
     calls = itertools.chain(first, calls)
     seconds: list[float] = []
     ended: set[futures.Future] = set()
@@ -321,16 +329,23 @@ def _size(sent: collections.deque, send: Callable[[list[tuple]], futures.Future]
     until = time.monotonic() + _UNKNOWN
     while not seconds:
         if not ended:
-            alone = [send([call]) for call in itertools.islice(calls, max(_FIRST, len(sent)))]
+            alone = send_all([[call] for call in itertools.islice(calls, max(_FIRST, len(sent)))])
             if not alone:
-                return 1, calls
-            sent.extend(alone)
+                return
             running.update(alone)
         ended, running = futures.wait(running, _MORE if time.monotonic() < until else 0, futures.FIRST_COMPLETED)
         # Those that have imported modules took longer than others will.
         seconds = [took for future in ended if not future.cancelled() and not future.exception() and (took := future.result()[3]) is not None]
-    rest = list(calls)
-    return max(1, min(_CHUNK, -(-len(rest) // 32), int(_TOGETHER / max(min(seconds), 1e-6)))), iter(rest)
+    send_all([*_shrinking(list(calls), max(min(seconds), 1e-6), slots)])
+
+
+def _shrinking(calls: list[tuple], each: float, slots: float) -> Iterator[list[tuple]]:
+    """Cuts calls that take `each` seconds into chunks."""
+    most, at = min(_CHUNK, -(-len(calls) // 16), _TOGETHER / each), 0
+    while at < len(calls):
+        size = max(1, int(min(most, max(_LEAST / each, (len(calls) - at) / (2 * slots)))))
+        yield calls[at : at + size]
+        at += size
 
 
 def _results(

@@ -317,6 +317,11 @@ def dumps(value, protocol=None, buffer_callback=None) -> bytes:
     from cloudpickle import cloudpickle
 
     class Pickler(cloudpickle.Pickler):
+        if protocol == 5 and "filch_worker" in sys.modules and sys.modules["filch_worker"].has_frames():
+            from filch._frames import reducers
+
+            dispatch_table = cloudpickle.Pickler.dispatch_table.new_child(reducers())
+
         def reducer_override(self, obj):
             reduced = super().reducer_override(obj)
             if isinstance(reduced, tuple) and reduced[-1] is cloudpickle._class_setstate:
@@ -415,6 +420,14 @@ def result(number: int, *classes: type):
     import filch_results
 
     return filch_results.get(number)
+
+
+def optional(packed: bytes):
+    """Returns a pickled value, or `None` if this node lacks a module for it."""
+    try:
+        return pickle.loads(packed)
+    except ImportError:
+        return None
 
 
 def apply(function, /, *args, **kwargs):

@@ -42,7 +42,7 @@ def dumps(value: Any, what: str, uses: _pickler.Uses | None = None) -> bytes:
     except FileNotFoundError:  # Of a `File`.
         raise
     except Exception as error:
-        hint = "; pass its value instead" if isinstance(getattr(value, "future", value), Future) else ""
+        hint = "; pass its value instead" if isinstance(getattr(value, "future", None), Future) and not isinstance(value, Future) else ""
         name = uses.culprit() if uses else None
         if name:
             hint = f". It is in the global variable {name!r}: set that in a function that runs on the worker, such as an initializer"
@@ -117,30 +117,23 @@ def arguments(args: Sequence[Any], kwargs: dict[str, Any], name: str, own: bool 
         named = [(f"argument {n}" if n else "the function", value) for n, value in enumerate(args, 0 if own else 1)]
         named += [(f"argument {key!r}", value) for key, value in kwargs.items()]
         for label, value in named:
-            dumps(value, f"{label} of {name}() ({type(value).__name__})")
+            dumps(value, f"{label} of {name}() ({'Future' if isinstance(value, Future) else type(value).__name__})")
         raise TypeError(f"the arguments of {name}() cannot be sent to a worker: {error}") from error
 
 
 def _sources() -> dict[str, pathlib.Path]:
-    """The user's own modules that are imported, and what lies beside the main program, with their data files; by their name in the archive."""
+    """The user's own modules that are imported, with their data files, and those beside the main program; by their name in the archive."""
     found: dict[str, pathlib.Path] = {}
 
-    def add(module: pathlib.Path) -> None:
+    def add(module: pathlib.Path, with_data: bool = True) -> None:
         if module.name == "__init__.py":
-            files = _below(module.parent)
+            files = _below(module.parent) if with_data else None
             if files is None:
                 files = sorted(module.parent.rglob("*.py"))
         else:
-            files = [module, *_named(module, module.stat().st_mtime_ns)]
+            files = [module, *filter(pathlib.Path.is_file, _named(module, module.stat().st_mtime_ns) if with_data else ())]
         found.update((str(file.relative_to(module.parent.parent if module.name == "__init__.py" else module.parent)), file) for file in files)
 
-    main = getattr(sys.modules.get("__main__"), "__file__", None)
-    if main:
-        beside = pathlib.Path(main).resolve()
-        if is_own(beside):
-            for path in [*sorted(beside.parent.glob("*.py")), *sorted(beside.parent.glob("*/__init__.py"))]:
-                if path != beside:
-                    add(path)
     for name, module in sorted(sys.modules.items()):
         if "." in name or name == "__main__" or name.startswith("filch"):
             continue
@@ -149,6 +142,19 @@ def _sources() -> dict[str, pathlib.Path]:
         for path in [pathlib.Path(file)] if file else [pathlib.Path(place, "__init__.py") for place in getattr(module, "__path__", ())]:
             if path.suffix == ".py" and (path.is_file() or not file) and is_own(path):
                 add(path)
+    main = pathlib.Path(getattr(sys.modules.get("__main__"), "__file__", None) or "").resolve()
+    if not main.is_file() or not is_own(main):
+        return found
+    beside = {path.stem: path for path in main.parent.glob("*.py") if path != main} | {path.parent.name: path for path in main.parent.glob("*/__init__.py")}
+    # A function may import these later. Their data go along only if a line that imports names them.
+    seen: set[pathlib.Path] = set()
+    while new := {main, *(path for path in found.values() if path.suffix == ".py")} - seen:
+        seen |= new
+        lines = (line for path in new for line in _imports.source(path).decode(errors="replace").splitlines() if "import" in line)
+        for name in beside.keys() & _words("\n".join(lines)):
+            add(beside.pop(name))
+    for path in beside.values():
+        add(path, with_data=False)
     return found
 
 
@@ -186,10 +192,14 @@ class DataFiles:
         self.stamps = {file: _stamp(file) for file in map(str, files)}
         self.next = 0.0
 
+    def rests(self) -> bool:
+        """Whether it is too early to look again: that takes at most a twentieth of the program's time."""
+        return time.perf_counter() < self.next
+
     def look(self) -> None:
-        """Warns once of each that has changed. That takes at most a twentieth of the program's time."""
+        """Warns once of each that has changed."""
         began = time.perf_counter()
-        if began < self.next:
+        if self.rests():
             return
         changed = [file for file, stamp in list(self.stamps.items()) if _stamp(file) != stamp]
         self.next = began + 20 * (time.perf_counter() - began)

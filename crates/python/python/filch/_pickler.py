@@ -8,7 +8,6 @@ import hashlib
 import io
 import itertools
 import linecache
-import operator
 import os
 import pickle
 import re
@@ -16,14 +15,14 @@ import sys
 import time
 import types
 import warnings
-from _locale import LC_COLLATE, LC_MONETARY, LC_NUMERIC, LC_TIME, setlocale  # Faster than that of `locale`.
+from _locale import LC_ALL, setlocale  # Faster than that of `locale`.
 from collections.abc import Callable, Collection, Iterable
 from concurrent.futures import Future
 from typing import Any, NamedTuple
 
 from cloudpickle import cloudpickle
 
-from . import _imports, _main, _worker
+from . import _frames, _imports, _main, _worker
 from ._imports import is_own
 from ._inside import LOCAL, Inside, contents, is_random
 
@@ -103,6 +102,8 @@ _USUAL: dict[str, Callable[[Any], bool]] = {
     "numpy": lambda numpy: numpy.geterr() == {"divide": "warn", "over": "warn", "under": "ignore", "invalid": "warn"},
 }
 _unusual: set[str] = set()
+#: The variables of the environment, in the form that is compared most quickly.
+_ENVIRONMENT = getattr(os.environ, "_data", os.environ)
 
 
 class Uses:
@@ -111,11 +112,12 @@ class Uses:
     def __init__(self, function: bool = False) -> None:
         #: Whether it is one that is sent by itself, not an argument.
         self.function = function
+        #: The settings of `_ALWAYS` and the environment, in a form that is compared quickly; empty as long as nothing is to be compared.
         self._surroundings: tuple = ()
         #: What the program has set in modules, by their names.
         self.settings: dict[str, Any] = {}
-        #: The same without `_ALWAYS`; `None` as long as nothing is to be compared.
-        self._settings: dict[str, Any] | None = None
+        #: The same without `_ALWAYS`.
+        self._settings: dict[str, Any] = {}
         #: On a worker: the directory of the function that has brought this one along.
         self.brought_by: str | None = None
         self.files: set[str] = set()
@@ -134,8 +136,8 @@ class Uses:
         #: Seconds that it took to look for changes inside.
         self.spent = 0.0
         self._names: dict[int, tuple[_Space, dict[str, _Known]]] = {}
-        #: Variables of modules: how to read them, their names, and their values.
-        self._checks: list[tuple[Callable, list[str], list[Any]]] = []
+        #: Variables of modules: all of the module, the name, and the value.
+        self._checks: list[tuple[dict[str, Any], str, Any]] = []
         #: Names of variables that must not become more, with their number.
         self._counted: list[tuple[Collection[str], int]] = []
         self._inside = Inside(None)
@@ -165,15 +167,14 @@ class Uses:
 
     def close(self, function: Any) -> None:
         """Nothing more is used than what `function` has used so far."""
-        limit, locale, filters, environment = _surroundings()
-        self._surroundings = limit, locale, list(filters), dict(environment)
+        self._surroundings = sys.getrecursionlimit(), setlocale(LC_ALL), list(warnings.filters), dict(_ENVIRONMENT)
         named = self._settings = self.named_settings()
         self.settings = {name: _worker.SETTINGS[name][0](sys.modules[name]) for name in _ALWAYS if name in sys.modules} | named
         self._inside = Inside(function)
         for space, names in self._names.values():
             if space.own and names:
-                self._checks.append((space.variables.get, list(names), [known.value for known in names.values()]))
-                for known in names.values():
+                for name, known in names.items():
+                    self._checks.append((space.variables, name, known.value))
                     self._inside.add(known.inside)
         self._inside.add(self._modules)
         self._has_data = bool(self._inside.data or self._large)
@@ -197,17 +198,18 @@ class Uses:
 
     def same(self) -> bool:
         """Whether all of it is as it was. Each call asks, so this takes few steps."""
-        for get, names, values in self._checks:
-            if not all(map(operator.is_, map(get, names), values)):
+        for variables, name, value in self._checks:
+            if variables.get(name) is not value:
                 return False
         for names, count in self._counted:
             if len(names) != count:
                 return False
-        if self._settings is not None and self._settings != self.named_settings():
-            return False
+        if self._surroundings:
+            if self._surroundings != (sys.getrecursionlimit(), setlocale(LC_ALL), warnings.filters, _ENVIRONMENT):
+                return False
+            if ("numpy" in sys.modules or "decimal" in sys.modules) and self._settings != self.named_settings():
+                return False
         if self.brought_by and self.brought_by != sys.modules["filch_worker"].running[0]:
-            return False
-        if self._surroundings and self._surroundings != _surroundings():
             return False
         if not self._has_data:
             return self._inside.same()
@@ -219,6 +221,20 @@ class Uses:
             if self.spent > _SLOW:
                 self._tell()
         return same
+
+    def places(self) -> tuple[list, list, list, list]:
+        """Returns where something changes before `same` is false, for the native part, which looks there in a fifth of the time: keys, attributes,
+        whole dictionaries and lists, and functions for the rest."""
+        inside = self._inside
+        if self._has_data or self._counted or inside.files or type(_ENVIRONMENT) is not dict:
+            return [], [], [], [self.same]
+        keys = [(variables, name) for variables, name, _ in self._checks] + [(vars(warnings), "filters"), *((sys.modules, name) for name in _USUAL)]
+        attributes = [(function, name) for function, *_ in inside.functions for name in ("__code__", "__defaults__", "__kwdefaults__", "__dict__")]
+        attributes += [(cell, "cell_contents") for cell, _ in inside.cells]
+        wholes = [warnings.filters, _ENVIRONMENT, *(vars(function) for function, *_ in inside.functions)]
+        rest = [inside.same] * any(isinstance(owner, type) for owner, *_ in inside.attributes)
+        rest += [lambda: self._settings == self.named_settings()] * any(name in sys.modules for name in _USUAL)
+        return keys, attributes, wholes, rest
 
     def _tell(self) -> None:
         """Says what makes calls slow."""
@@ -255,7 +271,7 @@ class Uses:
                 if name.startswith("__") or isinstance(value, types.ModuleType):
                     continue
                 known = _imports.look(module, name)
-                self._checks.append((vars(module).get, [name], [value]))
+                self._checks.append((vars(module), name, value))
                 self._modules.add(known.inside)
                 if known.whole:
                     self._large[name] = known
@@ -299,7 +315,7 @@ class Uses:
     def classes(self) -> tuple[type, ...]:
         """Returns the user's classes that the functions name."""
         found = [known.value for space, names in self._names.values() if space.own for known in names.values()]
-        found += [value for _, _, values in self._checks for value in values]
+        found += [value for _, _, value in self._checks]
         own = {"__main__", *(module.__name__ for module in _imports.own())}
         return tuple({id(one): one for one in found if isinstance(one, type) and one.__module__ in own}.values())
 
@@ -392,12 +408,6 @@ def _quoted(code: types.CodeType) -> set[str]:
     return names
 
 
-def _surroundings() -> tuple:
-    """Returns the settings of `_ALWAYS` and the environment, in a form that is compared quickly."""
-    locale = setlocale(LC_COLLATE), setlocale(LC_TIME), setlocale(LC_NUMERIC), setlocale(LC_MONETARY)
-    return sys.getrecursionlimit(), locale, warnings.filters, getattr(os.environ, "_data", os.environ)
-
-
 #: Generators of random numbers, and what their numbers on workers follow from.
 _seeds: dict[int, tuple[Any, int]] = {}
 #: What makes the numbers of a process others than those of the one from which it was forked.
@@ -470,6 +480,8 @@ class Pickler(cloudpickle.Pickler):
     """Pickles functions so that they share their global variables on a worker."""
 
     def __init__(self, file: Any, protocol: int | None = None, buffer_callback: Any = None, uses: Uses | None = None):
+        if buffer_callback and _worker.has_frames():
+            self.dispatch_table = cloudpickle.Pickler.dispatch_table.new_child(_frames.reducers())
         super().__init__(file, protocol=protocol, buffer_callback=buffer_callback)
         self.uses = uses or Uses()
         #: By their `id`: values of global variables.
@@ -497,7 +509,7 @@ class Pickler(cloudpickle.Pickler):
         if kind.__name__ == "memmap" and getattr(obj, "mode", None) in ("r+", "w+"):
             warnings.warn('a np.memmap travels as a copy, and what functions write into it is lost: return the values, or open it with mode="r"')
         if isinstance(obj, Future):
-            raise TypeError("a result that is still to come cannot travel")
+            raise TypeError("a future cannot travel. A result that is still to come can: pass what `f.delay(…)` returns, or wait with `.result()`")
         if (kind.__module__, kind.__name__) == ("filch._app", "Task"):
             self.uses.tasks[obj.key] = obj
         if kind in LOCAL and self.uses.function:

@@ -10,12 +10,17 @@ import sys
 worker = sys.modules["filch_worker"]
 #: What the call that runs has asked for, and the answers.
 latest: tuple = (None, [])
+#: Results that were read before a call has asked for them, by their job: the first task, and those from there on.
+ahead: dict = {}
+#: Most of them for one job, and most jobs.
+AHEAD, JOBS = 1024, 8
 
 
 class Failed(Exception):
     """A result that is an error. The call that needs it ends in the same way."""
 
-    def __init__(self, packed: bytes):
+    def __init__(self, packed: bytes, why: str):
+        super().__init__(why)
         self.packed = packed
 
 
@@ -50,7 +55,14 @@ def get(number: int):
     job, result = latest[1][number]
     packed = data(job, result.get("value", {"text": ""}))
     if result["state"] != "succeeded":
-        raise Failed(packed or worker.pickle.dumps((None, (ending(result), "", result.get("node", {}).get("name", "")))))
+        from concurrent.futures import CancelledError
+
+        why = ending(result)
+        error = CancelledError(why) if is_cancelled(result) else None
+        if isinstance(packed, str):
+            with open(packed, "rb") as file:
+                packed = file.read()
+        raise Failed(packed or worker.pickle.dumps((error, (why, "", result.get("node", {}).get("name", "")))), why)
     if isinstance(packed, str):
         return worker.read(packed)
     if packed[:8] == worker.NOTED:
@@ -58,27 +70,55 @@ def get(number: int):
     return worker.unpack(packed)
 
 
+def is_cancelled(result: dict) -> bool:
+    return "cancelled" in (result["state"], result.get("cause"))
+
+
 def ending(result: dict) -> str:
-    """Says why a call has no result, not even an exception."""
-    if result["state"] == "cancelled":
+    """Says why a call has no result."""
+    if is_cancelled(result):
         return "a call whose result this one needs was cancelled"
-    return "a call whose result this one needs has failed: %s" % json.dumps(result.get("cause", "it crashed")).strip('"')
+    cause = result.get("cause", "it crashed")
+    cause = " ".join("%s %s" % part for part in cause.items()).removeprefix("handler ") if isinstance(cause, dict) else cause
+    return cause if cause.startswith("a call whose") else "a call whose result this one needs has failed: " + cause.removesuffix(worker.MISSING)
 
 
 def results(asked) -> list:
     """Returns a result that came along, or those of some tasks of a job."""
     if isinstance(asked, dict):
-        return [("", {"state": "succeeded", "value": asked})]
+        return [(asked.pop("job", ""), {"state": "succeeded", "value": asked})]
     job, lo, hi = asked
-    which = "task=%d" % lo if hi == lo + 1 else "ordered=true&from=o%d" % lo
+    if hi > lo + 1:
+        return read(job, lo, hi - lo, True)
+    return [from_ahead(job, lo) or read(job, lo, 1, True)[0]]
+
+
+def from_ahead(job: str, task: int):
+    """Returns a result that was read with earlier ones. If calls ask for those of a job one after the other, more and more are read at a time."""
+    first, found = ahead.pop(job, (None, ()))
+    if first is not None and first + len(found) <= task <= first + len(found) + AHEAD:
+        first, found = task, read(job, task, min(AHEAD, 4 * len(found) + 4), False)
+    elif first is None or not first <= task < first + len(found):
+        first, found = task, ()
+    ahead[job] = first, found
+    if len(ahead) > JOBS:
+        del ahead[next(iter(ahead))]
+    return found[task - first] if found and found[task - first][1]["state"] == "succeeded" else None
+
+
+def read(job: str, lo: int, count: int, waits: bool) -> list:
+    """Returns some results of a job. Unless it `waits`, only those before the first one that is not there."""
+    which = "follow=%s&%s" % (str(waits).lower(), "task=%d" % lo if count == 1 else "ordered=true&from=o%d" % lo)
     node = Node("node")
     try:
         found: list = []
-        for line in node.ask("/v1/jobs/%s/results?follow=true&stage=visible&%s" % (job, which)):
+        for line in node.ask("/v1/jobs/%s/results?stage=visible&%s" % (job, which)):
             (kind, said), = json.loads(line).items()
+            if not waits and (kind != "result" or said["task"] != lo + len(found)):
+                return found
             if kind == "result":
-                found += [(job, said)] * min(said.get("count", 1), hi - lo - len(found))
-            if len(found) == hi - lo:
+                found += [(job, said)] * min(said.get("count", 1), count - len(found))
+            if len(found) == count:
                 return found
             if kind == "problem":
                 raise gone("the result of an earlier call cannot be had: %s" % said.get("detail"))
@@ -99,7 +139,7 @@ def data(job: str, said: dict):
     node = Node("node")
     try:
         place = "/v1/blobs/%s%%s?job=%s" % (value["id"], job)
-        path = json.load(node.ask(place % "/file"))["path"]
+        path = value["len"] >= worker.LONG and json.load(node.ask(place % "/file"))["path"]
         return path if path and os.access(path, os.R_OK) else node.ask(place % "").read()
     finally:
         node.close()

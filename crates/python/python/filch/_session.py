@@ -46,7 +46,7 @@ _SILENT, _NAMED = 10, 3
 #: Name of the thread that hands out results.
 _LISTENER = "filch-results"
 #: Numbers of calls.
-_numbers = itertools.count()
+numbers = itertools.count()
 #: Notified when something was heard of calls. One for all: a hundred thousand would take much memory.
 _news = threading.Condition()
 
@@ -55,8 +55,8 @@ class Pending:
     """A call that has no result yet."""
 
     future: Future
-    #: Names it in the news.
-    number = -1
+    #: Names it in the news. No call that this program makes has this one.
+    number = sys.maxsize
     job: str | None = None
     task = 0
     #: Whether it goes on when the program is interrupted.
@@ -65,6 +65,8 @@ class Pending:
     unread: str | None = None
     #: Whether the connection was lost before the result came. The call may be well.
     lost = False
+    #: Whether the process from which this one was forked has made it, on a private node.
+    is_of_parent = False
     #: The call in a line, such as `train(0.1, seed=5)`, if it is known.
     made = ""
     #: Calls that are not sent yet and need this one's result.
@@ -85,6 +87,10 @@ class Pending:
     kept: Any = None
     #: Where it waits for them. It can be sent before they are there.
     session: Session | None = None
+    #: Whether it is.
+    hurried = False
+    #: Whether another call follows at once. They become one job then, and begin in their order.
+    has_more = False
 
     def __init__(self, future: Future):
         self.future = future
@@ -191,9 +197,12 @@ class Session:
             self.native = _filch.Session(socket, private=True)
         if self.private is None and not _nested.worker:
             self.native.attend()
-            processes = sys.modules.get("multiprocessing.util")
-            if processes:  # Their processes end without what is registered with `atexit`.
-                processes.Finalize(None, self.send_all, exitpriority=10)
+        processes = sys.modules.get("multiprocessing.util")
+        if processes and sys.modules["multiprocessing"].parent_process() and not _nested.worker:  # It ends without what is registered with `atexit`.
+            processes.Finalize(None, _at_exit, exitpriority=10)
+        #: Has all calls that are sent, and those with plain arguments that are still to be.
+        self.calling = _filch.Calling(self.native)
+        #: The calls without a result that have a future.
         self.calls: dict[int, Pending] = {}
         self.graph = _graph.Graph()
         #: Tells of packages that nodes install, and what it has said.
@@ -211,14 +220,15 @@ class Session:
         self.listener.start()
 
     def call(
-        self, function: int, data: list[Any], luggage: _files.Luggage | None, future: Future, detached: bool = False, made: str = ""
-    ) -> Pending:
-        """Makes a call with packed arguments, whose end completes `future`. `made` says it in a line."""
+        self, function: int, data: list[Any], luggage: _files.Luggage | None, future: Future, detached: bool = False, made: str = "",
+        has_more: bool = False,
+    ) -> tuple[Pending, Any]:
+        """Makes a call with packed arguments, whose end completes `future`. `made` says it in a line. Returns it with its ticket, if it is sent."""
         pending = future if isinstance(future, Call) else Pending(future)
-        pending.made = made
+        pending.made, pending.has_more = made, has_more
         if detached:
             pending.detached = True
-        number = pending.number = next(_numbers)
+        number = pending.number = next(numbers)
         long = None
         if len(data) > 1 or len(data[0]) > _LONG:
             short = self.memory and _worker.share(data, self.memory, f"call-{number}")
@@ -230,16 +240,37 @@ class Session:
         if luggage and luggage.results:
             luggage.hold()
         self.calls[number] = pending
-        given = number, made, b"" if long else data[0], long, luggage
+        given, ticket = (number, made, b"" if long else data[0], long, luggage), None
         if luggage and luggage.results:
             # Those of other programs have a place already, and the cluster waits for them.
             found = [result._call if result._call and not result._call.lost else result._place for result in luggage.results]
             self._hold(function, given, pending, found)
         else:
-            self._send(function, given, [])
+            ticket = self._send(function, given, pending, [])
         if self.over:
-            self._lose_node()
-        return pending
+            self.lose_node()
+        return pending, ticket
+
+    def adopt(self, ticket: Any) -> Call:
+        """Returns the future of a call, which gets one now if it has none."""
+        with _sharing:
+            call = ticket.future()
+            if call is not None:
+                return call
+            call = Call()
+            call.number, name, call.made, call.needed = ticket.about()
+            call.unread, call.session = None if call.needed else name, self
+            self.calls[call.number] = call
+            missed = self.calling.watch(ticket, call)
+            self._hear(missed[:1])
+        self._hear(missed[1:])  # To unpickle can take long.
+        return call
+
+    def open(self, most: int = sys.maxsize) -> list[Pending]:
+        """Returns the calls without a result: those that have a future, and `most` of the others."""
+        for ticket in self.calling.open(most):
+            self.adopt(ticket)
+        return list(self.calls.values())
 
     def tell_of_packages(self) -> None:
         """From now on, shows the lines of nodes that install packages while calls wait for that."""
@@ -251,7 +282,7 @@ class Session:
         asked: dict[int, int] = {}
         while not self.over:
             time.sleep(_PACE)
-            calls = self.calls.copy()
+            calls = {call.number: call for call in self.open(_ASKED)}
             asked = {number: times for number, times in asked.items() if number in calls}
             sent = ((number, call) for number, call in calls.items() if call.job and asked.get(number, 0) < _TIMES)
             for number, call in itertools.islice(sent, _ASKED):
@@ -264,13 +295,16 @@ class Session:
                     self.told[line] = None
                     _show(f"{line}\n", sys.stderr)
 
-    def _send(self, function: int, given: tuple, after: list[str]) -> None:
-        """Gives a call to the node. The cluster begins it when the jobs `after` have ended."""
+    def _send(self, function: int, given: tuple, pending: Pending, after: list[str]) -> Any:
+        """Gives a call to the node. The cluster begins it when the jobs `after` have ended. Returns its ticket."""
         number, made, data, long, luggage = given
         try:
             if luggage:
                 luggage.check()
-            self.native.call(function, (number, made, data, long, luggage.files if luggage else []), after)
+            ticket = self.calling.call(function, (number, made, data, long, luggage.files if luggage else [], pending.has_more), after, pending)
+            if pending.needed:
+                self.calling.need(number)
+            return ticket
         except BaseException:
             del self.calls[number]
             self._take_back(number)
@@ -281,23 +315,6 @@ class Session:
             if long:
                 # The node took it away, if it could.
                 pathlib.Path(long).unlink(missing_ok=True)
-
-    def call_plainly(self, function: int, name: str, args: tuple, call: Call) -> bool:
-        """Makes a call, unless an argument is something else than a plain value or a result that is still to come. Most calls of large graphs are
-        made here, in as few steps as possible."""
-        number = call.number = next(_numbers)
-        self.calls[number] = call
-        needs = self.native.call_plainly(function, name, number, call, args)
-        if needs is None:
-            del self.calls[number]
-            return False
-        if needs:
-            call.session = self
-            for used in call.uses:
-                used.needed = True
-        if self.over:
-            self._lose_node()
-        return True
 
     def _hold(self, function: int, given: tuple, pending: Pending, found: Sequence[Any]) -> None:
         """Sends a call when the results that its arguments name are there."""
@@ -313,7 +330,7 @@ class Session:
                 return
             try:
                 places = [self._place(call) if isinstance(call, Pending) else call for call in found]
-                self._send(function, (number, made, _worker.asking(places) + data, long, luggage), sorted({*after, *others}))
+                self._send(function, (number, made, _worker.asking(places) + data, long, luggage), pending, sorted({*after, *others}))
             except Exception as error:
                 pending.future.set_exception(error)
                 self._ended(pending)
@@ -321,23 +338,22 @@ class Session:
         for call in uses:
             call.unread = None  # Who reads the result of this call hears of it.
             call.needed = True
+            self.calling.need(call.number)
         pending.uses = uses
         pending.session = self
         self.graph.hold(_graph.Held(pending, uses, send))
-        if others or pending.detached or _nested.worker:
-            self.graph.hurry([pending])
+        if others or pending.hurried or pending.detached or _nested.worker:
+            pending.hurried = False
+            self.hurry([pending])
 
     def hurry(self, calls: Iterable[Pending]) -> None:
         """Sends calls without waiting for the results that they need, and those on the way to them."""
-        calls = list(calls)
-        left = list(calls)
-        while left:
-            pending = left.pop()
-            back = None if pending.job else self.native.recall(pending.number)
-            if back:
-                left += pending.uses
-                self._hear([back])
-        self.graph.hurry(calls)
+        while calls := [call for call in calls if not call.job and not call.hurried]:
+            for call in calls:
+                call.hurried = True
+            self.graph.hurry(calls)
+            back = self.calling.hurry([call.number for call in calls])
+            calls = [*map(self.adopt, back), *(used for call in calls for used in call.uses)]
 
     def _place(self, call: Pending) -> Any:
         """Returns where workers find a result: job and task, or for what the node does not have a file in memory. Short ones go along."""
@@ -347,7 +363,7 @@ class Session:
                 packed = pickle.dumps(call.future.result(), 5)
             if call.is_here:
                 # The file itself is written to again, and a worker may keep what it has read.
-                path = f"{self.memory}/result-{next(_numbers)}"
+                path = f"{self.memory}/result-{next(numbers)}"
                 shutil.copyfile(packed, path) if isinstance(packed, str) else _worker.write([packed], path)
                 call.kept = {"file": _files.remove_with(call, path)}
             elif isinstance(packed, bytes) and len(packed) <= _LONG:
@@ -378,7 +394,7 @@ class Session:
         pending.uses = ()
         self.graph.tell(pending)
         if not pending.job:
-            self._hear(self.native.end(pending.number))
+            self._hear(self.calling.end(pending.number))
 
     def _take_back(self, number: int) -> None:
         """Removes the long arguments of a call that has ended, after the next news."""
@@ -410,7 +426,9 @@ class Session:
     def send_all(self) -> None:
         """Waits until the node has all calls. Those that need results are sent before these are there, unless the node ends with this program."""
         if self.private is None:
-            self.hurry(pending for pending in list(self.calls.values()) if pending.uses)
+            self.hurry([*map(self.adopt, self.calling.hurry(None)), *list(self.graph.held)])
+            while self.calling.counts()[1]:
+                time.sleep(_GATHER / 5)
             for pending in list(self.calls.values()):
                 if not pending.job:
                     pending.wait_sent()
@@ -443,7 +461,7 @@ class Session:
             running = {job: name for job, name, count in self.native.jobs(True) if count}
         except errors.NodeError:
             return
-        own = {call.job for call in list(self.calls.values())}
+        own = {call.job for call in self.open()}
         if running and own and own.isdisjoint(running):
             names = [f"{name} ({job[:8]})" for job, name in running.items()][:_NAMED] + ["…"] * (len(running) > _NAMED)
             _show(f"filch: calls of this program wait; the slots are busy with {', '.join(names)}. `filch cancel JOB` ends a job\n", sys.stderr)
@@ -462,7 +480,7 @@ class Session:
         pending.future.set_running_or_notify_cancel()
         pending.job, pending.task = job, task
         pending.detached = True
-        number = next(_numbers)
+        number = next(numbers)
         self.calls[number] = self.taken[job, task] = pending
         try:
             self.native.follow(job, task, number)
@@ -473,7 +491,7 @@ class Session:
 
     def cancel_all(self) -> None:
         """Cancels every call that has no result, unless it is detached. Detached calls have jobs of their own."""
-        own = [pending for pending in list(self.calls.values()) if not pending.detached and not self.drop(pending)]
+        own = [pending for pending in self.open() if not pending.detached and not self.drop(pending)]
         until = time.monotonic() + _FAREWELL
         for job in {pending.job for pending in own if pending.wait_sent(max(0, until - time.monotonic()))}:
             try:
@@ -483,7 +501,7 @@ class Session:
 
     def drop(self, pending: Pending) -> bool:
         """Cancels a call that was not sent yet. Returns whether it was one."""
-        if not self.graph.drop(pending) and not (pending.uses and self.native.recall(pending.number)):
+        if not self.graph.drop(pending) and not self.calling.recall(pending.number):
             return False
         self._end(pending.number, "cancelled", None, "", "")
         with _news:
@@ -529,41 +547,42 @@ class Session:
             pending.is_here = True
         if pending and what == "cancelled":
             _cancel(pending.future)
-        elif isinstance(pending, Call) and pending.needed and (path or what == "file"):
-            self._leave(pending, path or text)
+        elif isinstance(pending, Call) and (what == "left" or pending.needed and path):
+            self._leave(pending, {"file": _files.remove_with(pending, path)} if path else json.loads(text))
         elif pending:
             if what == "file":
                 pending.kept = str(pending.job), pending.task
             _complete(pending, what, value, text, stderr)
-        if pending and (pending.then or pending.uses):
+        if pending and (pending.then or pending.uses or not pending.job):
             self._ended(pending)
         if self.lent:
             self._take_back(number)
-        if pending and self.memory and what != "value":
+        if pending and self.memory and what not in ("value", "left"):
             # It may have written a result before it was stopped.
             _worker.remove(f"{self.memory}/{pending.job}-{pending.task}")
 
-    def _leave(self, call: Call, path: str) -> None:
-        """Completes a call whose long result other calls need. It stays in its file until this program asks for it."""
-        place, is_here = (str(call.job), call.task), call.is_here
+    def _leave(self, call: Call, kept: dict[str, Any]) -> None:
+        """Completes a call whose long result other calls need. It stays in its file, or on the node, until this program asks for it."""
 
         def read() -> Any:
-            try:
-                return _worker.read(path)
-            except FileNotFoundError:
-                if is_here:
+            if "file" in kept:
+                try:
+                    return _worker.read(kept["file"])
+                except FileNotFoundError:
                     raise errors.NodeError("the result is gone: the node of this program has ended") from None
-                return self.follow(*place).future.result()
+            ((_, what, value, path, _),) = (session(str(self.native.socket())) if self in _forked else self).calling.fetch(kept["job"], *kept["blob"].values())
+            return _worker.read(path) if what == "file" else _worker.unpack(_read_note(value) if value[:8] == _worker.NOTED else value)
 
-        call.kept, call._read = {"file": _files.remove_with(call, path)} if is_here else place, read
+        call.kept, call._read = kept, read
         call.settle(None)
 
-    def _lose_node(self) -> None:
+    def lose_node(self) -> None:
         """Ends all calls, for the private node has ended. The next call gets another session, with another node."""
         self.over = True
         status = self.private.returncode if self.private else 0
         how = "was killed, perhaps because the machine ran out of memory" if status == -9 else f"has ended ({status})"
         advice = "The next call starts another one. Calls survive the end of a node that you start yourself, with `filch up`"
+        self.open()
         while self.calls:
             _, pending = self.calls.popitem()
             if not pending.future.done():
@@ -580,10 +599,13 @@ class Session:
                 pending = calls.get(number)
                 if pending is not None:
                     pending.job, pending.task = text, more
+            elif what == "adopt":
+                self.adopt(value)
             elif what == "back":
-                pending = calls.get(number)
-                if pending is not None:
-                    self._hold(more, (number, text, value, None, None), pending, pending.uses)
+                pending, (function, data, uses, hurried) = self.adopt(value), more
+                if number in calls:
+                    pending.hurried |= hurried
+                    self._hold(function, (number, pending.made, data, None, None), pending, [*map(self.adopt, uses)])
             elif what == "printed":
                 _show(value.decode(errors="replace"), sys.stdout)
                 for line in list(self.told):
@@ -607,15 +629,16 @@ class Session:
     def _collect(self) -> None:
         silent = 0
         while True:
-            news = self.native.news(_PACE)
-            silent = 0 if news or not self.calls else silent + 1
+            news = self.calling.news(_PACE)
+            silent = silent + 1 if news is None and (self.calls or self.calling.counts()[0]) else 0
+            news = news or []
             if silent == _SILENT and self.private is None and not _nested.worker:
                 threading.Thread(target=self._tell_of_others, name="filch-others", daemon=True).start()
             before, self.returned = self.returned, []
             self._hear(news)
             over = self.private is not None and self.private.poll() is not None
             if over:
-                self._lose_node()
+                self.lose_node()
             if news or over:
                 with _news:
                     _news.notify_all()
@@ -857,7 +880,7 @@ def _at_exit() -> None:
             one.send_all()
         if one.private is None or one.private.stdin is None:
             continue
-        wait([pending.future for pending in list(one.calls.values())])
+        wait([pending.future for pending in one.open()])
         while one.nested and not interrupted and one.busy():
             time.sleep(_PACE / 5)
         one.private.stdin.close()
@@ -883,8 +906,15 @@ def _after_fork() -> None:
         one.over = True
         for pending in one.calls.values():
             pending.lost, pending.session = True, None  # Who asks for its result asks the node again.
+            pending.is_of_parent = one.private is not None
     _sessions.clear()
 
 
+def _before_fork() -> None:
+    """Gives all calls a future: the child cannot ask the native part."""
+    for one in list(_sessions.values()):
+        one.open()
+
+
 _forked: list[Any] = []
-os.register_at_fork(after_in_child=_after_fork)
+os.register_at_fork(before=_before_fork, after_in_child=_after_fork)

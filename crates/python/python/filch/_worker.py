@@ -62,8 +62,12 @@ lasting = None
 COPIES, RAISES = 1, 2
 #: Seconds in which a call cannot have written a file.
 INSTANT = 3e-6
+#: Time of a directory in which no call has made anything, in nanoseconds since 1970.
+CLEARED = 10**18
 #: Begins the traceback at the end of a call's log.
 RAISED = "filch: an exception ended "
+#: Ends the error of a call that other nodes should try.
+MISSING = " (missing on this node)"
 #: Longest text for a call, in characters.
 LINE = 80
 #: Types whose values have short texts, and modules with others.
@@ -115,7 +119,16 @@ def _set_numpy(module, value: tuple) -> None:
 
 def _set_filters(module, value: list) -> None:
     module.resetwarnings()
-    module.filters[:] = value
+    module.filters[:] = filter(None, value)
+
+
+class Filter(tuple):
+    """A filter of warnings. Packages add some when they are imported, and a node that lacks the package needs none of them."""
+
+    def __reduce__(self):
+        from filch._pickler import dumps
+
+        return sys.modules["filch_main"].optional, (dumps(tuple(self)),)
 
 
 def _locale(module) -> tuple:
@@ -135,7 +148,7 @@ def _set_locale(module, value: tuple) -> None:
 #: What programs set in a module for all that follows: how to read it, and how to set it.
 SETTINGS = {
     "sys": (lambda sys: sys.getrecursionlimit(), lambda sys, value: sys.setrecursionlimit(value)),
-    "warnings": (lambda warnings: warnings.filters[:], _set_filters),
+    "warnings": (lambda warnings: [*map(Filter, warnings.filters)], _set_filters),
     "locale": (_locale, _set_locale),
     "decimal": (_decimal, lambda decimal, value: decimal.setcontext(decimal.Context(*value))),
     "numpy": (_numpy, _set_numpy),
@@ -336,6 +349,11 @@ def called(function, args=(), kwargs={}) -> str:
         return ""
 
 
+def has_frames() -> bool:
+    """Whether values may have tables that `_frames.py` pickles."""
+    return "polars" in sys.modules or "pyarrow" in sys.modules
+
+
 def pack(value, dumps) -> list:
     """Packs a value with `dumps` of pickle or cloudpickle. Returns the parts, of which all but the first are buffers of the value."""
     buffers = []
@@ -348,6 +366,8 @@ def pack(value, dumps) -> list:
             return True
         return raw.nbytes < LARGE or buffers.append(raw)
 
+    if dumps is pickle.dumps and has_frames():
+        from filch._frames import dumps
     return [dumps(value, protocol=5, buffer_callback=keep), *buffers]
 
 
@@ -608,11 +628,14 @@ def is_fixed(value) -> bool:
 def clear(directory: str) -> None:
     """Makes the directory of a call ready for the next one."""
     os.chdir(directory)
+    if os.stat(".").st_mtime_ns == CLEARED:  # Takes a third of the time of a list.
+        return
     for name in written("."):
         import shutil
 
         shutil.rmtree(name, ignore_errors=True)
         remove(name)
+    os.utime(".", ns=(CLEARED, CLEARED))
 
 
 def written(directory: str) -> list:
@@ -702,10 +725,10 @@ def serve(tasks, answers, functions, dumps, draw, memory) -> None:
             answer.update(ok=False, error=repr(error))
         except BaseException as error:
             if type(error).__module__ == "filch_results":  # An earlier call has failed in this way.
-                parts = [error.packed]
+                parts, kind = [error.packed], ""
             else:
-                parts = [dumps(logged(described(hinted(error), dumps, function, *(given or ())[:2])))]
-            answer.update(ok=False, error=("%s: %s" % (type(error).__name__, error))[:500])
+                parts, kind = [dumps(logged(described(hinted(error), dumps, function, *(given or ())[:2])))], type(error).__name__ + ": "
+            answer.update(ok=False, error=("%s%s" % (kind, error))[:400] + MISSING * isinstance(error, ModuleNotFoundError))
         for stream in (sys.stdout, sys.stderr):
             try:
                 stream.flush()

@@ -1,0 +1,113 @@
+//! Finds out quickly that nothing has changed of what a function uses. If something may have, Python looks (`Uses.same` in `_pickler.py`).
+
+use std::ffi::{CStr, CString};
+use std::ptr::{null, null_mut};
+
+use pyo3::prelude::*;
+use pyo3::types::{PyDict, PyList, PyString};
+use pyo3::{PyTraverseError, PyVisit, ffi};
+
+/// Where to look: keys of dictionaries, attributes of objects, whole dictionaries and lists, and functions that return whether the rest is the same.
+#[derive(FromPyObject)]
+pub struct Places(
+    Vec<(Py<PyDict>, Py<PyString>)>,
+    Vec<(Py<PyAny>, Py<PyString>)>,
+    Vec<Py<PyAny>>,
+    Vec<Py<PyAny>>,
+);
+
+/// The objects at some places, the locale and the recursion limit, as they were.
+pub struct Snapshot {
+    places: Places,
+    /// Each object that was found, or `None` where there was none and at the end of a list.
+    found: Vec<Option<Py<PyAny>>>,
+    settings: (CString, i32),
+}
+
+impl Snapshot {
+    pub fn new(py: Python<'_>, places: Places) -> Self {
+        let mut found = Vec::new();
+        places.all(py, |one| {
+            found.push(one.map(|one| one.to_owned().unbind()));
+            true
+        });
+        Self { places, found, settings: settings(py, |locale, limit| (locale.to_owned(), limit)) }
+    }
+
+    /// Returns whether all of it is as it was. No code of Python runs after the last look.
+    pub fn holds(&self, py: Python<'_>) -> PyResult<bool> {
+        for same in &self.places.3 {
+            if !same.bind(py).call0()?.is_truthy()? {
+                return Ok(false);
+            }
+        }
+        let mut found = self.found.iter().map(|one| one.as_ref().map(Py::as_ptr));
+        Ok(self.places.all(py, |now| found.next() == Some(now.map(|now| now.as_ptr())))
+            && settings(py, |locale, limit| {
+                (locale, limit) == (&*self.settings.0, self.settings.1)
+            }))
+    }
+
+    pub fn traverse(&self, visit: &PyVisit<'_>) -> Result<(), PyTraverseError> {
+        let Places(keys, attributes, wholes, rest) = &self.places;
+        let owners = keys
+            .iter()
+            .map(|(all, _)| all.as_any())
+            .chain(attributes.iter().map(|(owner, _)| owner));
+        owners
+            .chain(wholes)
+            .chain(rest)
+            .chain(self.found.iter().flatten())
+            .try_for_each(|one| visit.call(one))
+    }
+}
+
+impl Places {
+    /// Passes each object to `goes_on`, as long as that returns true. `goes_on` must run no code of Python.
+    fn all(
+        &self,
+        py: Python<'_>,
+        mut goes_on: impl FnMut(Option<Borrowed<'_, '_, PyAny>>) -> bool,
+    ) -> bool {
+        let mut look =
+            |found: Option<Bound<'_, PyAny>>| goes_on(found.as_ref().map(Bound::as_borrowed));
+        let is_same =
+            self.0.iter().all(|(all, key)| look(all.bind(py).get_item(key).ok().flatten()))
+                && self.1.iter().all(|(owner, name)| look(owner.bind(py).getattr(name).ok()));
+        is_same && self.2.iter().all(|whole| inside(whole.bind(py), &mut goes_on) && goes_on(None))
+    }
+}
+
+/// Does the same for what is in a list, or for the keys and values of a dictionary.
+fn inside(
+    whole: &Bound<'_, PyAny>,
+    goes_on: &mut impl FnMut(Option<Borrowed<'_, '_, PyAny>>) -> bool,
+) -> bool {
+    if let Ok(list) = whole.cast::<PyList>() {
+        return list.iter().all(|one| goes_on(Some(one.as_borrowed())));
+    }
+    let Ok(all) = whole.cast::<PyDict>() else { return false };
+    let (mut at, mut key, mut value) = (0, null_mut(), null_mut());
+    // SAFETY: this thread holds Python's lock and runs no code of it, so the dictionary and its objects stay. PyO3's iterator counts a reference
+    // to each of them, which takes three times as long.
+    unsafe {
+        while ffi::PyDict_Next(all.as_ptr(), &mut at, &mut key, &mut value) != 0 {
+            if ![key, value]
+                .into_iter()
+                .all(|one| goes_on(Borrowed::from_ptr_or_opt(whole.py(), one)))
+            {
+                return false;
+            }
+        }
+    }
+    true
+}
+
+/// Passes the name of the locale and the recursion limit to `read`.
+fn settings<T>(_: Python<'_>, read: impl FnOnce(&CStr, i32) -> T) -> T {
+    // SAFETY: this only reads the name. It is valid until the locale is set, which Python does under the lock that this thread holds.
+    unsafe {
+        let name = libc::setlocale(libc::LC_ALL, null());
+        read(if name.is_null() { c"" } else { CStr::from_ptr(name) }, ffi::Py_GetRecursionLimit())
+    }
+}
