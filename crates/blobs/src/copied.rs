@@ -12,8 +12,9 @@ use filch_types::BlobId;
 const FROM: u64 = 16 << 20;
 /// Maximum number of files that are remembered. One more, and all are forgotten.
 const MOST: usize = 1000;
-/// Age at which a change has another time than the next one, on every file system.
-const SETTLED: Duration = Duration::from_secs(2);
+/// Age at which a change has another time than the next one: on every file system, and on those whose times have parts of a second.
+const SETTLED: Duration = Duration::from_secs(3);
+const SETTLED_FINE: Duration = Duration::from_millis(500);
 /// Type of the file system in memory. There, a write through a memory map changes no time.
 const TMPFS: rustix::fs::FsWord = 0x0102_1994;
 
@@ -38,10 +39,13 @@ impl Version {
     /// Makes the next write show as another version. Returns false if it may not.
     pub fn settles(&self, file: &File) -> bool {
         let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
-        let age = now.as_secs().saturating_sub(self.changed.0.try_into().unwrap_or(u64::MAX));
+        let (seconds, nanos) = (self.changed.0.try_into(), self.changed.1.try_into());
+        let (Ok(seconds), Ok(nanos @ 0..1_000_000_000)) = (seconds, nanos) else { return false };
+        let age = now.saturating_sub(Duration::new(seconds, nanos));
+        let is_settled = age > if nanos == 0 { SETTLED } else { SETTLED_FINE };
         let in_memory = rustix::fs::fstatfs(file).map_or(true, |fs| fs.f_type == TMPFS);
         // Of several writes through a memory map, only the first one after a sync changes the time.
-        age > SETTLED.as_secs() && !in_memory && file.sync_data().is_ok()
+        is_settled && !in_memory && file.sync_data().is_ok()
     }
 }
 
@@ -90,7 +94,8 @@ mod tests {
         file.rewind().and_then(|()| file.write_all(b"8")).expect("written");
         assert_eq!(store.inner.copied.blob(&version()), None);
         assert_ne!(store.put_file(&path, Take::Copy).expect("stored"), blob);
-        // It has just changed, and could change again at the same time.
-        assert_eq!(store.inner.copied.blob(&version()), None);
+        // One that has just changed could change again at the same time.
+        let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).expect("a time");
+        assert!(!Version { changed: (now.as_secs() as i64 + 60, 1), ..first }.settles(&file));
     }
 }
