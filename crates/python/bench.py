@@ -198,7 +198,7 @@ def file():
             large.write(os.urandom(1_000_000))
         large.flush()
         os.fsync(large.fileno())
-        time.sleep(2.1)  # A file that has just changed is read each time.
+        time.sleep(1)  # A file that has just changed is read each time.
         began = time.perf_counter()
         calls = [task.delay(filch.File(large.name)) for _ in range(1000)]
         assert all(call.id for call in calls)

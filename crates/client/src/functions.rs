@@ -338,17 +338,25 @@ impl Sender {
     }
 }
 
-/// Takes the next calls that fit into one job. A call that waits for other jobs keeps back only those that wait
-/// for the same ones.
+/// Takes the next calls that fit into one job: the first one, and others that wait for the same jobs. The rest stays in its order.
 fn take(left: &mut VecDeque<Call>) -> Vec<Call> {
     let mut bytes = 0usize;
     let after = left.front().map(|c| c.after.clone()).unwrap_or_default();
-    let fits = left.iter().take(MAX_BATCH).take_while(|c| {
-        bytes = bytes.saturating_add(c.made.len() + c.data.len() + 16);
-        bytes <= MAX_BATCH_BYTES && c.after == after
-    });
-    let count = fits.count().max(1).min(left.len());
-    left.drain(..count).collect()
+    let mut now = Vec::new();
+    for _ in 0..left.len() {
+        let Some(call) = left.pop_front() else { break };
+        if call.after == after {
+            bytes = bytes.saturating_add(call.made.len() + call.data.len() + 16);
+        }
+        if now.is_empty()
+            || call.after == after && now.len() < MAX_BATCH && bytes <= MAX_BATCH_BYTES
+        {
+            now.push(call);
+        } else {
+            left.push_back(call);
+        }
+    }
+    now
 }
 
 /// Follows a task that another program called. Reports its end as that of the call `id`.
@@ -481,4 +489,17 @@ async fn written(client: &Client, job: JobId, result: &TaskResult) -> Option<[Ve
         };
     }
     Some(texts)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn calls_that_wait_for_the_same_jobs_become_one_job() {
+        let call = |id: u64| Call { id, after: vec![JobId([id as u8 % 2; 32])], ..Call::default() };
+        let mut left: VecDeque<Call> = (0..5).map(call).collect();
+        let mut next = || take(&mut left).iter().map(|call| call.id).collect::<Vec<_>>();
+        assert_eq!([next(), next(), next()], [vec![0, 2, 4], vec![1, 3], vec![]]);
+    }
 }

@@ -233,8 +233,10 @@ impl Calling {
             return Ok(true);
         }
         uses.iter().try_for_each(|used| used.need(py))?;
-        let is_held = lock(graph).hold(record, uses, data);
-        if is_held && uses.iter().all(|used| used.end.get().is_some()) {
+        let mut graph = lock(graph);
+        let (is_held, is_urgent) = (graph.hold(record, uses, data), graph.is_urgent());
+        drop(graph);
+        if is_urgent {
             self.send_ready();
         }
         Ok(is_held)

@@ -22,6 +22,8 @@ const EACH: Duration = Duration::from_micros(250);
 const MAX_GATHERING: Duration = Duration::from_millis(500);
 /// From so many waiting calls on, all are sent if one is wanted at once: one by one, each would be a job.
 const MANY: usize = 1000;
+/// From so many calls without a result on, further ones do not wait here: the node keeps them.
+const MOST: usize = 20_000;
 
 /// What Python has to hear.
 pub enum Line {
@@ -114,21 +116,25 @@ impl Graph {
         if !uses.iter().all(is_known) {
             return false;
         }
-        let mut waits = false;
+        let (mut waits, is_hurried) = (false, self.open.len() >= MOST);
+        let mut patient = Vec::new();
         for used in uses {
             if let Some(open) = self.open.get_mut(&used.number) {
                 open.then.push(record.number);
                 waits = true;
+                patient.extend((is_hurried && open.is_patient()).then_some(used.number));
             }
         }
-        let (stage, uses) = (Stage::Held { data, is_hurried: false }, uses.to_vec());
+        let (stage, uses) = (Stage::Held { data, is_hurried }, uses.to_vec());
         self.open.insert(
             record.number,
             Box::new(Open { record: record.clone(), stage, uses, then: Vec::new() }),
         );
-        if !waits {
-            self.advance(record.number);
-            self.is_urgent = true;
+        if !patient.is_empty() {
+            self.hurry(Some(patient));
+        }
+        if !waits || is_hurried {
+            self.is_urgent |= self.advance(record.number);
         }
         true
     }
@@ -273,6 +279,11 @@ impl Graph {
         true
     }
 
+    /// Returns whether calls are ready that must not wait for more.
+    pub fn is_urgent(&self) -> bool {
+        self.is_urgent
+    }
+
     /// Returns the time until `take_ready` has calls, if some gather. They do so as long as the node has more others: results come few at a time,
     /// and a job for each few would cost more than its calls.
     pub fn gathers(&self) -> Option<Duration> {
@@ -281,7 +292,7 @@ impl Graph {
         Some(enough.min(MAX_GATHERING).saturating_sub(self.since?.elapsed()))
     }
 
-    /// Takes the calls that are to be sent now. Those that wait for the same jobs follow each other, so that they become one job.
+    /// Takes the calls that are to be sent now.
     pub fn take_ready(&mut self) -> Vec<Ready> {
         let is_due = self.gathers().is_some_and(|left| left.as_millis() == 0);
         self.is_urgent = false;
@@ -289,7 +300,6 @@ impl Graph {
             return Vec::new();
         }
         self.since = None;
-        self.ready.sort_by(|(_, a), (_, b)| a.after.cmp(&b.after));
         std::mem::take(&mut self.ready)
     }
 }

@@ -37,6 +37,10 @@ use ticket::Callee;
 
 import_exception!(filch.errors, NodeError);
 
+/// Calls are made in one thread and dropped in another, which takes the system's allocator twice as long.
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+
 /// Time between two looks for signals such as that of Ctrl-C.
 const SIGNALS: Duration = Duration::from_millis(200);
 /// Time that the node gets to hear that the program ends.

@@ -24,7 +24,7 @@ T = TypeVar("T")
 #: Calls of `map` that travel together: at most so many, and not more than take about so many seconds. Towards the end they become fewer, so that
 #: all slots end at the same time, but take at least `_LEAST` seconds.
 _CHUNK = 4096
-_TOGETHER, _LEAST = 0.25, 0.01
+_TOGETHER, _LEAST = 0.4, 0.01
 #: With fewer calls each travels alone, so that every machine gets some.
 _FEW = 64
 #: Calls that travel alone to find out how long one takes, seconds until more of them follow, and seconds from which on they follow without a pause.
@@ -315,7 +315,8 @@ def _send_measured(sent: collections.deque, send: Callable[..., futures.Future],
     """Sends some calls alone, until one of them has told how long it takes, and the others together."""
 
     def send_all(chunks: list[list[tuple]]) -> list[futures.Future]:
-        sent.extend(new := [send(chunk, chunk is not chunks[-1]) for chunk in chunks])
+        # Large chunks take so long to pack that the first ones should begin meanwhile.
+        sent.extend(new := [send(chunk, chunk is not chunks[-1] and len(chunk) < _FEW) for chunk in chunks])
         return new
 
     first = list(itertools.islice(calls, _FEW))
@@ -341,9 +342,9 @@ def _send_measured(sent: collections.deque, send: Callable[..., futures.Future],
 
 def _shrinking(calls: list[tuple], each: float, slots: float) -> Iterator[list[tuple]]:
     """Cuts calls that take `each` seconds into chunks."""
-    most, at = min(_CHUNK, -(-len(calls) // 16), _TOGETHER / each), 0
+    most, at = min(_CHUNK, -(-len(calls) // 12), _TOGETHER / each), 0
     while at < len(calls):
-        size = max(1, int(min(most, max(_LEAST / each, (len(calls) - at) / (2 * slots)))))
+        size = max(1, int(min(most, max(_LEAST / each, (len(calls) - at) / (1.5 * slots)))))
         yield calls[at : at + size]
         at += size
 

@@ -134,21 +134,26 @@ class File(os.PathLike[str]):
         return to
 
     def __reduce_ex__(self, protocol):
-        if not self.path.is_file() and not self.path.is_dir():
-            raise FileNotFoundError(errno.ENOENT, "no such file", str(self.path))
-        directories, inside = [], [self.path] if self.path.is_file() else []
-        for directory, _, names in os.walk(self.path, followlinks=True):
-            directories.append(os.path.relpath(directory, self.path))
-            inside += [pathlib.Path(directory, name) for name in names]
-            if len(inside) + len(directories) > MAX_FILES:
-                raise ValueError(f"{self.path} has more than {MAX_FILES} files: send an archive of them, such as `shutil.make_archive` makes")
-        parts = [(os.path.relpath(file, self.path), file) for file in inside]
+        directories, parts = ([], [(".", str(self.path))]) if os.path.isfile(self.path) else _inside(self.path)
         luggage = travelling.get()
         if luggage is None:
             return _returned, (self.name, directories, [(part, _contents(file, protocol), os.access(file, os.X_OK)) for part, file in parts])
         place = f"filch-files/{len(luggage.files)}/{self.name}"
-        luggage.files += [(os.path.normpath(f"{place}/{part}"), str(file.resolve(strict=True))) for part, file in parts]
+        luggage.files += [(os.path.normpath(f"{place}/{part}"), os.path.realpath(file, strict=True)) for part, file in parts]
         return _arrived, (place, directories)
+
+
+def _inside(path: pathlib.Path) -> tuple[list[str], list[tuple[str, str]]]:
+    """Returns the directories in a directory, and its files with their paths here."""
+    if not path.is_dir():
+        raise FileNotFoundError(errno.ENOENT, "no such file", str(path))
+    directories, files = [], []
+    for directory, _, names in os.walk(path, followlinks=True):
+        directories.append(os.path.relpath(directory, path))
+        files += [os.path.join(directory, name) for name in names]
+        if len(files) + len(directories) > MAX_FILES:
+            raise ValueError(f"{path} has more than {MAX_FILES} files: send an archive of them, such as `shutil.make_archive` makes")
+    return directories, [(os.path.relpath(file, path), file) for file in files]
 
 
 class Data:
@@ -189,7 +194,7 @@ def _copy(path: str | os.PathLike[str], to: str | os.PathLike[str]) -> None:
         _allow_to_run(to)
 
 
-def _contents(path: pathlib.Path, protocol: int) -> bytes | pickle.PickleBuffer:
+def _contents(path: str, protocol: int) -> bytes | pickle.PickleBuffer:
     with open(path, "rb") as file:
         # Mapped, so that a large file does not need as much memory.
         if protocol < 5 or not os.fstat(file.fileno()).st_size:

@@ -636,7 +636,8 @@ class Session:
                 threading.Thread(target=self._tell_of_others, name="filch-others", daemon=True).start()
             before, self.returned = self.returned, []
             self._hear(news)
-            over = self.private is not None and self.private.poll() is not None
+            # Who waits for the last value goes on when this thread does nothing more.
+            over = self.private is not None and not (news and news[-1][1] == "value") and self.private.poll() is not None
             if over:
                 self.lose_node()
             if news or over:

@@ -627,9 +627,9 @@ def is_fixed(value) -> bool:
 
 def clear(directory: str) -> None:
     """Makes the directory of a call ready for the next one."""
-    os.chdir(directory)
-    if os.stat(".").st_mtime_ns == CLEARED:  # Takes a third of the time of a list.
+    if os.stat(".").st_mtime_ns == CLEARED:  # Then the last call is still there, and has made nothing.
         return
+    os.chdir(directory)
     for name in written("."):
         import shutil
 
