@@ -166,7 +166,7 @@ def measure(system, many):
 
 
 def graph():
-    """seconds until a node on disk has 100,000 elements through three functions while others run them; until the loop has ended, and the node has
+    """seconds until a paused node has 100,000 elements through three functions on disk; until the loop has ended, and the node has
     them, while it runs them itself"""
     import filch
 
