@@ -1,4 +1,4 @@
-//! HTTP/1.1 over the Unix socket, with one connection per request, unless a client keeps its last one.
+//! HTTP/1.1 over the Unix socket, with one connection per request, unless a client uses its connections again.
 
 use std::collections::VecDeque;
 use std::io::ErrorKind;
@@ -47,9 +47,9 @@ type Sent = UnsyncBoxBody<Bytes, std::io::Error>;
 
 /// The connections of the latest requests, with their times.
 #[derive(Debug, Default)]
-pub(crate) struct Kept(Mutex<VecDeque<(SendRequest<Sent>, Instant)>>);
+pub(crate) struct Connections(Mutex<VecDeque<(SendRequest<Sent>, Instant)>>);
 
-impl Kept {
+impl Connections {
     /// Returns one whose answer was read to its end.
     fn take(&self) -> Option<SendRequest<Sent>> {
         let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
@@ -176,7 +176,7 @@ impl Client {
         limit: Duration,
     ) -> Result<Response<Incoming>, ClientError> {
         let work = async {
-            let mut sender = match self.kept.as_ref().and_then(|kept| kept.take()) {
+            let mut sender = match self.connections.as_ref().and_then(|all| all.take()) {
                 Some(sender) => sender,
                 None => {
                     let io = TokioIo::new(self.connect().await?);
@@ -192,7 +192,7 @@ impl Client {
             }
             let request = request.body(body).map_err(|e| ClientError::Protocol(e.to_string()))?;
             let response = sender.send_request(request).await.map_err(lost)?;
-            self.kept.as_ref().inspect(|kept| kept.add(sender));
+            self.connections.as_ref().inspect(|all| all.add(sender));
             Ok::<_, ClientError>(response)
         };
         let response = tokio::time::timeout(limit, work)

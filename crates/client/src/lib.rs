@@ -81,7 +81,7 @@ pub struct Client {
     /// True if the id in a request may be mistyped.
     shortened: bool,
     listener: reconnect::Listener,
-    kept: Option<Arc<http::Kept>>,
+    connections: Option<Arc<http::Connections>>,
 }
 
 impl Client {
@@ -95,13 +95,13 @@ impl Client {
             patience: Duration::ZERO,
             shortened: false,
             listener: reconnect::Listener::default(),
-            kept: None,
+            connections: None,
         }
     }
     /// Returns a client that uses connections again. It and its clones must stay in one runtime, whose tasks run all the time.
     #[must_use]
-    pub fn keeping(self) -> Self {
-        Self { kept: Some(Arc::default()), ..self }
+    pub fn reusing_connections(self) -> Self {
+        Self { connections: Some(Arc::default()), ..self }
     }
     /// Creates a client of this user's node. `filch_api::paths` describes how the socket is found.
     pub fn discover() -> Result<Self, ClientError> {

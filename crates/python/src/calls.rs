@@ -13,7 +13,7 @@ use crate::arguments::{Arguments, new_result};
 use crate::graph::{Graph, Line, Ready};
 use crate::news::{line, receive};
 use crate::snapshot::{Places, Snapshot};
-use crate::ticket::{Callee, Kept, Record, Ticket};
+use crate::ticket::{CallResult, Callee, Record, Ticket};
 use crate::{NodeError, Session, finish, id, lock, refused};
 
 /// What a call brings: its number, a line that says it to people, its data, the path of a file with long data, which the node may take,
@@ -89,8 +89,8 @@ impl Calling {
         let place = end.map_or_else(|| graph.as_ref()?.find(id)?.1, |(place, _)| *place);
         drop((graph, refused));
         let ending = match end {
-            Some((_, Kept::Short(value))) => Some(Ending::Value(value.clone())),
-            Some((Some((job, _)), Kept::Left(blob))) => Some(Ending::Left(*job, *blob)),
+            Some((_, CallResult::Short(value))) => Some(Ending::Value(value.clone())),
+            Some((Some((job, _)), CallResult::Left(blob))) => Some(Ending::Left(*job, *blob)),
             _ => None,
         };
         let sent = place.map(|(job, task)| News::Sent { id, job, task });
@@ -126,7 +126,7 @@ impl Calling {
     /// Says that a call has ended without being sent. Returns news of those that wait for its result.
     fn end<'py>(&self, py: Python<'py>, number: u64) -> Lines<'py> {
         let mut back = Vec::new();
-        self.change(py, |graph| graph.end(number, Kept::Other, &mut back));
+        self.change(py, |graph| graph.end(number, CallResult::Other, &mut back));
         lines(py, back)
     }
 

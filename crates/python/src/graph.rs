@@ -12,7 +12,7 @@ use data_encoding::BASE64;
 use filch_client::types::{BlobRef, JobId, limits};
 use filch_client::{Call, Ending, News};
 
-use crate::ticket::{Callee, Kept, Place, Record};
+use crate::ticket::{CallResult, Callee, Place, Record};
 
 /// First bytes of data that name results, as in `_worker.py`, and of results that are more than a pickle.
 const ASKED: &[u8] = b"filchask";
@@ -109,7 +109,7 @@ impl Graph {
     /// Keeps a call until the results are there that it needs. Returns false if only Python can get one of them.
     pub fn hold(&mut self, record: &Arc<Record>, uses: &[Arc<Record>], data: Vec<u8>) -> bool {
         let is_known = |used: &Arc<Record>| match used.end.get() {
-            Some((_, kept)) => !matches!(kept, Kept::Other),
+            Some((_, result)) => !matches!(result, CallResult::Other),
             // It may be of another session.
             None => self.open.contains_key(&used.number),
         };
@@ -170,23 +170,23 @@ impl Graph {
             }
             News::Printed { .. } => lines.push(Line::News(news)),
             News::Done { ref ending, .. } => {
-                let kept = kept(ending);
-                let is_usual = !matches!(kept, Kept::Other);
+                let result = result_of(ending);
+                let is_usual = !matches!(result, CallResult::Other);
                 if !is_watched && !is_usual {
                     lines.push(Line::Adopt(open.record.clone()));
                 }
                 lines.extend((is_watched || !is_usual).then_some(Line::News(news)));
-                self.end(id, kept, lines);
+                self.end(id, result, lines);
             }
         }
     }
 
     /// Ends a call. Adds to `lines` the calls that cannot get its result here.
-    pub fn end(&mut self, number: u64, kept: Kept, lines: &mut Vec<Line>) {
+    pub fn end(&mut self, number: u64, result: CallResult, lines: &mut Vec<Line>) {
         let Some(open) = self.open.remove(&number) else { return };
-        let is_usual = !matches!(kept, Kept::Other);
+        let is_usual = !matches!(result, CallResult::Other);
         self.sent -= usize::from(open.place().is_some());
-        let _ = open.record.end.set((open.place(), kept));
+        let _ = open.record.end.set((open.place(), result));
         for number in open.then {
             if is_usual {
                 self.advance(number);
@@ -251,10 +251,10 @@ impl Graph {
         for (n, used) in uses.iter().enumerate() {
             list.push(if n == 0 { b'[' } else { b',' });
             let _ = match (used.end.get(), place(used)) {
-                (Some((_, Kept::Short(value))), _) => {
+                (Some((_, CallResult::Short(value))), _) => {
                     write!(list, r#"{{"base64":"{}"}}"#, BASE64.encode(value))
                 }
-                (Some((Some((job, _)), Kept::Left(blob))), _) => {
+                (Some((Some((job, _)), CallResult::Left(blob))), _) => {
                     list.write_all(left(*job, *blob).as_bytes())
                 }
                 (None, Some((job, task))) => {
@@ -329,15 +329,15 @@ impl Open {
     }
 }
 
-fn kept(ending: &Ending) -> Kept {
+fn result_of(ending: &Ending) -> CallResult {
     match ending {
         Ending::Value(value)
             if value.len() <= limits::INLINE_OUTPUT && !value.starts_with(MARK) =>
         {
-            Kept::Short(value.clone())
+            CallResult::Short(value.clone())
         }
-        Ending::Left(_, blob) => Kept::Left(*blob),
-        _ => Kept::Other,
+        Ending::Left(_, blob) => CallResult::Left(*blob),
+        _ => CallResult::Other,
     }
 }
 

@@ -107,7 +107,7 @@ impl Session {
             Some(path) => Client::new(path),
             None => Client::discover().map_err(|e| refused(&e))?,
         };
-        let client = client.keeping();
+        let client = client.reusing_connections();
         let patience = filch_client::patience().map_err(NodeError::new_err)?;
         let patient = client.clone().patient(if private { Duration::ZERO } else { patience });
         let mut builder = tokio::runtime::Builder::new_multi_thread();

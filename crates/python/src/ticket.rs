@@ -41,13 +41,13 @@ pub struct Record {
     /// Whether another call has the result as an argument.
     pub is_needed: AtomicBool,
     /// Its task, if it was sent, and its result, once it has ended.
-    pub end: OnceLock<(Option<Place>, Kept)>,
+    pub end: OnceLock<(Option<Place>, CallResult)>,
     /// What Python knows it by. From then on, Python gets all news of it.
     pub future: OnceLock<Py<PyAny>>,
 }
 
 /// The result of a call, as far as other calls can get it without Python.
-pub enum Kept {
+pub enum CallResult {
     /// A value that was short enough to come with the news of the end.
     Short(Vec<u8>),
     /// A value that has stayed on the node.

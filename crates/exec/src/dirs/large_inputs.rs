@@ -24,14 +24,14 @@ fn stamp(meta: &Metadata) -> Stamp {
     (meta.ino(), meta.len(), [meta.mtime(), meta.mtime_nsec(), meta.ctime(), meta.ctime_nsec()])
 }
 
-struct Copy {
+struct InputCopy {
     of: (BlobId, Mode),
     path: PathBuf,
     /// `None` until the task is about to start.
     stamp: Option<Stamp>,
 }
 
-impl Copy {
+impl InputCopy {
     /// Moves the file, unless it has changed.
     fn move_to(&self, to: PathBuf) -> Option<Self> {
         let now = |path: &Path| fs::symlink_metadata(path).ok().map(|meta| stamp(&meta));
@@ -45,9 +45,9 @@ impl Copy {
 #[derive(Default)]
 pub(crate) struct LargeInputs {
     /// Those in the directory of the attempt.
-    used: Vec<Copy>,
+    used: Vec<InputCopy>,
     /// Those beside it.
-    spare: Vec<Copy>,
+    spare: Vec<InputCopy>,
 }
 
 impl LargeInputs {
@@ -79,7 +79,7 @@ impl LargeInputs {
         // A later input may take the place of an earlier one.
         self.used.retain(|copy| copy.path != to);
         if file.len >= FROM && self.used.len() < MOST {
-            self.used.push(Copy { of, path: to.to_owned(), stamp: None });
+            self.used.push(InputCopy { of, path: to.to_owned(), stamp: None });
         }
         Ok(())
     }

@@ -87,7 +87,7 @@ class Pending:
     kept: Any = None
     #: Where it waits for them. It can be sent before they are there.
     session: Session | None = None
-    #: Whether it is.
+    #: Whether it is to be sent without waiting for the results that it needs.
     hurried = False
     #: Whether another call follows at once. They become one job then, and begin in their order.
     has_more = False
