@@ -13,6 +13,7 @@ mod meter;
 mod process;
 pub(crate) mod proto;
 pub(crate) mod record;
+mod session;
 mod supervise;
 mod writers;
 
@@ -29,6 +30,7 @@ use proto::{Done, Frames, FromSpawner, ToSpawner};
 use record::Recorder;
 pub use record::boot_id;
 use rustix::fs::Mode;
+use session::SessionNice;
 
 /// The environment variable with the slot's directory, with a slash at its end. It also identifies
 /// the spawner for a later run that looks for leftover processes.
@@ -88,6 +90,7 @@ fn serve() -> io::Result<()> {
     settle()?;
     let socket = UnixStream::from(io::stdin().as_fd().try_clone_to_owned()?);
     let mut link = Link { socket, frames: Frames::default(), stopped: None };
+    let mut nice = SessionNice::default();
     let mut recorder = Recorder::create(&dir)?;
     let mut pipes = [Pipe::new()?, Pipe::new()?];
     let group = Group::enter();
@@ -104,7 +107,8 @@ fn serve() -> io::Result<()> {
         };
         // The node sets the limits of this process before it sends the first task.
         let before = inherited.map_or_else(Inherited::now, Ok)?;
-        match supervise::run(&run, &mut link, &mut recorder, &mut pipes, group.as_ref())? {
+        match supervise::run(&run, &mut link, &mut recorder, &mut pipes, group.as_ref(), &mut nice)?
+        {
             Next::Go(FromSpawner::Done(done)) => {
                 let altered = before != Inherited::now()?;
                 link.send(&FromSpawner::Done(Done { altered, ..done }))?;

@@ -17,6 +17,7 @@ use super::logs::{Log, Logs, Pipe};
 use super::meter::Meter;
 use super::proto::{Done, Ended, FromSpawner, Raw, Run, Status, ToSpawner};
 use super::record::{Recorder, since_boot};
+use super::session::SessionNice;
 use super::writers::{KeptFiles, Writer};
 use super::{Link, Next, open_log};
 use crate::procs::{self, Proc};
@@ -73,6 +74,7 @@ struct Supervised<'a> {
     outgrown: Option<u64>,
     /// The task has a lower priority than others.
     stands_back: bool,
+    nice: &'a mut SessionNice,
     phase: Phase,
     /// Status of the main process.
     end: Option<Status>,
@@ -92,7 +94,9 @@ pub(super) fn run(
     recorder: &mut Recorder,
     pipes: &mut [Pipe; 2],
     group: Option<&Group>,
+    nice: &mut SessionNice,
 ) -> io::Result<Next> {
+    nice.set(NICER + i32::from(run.launch.nice));
     let serial = run.serial;
     // The output of a worker is divided between its tasks by its place in the file when they end.
     let [out, err] = pipes.each_mut().map(|pipe| run.outputs.is_some().then_some(pipe));
@@ -128,6 +132,7 @@ pub(super) fn run(
         outgrown: None,
         limited,
         stands_back: false,
+        nice,
         phase: Phase::Running,
         end: None,
         meter,
@@ -249,6 +254,7 @@ impl Supervised<'_> {
     /// Puts a task that lasts behind the programs of whoever sits at the machine: they come first at the processor and the disk, and the
     /// kernel ends the task before them and before the node if memory runs out.
     fn stand_back(&mut self, now: Instant) {
+        self.nice.set(NICER + i32::from(self.run.launch.nice));
         if self.stands_back || now < self.meter.began() + LASTS {
             return;
         }

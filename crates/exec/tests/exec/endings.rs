@@ -22,6 +22,7 @@ tests![
     killed_spawner_costs_one_attempt,
     stopped_spawner_costs_one_attempt,
     a_task_leaves_nothing_to_the_next_one,
+    niceness_counts_against_other_sessions,
     a_slot_at_rest_has_no_spawner,
     results_do_not_wait_for_the_next_task,
     orphans_are_reaped_while_the_task_runs,
@@ -220,6 +221,22 @@ fn a_task_leaves_nothing_to_the_next_one() {
         w.one(&shell(change).job());
         let after = w.one(&shell(state).job());
         assert_eq!(w.stdout(&after), w.stdout(&before), "after `{change}`");
+    }
+}
+
+fn niceness_counts_against_other_sessions() {
+    if std::fs::read_to_string("/proc/self/autogroup").unwrap_or_default().is_empty() {
+        return eprintln!("SKIP: this kernel does not share processors by sessions");
+    }
+    let (mut w, own) = (World::new(), rustix::process::getpriority_process(None).unwrap());
+    for (nice, more) in [(0, 5), (10, 15), (0, 5)] {
+        let wanted = (own + more).clamp(0, 19);
+        // The kernel may ask the spawner to try again.
+        let mut group = shell(&format!(
+            "until grep -q 'nice {wanted}$' /proc/self/autogroup; do sleep 0.1; done"
+        ));
+        group.launch.nice = nice;
+        assert!(w.one(&group.job()).is_success());
     }
 }
 
