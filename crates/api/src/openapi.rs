@@ -190,12 +190,13 @@ fn web() {}
 /// results were sent and delivery is done. Without `follow` it ends after the results that exist.
 /// `from` is the cursor of the last line that the client has. If the cursor is not from this
 /// process, the stream starts from the beginning, and the client skips the results that it has.
-/// With `task` only the result of this task is sent. Without `follow`, that is a short request for
+/// With `task` only the result of this task is sent, or those of `count` tasks from there on. Without `follow`, that is a short request for
 /// its state: there is no result before `end` as long as the task has none.
 #[utoipa::path(get, path = "/v1/jobs/{id}/results", tag = "jobs",
     params(("id" = String, Path, description = "job id or prefix"), ("follow" = Option<bool>, Query, description = "wait for further results"),
         ("ordered" = Option<bool>, Query, description = "by index"), ("from" = Option<String>, Query, description = "continue after this cursor"),
-        ("stage" = Option<String>, Query, description = "`final` or `visible`"), ("task" = Option<u32>, Query, description = "index in the job")),
+        ("stage" = Option<String>, Query, description = "`final` or `visible`"), ("task" = Option<u32>, Query, description = "index in the job"),
+        ("count" = Option<u32>, Query, description = "number of tasks from `task` on; 1 if left out")),
     responses((status = 200, body = ResultLine, content_type = "application/x-ndjson"), (status = 404, body = Problem, content_type = "application/problem+json")))]
 fn results() {}
 

@@ -8,7 +8,6 @@ use std::sync::Arc;
 
 use filch_core::{Event, Input, Output};
 use filch_net::Command;
-use filch_types::record::Record;
 use filch_types::wire::{Refusal, Response};
 use tokio_util::sync::CancellationToken;
 
@@ -104,11 +103,6 @@ impl Dispatch {
     }
 }
 
-/// Returns true for a record that only the next start of a node reads, if there will be none.
-fn is_never_read(record: &Record) -> bool {
-    filch_disk::is_brief() && matches!(record, Record::Manifest(..) | Record::Held(_))
-}
-
 impl Outlet for Dispatch {
     fn dispatch(&mut self, output: Output) {
         match output {
@@ -131,11 +125,6 @@ impl Outlet for Dispatch {
             Output::SendFacts(to, job, facts) => self.facts.send(to, job, facts),
             Output::Publish(summary) => {
                 self.command(Command::Publish(summary));
-            }
-            Output::Commit { ticket, blobs, records }
-                if blobs.is_empty() && records.iter().all(is_never_read) =>
-            {
-                self.tools.inbox.push(Input::Committed(ticket));
             }
             Output::Commit { ticket, blobs, records } => {
                 self.facts.remember(&records);

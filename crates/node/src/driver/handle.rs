@@ -31,7 +31,6 @@ pub struct Call {
     id: ClientId,
     replies: mpsc::UnboundedReceiver<Reply>,
     inbox: Arc<Inbox>,
-    over: bool,
 }
 
 impl DriverHandle {
@@ -49,6 +48,12 @@ impl DriverHandle {
         &self,
         f: impl FnOnce(&Node) -> R + Send + 'static,
     ) -> Result<R, DriverError> {
+        // To wake the driver, and to be woken by it, takes ten times as long as most reads.
+        if let Some(core) = self.inbox.idle_core()
+            && let Some(node) = core.try_lock()
+        {
+            return Ok(f(&node));
+        }
         let (tx, rx) = oneshot::channel();
         let read = Box::new(move |node: &Node| {
             let _ = tx.send(f(node));
@@ -58,38 +63,23 @@ impl DriverHandle {
     }
     /// Hands in a call of a client. The core sends at most two replies: `Submitted`, then the last
     /// one.
-    pub async fn call(
-        &self,
-        make: impl FnOnce(ClientId) -> Input + Send + 'static,
-    ) -> Result<Call, DriverError> {
-        let (id_tx, id_rx) = oneshot::channel();
-        let (tx, replies) = mpsc::unbounded_channel();
-        let make = Box::new(move |id| {
-            let _ = id_tx.send(id);
-            make(id)
-        });
-        self.inbox.push_client(DriverWork::Call(make, tx))?;
-        let id = id_rx.await.map_err(|_| DriverError::Gone)?;
-        Ok(Call { id, replies, inbox: self.inbox.clone(), over: false })
+    pub fn call(&self, make: impl FnOnce(ClientId) -> Input) -> Result<Call, DriverError> {
+        let (id, (tx, replies)) = (self.inbox.new_client(), mpsc::unbounded_channel());
+        self.inbox.push_client(DriverWork::Call(id, make(id), tx))?;
+        Ok(Call { id, replies, inbox: self.inbox.clone() })
     }
 }
 
 impl Call {
     /// Waits for the next reply.
     pub async fn next(&mut self) -> Result<Reply, DriverError> {
-        match self.replies.recv().await {
-            Some(reply) => Ok(reply),
-            None => {
-                self.over = true;
-                Err(DriverError::Gone)
-            }
-        }
+        self.replies.recv().await.ok_or(DriverError::Gone)
     }
 }
 
 impl Drop for Call {
     fn drop(&mut self) {
-        if !self.over {
+        if !self.replies.is_closed() {
             self.inbox.hangup(self.id);
         }
     }

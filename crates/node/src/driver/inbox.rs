@@ -8,6 +8,8 @@
 //! - clients: refused beyond `CLIENT_ENTRIES`.
 
 use std::collections::VecDeque;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
 use filch_core::io::Reply;
@@ -24,8 +26,6 @@ pub const CLIENT_ENTRIES: usize = 4096;
 
 /// Function that reads the core between two inputs.
 pub type ReadFn = Box<dyn FnOnce(&Node) + Send>;
-/// Function that makes the input of a client from the id that the driver assigns.
-pub type CallFn = Box<dyn FnOnce(ClientId) -> Input + Send>;
 
 /// Entry of the inbox.
 pub enum DriverWork {
@@ -36,7 +36,7 @@ pub enum DriverWork {
     /// A read of the core.
     Read(ReadFn),
     /// A call of the core; the replies go to the sender.
-    Call(CallFn, tokio::sync::mpsc::UnboundedSender<Reply>),
+    Call(ClientId, Input, tokio::sync::mpsc::UnboundedSender<Reply>),
     /// A client that does not wait for its replies any more.
     Hangup(ClientId),
     /// The end of the driver.
@@ -66,6 +66,9 @@ pub struct Inbox {
     queue: Mutex<InputQueue>,
     wake: Condvar,
     room: tokio::sync::Notify,
+    /// The core, which others may read while the driver has nothing to do.
+    core: OnceLock<Weak<Mutex<Node>>>,
+    clients: AtomicU64,
 }
 
 impl Inbox {
@@ -108,6 +111,22 @@ impl Inbox {
             self.room.notified().await;
         }
     }
+    /// Names the core that gets the entries.
+    pub(super) fn feeds(&self, core: &Arc<Mutex<Node>>) {
+        let _ = self.core.set(Arc::downgrade(core));
+    }
+
+    /// Returns the core if it has handled every entry.
+    pub(super) fn idle_core(&self) -> Option<Arc<Mutex<Node>>> {
+        let is_idle = self.queue.lock().asleep;
+        self.core.get().filter(|_| is_idle)?.upgrade()
+    }
+
+    /// Returns an id that no other call has.
+    pub(super) fn new_client(&self) -> ClientId {
+        ClientId(self.clients.fetch_add(1, Ordering::Relaxed) + 1)
+    }
+
     /// Adds work of a client.
     pub fn push_client(&self, work: DriverWork) -> Result<(), Full> {
         let mut q = self.queue.lock();

@@ -1,7 +1,7 @@
 //! The driver: a thread that owns the core. It takes a batch of inputs, hands them to the core one
 //! by one, carries out the outputs after each, and sleeps until the next deadline of the core. It
 //! is a plain thread because many of its inputs come from plain threads (slots, disk), and waking a
-//! sleeping thread takes one system call.
+//! sleeping thread takes one system call. While it sleeps, others read the core themselves.
 
 pub(crate) mod dispatch;
 mod handle;
@@ -10,11 +10,11 @@ pub(crate) mod network_events;
 
 use std::collections::HashMap;
 use std::sync::Arc;
-use std::time::Duration;
 
 use filch_core::io::{ClientError, Reply};
-use filch_core::{ClientId, Node, Output};
+use filch_core::{ClientId, Input, Node, Output};
 use filch_types::wire::Refusal;
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::mpsc::UnboundedSender;
 
 use crate::clock::Clock;
@@ -32,18 +32,19 @@ pub trait Outlet: Send {
 
 /// Thread that owns the core.
 pub struct Driver<O> {
-    node: Node,
+    core: Arc<Mutex<Node>>,
     inbox: Arc<Inbox>,
     clock: Clock,
     outlet: O,
     clients: HashMap<ClientId, UnboundedSender<Reply>>,
-    next_client: u64,
 }
 
 impl<O: Outlet> Driver<O> {
     /// Makes a driver for a restored node.
     pub fn new(node: Node, inbox: Arc<Inbox>, clock: Clock, outlet: O) -> Self {
-        Self { node, inbox, clock, outlet, clients: HashMap::new(), next_client: 0 }
+        let core = Arc::new(Mutex::new(node));
+        inbox.feeds(&core);
+        Self { core, inbox, clock, outlet, clients: HashMap::new() }
     }
 
     /// Runs until `Inbox::stop`.
@@ -57,23 +58,22 @@ impl<O: Outlet> Driver<O> {
         }
         let _close = Close(self.inbox.clone());
         let mut batch = Vec::with_capacity(BATCH);
-        self.drain();
+        let core = self.core.clone();
+        let mut node = core.lock();
+        self.drain(&mut node);
         loop {
-            self.fire();
-            self.inbox.take(&mut batch, BATCH, self.patience());
+            self.fire(&mut node);
+            let patience = node.poll_timeout().map(|d| self.clock.until(d.at));
+            MutexGuard::unlocked(&mut node, || self.inbox.take(&mut batch, BATCH, patience));
             for work in batch.drain(..) {
                 match work {
                     DriverWork::Input(input) | DriverWork::Net(input, _) => {
-                        self.node.handle_input(self.clock.now(), input);
-                        self.drain();
+                        self.handle(&mut node, input);
                     }
-                    DriverWork::Read(read) => read(&self.node),
-                    DriverWork::Call(make, replies) => {
-                        self.next_client += 1;
-                        let id = ClientId(self.next_client);
+                    DriverWork::Read(read) => read(&node),
+                    DriverWork::Call(id, input, replies) => {
                         self.clients.insert(id, replies);
-                        self.node.handle_input(self.clock.now(), make(id));
-                        self.drain();
+                        self.handle(&mut node, input);
                     }
                     DriverWork::Hangup(id) => {
                         self.clients.remove(&id);
@@ -84,20 +84,21 @@ impl<O: Outlet> Driver<O> {
         }
     }
 
-    fn patience(&self) -> Option<Duration> {
-        self.node.poll_timeout().map(|d| self.clock.until(d.at))
+    fn handle(&mut self, node: &mut Node, input: Input) {
+        node.handle_input(self.clock.now(), input);
+        self.drain(node);
     }
 
-    fn fire(&mut self) {
+    fn fire(&mut self, node: &mut Node) {
         let now = self.clock.now();
-        if self.node.poll_timeout().is_some_and(|d| d.at <= now) {
-            self.node.handle_timeout(now);
-            self.drain();
+        if node.poll_timeout().is_some_and(|d| d.at <= now) {
+            node.handle_timeout(now);
+            self.drain(node);
         }
     }
 
-    fn drain(&mut self) {
-        while let Some(output) = self.node.poll_output() {
+    fn drain(&mut self, node: &mut Node) {
+        while let Some(output) = node.poll_output() {
             match output {
                 Output::Reply(client, reply) => self.reply(client, reply),
                 other => self.outlet.dispatch(other),

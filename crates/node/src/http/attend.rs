@@ -107,7 +107,7 @@ async fn cancel(app: &SharedApp, account: String) {
     }
     for job in jobs {
         let revoke = move |client| Input::Revoke { client, job, delete: false };
-        if let Ok(mut call) = app.driver.call(revoke).await {
+        if let Ok(mut call) = app.driver.call(revoke) {
             let _ = call.next().await;
         }
     }

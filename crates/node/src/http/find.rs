@@ -32,7 +32,7 @@ pub async fn find(app: &App, wanted: Wanted) -> Result<Found, Fail> {
     while app.started.elapsed() < MEETING && is_alone(app).await {
         tokio::time::sleep(LOOK).await;
     }
-    let mut call = app.driver.call(move |client| Input::Find { client, wanted }).await?;
+    let mut call = app.driver.call(move |client| Input::Find { client, wanted })?;
     match call.next().await? {
         Reply::Found(mut found) => {
             found.away.extend(missed(app).await);

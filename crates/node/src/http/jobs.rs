@@ -295,7 +295,7 @@ async fn revoke(
     state: JobState,
     input: impl FnOnce(ClientId) -> Input + Send + 'static,
 ) -> Result<Json<RevokeAnswer>, Fail> {
-    let mut call = app.driver.call(input).await?;
+    let mut call = app.driver.call(input)?;
     match call.next().await? {
         Reply::Revoked(job) => {
             let now = app.driver.read(move |n| n.job(job).map(|j| j.state)).await.ok().flatten();

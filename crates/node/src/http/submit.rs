@@ -101,7 +101,7 @@ async fn start(
     let asked = Asked { spec, to, now_ms: Clock.wall_ms() };
     let (copies, now_ms, spec) = (request.copies, asked.now_ms, Box::new(asked.spec.clone()));
     let submit = move |client| Input::Submit { client, nonce, now_ms, spec, copies };
-    let mut call = app.driver.call(submit).await?;
+    let mut call = app.driver.call(submit)?;
     match first_line(app, &asked, &mut call).await {
         Ok((first, view)) => Ok((first, view, call)),
         Err(fail) => {

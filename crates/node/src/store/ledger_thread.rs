@@ -4,6 +4,7 @@
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::mpsc::{Receiver, Sender, channel};
 
 use filch_blobs::{BlobStore, PutError, SyncError};
@@ -13,6 +14,7 @@ use filch_types::BlobId;
 use filch_types::record::Record;
 use tokio::sync::oneshot;
 
+use super::brief_ledger::LatestFacts;
 use crate::driver::Inbox;
 use crate::process::stats::Stats;
 
@@ -48,6 +50,11 @@ pub type Fatal = Box<dyn Fn(&str) + Send>;
 #[derive(Clone)]
 pub struct Disk {
     queue: Sender<LedgerOrder>,
+    inbox: Arc<Inbox>,
+    /// Number of groups without an answer.
+    under_way: Arc<AtomicUsize>,
+    /// Takes records without the thread, on a private node.
+    latest: Option<Arc<LatestFacts>>,
 }
 
 impl Disk {
@@ -60,7 +67,9 @@ impl Disk {
         fatal: Fatal,
     ) -> (Self, impl FnOnce() + Send + 'static) {
         let (queue, jobs) = channel();
+        let disk = Self { queue, inbox: inbox.clone(), under_way: Arc::default(), latest: None };
         let writer = LedgerWriter {
+            under_way: disk.under_way.clone(),
             ledger,
             blobs,
             inbox,
@@ -69,10 +78,19 @@ impl Disk {
             full: false,
             refused: BTreeMap::new(),
         };
-        (Self { queue }, move || writer.run(&jobs))
+        (disk, move || writer.run(&jobs))
+    }
+    /// Lets the memory of a private node's ledger take what it can.
+    pub fn with_latest(self, latest: Option<Arc<LatestFacts>>) -> Self {
+        Self { latest, ..self }
     }
     /// Commits records. The core gets `Input::Committed` or `Input::CommitFailed` as the answer.
     pub fn commit(&self, ticket: Ticket, blobs: Vec<BlobId>, records: Vec<Record>) {
+        let is_next = blobs.is_empty() && self.under_way.load(Ordering::Acquire) == 0;
+        if is_next && self.latest.as_ref().is_some_and(|latest| latest.take(&records)) {
+            return self.inbox.push(Input::Committed(ticket));
+        }
+        self.under_way.fetch_add(1, Ordering::AcqRel);
         let _ = self.queue.send(LedgerOrder::Commit(WriteGroup { ticket, blobs, records }));
     }
     /// Writes a note without waiting. Without a value, the note is removed.
@@ -97,6 +115,7 @@ struct LedgerWriter {
     inbox: Arc<Inbox>,
     stats: Arc<Stats>,
     fatal: Fatal,
+    under_way: Arc<AtomicUsize>,
     /// The last group was refused, because the disk is full.
     full: bool,
     /// Notes for which there was no room, by their keys.
@@ -145,7 +164,9 @@ impl LedgerWriter {
                 }
                 stop = take(job, &mut groups, &mut notes);
             }
+            let count = groups.len();
             self.commit_all(std::mem::take(&mut groups));
+            self.under_way.fetch_sub(count, Ordering::AcqRel);
             self.write_notes(std::mem::take(&mut notes));
             if stop {
                 break;

@@ -1,5 +1,6 @@
 //! What the node keeps on its disk, and how long.
 
+pub mod brief_ledger;
 pub mod damage;
 pub mod data_dir;
 mod ended;

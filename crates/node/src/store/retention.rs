@@ -256,7 +256,7 @@ impl Keeper {
         make: impl FnOnce(ClientId) -> Input + Send + 'static,
     ) -> bool {
         let call = async {
-            let mut call = self.tools.driver.call(make).await.ok()?;
+            let mut call = self.tools.driver.call(make).ok()?;
             matches!(call.next().await, Ok(Reply::Revoked(_))).then_some(())
         };
         if !matches!(tokio::time::timeout(PATIENCE, call).await, Ok(Some(()))) {

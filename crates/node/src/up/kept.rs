@@ -18,6 +18,7 @@ use crate::process::fatal;
 use crate::process::hardware::Hardware;
 use crate::process::rlimits;
 use crate::process::stats::Stats;
+use crate::store::brief_ledger::BriefLedger;
 use crate::store::damage::Damage;
 use crate::store::data_dir::{DataDir, io_at, random};
 use crate::store::ledger_thread::Disk;
@@ -78,10 +79,16 @@ impl Stores {
         restored.held.iter().for_each(|job| held.add(*job));
         let told = inbox.clone();
         ledger.on_damage(Box::new(move |job| told.push(Input::RowsLost(job))));
+        let (ledger, latest): (Box<dyn Ledger>, _) = if filch_disk::is_brief() {
+            let ledger = BriefLedger::new(Box::new(ledger));
+            let latest = ledger.latest();
+            (Box::new(ledger), Some(latest))
+        } else {
+            (Box::new(ledger), None)
+        };
         let reader = ledger.reader();
         let to_end = Box::new(fatal::disk);
-        let (disk, body) =
-            Disk::new(Box::new(ledger), store.clone(), inbox.clone(), stats.clone(), to_end);
+        let (disk, body) = Disk::new(ledger, store.clone(), inbox.clone(), stats.clone(), to_end);
         let ledger_thread = fatal::vital("ledger", body).map_err(UpError::thread)?;
         let kept = Self {
             store,
@@ -91,7 +98,7 @@ impl Stores {
             damage,
             lost,
             reader,
-            disk,
+            disk: disk.with_latest(latest),
             ledger_thread,
             exec,
             restored,

@@ -33,6 +33,9 @@ pub async fn the_result_of_one_task_does_not_wait_for_the_others() {
     assert!(matches!(last, ResultLine::End { state: JobState::Active, .. }), "{last:?}");
     let (results, last) = node.api.results(id, "task=1").await;
     assert!(results.is_empty() && matches!(last, ResultLine::End { .. }), "{last:?}");
+    let (results, _) = node.api.results(id, "stage=visible&task=1&count=9").await;
+    assert_eq!(states(&results), [(2, TaskState::Succeeded)]);
+    assert!(node.api.results(id, "stage=visible&task=1&count=1").await.0.is_empty());
     let refused = node.api.problem(Method::GET, &format!("/v1/jobs/{id}/results?task=3"), "").await;
     assert_eq!(refused.code, Code::NoSuchTask);
     let (status, _) = node.api.call(Method::POST, &format!("/v1/jobs/{id}/cancel"), vec![]).await;

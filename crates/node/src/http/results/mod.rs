@@ -25,7 +25,7 @@ use crate::events::Happening;
 /// Time between two lines about progress.
 const PACE: Duration = Duration::from_millis(100);
 
-#[derive(Deserialize)]
+#[derive(Deserialize, Default)]
 #[serde(deny_unknown_fields)]
 pub struct ResultsQuery {
     #[serde(default)]
@@ -35,6 +35,8 @@ pub struct ResultsQuery {
     from: Option<String>,
     stage: Option<Stage>,
     task: Option<u32>,
+    /// Number of tasks from `task` on, if not one.
+    count: Option<u32>,
 }
 
 #[derive(Deserialize, Clone, Copy, PartialEq, Eq)]
@@ -64,7 +66,7 @@ pub async fn results(
 /// Returns the answer to `POST /v1/calls`: `first`, then the results of the job as they come.
 pub fn follow(app: &SharedApp, view: JobView, first: SubmitLine) -> Result<Response, Fail> {
     let stage = Some(Stage::Visible);
-    let options = ResultsQuery { follow: true, ordered: false, from: None, stage, task: None };
+    let options = ResultsQuery { follow: true, stage, ..ResultsQuery::default() };
     let watched = app.clone();
     Ok(ndjson::stream(app, move |mut lines| async move {
         lines.now(&first).await?;
@@ -124,8 +126,9 @@ impl Reader {
     async fn new(app: SharedApp, view: JobView, options: &ResultsQuery) -> Result<Self, Fail> {
         let mut events = app.events.watch();
         let (view, manifest) = input::with_manifest(&app, view, &mut events).await?;
-        let one = options.task.map(|task| Range::new(task, task.saturating_add(1)));
-        let all = one.unwrap_or(Range::new(0, manifest.spec.total()));
+        let (count, whole) = (options.count.unwrap_or(1), Range::new(0, manifest.spec.total()));
+        let some = options.task.map(|task| Range::new(task, task.saturating_add(count)));
+        let all = some.map_or(whole, |some| some.intersect(whole));
         let mut sent = RangeSet::default();
         // An ordered stream continues at the cursor. An unordered one starts again, and the client
         // skips the results that it has.
