@@ -166,25 +166,35 @@ def measure(system, many):
 
 
 def graph():
-    """seconds until a paused node has 100,000 elements through three functions on disk; until the loop has ended, and the node has
-    them, while it runs them itself"""
+    """seconds until a node has 100,000 elements through three functions on disk while it runs them: best, median and worst of five; until
+    the last of them has all results"""
     import filch
 
-    for runs in False, True:
+    took = []
+    for last in False, False, False, False, True:
         with own_node() as env:
-            app = filch.Filch(socket=env["FILCH_SOCKET"])
-            one, two, three = (app.task(name=name)(same) for name in ("one", "two", "three"))
-            three.delay(two.delay(one.delay(0))).get()
-            if not runs:
-                subprocess.run([filch._session.program(), "pause"], env=env, check=True, capture_output=True)
-            began = time.perf_counter()
-            calls = [three.delay(two.delay(one.delay(n))) for n in range(100_000)]
-            if runs:
-                yield time.perf_counter() - began
-            app.session.send_all()  # As at the end of a program.
-            yield time.perf_counter() - began
-            if runs:
-                assert [call.get() for call in calls] == list(range(100_000))
+            said = subprocess.run([sys.executable, "-c", CHAINS, *["wait"] * last], env=env, check=True, stdout=subprocess.PIPE)
+            accepted, *ended = map(float, said.stdout.split())
+            took.append(accepted)
+    yield from (min(took), statistics.median(took), max(took), *ended)
+
+
+#: Prints the seconds until the node has all calls, and with an argument those until all have ended.
+CHAINS = """
+import filch, os, sys, time
+
+app = filch.Filch()
+one, two, three = (app.task(name=name)(lambda value: value) for name in ("one", "two", "three"))
+three.delay(two.delay(one.delay(0))).get()
+began = time.perf_counter()
+calls = [three.delay(two.delay(one.delay(n))) for n in range(100_000)]
+app.session.send_all()  # As at the end of a program.
+print(time.perf_counter() - began, flush=True)
+if sys.argv[1:]:
+    assert [call.get() for call in calls] == list(range(100_000))
+    print(time.perf_counter() - began, flush=True)
+os._exit(0)
+"""
 
 
 def file():

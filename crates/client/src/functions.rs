@@ -14,8 +14,8 @@ use filch_types::items::{Item, Writer};
 use filch_types::manifest::{Generator, Group, InFile, Program, TaskLimits, Timeout};
 use filch_types::template::Template;
 use filch_types::{BlobId, BlobRef, JobId, JobSpec, Mode, NodeId, limits};
-use tokio::sync::mpsc;
 use tokio::sync::mpsc::error::TrySendError;
+use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, timeout_at};
 
 use crate::needs::Needs;
@@ -151,6 +151,8 @@ pub type Leaves = Arc<dyn Fn(u64) -> bool + Send + Sync>;
 #[derive(Clone, Debug)]
 pub struct Calls {
     queue: mpsc::Sender<Call>,
+    /// Time until which calls do not gather.
+    hurries: watch::Sender<Instant>,
 }
 
 impl Calls {
@@ -164,8 +166,13 @@ impl Calls {
     ) -> Self {
         let (queue, calls) = mpsc::channel(MAX_WAITING);
         let sender = Sender { streams, function: Arc::new(function), news, leaves };
-        tokio::spawn(sender.run(calls));
-        Self { queue }
+        let (hurries, hurried) = watch::channel(Instant::now());
+        tokio::spawn(sender.run(calls, hurried));
+        Self { queue, hurries }
+    }
+    /// Sends the calls of the next second at once, also if the node has enough to do: somebody waits until it has them.
+    pub fn hurry(&self) {
+        self.hurries.send_replace(Instant::now() + Duration::from_secs(1));
     }
     /// Makes a call. Waits while too many calls wait to be sent. Returns false if nobody receives
     /// the news any more.
@@ -190,7 +197,7 @@ struct Sender {
 }
 
 impl Sender {
-    async fn run(self, mut calls: mpsc::Receiver<Call>) {
+    async fn run(self, mut calls: mpsc::Receiver<Call>, mut hurried: watch::Receiver<Instant>) {
         let mut batch: Vec<Call> = Vec::new();
         let mut left: VecDeque<Call> = VecDeque::new();
         // Number of calls in jobs that have not ended.
@@ -207,7 +214,8 @@ impl Sender {
                 }
                 let enough = EACH.saturating_mul(open_calls.load(Ordering::Relaxed));
                 if enough.as_millis() > 0 && batch.len() < MAX_BATCH {
-                    tokio::time::sleep(enough.min(MAX_GATHERING)).await;
+                    let hurry = hurried.wait_for(|until| *until > Instant::now());
+                    let _ = tokio::time::timeout(enough.min(MAX_GATHERING), hurry).await;
                 }
             }
             let permit = self.streams.permit().await;
@@ -342,7 +350,7 @@ impl Sender {
 fn take(left: &mut VecDeque<Call>) -> Vec<Call> {
     let mut bytes = 0usize;
     let after = left.front().map(|c| c.after.clone()).unwrap_or_default();
-    let mut now = Vec::new();
+    let mut now = Vec::with_capacity(left.len().min(MAX_BATCH));
     for _ in 0..left.len() {
         let Some(call) = left.pop_front() else { break };
         if call.after == after {

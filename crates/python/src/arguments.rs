@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use pyo3::prelude::*;
 use pyo3::sync::PyOnceLock;
-use pyo3::types::{PyBool, PyBytes, PyFloat, PyInt, PySlice, PyString, PyTuple, PyType};
+use pyo3::types::{PyBool, PyBytes, PyDict, PyFloat, PyInt, PySlice, PyString, PyTuple, PyType};
 use pyo3::{Bound, intern};
 
 use crate::ticket::{Record, Ticket};
@@ -29,8 +29,12 @@ pub struct Arguments {
 
 impl Arguments {
     /// Packs the arguments of a function. Returns `None` if one of them is something else than a short plain value or a result that this program
-    /// called for.
-    pub fn pack(name: &str, args: &Bound<'_, PyTuple>) -> PyResult<Option<Self>> {
+    /// called for. A result that may have classes of the user is taken if `takes` has their address.
+    pub fn pack(
+        name: &str,
+        args: &Bound<'_, PyTuple>,
+        takes: &Bound<'_, PyDict>,
+    ) -> PyResult<Option<Self>> {
         let (data, made) = (Vec::with_capacity(USUAL), String::with_capacity(USUAL));
         let mut packed = Self { data, made, uses: Vec::new() };
         packed.data.extend(b"\x80\x05(");
@@ -39,7 +43,7 @@ impl Arguments {
             if n > 0 {
                 packed.made.push_str(", ");
             }
-            if !packed.add(&arg)? || packed.data.len() > LONG {
+            if !packed.add(&arg, takes)? || packed.data.len() > LONG {
                 return Ok(None);
             }
         }
@@ -55,7 +59,7 @@ impl Arguments {
     }
 
     /// Adds an argument, if it is of a known type.
-    fn add(&mut self, arg: &Bound<'_, PyAny>) -> PyResult<bool> {
+    fn add(&mut self, arg: &Bound<'_, PyAny>, takes: &Bound<'_, PyDict>) -> PyResult<bool> {
         let data = &mut self.data;
         let mut len = 0;
         if arg.is_none() {
@@ -79,7 +83,7 @@ impl Arguments {
             add_long(data, b'B', bytes.as_bytes());
             len = bytes.as_bytes().len();
         } else {
-            return self.add_result(arg);
+            return self.add_result(arg, takes);
         }
         if len > LINE / 2 {
             let start = arg.get_item(PySlice::new(arg.py(), 0, (LINE / 2) as isize, 1))?;
@@ -91,12 +95,19 @@ impl Arguments {
         Ok(true)
     }
 
-    fn add_result(&mut self, arg: &Bound<'_, PyAny>) -> PyResult<bool> {
+    fn add_result(&mut self, arg: &Bound<'_, PyAny>, takes: &Bound<'_, PyDict>) -> PyResult<bool> {
         let py = arg.py();
         if !arg.get_type().is(result_class(py)?) {
             return Ok(false);
         }
-        let ticket = arg.getattr(intern!(py, "_ticket"))?;
+        let mut ticket = arg.getattr(intern!(py, "_ticket"))?;
+        if ticket.is_none() {
+            ticket = arg.getattr(intern!(py, "_own"))?;
+            let classes = || arg.getattr(intern!(py, "_origin"))?.get_item(2);
+            if ticket.is_none() || !takes.contains(classes()?.as_ptr().addr())? {
+                return Ok(false);
+            }
+        }
         let (Ok(at), Ok(ticket)) = (u8::try_from(self.uses.len()), ticket.cast::<Ticket>()) else {
             return Ok(false);
         };

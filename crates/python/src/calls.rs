@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use filch_client::types::BlobRef;
 use filch_client::{Call, ClientError, Ending, News};
 use pyo3::prelude::*;
-use pyo3::types::{PyBool, PyIterator, PyString, PyTuple};
+use pyo3::types::{PyBool, PyDict, PyIterator, PyString, PyTuple};
 use pyo3::{PyTraverseError, PyVisit, intern};
 
 use crate::arguments::{Arguments, new_result};
@@ -113,6 +113,9 @@ impl Calling {
 
     /// Sends these calls, or all, without waiting for the results that they need. Returns those on the way that Python has got back.
     fn hurry(&self, py: Python<'_>, numbers: Option<Vec<u64>>) -> Vec<Ticket> {
+        if numbers.is_none() {
+            lock(&self.0.get().functions).iter().for_each(|function| function.queue.hurry());
+        }
         let back = self.change(py, |graph| graph.hurry(numbers));
         py.detach(|| self.send_ready());
         back.into_iter().map(|record| Ticket { record }).collect()
@@ -145,10 +148,11 @@ impl Calling {
                 && let Some(left) = until.checked_duration_since(Instant::now())
             {
                 let left = lock(&session.graph).gathers().map_or(left, |due| due.min(left));
-                for news in session.runtime.block_on(receive(&mut receiver, left)) {
-                    heard = true;
-                    lock(&session.graph).hear(news, &mut all);
-                }
+                let news = receive(&mut receiver, left);
+                heard |= !news.is_empty();
+                let mut graph = lock(&session.graph);
+                news.into_iter().for_each(|news| graph.hear(news, &mut all));
+                drop(graph);
                 self.send_ready();
             }
         });
@@ -167,9 +171,9 @@ impl Calling {
     }
 }
 
-/// What the results of a function get: their numbers, the value of `_origin`, and the name of the attribute for their ticket.
+/// What the results of a function get: their numbers, the value of `_origin`, and the name of the attribute for their ticket. Then `Declared.takes`.
 #[derive(FromPyObject)]
-struct OfResults(Py<PyIterator>, Py<PyAny>, Py<PyString>);
+struct OfResults(Py<PyIterator>, Py<PyAny>, Py<PyString>, Py<PyDict>);
 
 /// Makes calls of one function whose arguments are plain values and results of other calls: most calls of large graphs.
 #[pyclass(frozen)]
@@ -190,9 +194,10 @@ impl Quick {
         args: &Bound<'py, PyTuple>,
         has_looked: bool,
     ) -> PyResult<Option<Bound<'py, PyAny>>> {
-        let (py, OfResults(numbers, origin, name)) = (args.py(), &self.of_results);
+        let (py, OfResults(numbers, origin, name, takes)) = (args.py(), &self.of_results);
         let no = || Ok(Some(PyBool::new(py, false).to_owned().into_any()));
-        let Some(arguments) = Arguments::pack(self.function.short_name(), args)? else {
+        let Some(arguments) = Arguments::pack(self.function.short_name(), args, takes.bind(py))?
+        else {
             return no();
         };
         if !has_looked && !self.snapshot.holds(py)? {
@@ -211,6 +216,7 @@ impl Quick {
 
     fn __traverse__(&self, visit: PyVisit<'_>) -> Result<(), PyTraverseError> {
         visit.call(&self.of_results.1)?;
+        visit.call(&self.of_results.3)?;
         self.snapshot.traverse(&visit)
     }
 }

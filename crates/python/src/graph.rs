@@ -163,8 +163,9 @@ impl Graph {
             News::Sent { job, task, .. } => {
                 self.sent += usize::from(open.place().is_none());
                 open.stage = Stage::Sent((job, task));
-                for number in open.then.clone() {
-                    self.is_urgent |= self.advance(number);
+                for at in 0..open.then.len() {
+                    let next = self.open.get(&id).and_then(|open| open.then.get(at).copied());
+                    self.is_urgent |= next.is_some_and(|next| self.advance(next));
                 }
                 lines.extend(is_watched.then_some(Line::News(news)));
             }
@@ -235,7 +236,7 @@ impl Graph {
 
     /// Makes a call ready if it need not wait any more. Returns whether it does so.
     fn advance(&mut self, number: u64) -> bool {
-        let Some(Open { stage: Stage::Held { is_hurried, .. }, uses, .. }) =
+        let Some(Open { stage: Stage::Held { is_hurried, data }, uses, .. }) =
             self.open.get(&number).map(Box::as_ref)
         else {
             return false;
@@ -246,7 +247,8 @@ impl Graph {
         if !uses.iter().all(is_known) {
             return false;
         }
-        let (mut list, mut after) = (Vec::with_capacity(160), Vec::new());
+        let (mut list, mut after) =
+            (Vec::with_capacity(96 + data.len()), Vec::with_capacity(uses.len()));
         list.extend(ASKED.iter().chain(&[0; 4]));
         for (n, used) in uses.iter().enumerate() {
             list.push(if n == 0 { b'[' } else { b',' });

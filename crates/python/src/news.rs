@@ -1,6 +1,9 @@
 //! News of calls, in the form in which Python gets them.
 
-use std::time::Duration;
+use std::sync::Arc;
+use std::task::{Context, Poll, Wake, Waker};
+use std::thread::{self, Thread};
+use std::time::{Duration, Instant};
 
 use filch_client::api::TaskCause;
 use filch_client::types::JobId;
@@ -9,31 +12,50 @@ use pyo3::intern;
 use pyo3::prelude::*;
 use pyo3::types::{PyBytes, PyString, PyTuple};
 use tokio::sync::mpsc;
-use tokio::time::Instant;
 
 use crate::graph::{self, Line};
 use crate::ticket::Ticket;
 
 /// Maximum number of news that wait to be read.
 pub const WAITING: usize = 65_536;
+/// Number of news that are taken at a time. The graph is locked meanwhile.
+const AT_ONCE: usize = 2048;
 /// Time that the news of sent calls wait for results.
 const TOGETHER: Duration = Duration::from_millis(3);
 
 /// Waits up to `timeout` for news. Short calls end soon after they were sent, and Python gets both
 /// news at once, which saves a change of the thread.
-pub async fn receive(from: &mut mpsc::Receiver<News>, timeout: Duration) -> Vec<News> {
-    let mut news = Vec::new();
-    let mut until = Instant::now() + timeout;
+pub fn receive(from: &mut mpsc::Receiver<News>, timeout: Duration) -> Vec<News> {
+    // A timer of the runtime would wake its thread twice for each wait.
+    let waker = Waker::from(Arc::new(Unpark(thread::current())));
+    let mut cx = Context::from_waker(&waker);
+    let (mut news, mut until) = (Vec::new(), Instant::now() + timeout);
     loop {
         let known = news.len();
-        let more = tokio::time::timeout_at(until, from.recv_many(&mut news, WAITING)).await;
-        let only_sent = news[known..].iter().all(|n| matches!(n, News::Sent { .. }));
-        if !only_sent || !matches!(more, Ok(1..)) {
-            return news;
+        match from.poll_recv_many(&mut cx, &mut news, AT_ONCE) {
+            Poll::Pending => match until.checked_duration_since(Instant::now()) {
+                Some(left) => thread::park_timeout(left),
+                None => return news,
+            },
+            Poll::Ready(count) => {
+                let only_sent = news[known..].iter().all(|n| matches!(n, News::Sent { .. }));
+                if count == 0 || !only_sent || news.len() >= AT_ONCE {
+                    return news;
+                }
+                if known == 0 {
+                    until = Instant::now() + TOGETHER;
+                }
+            }
         }
-        if known == 0 {
-            until = Instant::now() + TOGETHER;
-        }
+    }
+}
+
+/// Wakes a thread that waits for news.
+struct Unpark(Thread);
+
+impl Wake for Unpark {
+    fn wake(self: Arc<Self>) {
+        self.0.unpark();
     }
 }
 

@@ -1,6 +1,7 @@
 //! Finds out quickly that nothing has changed of what a function uses. If something may have, Python looks (`Uses.same` in `_pickler.py`).
 
-use std::ffi::{CStr, CString};
+use std::ffi::{CStr, CString, c_char};
+use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use std::ptr::{null, null_mut};
 
 use pyo3::prelude::*;
@@ -16,12 +17,13 @@ pub struct Places(
     Vec<Py<PyAny>>,
 );
 
-/// The objects at some places, the locale and the recursion limit, as they were.
+/// The objects at some places, the locale, the recursion limit and the environment, as they were.
 pub struct Snapshot {
     places: Places,
     /// Each object that was found, or `None` where there was none and at the end of a list.
     found: Vec<Option<Py<PyAny>>>,
     settings: (CString, i32),
+    environment: Vec<usize>,
 }
 
 impl Snapshot {
@@ -31,7 +33,8 @@ impl Snapshot {
             found.push(one.map(|one| one.to_owned().unbind()));
             true
         });
-        Self { places, found, settings: settings(py, |locale, limit| (locale.to_owned(), limit)) }
+        let settings = settings(py, |locale, limit| (locale.to_owned(), limit));
+        Self { places, found, settings, environment: environment(py).collect() }
     }
 
     /// Returns whether all of it is as it was. No code of Python runs after the last look.
@@ -43,6 +46,7 @@ impl Snapshot {
         }
         let mut found = self.found.iter().map(|one| one.as_ref().map(Py::as_ptr));
         Ok(self.places.all(py, |now| found.next() == Some(now.map(|now| now.as_ptr())))
+            && environment(py).eq(self.environment.iter().copied())
             && settings(py, |locale, limit| {
                 (locale, limit) == (&*self.settings.0, self.settings.1)
             }))
@@ -101,6 +105,26 @@ fn inside(
         }
     }
     true
+}
+
+/// Returns a number for each variable of the environment, which changes with its value. For glibc, which never frees or changes a variable that
+/// was set, that is its address.
+fn environment(_: Python<'_>) -> impl Iterator<Item = usize> {
+    unsafe extern "C" {
+        static environ: *const *const c_char;
+    }
+    // SAFETY: Python changes the environment under the lock that this thread holds. The list ends with a null pointer, or is one.
+    let all = unsafe { environ };
+    (0..).map_while(move |n| {
+        // SAFETY: as above; this stops at the null pointer.
+        let one = unsafe { (!all.is_null()).then(|| *all.add(n)) }.filter(|one| !one.is_null())?;
+        if cfg!(target_env = "gnu") {
+            return Some(one.addr());
+        }
+        // SAFETY: each variable is a text that ends with a zero.
+        let text = unsafe { CStr::from_ptr(one) };
+        Some(BuildHasherDefault::<DefaultHasher>::default().hash_one(text) as usize)
+    })
 }
 
 /// Passes the name of the locale and the recursion limit to `read`.

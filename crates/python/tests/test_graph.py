@@ -1,6 +1,9 @@
 """Results as arguments of other calls, and programs that end before their calls."""
 
 import asyncio
+import dataclasses
+import enum
+import functools
 import gc
 import locale
 import multiprocessing
@@ -11,11 +14,14 @@ import sys
 import tempfile
 import textwrap
 import time
+import types
+import typing
 import unittest
 import warnings
 import weakref
 from array import array
 from concurrent import futures
+from unittest import mock
 
 import nodes
 from filch import Executor, File, Filch, NodeError, _pack, _worker
@@ -130,6 +136,57 @@ class Arguments(unittest.TestCase):
             task.delay(), task.delay()
             change()
             self.assertEqual(task.delay().get(LIMIT), see(), number)
+
+    def test_a_function_is_sent_once_whatever_it_names(self):
+        @dataclasses.dataclass
+        class Point:
+            near: list = dataclasses.field(default_factory=list)
+
+        class Pair(typing.NamedTuple):
+            x: int
+
+        class Kind(enum.Enum):
+            A = 1
+
+        for named in Point, Point(), Pair(1), Kind.A, functools.singledispatch(lambda x: x), types.MappingProxyType({}), type({}.keys()):
+            task = app.task(lambda: named is None)
+            task.delay().get(LIMIT)
+            known = task.known()
+            self.assertIs(task.delay().get(LIMIT), False)
+            self.assertIs(task.known(), known, named)
+
+    def test_classes_of_results_go_along_once_and_see_what_changes(self):
+        factor = 2
+
+        @dataclasses.dataclass
+        class Point:
+            x: int
+
+            def scaled(self):
+                return self.x * factor
+
+        make, same, use = app.task(lambda n: Point(n)), app.task(lambda point: point), app.task(lambda point: point.scaled())
+        for factor in 2, 3:
+            self.assertEqual(use.delay(same.delay(make.delay(1))).get(LIMIT), factor)
+            with mock.patch.object(_pack, "arguments", side_effect=AssertionError("the classes are packed for each call")):
+                calls = [use.delay(same.delay(make.delay(n))) for n in range(20)]
+            self.assertEqual([call.get(LIMIT) for call in calls], [n * factor for n in range(20)])
+
+    def test_a_worker_reads_ahead_in_many_jobs_that_take_turns(self):
+        asked = []
+
+        def read(job, lo, count, waits):
+            asked.append(count)
+            return [(job, {"state": "succeeded", "task": task}) for task in range(lo, lo + count)]
+
+        with mock.patch.dict(sys.modules, filch_worker=_worker):
+            from filch import _results
+        with mock.patch.object(_results, "read", read):
+            for task in range(1000):
+                for job in range(40):
+                    self.assertEqual(_results.results([job, task, task + 1])[0][1]["task"], task)
+        self.assertLess(len(asked), 400)
+        self.assertLess(sum(asked), 60_000)
 
     def test_a_failed_call_is_not_kept_by_its_own_traceback(self):
         def look():

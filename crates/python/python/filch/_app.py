@@ -162,6 +162,8 @@ class Task(Generic[P, R]):
         self._known: Declared | None = None
         #: Makes most calls; see `Quick` in the native part.
         self._quick: Callable[[tuple], Any] = lambda _: None
+        #: Classes of the user that results among its arguments may have, by their names. They go along once, with the function.
+        self._given: dict[tuple[str, str], type] = {}
         #: Further files for the workers, which are its own then.
         self.files: list[tuple[str, bytes]] = []
         #: Whether this program prints what the function prints.
@@ -205,6 +207,9 @@ class Task(Generic[P, R]):
     def _delay(self, args: tuple, kwargs: dict[str, Any], has_changed: bool) -> AsyncResult[Any]:
         """Makes a call that `_quick` has not made: it has other arguments than plain values and results, or what the function uses may have changed."""
         known = self.known()
+        given = [one._origin[2] for one in args if type(one) is AsyncResult and one._own and id(one._origin[2]) not in known.takes]
+        if given and known.plain and not kwargs:
+            known, has_changed = self._taking(known, given), True
         if has_changed and known.plain:
             quick, is_current = known.quick()
             if is_current:
@@ -214,7 +219,7 @@ class Task(Generic[P, R]):
                 known.session.lose_node()
             if result:
                 return result
-        app, name, session, function, uses, _, _, classes, _ = known
+        app, name, session, function, uses, _, _, classes, _, _ = known
         call = _session.Call()
         call.unread = name
         luggage = None
@@ -231,8 +236,20 @@ class Task(Generic[P, R]):
         if _nested.worker and not call.wait_sent():  # The worker may end soon.
             call.result()
         result = AsyncResult(app, call)
-        result._classes, result._ticket = classes, None if classes else ticket
+        result._classes, result._origin = classes, (app, session, classes)
+        setattr(result, "_own" if classes else "_ticket", ticket)
         return result
+
+    def _taking(self, known: Declared, given: list[tuple[type, ...]]) -> Declared:
+        """Returns the function with the classes of some results, which cost its calls nothing from then on."""
+        classes = [one for some in given for one in some]
+        if not {*map(id, known.classes)}.issuperset(map(id, classes)):
+            with self._lock:
+                self._given.update({(one.__module__, one.__qualname__): one for one in classes})
+                known = self._known = self.declare(known.session)
+        has = {*map(id, known.classes)}
+        known.takes.update({id(some): some for some in given if has.issuperset(map(id, some))})
+        return known
 
     def apply_async(
         self, args: Sequence[Any] = (), kwargs: Mapping[str, Any] | None = None, **options: Any
@@ -261,12 +278,12 @@ class Task(Generic[P, R]):
         """Tells the session of the function as it is now."""
         options = self.options
         nodes = self.app.nodes()
-        python, private = _python(nodes), session.private is not None
+        python, private, given = _python(nodes), session.private is not None, tuple(self._given.values())
         if _nested.worker:
             (files, uses), data = _nested.passed_on(self), None
         else:
             archive, calling, words, data = _pack.modules()
-            function, uses = _pack.function(self.run, self.name, _pack.head(private, options["env"], words))
+            function, uses = _pack.function(self.run, self.name, _pack.head(private, options["env"], words), given)
             alone = all(node.name == session.native.name for node in nodes)
             wheels = None if alone else _wheels.job(session, self.app.packages, options["requirements"])
             files = [
@@ -291,7 +308,8 @@ class Task(Generic[P, R]):
         if any(self.app.packages) or options["requirements"]:
             session.tell_of_packages()
         plain = not (uses.draws or self.app.detached or _nested.worker)
-        return Declared(self.app, self.name, session, number, uses, data, plain, uses.classes(), max(1, sum(node.slots for node in nodes)))
+        classes = tuple({id(one): one for one in (*uses.classes(), *given)}.values())
+        return Declared(self.app, self.name, session, number, uses, data, plain, classes, max(1, sum(node.slots for node in nodes)), {})
 
 
 class Declared(NamedTuple):
@@ -305,16 +323,18 @@ class Declared(NamedTuple):
     data: _pack.DataFiles | None
     #: Whether its calls need nothing but their arguments.
     plain: bool
-    #: The user's classes that it names.
+    #: The user's classes that it names, or has along for its arguments.
     classes: tuple[type, ...]
     #: Slots that the cluster had.
     slots: int
+    #: The `classes` of other functions that are all among its own, by `id`.
+    takes: dict[int, tuple[type, ...]]
 
     def quick(self) -> tuple[Callable[..., Any], bool]:
         """Returns what makes calls with plain arguments as long as nothing changes, and whether nothing has changed until now."""
         keys, attributes, wholes, rest = self.uses.places()
         places = keys, [*attributes, (self.session, "over")], wholes, [*rest, self.data.rests] if self.data else rest
-        of_results = _session.numbers, (self.app, self.session, self.classes), "_own" if self.classes else "_ticket"
+        of_results = _session.numbers, (self.app, self.session, self.classes), "_own" if self.classes else "_ticket", self.takes
         quick = self.session.calling.quick(self.number, places, of_results)
         return quick.call, not self.session.over and (not keys or self.uses.same())
 
@@ -364,9 +384,9 @@ class AsyncResult(Generic[R]):
     _begun = False
     #: Until somebody looks at it, a call with plain arguments has only this, its app, session and classes, and a ticket.
     _origin: tuple[Filch, _session.Session, tuple[type, ...]]
-    #: The ticket, if the native part may pass the result on as an argument, and else.
+    #: The ticket, if the result may be an argument as it is, and if only of a function that has its classes.
     _ticket: Any = None
-    _own: Any
+    _own: Any = None
     #: The user's classes that its function names. As an argument it takes them along, for their methods use the program's variables.
     _classes: tuple[type, ...]
     _found: tuple[str, int] | None = None

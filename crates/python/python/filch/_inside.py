@@ -10,6 +10,7 @@ import pickle
 import random
 import threading
 import types
+import weakref
 from collections.abc import Callable, Iterable
 from typing import Any
 
@@ -95,7 +96,7 @@ class Inside:
         if _is_apart(value):
             if not isinstance(value, (type, types.FunctionType)):
                 return [value.__wrapped__] if isinstance(value, functools._lru_cache_wrapper) else []
-            if cloudpickle._should_pickle_by_reference(value):
+            if isinstance(value, type) and not value.__flags__ & _MADE_AT_RUN_TIME or cloudpickle._should_pickle_by_reference(value):
                 return []
             attributes = dict(vars(value))
             if attributes:
@@ -164,7 +165,9 @@ class Inside:
 
 
 #: Attributes that Python makes for classes.
-_OF_CLASSES = frozenset(["__dict__", "__weakref__", "_abc_impl"])
+_OF_CLASSES = frozenset(["__dict__", "__weakref__", "_abc_impl", "__dataclass_fields__", "__dataclass_params__"])
+#: Flag of classes whose attributes can change. Others are part of Python, also those that no module names, such as that of `vars(int)`.
+_MADE_AT_RUN_TIME = 1 << 9
 
 
 def has_identity(value: Any) -> bool:
@@ -199,7 +202,7 @@ class _Printer(pickle.Pickler):
     apart: list[Any]
 
     def reducer_override(self, obj: Any) -> Any:
-        if obj is id or not _is_apart(obj):
+        if obj is id or not _is_apart(obj) and type(obj) is not weakref.ref:  # `singledispatch` has such references.
             return NotImplemented
         self.apart.append(obj)
         return id, (id(obj),)

@@ -8,6 +8,7 @@ import importlib.util
 import io
 import json
 import logging
+import operator
 import os
 import pathlib
 import pickle
@@ -283,13 +284,20 @@ def setup(packages: _environment.Packages, requirements: Iterable[str], wheels: 
     return json.dumps({**known, "wheels": wheels, "unpack": unpack, "log": level, "memory": memory}).encode()
 
 
-def function(call: Callable[..., Any], name: str, head: Callable[[_pickler.Uses], dict] | dict) -> tuple[bytes, _pickler.Uses]:
+class _Along(tuple):
+    """Values of which only the first one is wanted where they are unpickled."""
+
+    def __reduce__(self):
+        return operator.getitem, (tuple(self), 0)
+
+
+def function(call: Callable[..., Any], name: str, head: Callable[[_pickler.Uses], dict] | dict, classes: tuple[type, ...] = ()) -> tuple[bytes, _pickler.Uses]:
     """Packs a function, and returns what it uses. It travels by value if it is of the main program or a notebook, else by the name of its module,
-    which travels too. `head`: what a worker must know besides, or what makes that (see `head`)."""
+    which travels too. `head`: what a worker must know besides, or what makes that (see `head`). `classes` go along."""
     uses = _pickler.Uses(True)
-    packed = dumps(call, f"the function {name}()", uses)
+    packed = dumps(_Along((call, *classes)) if classes else call, f"the function {name}()", uses)
     own = {"imported": uses.imported(), "modules": list(uses.modules), "sources": uses.sources(), "seeds": uses.seeds()}
-    uses.close(call)
+    uses.close((call, *classes) if classes else call)
     # With the classes of warnings that the program defines.
     return dumps({**(head if isinstance(head, dict) else head(uses)), **own}, "the settings of this program") + packed, uses
 

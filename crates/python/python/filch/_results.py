@@ -12,8 +12,8 @@ worker = sys.modules["filch_worker"]
 latest: tuple = (None, [])
 #: Results that were read before a call has asked for them, by their job: the first task, and those from there on.
 ahead: dict = {}
-#: Most of them for one job, and most jobs.
-AHEAD, JOBS = 1024, 8
+#: Most of them for one job, and most jobs: those of a large graph take turns.
+AHEAD, JOBS = 256, 64
 
 
 class Failed(Exception):
@@ -94,12 +94,16 @@ def results(asked) -> list:
 
 
 def from_ahead(job: str, task: int):
-    """Returns a result that was read with earlier ones. If calls ask for those of a job one after the other, more and more are read at a time."""
+    """Returns a result that was read with earlier ones. If calls ask for those of a job in their order, more and more are read at a time."""
     first, found = ahead.pop(job, (None, ()))
-    if first is not None and first + len(found) <= task <= first + len(found) + AHEAD:
-        first, found = task, read(job, task, min(AHEAD, 4 * len(found) + 4), False)
-    elif first is None or not first <= task < first + len(found):
-        first, found = task, ()
+    if first is None:
+        first = task
+    elif not first <= task < first + len(found):
+        follows = 0 <= task - first - len(found) <= AHEAD
+        try:
+            first, found = task, read(job, task, min(AHEAD, 8 + 4 * len(found) * follows), False)
+        except Exception:  # The request for this one alone says why, or is one that an older node knows.
+            first, found = task, ()
     ahead[job] = first, found
     if len(ahead) > JOBS:
         del ahead[next(iter(ahead))]
@@ -108,7 +112,10 @@ def from_ahead(job: str, task: int):
 
 def read(job: str, lo: int, count: int, waits: bool) -> list:
     """Returns some results of a job. Unless it `waits`, only those before the first one that is not there."""
-    which = "follow=%s&%s" % (str(waits).lower(), "task=%d" % lo if count == 1 else "ordered=true&from=o%d" % lo)
+    if waits:
+        which = "follow=true&" + ("task=%d" if count == 1 else "ordered=true&from=o%d") % lo
+    else:
+        which = "task=%d&count=%d" % (lo, count)
     node = Node("node")
     try:
         found: list = []
