@@ -190,6 +190,7 @@ fn web() {}
 /// results were sent and delivery is done. Without `follow` it ends after the results that exist.
 /// `from` is the cursor of the last line that the client has. If the cursor is not from this
 /// process, the stream starts from the beginning, and the client skips the results that it has.
+/// `from=o7` leaves out the tasks before task 7, also of a stream that is not ordered.
 /// With `task` only the result of this task is sent, or those of `count` tasks from there on. Without `follow`, that is a short request for
 /// its state: there is no result before `end` as long as the task has none.
 #[utoipa::path(get, path = "/v1/jobs/{id}/results", tag = "jobs",

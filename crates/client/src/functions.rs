@@ -26,6 +26,8 @@ use crate::{Client, ClientError, Follow, JobError, Stage, Update, Updates};
 /// Maximum number of calls in one job. The first results should not wait until a long queue is
 /// packed.
 const MAX_BATCH: usize = 20_000;
+/// Number of calls in a row that are worth a job of their own.
+const ROW: usize = 1000;
 /// Maximum size of the arguments in one job, without files.
 const MAX_BATCH_BYTES: usize = 16 * 1024 * 1024;
 /// Maximum number of calls that wait to be sent. Further calls block.
@@ -95,17 +97,15 @@ pub struct Call {
     pub has_more: bool,
 }
 
-/// News about a call.
+/// News about calls.
 #[derive(Debug)]
 pub enum News {
-    /// The node has stored the call as a task of a job.
+    /// The node has stored calls as tasks of a job.
     Sent {
-        /// The call.
-        id: u64,
         /// The job.
         job: JobId,
-        /// Index of the task.
-        task: u32,
+        /// The index of each task, and its call.
+        calls: Vec<(u32, u64)>,
     },
     /// The call has written something. `Done` follows.
     Printed {
@@ -230,9 +230,8 @@ impl Sender {
             match self.send(now).await {
                 Ok((updates, how)) => {
                     let job = updates.job();
-                    for (task, id) in (0..).zip(&ids) {
-                        let _ = self.news.send(News::Sent { id: *id, job, task }).await;
-                    }
+                    let calls = (0..).zip(ids.iter().copied()).collect();
+                    let _ = self.news.send(News::Sent { job, calls }).await;
                     let (streams, news) = (self.streams.clone(), self.news.clone());
                     let count = u32::try_from(ids.len()).unwrap_or(u32::MAX);
                     let (open, printed) = ((0..).zip(ids).collect(), self.function.printed);
@@ -351,7 +350,15 @@ fn take(left: &mut VecDeque<Call>) -> Vec<Call> {
     let mut bytes = 0usize;
     let after = left.front().map(|c| c.after.clone()).unwrap_or_default();
     let mut now = Vec::with_capacity(left.len().min(MAX_BATCH));
-    for _ in 0..left.len() {
+    let all = left.len();
+    for seen in 0..all {
+        // Of a large graph, calls that wait for the same jobs come in rows: nothing needs to move for them.
+        if seen == now.len()
+            && seen >= ROW
+            && (seen >= MAX_BATCH || left.front().is_some_and(|call| call.after != after))
+        {
+            break;
+        }
         let Some(call) = left.pop_front() else { break };
         if call.after == after {
             bytes = bytes.saturating_add(call.made.len() + call.data.len() + 16);
@@ -418,9 +425,8 @@ async fn follow(
                 Some(Update::End { .. }) | None => break,
                 Some(_) if updates.job() != job => {
                     job = updates.job();
-                    for (task, id) in &open {
-                        let _ = news.send(News::Sent { id: *id, job, task: *task }).await;
-                    }
+                    let calls = open.iter().map(|(task, id)| (*task, *id)).collect();
+                    let _ = news.send(News::Sent { job, calls }).await;
                 }
                 Some(_) => {}
             }

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use filch_api::{Code, EventKind};
 use filch_types::JobId;
+use filch_types::ranges::{Range, RangeSet};
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, watch};
 use tokio::time::{Instant, sleep, timeout};
 
@@ -170,6 +171,8 @@ pub(crate) struct Following {
     how: Follow,
     open: Option<(Updates, OwnedSemaphorePermit)>,
     events: watch::Receiver<()>,
+    /// Tasks whose results have come.
+    seen: RangeSet,
 }
 
 impl Following {
@@ -181,7 +184,7 @@ impl Following {
     ) -> Self {
         let (streams, job) = (streams.clone(), open.0.job());
         let events = streams.enter(job);
-        Self { streams, job, how, open: Some(open), events }
+        Self { streams, job, how, open: Some(open), events, seen: RangeSet::default() }
     }
 
     /// Returns the id of the job, which is another one after the job was submitted again.
@@ -191,9 +194,20 @@ impl Following {
 
     /// Returns the next update, or `None` after the last one. Results may come twice.
     pub(crate) async fn next(&mut self) -> Result<Option<Update>, ClientError> {
+        let update = self.receive().await?;
+        if let Some(Update::Result(r)) = &update {
+            self.seen.insert(Range::new(r.task, r.task.saturating_add(r.count)));
+        }
+        Ok(update)
+    }
+
+    async fn receive(&mut self) -> Result<Option<Update>, ClientError> {
         loop {
             let Some((updates, _)) = &mut self.open else {
                 self.streams.wait_for_event(&mut self.events).await;
+                // A large job gives up its stream many times.
+                let first = self.seen.iter().next().filter(|first| first.lo == 0);
+                self.how.from = first.map(|first| format!("o{}", first.hi));
                 self.open = match self.streams.open(self.job, &self.how).await {
                     Err(e) if is_deleted(&e) => return Ok(None),
                     opened => Some(opened?),

@@ -115,6 +115,7 @@ impl Arguments {
         self.data.extend(b"\x8c\x0afilch_main\x8c\x06result\x93K");
         self.data.extend([at, 0x85, b'R']);
         self.made.extend([record.function.short_name(), "(…)"]);
+        self.uses.reserve_exact(usize::from(self.uses.is_empty()));
         self.uses.push(record);
         Ok(true)
     }

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use filch_client::types::BlobRef;
-use filch_client::{Call, ClientError, Ending, News};
+use filch_client::{Call, ClientError, Ending};
 use pyo3::prelude::*;
 use pyo3::types::{PyBool, PyDict, PyIterator, PyString, PyTuple};
 use pyo3::{PyTraverseError, PyVisit, intern};
@@ -45,7 +45,7 @@ impl Calling {
         let (py, session, function) = (future.py(), self.0.get(), self.function(function)?);
         let CallParts(number, made, data, long, files, has_more) = given;
         let after = after.iter().map(|job| id(job)).collect::<PyResult<_>>()?;
-        let new = Record::new(number, function.clone(), String::new());
+        let new = Record::new(number, function.clone(), "");
         let _ = new.future.set(future.unbind());
         let mut call = Call { id: number, made, data, after, has_more, ..Call::default() };
         if long.is_some() || !files.is_empty() {
@@ -83,9 +83,9 @@ impl Calling {
     /// Gives a call its future. Returns the news that this has missed.
     fn watch<'py>(&self, ticket: &Ticket, future: Bound<'py, PyAny>) -> Lines<'py> {
         let (py, record, id) = (future.py(), &ticket.record, ticket.record.number);
-        let graph = record.end.get().is_none().then(|| lock(&self.0.get().graph));
+        let graph = record.end().is_none().then(|| lock(&self.0.get().graph));
         let refused = record.future.set(future.unbind());
-        let end = record.end.get();
+        let end = record.end();
         let place = end.map_or_else(|| graph.as_ref()?.find(id)?.1, |(place, _)| *place);
         drop((graph, refused));
         let ending = match end {
@@ -93,11 +93,8 @@ impl Calling {
             Some((Some((job, _)), CallResult::Left(blob))) => Some(Ending::Left(*job, *blob)),
             _ => None,
         };
-        let sent = place.map(|(job, task)| News::Sent { id, job, task });
-        lines(
-            py,
-            sent.into_iter().chain(ending.map(|ending| News::Done { id, ending })).map(Line::News),
-        )
+        let sent = place.map(|place| Line::Sent(id, place));
+        lines(py, sent.into_iter().chain(ending.map(|ending| Line::Done(id, ending))))
     }
 
     /// Returns calls that have no result.
@@ -167,7 +164,7 @@ impl Calling {
         let value =
             filch_client::value_left(session.streams.client(), id(job)?, BlobRef { id: blob, len });
         let ending = finish(py, &session.runtime, value)?;
-        lines(py, [Line::News(News::Done { id: 0, ending })])
+        lines(py, [Line::Done(0, ending)])
     }
 }
 
@@ -204,8 +201,8 @@ impl Quick {
             return Ok(None);
         }
         let Some(number) = numbers.bind(py).clone().next() else { return no() };
-        let record = Record::new(number?.extract()?, self.function.clone(), arguments.made);
-        if !self.calling.get().make(py, &record, &arguments.uses, arguments.data)? {
+        let record = Record::new(number?.extract()?, self.function.clone(), &arguments.made);
+        if !self.calling.get().make(py, &record, arguments.uses, arguments.data)? {
             return no();
         }
         let result = new_result(py)?;
@@ -227,14 +224,14 @@ impl Calling {
         &self,
         py: Python<'_>,
         record: &Arc<Record>,
-        uses: &[Arc<Record>],
+        uses: Vec<Arc<Record>>,
         data: Vec<u8>,
     ) -> PyResult<bool> {
         let graph = &self.0.get().graph;
         if uses.is_empty() {
             lock(graph).begin(record);
             let call =
-                Call { id: record.number, made: record.made.clone(), data, ..Call::default() };
+                Call { id: record.number, made: record.made.to_string(), data, ..Call::default() };
             self.send((record.function.clone(), call));
             return Ok(true);
         }

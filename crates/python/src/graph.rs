@@ -27,7 +27,11 @@ const MOST: usize = 20_000;
 
 /// What Python has to hear.
 pub enum Line {
-    News(News),
+    /// The node has a call.
+    Sent(u64, Place),
+    /// A call has written to stdout and stderr.
+    Printed(u64, Vec<u8>, Vec<u8>),
+    Done(u64, Ending),
     /// A call needs a future, for the news that follow.
     Adopt(Arc<Record>),
     /// A call that Python has to look after, with its data, and whether it is wanted at once.
@@ -107,8 +111,8 @@ impl Graph {
     }
 
     /// Keeps a call until the results are there that it needs. Returns false if only Python can get one of them.
-    pub fn hold(&mut self, record: &Arc<Record>, uses: &[Arc<Record>], data: Vec<u8>) -> bool {
-        let is_known = |used: &Arc<Record>| match used.end.get() {
+    pub fn hold(&mut self, record: &Arc<Record>, uses: Vec<Arc<Record>>, data: Vec<u8>) -> bool {
+        let is_known = |used: &Arc<Record>| match used.end() {
             Some((_, result)) => !matches!(result, CallResult::Other),
             // It may be of another session.
             None => self.open.contains_key(&used.number),
@@ -118,14 +122,15 @@ impl Graph {
         }
         let (mut waits, is_hurried) = (false, self.open.len() >= MOST);
         let mut patient = Vec::new();
-        for used in uses {
+        for used in &uses {
             if let Some(open) = self.open.get_mut(&used.number) {
+                open.then.reserve_exact(usize::from(open.then.is_empty()));
                 open.then.push(record.number);
                 waits = true;
                 patient.extend((is_hurried && open.is_patient()).then_some(used.number));
             }
         }
-        let (stage, uses) = (Stage::Held { data, is_hurried }, uses.to_vec());
+        let stage = Stage::Held { data, is_hurried };
         self.open.insert(
             record.number,
             Box::new(Open { record: record.clone(), stage, uses, then: Vec::new() }),
@@ -154,31 +159,39 @@ impl Graph {
         self.find(number).is_some_and(|(record, _)| record.is_needed.load(Ordering::Relaxed))
     }
 
-    /// Takes the news of a call, and adds to `lines` what Python has to hear of it.
+    /// Takes news, and adds to `lines` what Python has to hear of them.
     pub fn hear(&mut self, news: News, lines: &mut Vec<Line>) {
-        let (News::Sent { id, .. } | News::Printed { id, .. } | News::Done { id, .. }) = news;
-        let Some(open) = self.open.get_mut(&id) else { return lines.push(Line::News(news)) };
-        let is_watched = open.record.future.get().is_some();
         match news {
-            News::Sent { job, task, .. } => {
-                self.sent += usize::from(open.place().is_none());
-                open.stage = Stage::Sent((job, task));
-                for at in 0..open.then.len() {
-                    let next = self.open.get(&id).and_then(|open| open.then.get(at).copied());
-                    self.is_urgent |= next.is_some_and(|next| self.advance(next));
-                }
-                lines.extend(is_watched.then_some(Line::News(news)));
+            News::Sent { job, calls } => {
+                calls.into_iter().for_each(|(task, id)| self.is_sent(id, (job, task), lines));
             }
-            News::Printed { .. } => lines.push(Line::News(news)),
-            News::Done { ref ending, .. } => {
-                let result = result_of(ending);
+            News::Printed { id, stdout, stderr } => lines.push(Line::Printed(id, stdout, stderr)),
+            News::Done { id, ending } => {
+                let Some(open) = self.open.get(&id) else {
+                    return lines.push(Line::Done(id, ending));
+                };
+                let (is_watched, result) = (open.record.future.get().is_some(), result_of(&ending));
                 let is_usual = !matches!(result, CallResult::Other);
                 if !is_watched && !is_usual {
                     lines.push(Line::Adopt(open.record.clone()));
                 }
-                lines.extend((is_watched || !is_usual).then_some(Line::News(news)));
+                lines.extend((is_watched || !is_usual).then_some(Line::Done(id, ending)));
                 self.end(id, result, lines);
             }
+        }
+    }
+
+    /// Notes that the node has a call.
+    fn is_sent(&mut self, id: u64, place: Place, lines: &mut Vec<Line>) {
+        let Some(open) = self.open.get_mut(&id) else { return lines.push(Line::Sent(id, place)) };
+        self.sent += usize::from(open.place().is_none());
+        open.stage = Stage::Sent(place);
+        if open.record.future.get().is_some() {
+            lines.push(Line::Sent(id, place));
+        }
+        for at in 0..open.then.len() {
+            let next = self.open.get(&id).and_then(|open| open.then.get(at).copied());
+            self.is_urgent |= next.is_some_and(|next| self.advance(next));
         }
     }
 
@@ -187,7 +200,7 @@ impl Graph {
         let Some(open) = self.open.remove(&number) else { return };
         let is_usual = !matches!(result, CallResult::Other);
         self.sent -= usize::from(open.place().is_some());
-        let _ = open.record.end.set((open.place(), result));
+        let _ = open.record.end.set(Box::new((open.place(), result)));
         for number in open.then {
             if is_usual {
                 self.advance(number);
@@ -243,7 +256,7 @@ impl Graph {
         };
         let place = |used: &Record| self.open.get(&used.number).and_then(|open| open.place());
         let is_known =
-            |used: &Arc<Record>| used.end.get().is_some() || *is_hurried && place(used).is_some();
+            |used: &Arc<Record>| used.end().is_some() || *is_hurried && place(used).is_some();
         if !uses.iter().all(is_known) {
             return false;
         }
@@ -252,7 +265,7 @@ impl Graph {
         list.extend(ASKED.iter().chain(&[0; 4]));
         for (n, used) in uses.iter().enumerate() {
             list.push(if n == 0 { b'[' } else { b',' });
-            let _ = match (used.end.get(), place(used)) {
+            let _ = match (used.end(), place(used)) {
                 (Some((_, CallResult::Short(value))), _) => {
                     write!(list, r#"{{"base64":"{}"}}"#, BASE64.encode(value))
                 }
@@ -323,7 +336,7 @@ impl Open {
         let (head, rest) = list.split_at_mut_checked(ASKED.len() + 4)?;
         *head.last_chunk_mut()? = u32::try_from(rest.len()).ok()?.to_le_bytes();
         list.extend(data);
-        let (id, made) = (self.record.number, self.record.made.clone());
+        let (id, made) = (self.record.number, self.record.made.to_string());
         Some((
             self.record.function.clone(),
             Call { id, made, data: list, after, ..Call::default() },

@@ -38,8 +38,9 @@ pub fn receive(from: &mut mpsc::Receiver<News>, timeout: Duration) -> Vec<News> 
                 None => return news,
             },
             Poll::Ready(count) => {
-                let only_sent = news[known..].iter().all(|n| matches!(n, News::Sent { .. }));
-                if count == 0 || !only_sent || news.len() >= AT_ONCE {
+                let is_few =
+                    |n: &News| matches!(n, News::Sent { calls, .. } if calls.len() < AT_ONCE);
+                if count == 0 || !news[known..].iter().all(is_few) || news.len() >= AT_ONCE {
                     return news;
                 }
                 if known == 0 {
@@ -67,35 +68,30 @@ pub fn line<'py>(
     last: &mut Option<(JobId, Bound<'py, PyString>)>,
 ) -> PyResult<Bound<'py, PyTuple>> {
     let empty = intern!(py, "");
-    let news = match line {
-        Line::News(news) => news,
+    match line {
         Line::Adopt(record) => {
-            return (record.number, intern!(py, "adopt"), Ticket { record }, empty, empty)
-                .into_pyobject(py);
+            (record.number, intern!(py, "adopt"), Ticket { record }, empty, empty).into_pyobject(py)
         }
         Line::Back { record, uses, data, is_hurried } => {
             let uses: Vec<Ticket> = uses.into_iter().map(|record| Ticket { record }).collect();
             let more = (record.function.number, PyBytes::new(py, &data), uses, is_hurried);
-            return (record.number, intern!(py, "back"), Ticket { record }, empty, more)
-                .into_pyobject(py);
+            (record.number, intern!(py, "back"), Ticket { record }, empty, more).into_pyobject(py)
         }
-    };
-    match news {
-        News::Sent { id, job, task } => {
+        Line::Sent(id, (job, task)) => {
             let text = match last {
                 Some((known, text)) if *known == job => text.clone(),
                 _ => last.insert((job, PyString::new(py, &job.to_string()))).1.clone(),
             };
             (id, intern!(py, "sent"), None::<u8>, text, task).into_pyobject(py)
         }
-        News::Printed { id, stdout, stderr } => {
+        Line::Printed(id, stdout, stderr) => {
             let stderr = String::from_utf8_lossy(&stderr).into_owned();
             (id, "printed", PyBytes::new(py, &stdout), stderr, empty).into_pyobject(py)
         }
-        News::Done { id, ending: Ending::Value(value) } => {
+        Line::Done(id, Ending::Value(value)) => {
             (id, intern!(py, "value"), PyBytes::new(py, &value), empty, empty).into_pyobject(py)
         }
-        News::Done { id, ending } => {
+        Line::Done(id, ending) => {
             let (what, value, text, stderr) = failed(ending);
             (id, what, value.map(|v| PyBytes::new(py, &v)), text, stderr).into_pyobject(py)
         }

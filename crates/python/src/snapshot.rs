@@ -8,11 +8,13 @@ use pyo3::prelude::*;
 use pyo3::types::{PyDict, PyList, PyString};
 use pyo3::{PyTraverseError, PyVisit, ffi};
 
-/// Where to look: keys of dictionaries, attributes of objects, whole dictionaries and lists, and functions that return whether the rest is the same.
+/// Where to look: keys of dictionaries, functions and cells, whole dictionaries and lists, and functions that return whether the rest is the same.
+/// Last, what the functions and cells point to: as long as it is kept, nothing else gets its address.
 #[derive(FromPyObject)]
 pub struct Places(
     Vec<(Py<PyDict>, Py<PyString>)>,
-    Vec<(Py<PyAny>, Py<PyString>)>,
+    Vec<(Py<PyAny>, usize)>,
+    Vec<Py<PyAny>>,
     Vec<Py<PyAny>>,
     Vec<Py<PyAny>>,
 );
@@ -22,6 +24,8 @@ pub struct Snapshot {
     places: Places,
     /// Each object that was found, or `None` where there was none and at the end of a list.
     found: Vec<Option<Py<PyAny>>>,
+    /// The fields of the functions and cells.
+    fields: Vec<usize>,
     settings: (CString, i32),
     environment: Vec<usize>,
 }
@@ -34,7 +38,13 @@ impl Snapshot {
             true
         });
         let settings = settings(py, |locale, limit| (locale.to_owned(), limit));
-        Self { places, found, settings, environment: environment(py).collect() }
+        Self {
+            fields: places.fields(py).collect(),
+            places,
+            found,
+            settings,
+            environment: environment(py).collect(),
+        }
     }
 
     /// Returns whether all of it is as it was. No code of Python runs after the last look.
@@ -46,6 +56,7 @@ impl Snapshot {
         }
         let mut found = self.found.iter().map(|one| one.as_ref().map(Py::as_ptr));
         Ok(self.places.all(py, |now| found.next() == Some(now.map(|now| now.as_ptr())))
+            && self.places.fields(py).eq(self.fields.iter().copied())
             && environment(py).eq(self.environment.iter().copied())
             && settings(py, |locale, limit| {
                 (locale, limit) == (&*self.settings.0, self.settings.1)
@@ -53,7 +64,7 @@ impl Snapshot {
     }
 
     pub fn traverse(&self, visit: &PyVisit<'_>) -> Result<(), PyTraverseError> {
-        let Places(keys, attributes, wholes, rest) = &self.places;
+        let Places(keys, attributes, wholes, rest, kept) = &self.places;
         let owners = keys
             .iter()
             .map(|(all, _)| all.as_any())
@@ -61,12 +72,23 @@ impl Snapshot {
         owners
             .chain(wholes)
             .chain(rest)
+            .chain(kept)
             .chain(self.found.iter().flatten())
             .try_for_each(|one| visit.call(one))
     }
 }
 
 impl Places {
+    /// Returns what the functions and cells consist of, without the head that all objects have. It changes with their code, defaults and contents;
+    /// to read these as attributes takes a quarter of a call.
+    fn fields(&self, _: Python<'_>) -> impl Iterator<Item = usize> {
+        self.1.iter().flat_map(|(object, size)| {
+            let words = size_of::<ffi::PyObject>() / size_of::<usize>()..size / size_of::<usize>();
+            // SAFETY: the object is kept, it has `size` bytes (`__basicsize__`), and it changes only under the lock that this thread holds.
+            words.map(|at| unsafe { object.as_ptr().cast::<usize>().add(at).read_volatile() })
+        })
+    }
+
     /// Passes each object to `goes_on`, as long as that returns true. `goes_on` must run no code of Python.
     fn all(
         &self,
@@ -76,8 +98,7 @@ impl Places {
         let mut look =
             |found: Option<Bound<'_, PyAny>>| goes_on(found.as_ref().map(Bound::as_borrowed));
         let is_same =
-            self.0.iter().all(|(all, key)| look(all.bind(py).get_item(key).ok().flatten()))
-                && self.1.iter().all(|(owner, name)| look(owner.bind(py).getattr(name).ok()));
+            self.0.iter().all(|(all, key)| look(all.bind(py).get_item(key).ok().flatten()));
         is_same && self.2.iter().all(|whole| inside(whole.bind(py), &mut goes_on) && goes_on(None))
     }
 }

@@ -37,11 +37,10 @@ pub struct Record {
     pub number: u64,
     pub function: Arc<Callee>,
     /// The call in a line, such as `train(0.1, prepare(…))`.
-    pub made: String,
+    pub made: Box<str>,
     /// Whether another call has the result as an argument.
     pub is_needed: AtomicBool,
-    /// Its task, if it was sent, and its result, once it has ended.
-    pub end: OnceLock<(Option<Place>, CallResult)>,
+    pub end: OnceLock<Box<(Option<Place>, CallResult)>>,
     /// What Python knows it by. From then on, Python gets all news of it.
     pub future: OnceLock<Py<PyAny>>,
 }
@@ -57,9 +56,14 @@ pub enum CallResult {
 }
 
 impl Record {
-    pub fn new(number: u64, function: Arc<Callee>, made: String) -> Arc<Self> {
+    pub fn new(number: u64, function: Arc<Callee>, made: &str) -> Arc<Self> {
         let (is_needed, end, future) = Default::default();
-        Arc::new(Self { number, function, made, is_needed, end, future })
+        Arc::new(Self { number, function, made: made.into(), is_needed, end, future })
+    }
+
+    /// Returns its task, if it was sent, and its result, once it has ended.
+    pub fn end(&self) -> Option<&(Option<Place>, CallResult)> {
+        self.end.get().map(Box::as_ref)
     }
 
     /// Notes that another call has the result as an argument. Who reads the result of that one hears of an error.

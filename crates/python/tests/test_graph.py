@@ -148,7 +148,7 @@ class Arguments(unittest.TestCase):
         class Kind(enum.Enum):
             A = 1
 
-        for named in Point, Point(), Pair(1), Kind.A, functools.singledispatch(lambda x: x), types.MappingProxyType({}), type({}.keys()):
+        for named in Point, Point(), Pair(1), Kind.A, functools.singledispatch(lambda x: x), types.MappingProxyType({}), types.MappingProxyType:
             task = app.task(lambda: named is None)
             task.delay().get(LIMIT)
             known = task.known()

@@ -19,6 +19,8 @@ pub async fn ordered_results_continue_behind_a_cursor() {
     let (rest, _) =
         node.api.results(id, &format!("ordered=true&from={}", results[11].cursor)).await;
     assert_eq!(rest.iter().map(|r| r.task).collect::<Vec<_>>(), (12..30).collect::<Vec<_>>());
+    let (rest, _) = node.api.results(id, "follow=true&from=o28").await;
+    assert_eq!(rest.iter().map(|r| (r.task >= 28, r.count)).collect::<Vec<_>>(), [(true, 1); 2]);
     node.end().await;
 }
 

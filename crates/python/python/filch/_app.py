@@ -332,8 +332,8 @@ class Declared(NamedTuple):
 
     def quick(self) -> tuple[Callable[..., Any], bool]:
         """Returns what makes calls with plain arguments as long as nothing changes, and whether nothing has changed until now."""
-        keys, attributes, wholes, rest = self.uses.places()
-        places = keys, [*attributes, (self.session, "over")], wholes, [*rest, self.data.rests] if self.data else rest
+        keys, parts, wholes, rest, kept = self.uses.places()
+        places = [*keys, (vars(self.session), "over")], parts, wholes, [*rest, self.data.rests] if self.data else rest, kept
         of_results = _session.numbers, (self.app, self.session, self.classes), "_own" if self.classes else "_ticket", self.takes
         quick = self.session.calling.quick(self.number, places, of_results)
         return quick.call, not self.session.over and (not keys or self.uses.same())

@@ -222,19 +222,18 @@ class Uses:
                 self._tell()
         return same
 
-    def places(self) -> tuple[list, list, list, list]:
-        """Returns where something changes before `same` is false, for the native part, which looks there in a fifth of the time: keys, attributes,
-        whole dictionaries and lists, and functions for the rest. The environment is always looked at."""
+    def places(self) -> tuple[list, list, list, list, list]:
+        """Returns where something changes before `same` is false, for the native part, which looks there in a fifth of the time: keys, functions and
+        cells with their sizes, whole dictionaries and lists, functions for the rest, and what must be kept. The environment is always looked at."""
         inside = self._inside
         if self._has_data or self._counted or inside.files:
-            return [], [], [], [self.same]
+            return [], [], [], [self.same], []
         keys = [(variables, name) for variables, name, _ in self._checks] + [(vars(warnings), "filters"), *((sys.modules, name) for name in _USUAL)]
-        attributes = [(function, name) for function, *_ in inside.functions for name in ("__code__", "__defaults__", "__kwdefaults__", "__dict__")]
-        attributes += [(cell, "cell_contents") for cell, _ in inside.cells]
+        parts = [(one, type(one).__basicsize__) for one, *_ in (*inside.functions, *inside.cells)]
         wholes = [warnings.filters, *(vars(function) for function, *_ in inside.functions)]
         rest = [inside.same] * any(isinstance(owner, type) for owner, *_ in inside.attributes)
         rest += [lambda: self._settings == self.named_settings()] * any(name in sys.modules for name in _USUAL)
-        return keys, attributes, wholes, rest
+        return keys, parts, wholes, rest, [inside, *wholes]
 
     def _tell(self) -> None:
         """Says what makes calls slow."""

@@ -130,10 +130,8 @@ impl Reader {
         let some = options.task.map(|task| Range::new(task, task.saturating_add(count)));
         let all = some.map_or(whole, |some| some.intersect(whole));
         let mut sent = RangeSet::default();
-        // An ordered stream continues at the cursor. An unordered one starts again, and the client
-        // skips the results that it has.
-        if let (true, Some(next)) =
-            (options.ordered, options.from.as_deref().and_then(|c| c.strip_prefix('o')))
+        // After the cursor of an unordered stream, it starts again, and the client skips the results that it has.
+        if let Some(next) = options.from.as_deref().and_then(|c| c.strip_prefix('o'))
             && let Ok(next) = next.parse::<u32>()
         {
             sent.insert(Range::new(0, next.min(all.hi)));
