@@ -31,6 +31,11 @@ LIMIT = 60
 RATE = 0
 
 
+class Rated:
+    def rate(self):
+        return RATE
+
+
 @app.task
 def add(a, b=0):
     return a + b
@@ -171,6 +176,21 @@ class Arguments(unittest.TestCase):
             with mock.patch.object(_pack, "arguments", side_effect=AssertionError("the classes are packed for each call")):
                 calls = [use.delay(same.delay(make.delay(n))) for n in range(20)]
             self.assertEqual([call.get(LIMIT) for call in calls], [n * factor for n in range(20)])
+
+    def test_methods_of_results_see_the_variables_of_their_call_wherever_the_class_came_from(self):
+        global RATE
+        make, same = app.task(lambda kind: kind()), app.task(lambda one: one)
+        ways = [lambda: make.delay(Rated), lambda: same.delay(Rated()), lambda: same.delay([make.delay(Rated)]), lambda: app.result(make.delay(Rated).id)]
+        for number, way in enumerate(ways):
+            made, use, calls = way(), app.task(lambda one: (one[0] if isinstance(one, list) else one).rate()), []
+            for RATE in range(4):
+                calls.append(use.delay(made))
+            self.assertEqual([call.get(LIMIT) for call in calls], [0, 1, 2, 3], number)
+
+    def test_a_long_result_that_was_found_by_its_id_is_an_argument(self):
+        long = app.task(lambda: b"x" * 2_000_000).delay()
+        long.get(LIMIT)
+        self.assertEqual(app.task(len).delay(app.result(long.id)).get(LIMIT), 2_000_000)
 
     def test_a_worker_reads_ahead_in_many_jobs_that_take_turns(self):
         asked = []

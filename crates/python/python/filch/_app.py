@@ -232,6 +232,8 @@ class Task(Generic[P, R]):
                 data = _pack.arguments(args, kwargs, name, draws=uses.draws)
             finally:
                 _files.travelling.reset(token)
+            if luggage.classes:
+                classes = _one_of_equal(tuple(dict.fromkeys((*classes, *luggage.classes))))
         _, ticket = session.call(function, data, luggage, call, app.detached, _worker.called(name, args, kwargs))
         if _nested.worker and not call.wait_sent():  # The worker may end soon.
             call.result()
@@ -310,6 +312,12 @@ class Task(Generic[P, R]):
         plain = not (uses.draws or self.app.detached or _nested.worker)
         classes = tuple({id(one): one for one in (*uses.classes(), *given)}.values())
         return Declared(self.app, self.name, session, number, uses, data, plain, classes, max(1, sum(node.slots for node in nodes)), {})
+
+
+@functools.lru_cache(maxsize=256)
+def _one_of_equal(classes: tuple[type, ...]) -> tuple[type, ...]:
+    """Returns the same tuple for the same classes, which `Declared.takes` knows by its `id`."""
+    return classes
 
 
 class Declared(NamedTuple):
@@ -555,7 +563,9 @@ class AsyncResult(Generic[R]):
         if luggage is None:
             raise TypeError("a result that is still to come can be an argument of a call, as in `g.delay(r)`, but nothing else")
         luggage.results.append(self)
-        return _main.result, (len(luggage.results) - 1, *self._classes)
+        # Of one that was found by its id, it is not known which classes it may have.
+        classes = list(_pickler.sent_classes.values()) if self._found else self._classes
+        return _main.result, (len(luggage.results) - 1, *classes)
 
     def __await__(self) -> Generator[Any, None, R]:
         import asyncio  # Takes longer to import than everything else here.

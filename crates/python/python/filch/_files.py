@@ -25,6 +25,8 @@ class Luggage:
         self.files: list[tuple[str, str]] = []
         #: Results that are still to come.
         self.results: list[Any] = []
+        #: The user's classes among them, which the result may have, too.
+        self.classes: list[type] = []
         #: Copies of files, which last as long as this, and the state of those that were too large.
         self._copies = ""
         self._seen: dict[str, tuple] = {}

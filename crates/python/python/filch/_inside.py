@@ -28,11 +28,11 @@ LOCAL: dict[type, Callable] = {
 
 
 def contents(cell: Any) -> Any:
-    """Returns the value of a variable of a surrounding function; `None` if it has none yet."""
+    """Returns the value of a variable of a surrounding function; `...` if it has none."""
     try:
         return cell.cell_contents
     except ValueError:
-        return None
+        return ...
 
 
 #: Most values in lists and the like that are remembered one by one.

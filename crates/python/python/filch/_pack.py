@@ -97,7 +97,11 @@ def _calls(value: Callable[[Any], Any], calls: int, own: bool, draws: bool) -> l
             if not any(map(packed[0].__contains__, _imports.marks(_imports.count))):
                 return packed
     uses = _pickler.Uses()
-    return _pack(value(Number(_number(calls) if number is None else number, uses)), functools.partial(_pickler.dumps, uses=uses))
+    packed = _pack(value(Number(_number(calls) if number is None else number, uses)), functools.partial(_pickler.dumps, uses=uses))
+    luggage = _files.travelling.get()
+    if luggage:
+        luggage.classes += uses.pickled
+    return packed
 
 
 def chunk(calls: list[tuple], how: int, name: str, own: bool = False, draws: bool = False) -> list[Any]:

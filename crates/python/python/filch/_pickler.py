@@ -15,6 +15,7 @@ import sys
 import time
 import types
 import warnings
+import weakref
 from _locale import LC_ALL, setlocale  # Faster than that of `locale`.
 from collections.abc import Callable, Collection, Iterable
 from concurrent.futures import Future
@@ -121,6 +122,8 @@ class Uses:
         #: On a worker: the directory of the function that has brought this one along.
         self.brought_by: str | None = None
         self.files: set[str] = set()
+        #: The user's classes in its pickle.
+        self.pickled: dict[type, None] = {}
         #: The tasks that it names, by their key.
         self.tasks: dict[str, Any] = {}
         #: Names in its code, and parts of the names of modules that it uses.
@@ -312,9 +315,9 @@ class Uses:
         return found
 
     def classes(self) -> tuple[type, ...]:
-        """Returns the user's classes that the functions name."""
+        """Returns the user's classes that the functions name or have."""
         found = [known.value for space, names in self._names.values() if space.own for known in names.values()]
-        found += [value for _, _, value in self._checks]
+        found += [value for _, _, value in self._checks] + list(self.pickled)
         own = {"__main__", *(module.__name__ for module in _imports.own())}
         return tuple({id(one): one for one in found if isinstance(one, type) and one.__module__ in own}.values())
 
@@ -475,6 +478,10 @@ def offered(method: Any) -> types.ModuleType | None:
     return None
 
 
+#: The user's classes that have been pickled, by their names.
+sent_classes: weakref.WeakValueDictionary[tuple[str, str], type] = weakref.WeakValueDictionary()
+
+
 class Pickler(cloudpickle.Pickler):
     """Pickles functions so that they share their global variables on a worker."""
 
@@ -518,6 +525,9 @@ class Pickler(cloudpickle.Pickler):
             return _main.generator, (seed(obj), pickle.dumps(obj, 5))
         if kind is types.FunctionType and obj.__code__ is _DISPATCH and cloudpickle._lookup_module_and_qualname(obj) is None:
             return _main.dispatching, (), (obj.__wrapped__, dict(obj.registry)), None, None, _main.settle_dispatching
+        if isinstance(obj, type) and (obj.__module__ == "__main__" or _imports.defines(obj)):
+            self.uses.pickled[obj] = None
+            sent_classes[obj.__module__, obj.__qualname__] = obj
         reduced = super().reducer_override(obj)
         if isinstance(obj, (type, types.FunctionType, types.ModuleType)):
             names, place = ("", obj.__name__) if isinstance(obj, types.ModuleType) else (obj.__qualname__, obj.__module__ or "")

@@ -67,6 +67,8 @@ def get(number: int):
         return worker.read(packed)
     if packed[:8] == worker.NOTED:
         packed = packed[12 + int.from_bytes(packed[8:12], "little") :]
+    if (path := worker.shared(packed)) and not os.path.exists(path):
+        raise gone("the result of an earlier call is gone: the program has dropped it, and its private node keeps no long results")
     return worker.unpack(packed)
 
 

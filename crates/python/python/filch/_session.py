@@ -243,13 +243,20 @@ class Session:
         given, ticket = (number, made, b"" if long else data[0], long, luggage), None
         if luggage and luggage.results:
             # Those of other programs have a place already, and the cluster waits for them.
-            found = [result._call if result._call and not result._call.lost else result._place for result in luggage.results]
+            found = [self._source(result) for result in luggage.results]
             self._hold(function, given, pending, found)
         else:
             ticket = self._send(function, given, pending, [])
         if self.over:
             self.lose_node()
         return pending, ticket
+
+    def _source(self, result: Any) -> Any:
+        """Returns the call of an `AsyncResult` if its value comes to this program, or only this one has it. Else job and task."""
+        if result._call and not result._call.lost:
+            return result._call
+        taken = self.taken.get(result._place)
+        return taken if taken is not None and taken.is_here else result._place
 
     def adopt(self, ticket: Any) -> Call:
         """Returns the future of a call, which gets one now if it has none."""

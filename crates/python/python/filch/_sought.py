@@ -93,7 +93,7 @@ def lost() -> str:
 def begin() -> None:
     """Listens from now on."""
     global foreign
-    foreign = "/proc/", "/sys/", *(place + os.sep for place in sys.path if "python" in place and not MODULES.startswith(place))
+    foreign = "/proc/", "/sys/", f"{MODULES}.zip/filch/", *(place + os.sep for place in sys.path if "python" in place and not MODULES.startswith(place))
     for functions in os.supports_dir_fd, os.supports_fd, os.supports_follow_symlinks:
         functions.add(stat)  # type: ignore[arg-type]
     os.stat = stat  # type: ignore[assignment]
