@@ -605,6 +605,44 @@ fn a_damaged_copy_is_made_again_from_the_file() {
 }
 
 #[test]
+fn a_file_between_steps_that_every_disk_has_lost_fails_the_tasks_that_need_it() {
+    let c = Cluster::start(1);
+    let n = &c.nodes[0];
+    let go = n.work().join("go");
+    let steps = format!(
+        r#"[task.make]
+        values = ["3000000", "100000"]
+        run = "head -c {{}} /dev/urandom > {{}}.bin"
+        output = "{{}}.bin"
+        [task.gate]
+        after = "make"
+        run = "until [ -e {} ]; do sleep 0.1; done"
+        [task.each]
+        over = "make"
+        after = "gate"
+        run = "wc -c < {{in}}"
+        [task.all]
+        needs = "make"
+        after = "gate"
+        run = "cat *.bin | wc -c"
+        "#,
+        go.display()
+    );
+    std::fs::write(n.work().join("steps.toml"), steps).unwrap();
+    let job = job_id(&n.filch(["submit", "steps.toml"]).run().ok());
+    until("the files are made", LONG, || {
+        let said = n.filch(["show", &job, "--json"]).run().text();
+        check(said.contains(r#""final":2"#), said)
+    });
+    damage(n);
+    std::fs::write(go, "").unwrap();
+    let said = n.shell(&format!("filch wait {job} 2>&1; echo exit $?")).run().ok().text();
+    let what = ["100000\n", "input `3000000.bin`", "damaged on every node", "exit 1\n"];
+    assert!(what.iter().all(|what| said.contains(what)), "{said}");
+    c.down();
+}
+
+#[test]
 fn an_input_that_no_node_has_is_named_and_can_be_given_again() {
     let config = "[timing]\nlonely_pin = \"1s\"\n".to_owned();
     let one = NodeOptions { slots: Some(1), config, ..NodeOptions::default() };

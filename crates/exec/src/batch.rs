@@ -36,6 +36,8 @@ pub struct Fed {
     pub own: Vec<Vec<InFile>>,
     /// Files of every task, which follow its own ones.
     pub shared: Vec<Arc<[InFile]>>,
+    /// Files among these that every disk has lost. Tasks that need one fail.
+    pub lost: Vec<filch_types::BlobId>,
 }
 
 /// A report about tasks. Every task of a batch is reported exactly once, in order within its batch.

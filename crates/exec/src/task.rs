@@ -20,6 +20,9 @@ const MAX_EXPANDED: usize = 16 * 1024 * 1024;
 /// Program with its arguments, and the variables that it needs besides those of every task.
 type Start = (Vec<String>, Vec<(String, String)>);
 
+/// What is said of a file of an earlier task that no node has any more.
+const LOST: &str = "an earlier step has made it, and it is damaged on every node that keeps the job; submit the job again";
+
 /// An error in the manifest, which makes the task fail on every node.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Unusable {
@@ -368,16 +371,20 @@ impl<'a> Plan<'a> {
                 Some(found.ok_or_else(|| Unusable::Items(format!("has no task {number}")))?)
             }
         };
+        let own = self.fed.own.get((number - self.begins) as usize).map_or(&[][..], Vec::as_slice);
+        let mut all = own.iter().chain(self.fed.shared.iter().flat_map(|files| files.iter()));
+        if !self.fed.lost.is_empty()
+            && let Some(file) = all.find(|file| self.fed.lost.contains(&file.blob))
+        {
+            return Err(Unusable::Input { path: file.path.clone(), why: LOST.to_owned() });
+        }
         Ok(Task {
             group: self.group,
             index,
             number,
             slot: self.slot,
             item,
-            fed: (
-                self.fed.own.get((number - self.begins) as usize).map_or(&[], Vec::as_slice),
-                &self.fed.shared,
-            ),
+            fed: (own, &self.fed.shared),
             values: OnceCell::new(),
         })
     }

@@ -224,6 +224,7 @@ fn a_task_leaves_nothing_to_the_next_one() {
     }
 }
 
+#[expect(clippy::print_stderr, reason = "a test says why it does not run")]
 fn niceness_counts_against_other_sessions() {
     if std::fs::read_to_string("/proc/self/autogroup").unwrap_or_default().is_empty() {
         return eprintln!("SKIP: this kernel does not share processors by sessions");

@@ -13,7 +13,7 @@ use filch_types::items::BLOCK;
 use filch_types::manifest::{EdgeKind, Group, InFile, Timeout};
 use filch_types::ranges::Range;
 use filch_types::time::Span;
-use filch_types::{BlobRef, Content, JobId, Manifest, NodeId};
+use filch_types::{BlobId, BlobRef, Content, JobId, Manifest, NodeId};
 use parking_lot::Mutex;
 
 use super::closure::{Holder, blocking, inputs_in, items_have_inputs};
@@ -124,15 +124,48 @@ pub async fn left(
     tasks: Range,
     from: &[NodeId],
 ) -> Result<Vec<(u32, InFile)>, TransferError> {
+    left_or_lost(tools, (job, tasks), from, None).await
+}
+
+/// Does the same. With `lost`, files that will never be here are added to it and are no error.
+async fn left_or_lost(
+    tools: &Tools,
+    (job, tasks): (JobId, Range),
+    from: &[NodeId],
+    mut lost: Option<&mut Vec<BlobId>>,
+) -> Result<Vec<(u32, InFile)>, TransferError> {
     let found = earlier_outputs::find(tools, job, tasks, from).await;
     let found = found.map_err(|why| TransferError::new(Kind::Other, why))?;
     let store = tools.store.clone();
     let files = blocking(move || found.into_iter().map(|left| input(&store, left)).collect());
     let files: Vec<(u32, InFile)> = files.await?;
-    let blobs: Vec<BlobRef> = files.iter().map(|(_, f)| f.content()).collect();
-    let got = tools.holder().get(job, &blobs, from).await;
-    got.map_err(|e| e.made_by(&files, job))?;
+    let mut blobs: Vec<BlobRef> = files.iter().map(|(_, f)| f.content()).collect();
+    // Each round leaves out a blob.
+    while let Err(e) = tools.holder().get(job, &blobs, from).await {
+        let missing = files.iter().find(|(_, file)| e.missing == Some(file.blob));
+        match (missing, &mut lost) {
+            (Some((task, file)), Some(lost))
+                if e.away.is_empty() && is_for_good(tools, job, *task, from).await =>
+            {
+                blobs.retain(|blob| blob.id != file.blob);
+                lost.push(file.blob);
+            }
+            _ => return Err(e.made_by(&files, job)),
+        }
+    }
     Ok(files)
+}
+
+/// Returns true if a file of this task is lost for good when neither this node nor those that were `asked` have it: no other node keeps the
+/// job, and the task does not run again, because its result is final.
+async fn is_for_good(tools: &Tools, job: JobId, task: u32, asked: &[NodeId]) -> bool {
+    let known: Vec<NodeId> = asked.iter().copied().chain([tools.net.id()]).collect();
+    let is = move |n: &filch_core::Node| {
+        let winners = n.winners(job, Range::new(task, task.saturating_add(1)), 1);
+        winners.first().is_some_and(|w| w.is_final)
+            && n.job(job).is_some_and(|view| view.replicas.iter().all(|r| known.contains(r)))
+    };
+    tools.driver.read(is).await.unwrap_or(false)
 }
 
 /// Makes an output file an input. The content of a short one is in the result and goes into the
@@ -322,13 +355,16 @@ impl Stager {
         for edge in group.needs.iter().filter(|edge| edge.files) {
             let source = wanted.manifest.spec.group_range(usize::from(edge.group));
             if edge.kind == EdgeKind::All {
-                fed.shared.push(self.feed_all(wanted, edge.group, source).await?);
+                let files = self.feed_all(wanted, (edge.group, source), &mut fed.lost).await?;
+                fed.shared.push(files);
                 continue;
             }
             let lo = source.lo + number;
             let tasks = Range::new(lo, lo + wanted.tasks.len());
             fed.own.resize_with(wanted.tasks.len() as usize, Vec::new);
-            for (task, file) in left(&self.tools, wanted.job, tasks, wanted.from).await? {
+            let left =
+                left_or_lost(&self.tools, (wanted.job, tasks), wanted.from, Some(&mut fed.lost));
+            for (task, file) in left.await? {
                 if let Some(own) = fed.own.get_mut((task - lo) as usize) {
                     own.push(file);
                 }
@@ -341,8 +377,8 @@ impl Stager {
     async fn feed_all(
         &self,
         wanted: &Wanted<'_>,
-        group: u16,
-        tasks: Range,
+        (group, tasks): (u16, Range),
+        lost: &mut Vec<BlobId>,
     ) -> Result<Arc<[InFile]>, TransferError> {
         let key = (wanted.job, group);
         let known = self.tools.held.fed.lock().get(&key).cloned();
@@ -354,7 +390,7 @@ impl Stager {
             // A file may be lost, and its task has run again since.
             self.tools.held.fed.lock().remove(&key);
         }
-        let files = left(&self.tools, wanted.job, tasks, wanted.from)
+        let files = left_or_lost(&self.tools, (wanted.job, tasks), wanted.from, Some(lost))
             .await?
             .into_iter()
             .map(|(_, file)| file);
