@@ -69,6 +69,15 @@ async fn of_job(cx: &Context, job: JobId, args: &LogsArgs) -> Result<(), Error> 
     let mut printer = Printer::new(cx, job, None, args.tag.then(whole), Progress::silent());
     let mut cancelled = 0;
     while let Some(update) = updates.next().await? {
+        if let Update::End { counts, .. } = &update
+            && counts.running > 0
+        {
+            let (tasks, job) = (words::count(counts.running, "running task"), job.short());
+            let task = if counts.total == 1 { "0" } else { "TASK" };
+            cx.say(format_args!(
+                "without {tasks}: `filch logs -f {job} {task}` prints what one writes"
+            ));
+        }
         if let Update::Result(result) = update {
             if result.state == TaskState::Cancelled {
                 cancelled += u64::from(result.count);
