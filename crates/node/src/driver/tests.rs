@@ -44,19 +44,15 @@ async fn what_waits_behind_a_stop_is_answered_too() {
     let (handle, thread) = start();
     let (entered_tx, entered) = mpsc::channel();
     let (go_tx, go) = mpsc::channel::<()>();
-    let busy = handle.clone();
-    let first = tokio::spawn(async move {
-        busy.read(move |_| {
-            let _ = entered_tx.send(());
-            let _ = go.recv();
-        })
-        .await
+    // Not with `read`: when the driver sleeps, that runs on the caller's thread.
+    let busy = Box::new(move |_: &Node| {
+        let _ = entered_tx.send(());
+        let _ = go.recv();
     });
-    tokio::task::spawn_blocking(move || entered.recv()).await.unwrap().unwrap();
+    handle.inbox().push_client(DriverWork::Read(busy)).unwrap();
+    entered.recv().unwrap();
     handle.inbox().stop();
-    let late = handle.read(|n| n.id());
+    assert!(handle.read(|n| n.id()).await.is_err());
     go_tx.send(()).unwrap();
-    assert!(late.await.is_err());
-    first.await.unwrap().unwrap();
     thread.join().unwrap();
 }
