@@ -85,8 +85,10 @@ class Calls(unittest.TestCase):
             add.delay(n, 1).get()
         node = "--socket", app.session.native.socket()
         listed = lambda *options: subprocess.run([_session.program(), "ls", *options, *node], capture_output=True, text=True).stdout
-        self.assertRegex(listed(), rf"\d+ calls in {_surroundings.program()[:12]}")
-        self.assertEqual(1, listed().count(f" in {_surroundings.program()} "))
+        # The column is cut, the sooner the more calls other tests have made.
+        name = _surroundings.program()[:10]
+        self.assertRegex(listed(), rf"\d+ calls in {name}")
+        self.assertEqual(1, listed().count(f" in {name}"))
         self.assertIn("add(2, 1) in", listed("--calls"))
 
     def test_the_line_of_filch_ls_means_all_calls_of_a_program(self):
