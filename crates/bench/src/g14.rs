@@ -1,4 +1,4 @@
-//! G14: many small files, each copied by a task of its own, beside `xargs` and GNU parallel.
+//! G14: many small files, each copied by a task of its own, beside `xargs`, GNU parallel, and the least that private directories cost.
 
 use std::io::{Read, Write};
 use std::path::Path;
@@ -10,7 +10,8 @@ use crate::figures::{Samples, heading, line, timed};
 use crate::rig::Rig;
 use crate::{Plan, procs};
 
-/// Length of each file.
+/// Number of files, and length of each.
+const FILES: u32 = 10_000;
 const BYTES: usize = 4096;
 
 pub(crate) async fn run(plan: &Plan) -> anyhow::Result<()> {
@@ -19,13 +20,16 @@ pub(crate) async fn run(plan: &Plan) -> anyhow::Result<()> {
     let socket = rig.path("n1").join("s");
     let filch = ["-q", "map", "-i", "{}", "-o", "out/{/}", "--", "cp", "{in}", "{out}"];
     let tools: [(&str, &Path, &[&str], u32); 3] = [
-        ("filch map -i {} -o out/{/}", &plan.filch, &filch, 2000),
-        ("xargs -P2", Path::new("xargs"), &["-P2", "-I{}", "cp", "{}", "out/"], 2000),
+        ("filch map -i {} -o out/{/}", &plan.filch, &filch, FILES),
+        ("xargs -P2", Path::new("xargs"), &["-P2", "-I{}", "cp", "{}", "out/"], FILES),
         // It would take a minute for as many.
         ("parallel -j2", Path::new("parallel"), &["--will-cite", "-j2", "cp", "{}", "out/"], 200),
     ];
-    let mut took: [Samples; 3] = Default::default();
+    let (mut took, mut least): ([Samples; 3], Samples) = Default::default();
     for round in 0..plan.rounds() {
+        let (dir, files) = (rig.path(&format!("{round}-bare")), plan.size(FILES, 20));
+        files_in(&dir, files)?;
+        least.add(timed(|| bare(&dir, files))? / f64::from(files));
         for (n, ((name, program, args, files), took)) in tools.iter().zip(&mut took).enumerate() {
             if n > 0 && procs::which(name.split(' ').next().unwrap_or_default()).is_none() {
                 continue;
@@ -42,12 +46,47 @@ pub(crate) async fn run(plan: &Plan) -> anyhow::Result<()> {
     for ((name, ..), took) in tools.iter().zip(&took).filter(|(_, took)| took.len() > 0) {
         line(name, format!("{:.0} files/s", 1.0 / took.median()));
     }
+    line(
+        "bare: private directories, whole files, one sync",
+        format!("{:.0} files/s", 1.0 / least.median()),
+    );
     if let [filch, xargs, _] = &took
         && xargs.len() > 0
     {
         line("filch / xargs, time", format!("{:.2} x", filch.median() / xargs.median()));
     }
     Ok(())
+}
+
+/// Copies the files as two slots would that hash, record and check nothing: each gets its input in a directory of its own, and its
+/// output appears whole.
+fn bare(dir: &Path, files: u32) -> anyhow::Result<()> {
+    let cp = procs::which("cp").context("no cp")?;
+    let slot = |first: u32| -> anyhow::Result<()> {
+        let own = dir.join(format!("slot-{first}"));
+        std::fs::create_dir(&own)?;
+        let (input, output, part) =
+            (own.join("in"), own.join("out"), dir.join(format!("out/.{first}")));
+        for n in (first..files).step_by(2) {
+            std::fs::write(&input, std::fs::read(dir.join(format!("in/{n}")))?)?;
+            // Tasks get no `LANG` either.
+            let status = Command::new(&cp)
+                .args([&input, &output])
+                .env_clear()
+                .env("LC_CTYPE", "C.UTF-8")
+                .status()?;
+            ensure!(status.success(), "cp ended with {status}");
+            std::fs::write(&part, std::fs::read(&output)?)?;
+            std::fs::rename(&part, dir.join(format!("out/{n}")))?;
+            [&input, &output].into_iter().try_for_each(std::fs::remove_file)?;
+        }
+        Ok(())
+    };
+    std::thread::scope(|scope| {
+        let other = scope.spawn(|| slot(1));
+        slot(0).and(other.join().ok().context("a slot panicked")?)
+    })?;
+    Ok(rustix::fs::syncfs(std::fs::File::open(dir)?)?)
 }
 
 /// Makes files that nobody has seen before. Returns their names, one a line.
