@@ -20,12 +20,11 @@ request = \"900ms\"
 dead_after = \"1300ms\"
 ";
 
-/// Asserts that the submitter has exactly the expected files.
+/// Asserts that the submitter has exactly the expected files. Each job needs a directory of its own: a node that was killed may
+/// write those of an earlier job again.
 #[track_caller]
-fn delivered(node: &Node, count: usize) {
-    let out = node.work().join("out");
-    files_arrive(&out, &numbered(count));
-    std::fs::remove_dir_all(&out).unwrap();
+fn delivered(node: &Node, out: &str, count: usize) {
+    files_arrive(&node.work().join(out), &numbered(count));
 }
 
 /// Asserts that each of `count` tasks started at least once, with at most `extra` additional starts
@@ -64,7 +63,7 @@ fn a_worker_is_killed() {
     c.nodes[2].kill();
     let d = c.nodes[0].succeeded(&id, LONG);
     assert_eq!(d.summary.counts.succeeded, 80);
-    delivered(&c.nodes[0], 80);
+    delivered(&c.nodes[0], "out", 80);
     // The lost tasks: queued, running, or finished without having been delivered. There are two
     // slots, with two seconds of work ahead.
     ran(&marks, 80, 60);
@@ -85,7 +84,8 @@ fn the_submitter_is_killed_right_after_the_id() {
     let mut c = Cluster::start(3);
     for delay in [0, 10, 100] {
         let marks = c.path(&format!("ran{delay}"));
-        let id = c.nodes[0].submit(30, "0.05", &marks, "out").start().id();
+        let out = format!("out{delay}");
+        let id = c.nodes[0].submit(30, "0.05", &marks, &out).start().id();
         std::thread::sleep(Duration::from_millis(delay)); // This is the experiment, not a wait for something.
         c.nodes[0].kill();
         for n in &c.nodes[1..] {
@@ -95,7 +95,7 @@ fn the_submitter_is_killed_right_after_the_id() {
         }
         c.nodes[0].restart();
         c.meshed();
-        delivered(&c.nodes[0], 30);
+        delivered(&c.nodes[0], &out, 30);
         let counts = c.nodes[0].succeeded(&id, LONG).summary.counts;
         assert_eq!((counts.succeeded, counts.failed), (30, 0));
         ran(&marks, 30, 30);
@@ -116,7 +116,7 @@ fn all_are_killed_at_once() {
     c.start_all();
     let d = c.nodes[0].succeeded(&id, LONG);
     assert_eq!(d.summary.counts.succeeded, 60);
-    delivered(&c.nodes[0], 60);
+    delivered(&c.nodes[0], "out", 60);
     ran(&marks, 60, 60);
     c.meshed();
     c.down();
@@ -133,7 +133,7 @@ fn a_lonely_node_is_killed_again_and_again() {
         c.nodes[0].restart();
     }
     c.nodes[0].succeeded(&id, LONG);
-    delivered(&c.nodes[0], 40);
+    delivered(&c.nodes[0], "out", 40);
     c.down();
 }
 
@@ -165,7 +165,7 @@ fn a_task_longer_than_many_leases_runs_once() {
     let id = c.nodes[0].submit(3, "20", &marks, "out").start().id();
     let d = c.nodes[0].succeeded(&id, LONG);
     assert_eq!(d.summary.state, JobState::Succeeded);
-    delivered(&c.nodes[0], 3);
+    delivered(&c.nodes[0], "out", 3);
     ran(&marks, 3, 0);
     assert_eq!(c.executions(), (3, 3));
     c.down();
@@ -206,7 +206,7 @@ fn everybody_is_killed_at_some_time_and_every_job_ends() {
     for (owner, id) in &jobs {
         let d = c.nodes[*owner].succeeded(id, LONG);
         assert_eq!(d.summary.counts.succeeded, TASKS as u64);
-        delivered(&c.nodes[*owner], TASKS);
+        delivered(&c.nodes[*owner], "out", TASKS);
     }
     c.meshed();
     c.down();
