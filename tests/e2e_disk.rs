@@ -138,6 +138,18 @@ fn files_that_a_full_disk_has_cut_are_no_results() {
 }
 
 #[test]
+fn what_a_task_prints_of_a_file_that_was_cut_is_no_result() {
+    let Some(c) = with_disk("what_a_task_prints_of_a_file_that_was_cut_is_no_result", 24) else {
+        return;
+    };
+    // It leaves room for what it prints.
+    let line = "head -c 100k /dev/zero > pad; said=$(head -c 60M /dev/zero 2>&1 > x); rm pad; echo $said >&2; wc -c < x";
+    let done = c.nodes[0].filch(["run", line]).run().expect(125);
+    assert!(done.out.is_empty() && done.err.contains("the disk was full"), "{done:?}");
+    c.down();
+}
+
+#[test]
 fn a_file_that_was_cut_is_no_result_when_there_is_room_again() {
     let name = "a_file_that_was_cut_is_no_result_when_there_is_room_again";
     if !possible(name) {

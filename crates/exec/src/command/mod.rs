@@ -275,7 +275,8 @@ impl CommandRunner {
             (None, Status::Exited(code)) => Some(Cause::Exit(code)),
             (None, Status::Signalled(signal)) => Some(Cause::Signal(signal)),
         };
-        let matters = cause.is_some() || !attempt.task.group.outputs.is_empty();
+        let said = self.lacked_room(done);
+        let matters = cause.is_some() || said.is_some() || !attempt.task.group.outputs.is_empty();
         let full = attempt.workspace.is_full();
         if full {
             // Others learn of it, because this task's directory is removed now and leaves room.
@@ -286,7 +287,7 @@ impl CommandRunner {
             return Err(if full { Fault::lasting(why) } else { Fault::once(why) });
         }
         if cause.is_some()
-            && let Some(said) = self.lacked_room(done)
+            && let Some(said) = said
         {
             return Err(Fault::once(format!("a disk was full while the task ran: {said}")));
         }
