@@ -140,8 +140,8 @@ pub enum Ending {
     Failed(TaskCause, Vec<u8>, String),
     /// The call was cancelled.
     Cancelled,
-    /// No answer will arrive.
-    Lost(ClientError),
+    /// No answer will arrive, for this reason.
+    Lost(String),
 }
 
 /// Says of a call whether its result stays on the node, if it is too long to come with the news of its end.
@@ -246,9 +246,7 @@ impl Sender {
                 }
                 Err(e) => {
                     let text = e.to_string();
-                    // Each call gets a copy of the error, but the error of the client cannot be
-                    // cloned.
-                    let lost = || Ending::Lost(std::io::Error::other(text.clone()).into());
+                    let lost = || Ending::Lost(text.clone());
                     self.all(ids.into_iter(), lost).await;
                 }
             }
@@ -416,7 +414,7 @@ async fn follow(
                             let _ = news.send(News::Printed { id, stdout, stderr }).await;
                         }
                         let ending = ending(client, job, &result, || leaves(id)).await;
-                        let ending = ending.unwrap_or_else(Ending::Lost);
+                        let ending = ending.unwrap_or_else(|e| Ending::Lost(e.to_string()));
                         if news.send(News::Done { id, ending }).await.is_err() {
                             return Ok(());
                         }
@@ -438,10 +436,7 @@ async fn follow(
     };
     let end = end.await.err().map(|e| e.to_string());
     for id in open.into_values() {
-        let ending = match &end {
-            None => Ending::Cancelled,
-            Some(why) => Ending::Lost(ClientError::Lost(why.clone())),
-        };
+        let ending = end.clone().map_or(Ending::Cancelled, Ending::Lost);
         let _ = news.send(News::Done { id, ending }).await;
     }
 }

@@ -115,6 +115,6 @@ fn failed(ending: Ending) -> (&'static str, Option<Vec<u8>>, String, String) {
             ("crashed", None, cause.to_string(), stderr)
         }
         Ending::Failed(cause, value, stderr) => ("raised", Some(value), cause.to_string(), stderr),
-        Ending::Lost(e) => ("lost", None, e.to_string(), String::new()),
+        Ending::Lost(why) => ("lost", None, why, String::new()),
     }
 }

@@ -117,6 +117,15 @@ class Faults(unittest.TestCase):
             self.assertRegex(line, rf"the slots are busy with wait_for\(.*\({first.id[:8]}\)")
             self.assertEqual(waiting.stdout.read(), "1\n")
 
+    def test_who_waits_is_told_that_no_machine_can_run_the_call(self):
+        node = nodes.Node(self, "--slots", "1")
+        private = "import os; os.environ['FILCH_SOCKET'] += '-none'; "
+        for start in "", private:
+            with self.program(start + "import filch; filch.Filch().task(gpus=99)(abs).delay(-1).get(60)", node) as waiting:
+                line = waiting.stderr.readline()
+                waiting.kill()
+                self.assertRegex(line, r"abs\(-1\).* does not begin: .* a node that can run them")
+
     def test_who_asks_again_and_again_leaves_the_node_alone(self):
         app = nodes.Node(self, "--slots", "1").app()
         id = app.task(wait_for).delay(str(self.file)).id

@@ -24,7 +24,7 @@ from concurrent import futures
 from unittest import mock
 
 import nodes
-from filch import Executor, File, Filch, NodeError, _pack, _worker
+from filch import Executor, File, Filch, NodeError, TaskTimeout, _pack, _worker
 
 app = Filch()
 LIMIT = 60
@@ -347,6 +347,62 @@ class Arguments(unittest.TestCase):
             process.start()
             process.join(LIMIT)
             self.assertTrue(mark.exists())
+
+
+def zeros(size, gate):
+    while not os.path.exists(gate):
+        time.sleep(0.01)
+    return bytearray(size)
+
+
+class ById(unittest.TestCase):
+    """Who knows a call by its id learns the same as who has made it."""
+
+    def setUp(self):
+        directory = tempfile.TemporaryDirectory()
+        self.addCleanup(directory.cleanup)
+        self.gate = pathlib.Path(directory.name, "gate")
+
+    def test_each_reader_gets_the_value_as_it_was_returned(self):
+        async def awaited(result):
+            return await result
+
+        for one in app, nodes.Node(self, "--slots", "1").app():
+            for size in 3, 100_000, 4_000_000:
+                with self.subTest(private=one is app, size=size):
+                    self.gate.unlink(missing_ok=True)
+                    made = one.task(zeros).delay(size, str(self.gate))
+                    early = [one.result(made.id) for _ in range(3)]
+                    self.assertFalse(any(result.future.done() for result in early))
+                    self.gate.touch()
+                    values = [made.get(LIMIT), early[0].get(LIMIT), early[1].get(LIMIT), asyncio.run(awaited(early[2]))]
+                    for value in values:
+                        self.assertEqual(value[0], 0)
+                        value[0] = 7
+                    self.assertEqual(one.result(made.id).get(LIMIT)[0], 0)
+                    self.assertIs(early[0].get(), values[1])
+
+    def test_a_call_whose_argument_was_cancelled_is_revoked(self):
+        first = app.task(zeros).delay(1, str(self.gate))
+        second = add.delay(first)
+        id = second.id
+        first.cancel()
+        futures.wait([second.future], LIMIT)
+        self.assertEqual((second.status, app.result(id).status), ("REVOKED", "REVOKED"))
+
+    def test_a_call_whose_argument_took_too_long_says_so(self):
+        second = add.delay(app.task(timeout=1)(zeros).delay(1, str(self.gate)))
+        self.assertRaises(TaskTimeout, app.result(second.id).get, LIMIT)
+
+    def test_a_bar_keeps_the_time_limit(self):
+        waits = app.task(zeros).delay(1, str(self.gate))
+        self.addCleanup(waits.cancel)
+        with mock.patch("sys.stderr"), self.assertRaises(futures.TimeoutError):
+            list(app.as_completed([waits], 0.1, progress=True))
+
+    def test_an_id_that_nobody_knows_is_no_lost_connection(self):
+        with self.assertRaisesRegex(NodeError, "^no such job"):
+            app.result("0" * 64 + ":0").get(LIMIT)
 
 
 class Ends(unittest.TestCase):

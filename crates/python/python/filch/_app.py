@@ -122,7 +122,7 @@ class Filch:
 
     def as_completed(self, results: Iterable[AsyncResult[R]], timeout: float | None = None, *, progress: bool = False) -> Iterator[AsyncResult[R]]:
         """Yields results as they end, with a bar if `progress` is true. Raises `TimeoutError` if some take longer than `timeout` seconds."""
-        return _progress.progress(results) if progress else _progress.as_completed(results, timeout)
+        return _progress.progress(results, timeout=timeout) if progress else _progress.as_completed(results, timeout)
 
     def nodes(self) -> list[Node]:
         """The machines that run calls now."""
@@ -398,6 +398,8 @@ class AsyncResult(Generic[R]):
     #: The user's classes that its function names. As an argument it takes them along, for their methods use the program's variables.
     _classes: tuple[type, ...]
     _found: tuple[str, int] | None = None
+    #: Whether it was found by its id, and others may have the same value.
+    _shares = False
 
     def __init__(self, app: Filch, call: _session.Pending | None = None, place: tuple[str, int] | None = None, **_: Any):
         if not isinstance(app, Filch):
@@ -433,6 +435,10 @@ class AsyncResult(Generic[R]):
             raise errors.NodeError("this process was forked before the result came, and the node serves only its parent: pass `r.get()`, or start one with `filch up`")
         if call is None or call.lost:
             call = self._call = self._app.session.follow(*self._place)
+            self._shares = True
+        if self._shares and call.future.done():
+            call = self._call = self._app.session.as_returned(call)
+            self._shares = False
         call.unread = None
         return call
 
@@ -465,7 +471,13 @@ class AsyncResult(Generic[R]):
             if call.future.cancelled() or isinstance(call.future.exception(), CancelledError):
                 return "REVOKED"
             return "FAILURE" if call.future.exception() else "SUCCESS"
-        return _OVER.get(self._state()) or ("STARTED" if self._begun else "PENDING")
+        state = self._state()
+        if state == "failed":
+            # For the cluster, a call has failed whose argument was cancelled.
+            future = self._pending.future
+            if futures.wait([future], _ON_ITS_WAY).done and isinstance(future.exception(), CancelledError):
+                return "REVOKED"
+        return _OVER.get(state) or ("STARTED" if self._begun else "PENDING")
 
     def _state(self) -> str:
         """Asks the node how the call stands."""
@@ -503,6 +515,8 @@ class AsyncResult(Generic[R]):
             future = self.future
             if not future.done():
                 _session.refuse_in_callback()
+            if self._shares and future.exception(timeout) is None:
+                future = self.future
             error = None if propagate else future.exception(timeout)
             return future.result(timeout) if error is None else error
         except (FutureTimeout, TimeoutError):
@@ -571,9 +585,12 @@ class AsyncResult(Generic[R]):
         import asyncio  # Takes longer to import than everything else here.
 
         # Not `wrap_future`, which never ends if the function raises `StopIteration`.
-        future, loop, ended = self.future, asyncio.get_running_loop(), asyncio.Event()
-        future.add_done_callback(lambda _: loop.is_closed() or loop.call_soon_threadsafe(ended.set))
-        yield from ended.wait().__await__()
+        loop, is_own = asyncio.get_running_loop(), False
+        while not is_own:
+            future, ended = self.future, asyncio.Event()
+            future.add_done_callback(lambda _, ended=ended: loop.is_closed() or loop.call_soon_threadsafe(ended.set))
+            yield from ended.wait().__await__()
+            is_own = not self._shares or future.cancelled() or future.exception() is not None
         if future.cancelled():
             raise asyncio.CancelledError
         return future.result()

@@ -20,7 +20,7 @@ def as_completed(results: Iterable[Any], timeout: float | None = None) -> Iterat
         yield owners[future]
 
 
-def progress(results: Iterable[Any], *, file: TextIO | None = None) -> Iterator[Any]:
+def progress(results: Iterable[Any], *, file: TextIO | None = None, timeout: float | None = None) -> Iterator[Any]:
     """Yields the given results or futures as they end, and shows on stderr how many have.
 
     >>> for done in progress([resize.delay(photo) for photo in photos]):
@@ -29,7 +29,7 @@ def progress(results: Iterable[Any], *, file: TextIO | None = None) -> Iterator[
     results = list(results)
     bar = _Bar(len(results), file or sys.stderr)
     try:
-        for item in as_completed(results):
+        for item in as_completed(results, timeout):
             future = getattr(item, "future", item)
             bar.step(failed=not future.cancelled() and future.exception() is not None)
             yield item

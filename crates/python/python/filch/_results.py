@@ -2,7 +2,9 @@
 
 import base64
 import http.client
+import importlib
 import json
+import operator
 import os
 import socket
 import sys
@@ -40,11 +42,31 @@ class Node(http.client.HTTPConnection):
         return answer
 
 
-def gone(why: str) -> Exception:
-    """Returns the error for a result that cannot be had."""
-    from filch.errors import NodeError
+class Errors:
+    """Becomes the module `filch.errors` in the program. A worker may not have it."""
 
-    return NodeError(why)
+    def __reduce__(self):
+        return importlib.import_module, ("filch.errors",)
+
+
+class Error:
+    """Becomes an exception of that module."""
+
+    def __init__(self, kind: str, why: str):
+        self.make = operator.methodcaller(kind, why)
+
+    def __reduce__(self):
+        return self.make, (Errors(),)
+
+
+def failed(error, why: str, node: str = "") -> Failed:
+    """Returns what ends the call with this error."""
+    return Failed(worker.pickle.dumps((error, (why, "", node))), why)
+
+
+def gone(why: str) -> Failed:
+    """Returns the error for a result that cannot be had."""
+    return failed(Error("NodeError", why), why)
 
 
 def get(number: int):
@@ -58,11 +80,11 @@ def get(number: int):
         from concurrent.futures import CancelledError
 
         why = ending(result)
-        error = CancelledError(why) if is_cancelled(result) else None
+        error = CancelledError(why) if is_cancelled(result) else Error("TaskTimeout", why) if result.get("cause") == "timed_out" else None
         if isinstance(packed, str):
             with open(packed, "rb") as file:
                 packed = file.read()
-        raise Failed(packed or worker.pickle.dumps((error, (why, "", result.get("node", {}).get("name", "")))), why)
+        raise Failed(packed, why) if packed else failed(error, why, result.get("node", {}).get("name", ""))
     if isinstance(packed, str):
         return worker.read(packed)
     if packed[:8] == worker.NOTED:

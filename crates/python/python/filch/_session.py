@@ -41,8 +41,10 @@ _EACH = 2e-5
 _FAREWELL = 5
 #: With this line `faulthandler` begins.
 _STACK = "Stack (most recent call first):\n"
-#: Looks without news after which a program is told what the slots are busy with, and the jobs that are named then.
+#: Looks without news after which a program is told why its calls wait, and the jobs that are looked at or named then.
 _SILENT, _NAMED = 10, 3
+#: What tasks wait for in `filch explain` that comes by itself.
+_PASSING = {"slot", "group", "job", "delay", "room", "limit"}
 #: Name of the thread that hands out results.
 _LISTENER = "filch-results"
 #: Numbers of calls.
@@ -73,6 +75,8 @@ class Pending:
     then: Any = ()
     #: Calls whose results this one needs, as long as it has none itself: their values must stay.
     uses: Sequence[Pending] = ()
+    #: Whether it was found by its id, and nobody has got its value yet.
+    is_unseen = False
     #: Whether only this program has the result, not the node.
     is_here = False
     #: Whether another call has this one's result as an argument.
@@ -462,39 +466,70 @@ class Session:
             pass  # The path is too long, or the node is busy.
         return False
 
-    def _tell_of_others(self) -> None:
-        """Says what runs in the cluster, if none of this program's calls does."""
+    def _tell_why(self) -> None:
+        """Says why this program's calls wait, if none of them runs: no node can run one, or other jobs have the slots."""
         try:
-            running = {job: name for job, name, count in self.native.jobs(True) if count}
+            active = self.native.jobs(True)
+            running = {job: name for job, name, count in active if count}
+            own = {call.job for call in self.open()}
+            if not own.isdisjoint(running):
+                return
+            for job, name, _ in [one for one in reversed(active) if one[0] in own][:_NAMED]:
+                waits = json.loads(self._ask("explain", job, "--json") or "{}").get("waits", ())
+                if any(isinstance(wait["for"], str) or _PASSING.isdisjoint(wait["for"]) for wait in waits):
+                    _show(f"filch: {name} does not begin: {self._ask('explain', job)}", sys.stderr)
+                    return
         except errors.NodeError:
             return
-        own = {call.job for call in self.open()}
-        if running and own and own.isdisjoint(running):
+        if running and own and self.private is None:
             names = [f"{name} ({job[:8]})" for job, name in running.items()][:_NAMED] + ["…"] * (len(running) > _NAMED)
             _show(f"filch: calls of this program wait; the slots are busy with {', '.join(names)}. `filch cancel JOB` ends a job\n", sys.stderr)
 
+    def _ask(self, *words: str) -> str:
+        """Returns what a command of `filch` prints for the node of this session."""
+        return subprocess.run([program(), *words, "--socket", self.native.socket()], capture_output=True, text=True).stdout
+
     def busy(self) -> bool:
         """Whether the node still has something to do."""
-        jobs = subprocess.run([program(), "ls", "--json", "--socket", self.native.socket()], capture_output=True, text=True)
-        return any(json.loads(line)["state"] == "active" for line in jobs.stdout.splitlines())
+        return any(json.loads(line)["state"] == "active" for line in self._ask("ls", "--json").splitlines())
 
     def follow(self, job: str, task: int) -> Pending:
-        """Waits for a task that some other program called."""
+        """Waits for a task that some other program called. All who do so get the same call."""
         taken = self.taken.get((job, task))
-        if taken is not None and not taken.lost:
-            return _copy(taken)
+        if taken is None or taken.lost:
+            taken = self._follow(job, task, is_shared=True)
+        return taken
+
+    def _follow(self, job: str, task: int, is_shared: bool) -> Pending:
+        """Asks the node for the result of a task."""
         pending = Pending(Future())
         pending.future.set_running_or_notify_cancel()
         pending.job, pending.task = job, task
-        pending.detached = True
+        pending.detached = pending.is_unseen = True
         number = next(numbers)
-        self.calls[number] = self.taken[job, task] = pending
+        self.calls[number] = pending
+        if is_shared:
+            self.taken[job, task] = pending
         try:
             self.native.follow(job, task, number)
         except BaseException:
             del self.calls[number]
             raise
         return pending
+
+    def as_returned(self, call: Pending) -> Pending:
+        """Returns a call that has ended with a value that nobody else has: who gets a result by its id and changes it, changes nobody else's."""
+        if call.future.cancelled() or call.future.exception() or vars(call).pop("is_unseen", False):
+            return call
+        packed = call.packed or isinstance(call.kept, dict) and call.kept.get("file")
+        if not packed:
+            is_fixed = call.is_here or type(call.future.result()) in _worker.PLAIN
+            return call if is_fixed else self._follow(str(call.job), call.task, is_shared=False)
+        copy = Pending(Future())
+        copy.job, copy.task, copy.made, copy.is_here = call.job, call.task, call.made, call.is_here
+        copy.packed, copy.kept, copy.reason = call.packed, call.kept, call  # Its files last as long as it does.
+        copy.future.set_result(_worker.read(packed) if isinstance(packed, str) else _worker.unpack(packed))
+        return copy
 
     def cancel_all(self) -> None:
         """Cancels every call that has no result, unless it is detached. Detached calls have jobs of their own."""
@@ -639,8 +674,8 @@ class Session:
             news = self.calling.news(_PACE)
             silent = silent + 1 if news is None and (self.calls or self.calling.counts()[0]) else 0
             news = news or []
-            if silent == _SILENT and self.private is None and not _nested.worker:
-                threading.Thread(target=self._tell_of_others, name="filch-others", daemon=True).start()
+            if silent == _SILENT and not _nested.worker:
+                threading.Thread(target=self._tell_why, name="filch-why", daemon=True).start()
             before, self.returned = self.returned, []
             self._hear(news)
             # Who waits for the last value goes on when this thread does nothing more.
@@ -658,20 +693,6 @@ class Session:
                 self._free()
             if len(news) > _MANY:
                 time.sleep(min(_GATHER, len(self.calls) * _EACH))
-
-
-def _copy(call: Pending) -> Pending:
-    """Returns a call that has a value once more, with another object: who gets a result by its id and changes it, changes nobody else's."""
-    if not call.future.done() or call.future.cancelled() or call.future.exception() or type(call.future.result()) in _worker.PLAIN:
-        return call
-    copy = Pending(Future())
-    copy.job, copy.task, copy.made, copy.is_here = call.job, call.task, call.made, call.is_here
-    copy.packed, copy.kept, copy.reason = call.packed, call.kept, call  # Its files last as long as it does.
-    try:
-        copy.future.set_result(_worker.unpack(bytearray().join(_worker.joined(_worker.pack(call.future.result(), pickle.dumps)))))
-    except Exception:  # It cannot be pickled here.
-        return call
-    return copy
 
 
 def _cancel(future: Future) -> None:
