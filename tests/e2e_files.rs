@@ -643,6 +643,17 @@ fn a_file_between_steps_that_every_disk_has_lost_fails_the_tasks_that_need_it() 
 }
 
 #[test]
+fn output_that_every_disk_has_lost_is_no_mistake_of_the_user() {
+    let c = Cluster::start(1);
+    let n = &c.nodes[0];
+    let job = job_id(&n.filch(["submit", "head -c 3000000 /dev/urandom"]).run().ok());
+    n.shell(&format!("filch wait {job} > /dev/null")).run().ok();
+    damage(n);
+    transcript(n, &[(&format!("filch wait {job} > /dev/null; echo $?"), "4\n")]);
+    c.down();
+}
+
+#[test]
 fn an_input_that_no_node_has_is_named_and_can_be_given_again() {
     let config = "[timing]\nlonely_pin = \"1s\"\n".to_owned();
     let one = NodeOptions { slots: Some(1), config, ..NodeOptions::default() };
@@ -745,6 +756,86 @@ fn a_job_changes_no_file_that_it_did_not_get() {
 }
 
 #[test]
+fn collect_treats_a_hidden_directory_that_went_along_like_any_other() {
+    let c = Cluster::start(1);
+    transcript(
+        &c.nodes[0],
+        &[
+            (
+                "mkdir .old; echo 1 > a; filch run --collect 'mv a .old/'; ls . .old | grep -c '^a'; cat .old/a",
+                "1\n1\n",
+            ),
+            (
+                "mkdir -p p/.git/o; echo 2 > p/.git/o/a; filch run --collect -i p 'cd p/.git; mkdir new; mv o/a new/b'; find p -type f",
+                "p/.git/new/b\n",
+            ),
+            // New ones stay on the node, also in a directory that went along. So nothing is removed.
+            (
+                "echo 3 > p/c; filch run --collect -i p 'cd p; mkdir .new; mv c .new'; cat p/c; ls -A p",
+                "3\n.git\nc\n",
+            ),
+            // Of a hidden directory, only the file went along.
+            (
+                "filch run --collect -i .old/a 'n=.ol; cd ${n}d; mkdir d; mv a d' || cat .old/a",
+                "1\n",
+            ),
+        ],
+    );
+    c.down();
+}
+
+#[test]
+fn collect_replaces_only_what_the_task_got() {
+    let c = Cluster::start(1);
+    let both = |input: &str, file: &str| {
+        format!(
+            r#"rm -f go-* {file}*; echo 0 > {file}; echo 1 > a; echo 2 > b
+            add() {{ filch submit -q --collect -i {input} -i $1 --no-files "until test -e '$PWD'/go-$1; do sleep 0.05; done; cat $1 >> {file}; rm $1"; }}
+            first=$(add a); second=$(add b); touch go-a; filch wait $first; touch go-b; filch wait $second; echo $?; cat {file} b"#
+        )
+    };
+    transcript(
+        &c.nodes[0],
+        &[
+            // The second job has not seen what the first one added.
+            (&both("all", "all"), "4\n0\n1\n2\n"),
+            (&format!("mkdir d; {}", both("d", "d/all")), "4\n0\n1\n2\n"),
+            // One after the other, each gets what is there.
+            (
+                "for n in 3 4; do filch run --collect \"echo $n >> all\"; done; cat all",
+                "0\n1\n3\n4\n",
+            ),
+            (
+                r#"mkdir v1 v2; echo old > v1/f; echo mine > v2/f; wait="until test -e '$PWD'/moved; do sleep 0.05; done"
+                job=$(filch submit -q --collect "$wait; echo more >> {}" ::: v1/f); mv v1 v0; mv v2 v1; touch moved; filch wait $job; echo $?; cat v1/f"#,
+                "4\nmine\n",
+            ),
+            (
+                "ln -s all link; filch run --collect 'echo 5 >> link' 2>&1 | grep -c 'is a symbolic link'; readlink link",
+                "1\nall\n",
+            ),
+            (
+                "mkdir e; ln -s ../all e/l; filch run --collect -i e 'cd e; echo 6 >> l' || readlink e/l",
+                "../all\n",
+            ),
+        ],
+    );
+    c.down();
+}
+
+#[test]
+fn results_says_when_two_tasks_have_one_path() {
+    let c = Cluster::start(1);
+    let line = |values| {
+        format!(
+            "filch map --results 'r/{{/}}' echo ::: {values} 2>&1 | grep -c 'several tasks have the path'; true"
+        )
+    };
+    transcript(&c.nodes[0], &[(&line("x/a y/a z/a"), "1\n"), (&line("x/a x/a x/b"), "0\n")]);
+    c.down();
+}
+
+#[test]
 fn what_a_task_leaves_does_not_keep_its_slot() {
     let c = Cluster::of(&[NodeOptions { slots: Some(1), ..NodeOptions::default() }]);
     transcript(
@@ -777,6 +868,7 @@ fn an_input_that_is_moved_to_where_nothing_comes_back_stays() {
         ("gzip -c $1 > ../packed; rm $1", Some("`../packed`, which is outside")),
         ("test ! -e ../packed && mkdir .cache && touch .cache/x && rm $1", None),
         ("mv $1 $TMPDIR", None),
+        ("mv $1 $TMPDIR; exit 1", Some("exit")),
     ];
     for (script, why) in moves {
         std::fs::write(n.work().join("a.csv"), "only copy").unwrap();

@@ -93,6 +93,8 @@ impl Code {
     pub fn exit(self) -> u8 {
         match self.status() {
             503 | 507 | 500 | 405 => 4,
+            // Nobody types the id of a blob: the cluster has lost it.
+            _ if self == Code::NoSuchBlob => 4,
             _ => 2,
         }
     }

@@ -67,15 +67,16 @@ impl Before {
         Ok(Self(before))
     }
 
-    /// Returns whether an entry of the directory is new or changed. New hidden entries beside the
-    /// inputs are not collected: the directory is the home of the task's programs.
+    /// Returns whether an entry of the directory is new or changed. New hidden directories are not collected, nor new hidden
+    /// files at the top: the directory is the home of the task's programs. One that went along, such as `.git`, is like any other.
     pub(crate) fn pick(&self, dir: &Path, path: &Path) -> Pick {
         let Ok(meta) = fs::symlink_metadata(dir.join(path)) else { return Pick::Skip };
+        let own = if meta.is_dir() { path.file_name().map_or(path, Path::new) } else { path };
+        let is_kept_out = own.parent() == Some(Path::new("")) && is_hidden(own);
         match self.0.get(path) {
             Some(old) if old.file.is_none() && meta.is_dir() => Pick::Enter,
             Some(old) if *old == Stamp::of(&meta) => Pick::Skip,
-            // Nothing in a hidden directory is collected, so neither is the directory.
-            None if is_hidden(path) || meta.is_dir() && is_hidden(&path.join("x")) => Pick::Skip,
+            None if is_kept_out => Pick::Skip,
             None if meta.is_dir() => Pick::Open,
             _ if meta.is_dir() || meta.is_file() || meta.is_symlink() => Pick::Take,
             _ => Pick::Skip,
@@ -105,9 +106,10 @@ impl Before {
         while let Some(inner) = directories.pop() {
             for entry in fs::read_dir(dir.join(&inner)).into_iter().flatten().flatten() {
                 let path = inner.join(entry.file_name());
-                if entry.file_type().is_ok_and(|kind| kind.is_dir()) {
+                let Ok(kind) = entry.file_type() else { continue };
+                if kind.is_dir() {
                     directories.extend(Some(path).filter(|path| path != Path::new(".cache")));
-                } else if !self.0.contains_key(&path) && !is_output(&path) {
+                } else if kind.is_file() && !self.0.contains_key(&path) && !is_output(&path) {
                     return Some(path);
                 }
             }

@@ -71,18 +71,21 @@ impl Declared {
 
     /// Returns whether the task may leave something at this path, relative to its directory.
     pub fn has(&self, path: &Path) -> bool {
+        self.names(path) || (self.changes.is_some() && (!is_hidden(path) || self.was_sent(path)))
+    }
+
+    /// Returns whether an output names this path, by itself or by a pattern.
+    pub(crate) fn names(&self, path: &Path) -> bool {
         self.paths.iter().any(|output| path.starts_with(output))
             || self.patterns.iter().any(|pattern| pattern.has(path))
-            || (self.changes.is_some() && (!is_hidden(path) || self.was_sent(path)))
     }
 
     /// Returns whether the job has said nothing of this path: the task may make such a file, but not replace one of the submitter.
     /// `elsewhere` is true if files go into another directory than that of the inputs.
     pub fn is_addition(&self, path: &Path, elsewhere: bool) -> bool {
-        let among = |all: &[PathBuf]| all.iter().any(|output| path.starts_with(output));
-        let declared = among(&self.paths) || self.patterns.iter().any(|pattern| pattern.has(path));
-        let known = if self.was_sent(path) { !elsewhere } else { among(&self.written) };
-        !declared && (!known || self.is_from_elsewhere(path))
+        let is_written = || self.written.iter().any(|output| path.starts_with(output));
+        let known = if self.was_sent(path) { !elsewhere } else { is_written() };
+        !self.names(path) && (!known || self.is_from_elsewhere(path))
     }
 
     /// Returns the content of the input file at this path, if all changes are outputs.

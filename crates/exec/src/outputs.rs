@@ -7,7 +7,7 @@ use std::collections::HashMap;
 use std::fs;
 use std::io::{BufWriter, ErrorKind, Write};
 use std::os::fd::BorrowedFd;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use filch_types::result::OutFile;
 use filch_types::{Cause, Mode, Outcome, Output, OutputKind, TaskOutput, text};
@@ -23,8 +23,8 @@ use crate::pattern::Pattern;
 use crate::task::{Paths, Task};
 use crate::tree::{self, Outside, Pick, Selection, Sparse, TreeError};
 
-/// Adds what a failed task has changed to `output`, if the changes are its outputs: people look there
-/// for the reason. Adds nothing if that is not possible.
+/// Adds what a failed task has made or changed to `output`, if the changes are its outputs: people look there
+/// for the reason. Adds nothing if that is not possible. What it has removed stays: it may have stopped half-way.
 pub(crate) fn collect_changes(
     task: &Task<'_>,
     workspace: &Workspace,
@@ -32,7 +32,7 @@ pub(crate) fn collect_changes(
     output: &mut TaskOutput,
 ) {
     if task.group.outputs.iter().any(Output::is_changes)
-        && let Err(CollectError::Fault(f)) = changes(task, workspace, host, output)
+        && let Err(CollectError::Fault(f)) = changes(task, workspace, Vec::new(), host, output)
     {
         tracing::warn!(why = f.why, "what a failed task has changed cannot be kept");
     }
@@ -74,7 +74,7 @@ fn collect(
         if wanted.kind == OutputKind::Changed {
             // All changes are one output, in whatever directories they are.
             if !std::mem::replace(&mut has_changes, true) {
-                changes(task, workspace, host, output)?;
+                changes(task, workspace, workspace.removed(), host, output)?;
             }
             continue;
         }
@@ -108,19 +108,19 @@ fn collect(
     Ok(())
 }
 
-/// Adds everything that the task has made, changed or removed, as far as that is declared.
+/// Adds everything that the task has made or changed, and what is `removed`, as far as that is declared.
 fn changes(
     task: &Task<'_>,
     workspace: &Workspace,
+    mut removed: Vec<PathBuf>,
     host: &dyn Host,
     output: &mut TaskOutput,
 ) -> Result<(), CollectError> {
     let declared = Declared::of(task).unwrap_or_default();
     let changed = &|path: &Path| match workspace.changed(path) {
-        Pick::Take if !declared.has(path) => Pick::Skip,
+        Pick::Take | Pick::Open if !declared.has(path) => Pick::Skip,
         pick => pick,
     };
-    let mut removed = workspace.removed();
     removed.retain(|path| declared.has_removal(path));
     if let Some(name) = workspace.remove_strays() {
         return odd(format!(
@@ -128,9 +128,11 @@ fn changes(
             name.display()
         ));
     }
+    let is_taken = |path: &Path| path == Path::new("") || changed(path) != Pick::Skip;
+    let comes_back = |path: &Path| declared.names(path) || path.ancestors().all(is_taken);
     // The file may be what has become of the input.
     if let Some(input) = removed.first()
-        && let Some(left) = workspace.left_behind(&|path| declared.has(path))
+        && let Some(left) = workspace.left_behind(&comes_back)
     {
         let (input, left) = (input.display(), left.display());
         return odd(format!(

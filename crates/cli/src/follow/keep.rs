@@ -1,5 +1,6 @@
 //! Results besides what is printed: a log of the tasks, and a file for the output of each.
 
+use std::collections::HashMap;
 use std::fs::File;
 use std::io::Write;
 use std::path::{Path, PathBuf};
@@ -45,7 +46,7 @@ impl Keep {
         for task in r.task..r.task.saturating_add(r.count) {
             let planned = plan.task(task).map_err(PlanError::from)?;
             let seq = plan.number(task).saturating_add(1);
-            if let Some(dir) = &self.results {
+            if let Some(dir) = &mut self.results {
                 dir.write(cx, job, (seq, &planned.values), r).await?;
             }
             if let Some(log) = &mut self.joblog {
@@ -74,7 +75,12 @@ pub(crate) struct ResultsDir {
     top: PathBuf,
     /// Names of the sources; empty ones have a number.
     names: Vec<String>,
+    /// Digests of the paths that were written and of the values of their tasks, until two tasks had one path.
+    written: Option<HashMap<u64, u64>>,
 }
+
+/// Maximum number of paths that are remembered. They take 70 MB.
+const REMEMBERED: usize = 2_000_000;
 
 impl ResultsDir {
     pub(crate) fn new(path: &str, names: &Names) -> Result<Self, Error> {
@@ -97,12 +103,18 @@ impl ResultsDir {
         };
         let top = text::to_path(begin).into_owned();
         std::fs::create_dir_all(&top).map_err(|e| unwritten(&top, &e))?;
-        Ok(Self { path, named, top, names: names.columns.clone() })
+        Ok(Self {
+            path,
+            named,
+            top,
+            names: names.columns.clone(),
+            written: named.then(HashMap::new),
+        })
     }
 
     /// Writes the output of the task with this number, from 1.
     pub(crate) async fn write(
-        &self,
+        &mut self,
         cx: &Context,
         job: JobId,
         (seq, values): (u32, &[String]),
@@ -128,6 +140,11 @@ impl ResultsDir {
             ));
         }
         let path = path.split('/').map(fitting).collect::<Vec<_>>().join("/");
+        if self.clashes(&path, values) {
+            cx.warn(format_args!(
+                "filch: --results: several tasks have the path `{path}`, and only the last one stays; {{#}} in it keeps them apart"
+            ));
+        }
         let files = if self.named && !path.ends_with('/') {
             ["", ".err", ".seq"].map(|end| text::to_path(&format!("{path}{end}")).into_owned())
         } else {
@@ -144,6 +161,16 @@ impl ResultsDir {
         let written =
             self.create(number).and_then(|mut file| file.write_all(seq.to_string().as_bytes()));
         written.map_err(|e| unwritten(number, &e))
+    }
+
+    /// Notes the path of a task. Returns true for the first one that a task with other values had before.
+    fn clashes(&mut self, path: &str, values: &[String]) -> bool {
+        let Some(all) = self.written.as_mut().filter(|all| all.len() < REMEMBERED) else {
+            return false;
+        };
+        let of = digest(values.join("\0").as_bytes());
+        let is_other = all.insert(digest(path.as_bytes()), of).is_some_and(|before| before != of);
+        self.written.take_if(|_| is_other).is_some()
     }
 
     /// Opens an empty file below `top`, and makes the directories on the way.

@@ -72,6 +72,8 @@ pub struct Target {
     only_adds: bool,
     /// True while files are written of which the job has said nothing: what is there stays, unless a job has written it.
     only_adds_files: bool,
+    /// Set while a file is written that the task got from here, to the content that it got if that is known.
+    sent: Option<Option<BlobRef>>,
     stamps: Arc<Stamps>,
     /// Subdirectory that was used last. Most outputs of a job go to few directories.
     last: Option<(String, OwnedFd)>,
@@ -95,14 +97,17 @@ impl Target {
         let dir = open(&to.dir, DIR, Bits::empty())
             .map_err(|e| DeliverError::Failed(format!("{}: {}", to.dir.display(), e)))?;
         let Destination { umask, read_ms, only_adds, .. } = *to;
-        let only_adds_files = false;
-        Ok(Self { dir, umask, read_ms, only_adds, only_adds_files, stamps, last: None, store })
+        let (only_adds_files, sent, last) = (false, None, None);
+        Ok(Self { dir, umask, read_ms, only_adds, only_adds_files, sent, stamps, last, store })
     }
 
     /// Notes what the job has said of the path that is written next.
     pub(super) fn expect(&mut self, declared: &Declared, path: &Path) {
-        self.only_adds_files =
-            self.read_ms != u64::MAX && declared.is_addition(path, self.only_adds);
+        let is_careful = self.read_ms != u64::MAX;
+        self.only_adds_files = is_careful && declared.is_addition(path, self.only_adds);
+        let is_from_here =
+            !self.only_adds && declared.was_sent(path) && !declared.is_from_elsewhere(path);
+        self.sent = (is_careful && is_from_here).then(|| declared.content(path));
     }
 
     /// Checks that files can be made in the directory, so that a mistake shows before a job has run
@@ -125,7 +130,9 @@ impl Target {
         place.make(&file.content, |temp| {
             let made = self.fill(&place, temp, file)?;
             let there = |place: &TargetFile| place.holds(&file.content);
-            self.put(&place, &file.content, &there, &|place| place.finish(&made, temp, file))
+            self.put(&place, (&file.content, true), &there, &|place| {
+                place.finish(&made, temp, file)
+            })
         })
     }
 
@@ -148,7 +155,9 @@ impl Target {
                 return Ok(self.same(&place));
             }
             let there = |place: &TargetFile| place.holds(&file.content);
-            self.put(&place, &file.content, &there, &|place| place.finish(&made, temp, &file))
+            self.put(&place, (&file.content, true), &there, &|place| {
+                place.finish(&made, temp, &file)
+            })
         })
     }
 
@@ -157,22 +166,18 @@ impl Target {
     fn put(
         &self,
         place: &TargetFile,
-        content: &Content,
+        (content, is_file): (&Content, bool),
         there: &dyn Fn(&TargetFile) -> bool,
         rename: &dyn Fn(&TargetFile) -> Result<Written, DeliverError>,
     ) -> Result<Written, DeliverError> {
-        if !self.changed(place) {
+        let Some(why) = self.why_it_stays(place, is_file) else {
             let written = rename(place)?;
             self.stamp(place);
             return Ok(written);
-        }
+        };
         if there(place) {
             return Ok(self.same(place));
         }
-        let why = match self.only_adds_files {
-            true => "was here, and the job neither got nor named it",
-            false => "has changed here since the job was submitted",
-        };
         let stays = format!("`{}` {why}, so it", place.path);
         let id = id_of(content).to_string();
         // What is in the way of a shorter name was changed here, too.
@@ -213,8 +218,8 @@ impl Target {
         self.only_adds_files && self.stamps.last(stat).is_none()
     }
 
-    /// Removes what a task has removed, unless it has changed here or a directory is not empty. `sent` is what the task got, if that is known.
-    pub fn remove(&mut self, path: &str, sent: Option<BlobRef>) -> Result<(), DeliverError> {
+    /// Removes what a task has removed, unless it has changed here or a directory is not empty.
+    pub fn remove(&mut self, path: &str) -> Result<(), DeliverError> {
         let path = paths::normalise(path)?;
         let parent = path.rsplit_once('/').map_or("", |(parent, _)| parent);
         if self.only_adds || !self.leads_here(parent) {
@@ -230,11 +235,7 @@ impl Target {
             // Another task has made it.
             return Ok(());
         }
-        // Times do not tell if a directory on the way was replaced.
-        let is_file = FileType::from_raw_mode(stat.st_mode) == FileType::RegularFile;
-        let is_other =
-            |sent: BlobRef| is_file && self.read_ms != u64::MAX && !place.holds(&sent.into());
-        if self.changed(&place) || sent.is_some_and(is_other) {
+        if self.changed(&place, &stat) {
             return Err(DeliverError::Changed(format!(
                 "`{path}` has changed here since the job was submitted, so it stays; a task removed it"
             )));
@@ -263,13 +264,38 @@ impl Target {
         place.stat().is_ok_and(|stat| self.stamps.last(&stat) == Some(self.read_ms))
     }
 
-    /// Returns true if this file has changed here since the job read its inputs, and not by this job
-    /// or an earlier one.
-    fn changed(&self, place: &TargetFile) -> bool {
-        let Ok(stat) = place.stat() else { return false };
-        (self.is_foreign(&stat)
-            || self.stamps.last(&stat).unwrap_or(changed_ms(&stat)) > self.read_ms)
-            && FileType::from_raw_mode(stat.st_mode) != FileType::Directory
+    /// Returns the reason why what is in this place must not be replaced, by a file or else by a link.
+    fn why_it_stays(&self, place: &TargetFile, is_file: bool) -> Option<&'static str> {
+        let stat = place.stat().ok()?;
+        let kind = FileType::from_raw_mode(stat.st_mode);
+        if kind == FileType::Directory {
+            return None;
+        }
+        if self.changed(place, &stat) {
+            return Some(match self.only_adds_files {
+                true => "was here, and the job neither got nor named it",
+                false => "has changed here since the job was submitted",
+            });
+        }
+        // The task may have got the file that it leads to, and changed that.
+        (is_file && kind == FileType::Symlink && self.sent.is_some())
+            .then_some("is a symbolic link")
+    }
+
+    /// Returns true if this file has changed here since the job read its inputs, and not by this job. What an earlier job has
+    /// written does not count either, unless the task got this file: its changes would undo those of that job.
+    fn changed(&self, place: &TargetFile, stat: &Stat) -> bool {
+        let written = self.stamps.last(stat);
+        if self.is_foreign(stat) || written.unwrap_or(changed_ms(stat)) > self.read_ms {
+            return true;
+        }
+        let is_file = FileType::from_raw_mode(stat.st_mode) == FileType::RegularFile;
+        match self.sent.filter(|_| is_file && written != Some(self.read_ms)) {
+            // Times do not tell if a directory on the way was replaced.
+            Some(Some(sent)) => !place.holds(&sent.into()),
+            Some(None) => changed_ms(stat) > self.read_ms,
+            None => false,
+        }
     }
 
     /// Makes a symbolic link. Later writes do not go through it.
@@ -285,7 +311,7 @@ impl Target {
         let content = Content::Inline(to.as_os_str().as_encoded_bytes().to_vec());
         place.make(&content, |temp| {
             symlinkat(to, &place.dir, temp).map_err(|e| place.failed(e))?;
-            self.put(&place, &content, &there, &|place| {
+            self.put(&place, (&content, false), &there, &|place| {
                 renameat(&place.dir, temp, &place.dir, &*place.name)
                     .map(|()| Written::New)
                     .map_err(|e| place.unnamed(e))

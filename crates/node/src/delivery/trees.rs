@@ -109,7 +109,7 @@ pub(super) fn write(target: &mut Target, from: &TaskOutputs<'_>, out: &mut Outco
             Node::Removed if out.problems.len() > before => target.spare(path).map(|()| None),
             // Of what is around the files that were sent, a task can remove directories, not links.
             Node::Removed if !declared.was_sent(&place) && !target.leads_here(path) => Ok(None),
-            Node::Removed => target.remove(path, declared.content(&place)).map(|()| None),
+            Node::Removed => target.remove(path).map(|()| None),
             Node::File(bytes, len) => {
                 size = len;
                 let may = |content, is_there| makers.note(path, *task, content, is_there);
