@@ -800,6 +800,30 @@ fn collect_replaces_only_what_the_task_got() {
             // The second job has not seen what the first one added.
             (&both("all", "all"), "4\n0\n1\n2\n"),
             (&format!("mkdir d; {}", both("d", "d/all")), "4\n0\n1\n2\n"),
+            // A file that neither of them got is that of the later one.
+            (
+                r#"rm go-*; make() { filch submit -q --collect -i d --no-files "until test -e '$PWD'/go-$1; do sleep 0.05; done; echo $1 > d/new"; }
+                first=$(make a); second=$(make b); touch go-a; filch wait $first; touch go-b; filch wait $second; cat d/new*"#,
+                "b\n",
+            ),
+            // A retry replaces what the failed task has left.
+            (
+                r#"job=$(filch submit -q --collect -i d --no-files "echo half | tee d/r >> d/new; test -e '$PWD'/well && echo whole | tee d/r >> d/new")
+                filch wait $job; touch well; filch retry $job; echo $?; cat d/r* d/new*"#,
+                "0\nwhole\nb\nhalf\nwhole\n",
+            ),
+            // Another directory has taken the place of the one that went along.
+            (
+                r#"mkdir p q; echo old | tee p/f > p/g; echo mine | tee q/f > q/g; wait="until test -e '$PWD'/swapped; do sleep 0.05; done"
+                job=$(filch submit -q --collect -i p --no-files "$wait; gzip p/f; echo more >> p/g"); mv p p0; mv q p; touch swapped
+                filch wait $job; echo $?; cat p/f p/g"#,
+                "4\nmine\nmine\n",
+            ),
+            // The only copy would stay on the node.
+            (
+                "echo only > z; for end in true false; do filch run --collect \"mv z .z.orig; : > z; $end\"; done; cat z",
+                "only\n",
+            ),
             // One after the other, each gets what is there.
             (
                 "for n in 3 4; do filch run --collect \"echo $n >> all\"; done; cat all",

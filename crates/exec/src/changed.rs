@@ -1,6 +1,7 @@
 //! Compares the directory of a task with what was in it before: to bring back what the task has
 //! made or changed, or to tell its user what does not come back.
 
+use std::cell::LazyCell;
 use std::collections::{HashMap, VecDeque};
 use std::fs::{self, Metadata};
 use std::io;
@@ -96,12 +97,18 @@ impl Before {
         all
     }
 
-    /// Returns a new file that is no output. What is in `.cache` does not count: by its name, nobody needs it.
+    /// Returns a new file that is no output, and an input that would be lost with it: the one that was moved there, or else
+    /// the first that is `removed`, for the file may be what has become of it. What is in `.cache` does not count: by its name,
+    /// nobody needs it.
     pub(crate) fn left_behind(
         &self,
         dir: &Path,
+        removed: &[PathBuf],
         is_output: &dyn Fn(&Path) -> bool,
-    ) -> Option<PathBuf> {
+    ) -> Option<(PathBuf, PathBuf)> {
+        let by_file = LazyCell::new(|| {
+            HashMap::<_, _>::from_iter(self.0.iter().map(|(path, stamp)| (stamp.file, path)))
+        });
         let mut directories = vec![PathBuf::new()];
         while let Some(inner) = directories.pop() {
             for entry in fs::read_dir(dir.join(&inner)).into_iter().flatten().flatten() {
@@ -110,7 +117,14 @@ impl Before {
                 if kind.is_dir() {
                     directories.extend(Some(path).filter(|path| path != Path::new(".cache")));
                 } else if kind.is_file() && !self.0.contains_key(&path) && !is_output(&path) {
-                    return Some(path);
+                    let moved = entry
+                        .metadata()
+                        .ok()
+                        .and_then(|meta| by_file.get(&Stamp::of(&meta).file).copied());
+                    let replaced = moved.filter(|input| self.pick(dir, input) != Pick::Skip);
+                    if let Some(input) = replaced.or(removed.first()) {
+                        return Some((path, input.clone()));
+                    }
                 }
             }
         }

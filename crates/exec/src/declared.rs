@@ -12,7 +12,9 @@ use filch_types::manifest::DATA_DIR;
 use filch_types::ranges::Range;
 use filch_types::result::OutFile;
 use filch_types::template::{Part, Template};
-use filch_types::{BlobRef, Content, Manifest, Output, OutputKind, ResultRun, paths, shell, text};
+use filch_types::{
+    BlobId, BlobRef, Content, Manifest, Output, OutputKind, ResultRun, paths, shell, text,
+};
 
 use crate::host::{Host, HostError};
 use crate::pattern::Pattern;
@@ -31,6 +33,8 @@ pub struct Declared {
     moved: Vec<PathBuf>,
     /// Contents of those that are files.
     contents: HashMap<PathBuf, BlobRef>,
+    /// Paths and archives of those that are directories.
+    archives: Vec<(PathBuf, BlobId)>,
     /// Files to which the command sends output, if all changes are outputs.
     written: Vec<PathBuf>,
 }
@@ -53,10 +57,13 @@ impl Declared {
                 let moved = task.inputs().zip(&paths.inputs).filter(|(file, _)| file.moved);
                 let moved = moved.map(|(_, p)| if p == "." { "" } else { p });
                 all.moved = moved.map(|path| text::to_path(path).into_owned()).collect();
-                let files =
-                    task.inputs().zip(&paths.inputs).filter(|(f, _)| !f.path.ends_with('/'));
-                all.contents =
-                    files.map(|(f, p)| (text::to_path(p).into_owned(), f.content())).collect();
+                for (file, path) in task.inputs().zip(&paths.inputs) {
+                    let path = text::to_path(if path == "." { "" } else { path }).into_owned();
+                    match file.path.ends_with('/') {
+                        true => all.archives.push((path, file.blob)),
+                        false => drop(all.contents.insert(path, file.content())),
+                    }
+                }
                 all.written = written(task, &paths)?;
             } else if let Some(output) = anywhere(output, paths.inputs.len()) {
                 all.patterns.push(Pattern::new(&task.pattern(&output, &paths), ""));
@@ -91,6 +98,12 @@ impl Declared {
     /// Returns the content of the input file at this path, if all changes are outputs.
     pub fn content(&self, path: &Path) -> Option<BlobRef> {
         self.contents.get(path).copied()
+    }
+
+    /// Returns the archive of the input directory that this path leads into, and the path in it, if all changes are outputs.
+    pub fn archive<'p>(&self, path: &'p Path) -> Option<(BlobId, &'p Path)> {
+        let (dir, archive) = self.archives.iter().filter(|(dir, _)| path.starts_with(dir)).max()?;
+        Some((*archive, path.strip_prefix(dir).ok()?))
     }
 
     /// Returns whether the task got what is at this path from another path, as with `-i ../a` or `-i a=b`. What the submitter has at this

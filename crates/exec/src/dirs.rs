@@ -178,9 +178,13 @@ impl Workspace {
         self.work.as_ref().map_or_else(Vec::new, |work| self.before.removed(&work.path))
     }
 
-    /// Returns a file that the task has made in its working directory, and that is no output.
-    pub(crate) fn left_behind(&self, is_output: &dyn Fn(&Path) -> bool) -> Option<PathBuf> {
-        self.before.left_behind(&self.work.as_ref()?.path, is_output)
+    /// Returns a file that the task has made in its working directory, and that is no output, with an input that would be lost by that.
+    pub(crate) fn left_behind(
+        &self,
+        removed: &[PathBuf],
+        is_output: &dyn Fn(&Path) -> bool,
+    ) -> Option<(PathBuf, PathBuf)> {
+        self.before.left_behind(&self.work.as_ref()?.path, removed, is_output)
     }
 
     /// Removes what tasks have made beside their directories, and returns the name of one such entry.

@@ -130,13 +130,10 @@ fn changes(
     }
     let is_taken = |path: &Path| path == Path::new("") || changed(path) != Pick::Skip;
     let comes_back = |path: &Path| declared.names(path) || path.ancestors().all(is_taken);
-    // The file may be what has become of the input.
-    if let Some(input) = removed.first()
-        && let Some(left) = workspace.left_behind(&comes_back)
-    {
+    if let Some((left, input)) = workspace.left_behind(&removed, &comes_back) {
         let (input, left) = (input.display(), left.display());
         return odd(format!(
-            "of --collect lacks `{left}`, which is hidden and comes back only if -o names it; so `{input}` is not removed"
+            "of --collect lacks `{left}`, which is hidden and comes back only if -o names it; so `{input}` stays as it is"
         ));
     }
     let may_lead = &|to: &Path| declared.has(to);

@@ -8,6 +8,7 @@
 
 pub mod collect;
 mod rights;
+mod sent;
 mod stamps;
 mod state;
 pub mod target;
@@ -455,6 +456,7 @@ fn write_all(
             return out;
         }
     };
+    target.continues = manifest.spec.limits.as_ref().is_some_and(|limits| limits.with.is_some());
     let mut declarations = Checker::new(manifest, &*tools.host);
     for of_task in files.chunk_by(|a, b| a.task == b.task) {
         let declared = of_task.first().map(|left| declarations.declared(left.task));
@@ -478,7 +480,7 @@ fn write(target: &mut Target, from: &TaskOutputs<'_>, out: &mut Outcome) {
         return trees::write(target, from, out);
     }
     let path = text::to_path(&file.path);
-    target.expect(from.declared, &path);
+    target.expect(from.declared, &from.makers.sent, &path);
     let written = match from.declared.has(&path) {
         true => target.write(file),
         false => Err(from.undeclared(&file.path)),

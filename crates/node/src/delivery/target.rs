@@ -20,6 +20,7 @@ use serde::{Deserialize, Serialize};
 
 use super::changed_ms;
 use super::rights::{Rights, mode_of};
+use super::sent::SentFiles;
 use super::stamps::Stamps;
 
 /// Reason why a file could not be written.
@@ -72,8 +73,12 @@ pub struct Target {
     only_adds: bool,
     /// True while files are written of which the job has said nothing: what is there stays, unless a job has written it.
     only_adds_files: bool,
-    /// Set while a file is written that the task got from here, to the content that it got if that is known.
-    sent: Option<Option<BlobRef>>,
+    /// True while a path is written that went along from here, by itself or in a directory.
+    was_sent: bool,
+    /// The content that the task got there, if that is known.
+    got: Option<BlobRef>,
+    /// True if the job goes on with an earlier one, as a retry does: it replaces what that has left.
+    pub(super) continues: bool,
     stamps: Arc<Stamps>,
     /// Subdirectory that was used last. Most outputs of a job go to few directories.
     last: Option<(String, OwnedFd)>,
@@ -97,17 +102,37 @@ impl Target {
         let dir = open(&to.dir, DIR, Bits::empty())
             .map_err(|e| DeliverError::Failed(format!("{}: {}", to.dir.display(), e)))?;
         let Destination { umask, read_ms, only_adds, .. } = *to;
-        let (only_adds_files, sent, last) = (false, None, None);
-        Ok(Self { dir, umask, read_ms, only_adds, only_adds_files, sent, stamps, last, store })
+        let (only_adds_files, was_sent, got, continues, last) = Default::default();
+        Ok(Self {
+            dir,
+            umask,
+            read_ms,
+            only_adds,
+            only_adds_files,
+            was_sent,
+            got,
+            continues,
+            stamps,
+            last,
+            store,
+        })
     }
 
     /// Notes what the job has said of the path that is written next.
-    pub(super) fn expect(&mut self, declared: &Declared, path: &Path) {
+    pub(super) fn expect(&mut self, declared: &Declared, sent: &SentFiles, path: &Path) {
         let is_careful = self.read_ms != u64::MAX;
         self.only_adds_files = is_careful && declared.is_addition(path, self.only_adds);
         let is_from_here =
             !self.only_adds && declared.was_sent(path) && !declared.is_from_elsewhere(path);
-        self.sent = (is_careful && is_from_here).then(|| declared.content(path));
+        self.was_sent = is_careful && is_from_here;
+        let archived = || {
+            let (archive, inner) = declared.archive(path)?;
+            // Most jobs only add files, and then no archive is read.
+            let there = statat(&self.dir, path, AtFlags::SYMLINK_NOFOLLOW).ok()?;
+            let is_file = FileType::from_raw_mode(there.st_mode) == FileType::RegularFile;
+            is_file.then(|| sent.content(&self.store, archive, inner))?
+        };
+        self.got = self.was_sent.then(|| declared.content(path).or_else(archived)).flatten();
     }
 
     /// Checks that files can be made in the directory, so that a mistake shows before a job has run
@@ -278,8 +303,7 @@ impl Target {
             });
         }
         // The task may have got the file that it leads to, and changed that.
-        (is_file && kind == FileType::Symlink && self.sent.is_some())
-            .then_some("is a symbolic link")
+        (is_file && kind == FileType::Symlink && self.was_sent).then_some("is a symbolic link")
     }
 
     /// Returns true if this file has changed here since the job read its inputs, and not by this job. What an earlier job has
@@ -290,12 +314,9 @@ impl Target {
             return true;
         }
         let is_file = FileType::from_raw_mode(stat.st_mode) == FileType::RegularFile;
-        match self.sent.filter(|_| is_file && written != Some(self.read_ms)) {
-            // Times do not tell if a directory on the way was replaced.
-            Some(Some(sent)) => !place.holds(&sent.into()),
-            Some(None) => changed_ms(stat) > self.read_ms,
-            None => false,
-        }
+        let is_own = written.is_some_and(|ms| ms == self.read_ms || self.continues);
+        // Times do not tell if a directory on the way was replaced.
+        is_file && !is_own && self.got.is_some_and(|got| !place.holds(&got.into()))
     }
 
     /// Makes a symbolic link. Later writes do not go through it.
@@ -517,7 +538,7 @@ fn id_of(content: &Content) -> BlobId {
 }
 
 /// Copies everything. Returns the hash and the length of the content.
-fn copy(from: &mut dyn Read, to: &mut dyn Write) -> io::Result<BlobRef> {
+pub(super) fn copy(from: &mut dyn Read, to: &mut dyn Write) -> io::Result<BlobRef> {
     let mut hasher = blake3::Hasher::new();
     let mut buffer = vec![0; 64 * 1024];
     let mut len = 0;

@@ -10,6 +10,7 @@ use filch_types::{BlobId, Content, Mode, paths, text};
 use parking_lot::Mutex;
 
 use super::collect::Left;
+use super::sent::SentFiles;
 use super::stamps::Stamps;
 use super::target::{DeliverError, Target, Written};
 use super::{Outcome, TaskOutputs};
@@ -26,11 +27,13 @@ pub struct Makers {
     files: Mutex<HashMap<Key, (u32, Key)>>,
     /// Files that jobs have written here.
     pub(super) stamps: Arc<Stamps>,
+    /// Files in the directories that the job got.
+    pub(super) sent: SentFiles,
 }
 
 impl Makers {
     pub(super) fn new(stamps: Arc<Stamps>) -> Self {
-        Self { files: Mutex::default(), stamps }
+        Self { files: Mutex::default(), stamps, sent: SentFiles::default() }
     }
 
     /// Notes which task made a file. Fails if another task has made a file of this path with other
@@ -98,7 +101,7 @@ pub(super) fn write(target: &mut Target, from: &TaskOutputs<'_>, out: &mut Outco
     let read = tree::each(packed, &mut |inner, mode, node| {
         let place = at.join(inner);
         let path = &*text::from_path(&place);
-        target.expect(declared, &place);
+        target.expect(declared, &makers.sent, &place);
         let mut size = 0;
         let made = match node {
             _ if !declared.has_entry(&at, inner, &node) => Err(from.undeclared(path)),
