@@ -130,15 +130,11 @@ impl Calling {
         lines(py, back)
     }
 
-    /// Waits up to `timeout` seconds for news about calls that have a future or need one. Returns `None` if there were none about any call.
-    fn news<'py>(
-        &self,
-        py: Python<'py>,
-        timeout: f64,
-    ) -> PyResult<Option<Vec<Bound<'py, PyTuple>>>> {
+    /// Waits up to `timeout` seconds for news about calls that have a future or need one.
+    fn news<'py>(&self, py: Python<'py>, timeout: f64) -> PyResult<Vec<Bound<'py, PyTuple>>> {
         let session = self.0.get();
         let until = Instant::now() + Duration::try_from_secs_f64(timeout).unwrap_or(Duration::ZERO);
-        let (mut all, mut heard) = (Vec::new(), false);
+        let mut all = Vec::new();
         py.detach(|| {
             let mut receiver = lock(&session.news);
             while all.is_empty()
@@ -146,14 +142,13 @@ impl Calling {
             {
                 let left = lock(&session.graph).gathers().map_or(left, |due| due.min(left));
                 let news = receive(&mut receiver, left);
-                heard |= !news.is_empty();
                 let mut graph = lock(&session.graph);
                 news.into_iter().for_each(|news| graph.hear(news, &mut all));
                 drop(graph);
                 self.send_ready();
             }
         });
-        heard.then(|| lines(py, all)).transpose()
+        lines(py, all)
     }
 
     /// Returns the news with a result that has stayed on the node.

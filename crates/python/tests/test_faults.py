@@ -120,8 +120,10 @@ class Faults(unittest.TestCase):
     def test_who_waits_is_told_that_no_machine_can_run_the_call(self):
         node = nodes.Node(self, "--slots", "1")
         private = "import os; os.environ['FILCH_SOCKET'] += '-none'; "
-        for start in "", private:
-            with self.program(start + "import filch; filch.Filch().task(gpus=99)(abs).delay(-1).get(60)", node) as waiting:
+        stuck = "import filch, time; app = filch.Filch(); stuck = app.task(gpus=99)(abs).delay(-1)\n"
+        others = "for _ in range(600): app.task(time.sleep).delay(0.1).get()"
+        for text in stuck + "stuck.get(60)", private + stuck + others:
+            with self.program(text, node) as waiting:
                 line = waiting.stderr.readline()
                 waiting.kill()
                 self.assertRegex(line, r"abs\(-1\).* does not begin: .* a node that can run them")

@@ -24,7 +24,7 @@ from concurrent import futures
 from unittest import mock
 
 import nodes
-from filch import Executor, File, Filch, NodeError, TaskTimeout, _pack, _worker
+from filch import Executor, File, Filch, NodeError, TaskTimeout, _pack, _worker, as_completed
 
 app = Filch()
 LIMIT = 60
@@ -374,13 +374,24 @@ class ById(unittest.TestCase):
                     made = one.task(zeros).delay(size, str(self.gate))
                     early = [one.result(made.id) for _ in range(3)]
                     self.assertFalse(any(result.future.done() for result in early))
+                    self.assertFalse(one.result(made.id).ready())
                     self.gate.touch()
-                    values = [made.get(LIMIT), early[0].get(LIMIT), early[1].get(LIMIT), asyncio.run(awaited(early[2]))]
+                    self.assertCountEqual(as_completed(early, LIMIT), early)
+                    values = [made.get(LIMIT), early[0].get(0), early[1].get(0), asyncio.run(awaited(early[2]))]
                     for value in values:
                         self.assertEqual(value[0], 0)
                         value[0] = 7
                     self.assertEqual(one.result(made.id).get(LIMIT)[0], 0)
                     self.assertIs(early[0].get(), values[1])
+
+    def test_callbacks_read_results_by_their_id(self):
+        made = app.task(zeros).delay(100_000, str(self.gate))
+        read = [futures.Future(), futures.Future()]
+        for to in read:
+            found = app.result(made.id)
+            found.future.add_done_callback(lambda _, found=found, to=to: to.set_result(len(found.get())))
+        self.gate.touch()
+        self.assertEqual([to.result(LIMIT) for to in read], [100_000] * 2)
 
     def test_a_call_whose_argument_was_cancelled_is_revoked(self):
         first = app.task(zeros).delay(1, str(self.gate))

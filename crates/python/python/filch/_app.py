@@ -347,6 +347,11 @@ class Declared(NamedTuple):
         return quick.call, not self.session.over and (not keys or self.uses.same())
 
 
+def _arrives(future: Future) -> bool:
+    """Waits for the end of a call that the node knows of. Returns whether it has come."""
+    return bool(futures.wait([future], 0 if _session.is_in_callback() else _ON_ITS_WAY).done)
+
+
 def _needs(options: Mapping[str, Any]) -> Iterator[tuple[str, str]]:
     """Returns what a call needs, one by one, as texts."""
     for name in _NEEDS:
@@ -456,7 +461,10 @@ class AsyncResult(Generic[R]):
     @property
     def id(self) -> str:
         """Names the result for any program: `app.result(id)`. Waits for a moment if the call is not sent yet."""
-        return "%s:%d" % self._place
+        place, call = self._place, self._call
+        if call and call.job and not self._found and (session := self._origin[1]).memory:
+            session.taken.setdefault(place, call)  # A long result of a private node can come only once.
+        return "%s:%d" % place
 
     @property
     def status(self) -> str:
@@ -465,7 +473,7 @@ class AsyncResult(Generic[R]):
         if call is not None and not call.lost:
             call.unread = None
             if call.job and not call.future.done() and self._state() in _OVER:
-                futures.wait([call.future], _ON_ITS_WAY)
+                _arrives(call.future)
             if not call.future.done():
                 return "STARTED" if self._begun else "PENDING"
             if call.future.cancelled() or isinstance(call.future.exception(), CancelledError):
@@ -475,7 +483,7 @@ class AsyncResult(Generic[R]):
         if state == "failed":
             # For the cluster, a call has failed whose argument was cancelled.
             future = self._pending.future
-            if futures.wait([future], _ON_ITS_WAY).done and isinstance(future.exception(), CancelledError):
+            if _arrives(future) and isinstance(future.exception(), CancelledError):
                 return "REVOKED"
         return _OVER.get(state) or ("STARTED" if self._begun else "PENDING")
 
@@ -585,15 +593,12 @@ class AsyncResult(Generic[R]):
         import asyncio  # Takes longer to import than everything else here.
 
         # Not `wrap_future`, which never ends if the function raises `StopIteration`.
-        loop, is_own = asyncio.get_running_loop(), False
-        while not is_own:
-            future, ended = self.future, asyncio.Event()
-            future.add_done_callback(lambda _, ended=ended: loop.is_closed() or loop.call_soon_threadsafe(ended.set))
-            yield from ended.wait().__await__()
-            is_own = not self._shares or future.cancelled() or future.exception() is not None
+        future, loop, ended = self.future, asyncio.get_running_loop(), asyncio.Event()
+        future.add_done_callback(lambda _: loop.is_closed() or loop.call_soon_threadsafe(ended.set))
+        yield from ended.wait().__await__()
         if future.cancelled():
             raise asyncio.CancelledError
-        return future.result()
+        return (future if future.exception() else self.future).result()
 
     def __repr__(self) -> str:
         call = self._call

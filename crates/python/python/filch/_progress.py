@@ -15,9 +15,12 @@ def as_completed(results: Iterable[Any], timeout: float | None = None) -> Iterat
     >>> for done in as_completed([resize.delay(photo) for photo in photos]):
     ...     done.get()
     """
-    owners = {getattr(item, "future", item): item for item in results}
+    # Results that were found by one id have one future.
+    owners: dict[Any, list[Any]] = {}
+    for item in dict.fromkeys(results):
+        owners.setdefault(getattr(item, "future", item), []).append(item)
     for future in futures.as_completed(owners, timeout):
-        yield owners[future]
+        yield from owners[future]
 
 
 def progress(results: Iterable[Any], *, file: TextIO | None = None, timeout: float | None = None) -> Iterator[Any]:

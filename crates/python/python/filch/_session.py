@@ -24,7 +24,7 @@ from collections.abc import Callable, Iterable, Sequence
 from concurrent.futures import Future, wait
 from typing import Any, TextIO
 
-from . import _files, _graph, _imports, _install, _nested, _surroundings, _worker, errors
+from . import _files, _graph, _imports, _install, _nested, _surroundings, _waits, _worker, errors
 
 #: Arguments longer than this go through a file.
 _LONG = 1 << 16
@@ -41,10 +41,6 @@ _EACH = 2e-5
 _FAREWELL = 5
 #: With this line `faulthandler` begins.
 _STACK = "Stack (most recent call first):\n"
-#: Looks without news after which a program is told why its calls wait, and the jobs that are looked at or named then.
-_SILENT, _NAMED = 10, 3
-#: What tasks wait for in `filch explain` that comes by itself.
-_PASSING = {"slot", "group", "job", "delay", "room", "limit"}
 #: Name of the thread that hands out results.
 _LISTENER = "filch-results"
 #: Numbers of calls.
@@ -164,9 +160,14 @@ class Call(Pending, Future):
         return self._result
 
 
+def is_in_callback() -> bool:
+    """Whether this is the thread that hands out results: none would come while it waits."""
+    return threading.current_thread().name == _LISTENER
+
+
 def refuse_in_callback() -> None:
-    """Raises an error in the thread that hands out results: none would come while it waits."""
-    if threading.current_thread().name == _LISTENER:
+    """Raises an error in that thread."""
+    if is_in_callback():
         raise RuntimeError("a callback cannot wait for a call, because no results arrive while it runs: give that call a callback, too")
 
 
@@ -222,6 +223,8 @@ class Session:
         self.taken: weakref.WeakValueDictionary[tuple[str, int], Pending] = weakref.WeakValueDictionary()
         self.listener = threading.Thread(target=self._collect, name=_LISTENER, daemon=True)
         self.listener.start()
+        if not _nested.worker:
+            threading.Thread(target=_waits.watch, args=(self, _show), name="filch-waits", daemon=True).start()
 
     def call(
         self, function: int, data: list[Any], luggage: _files.Luggage | None, future: Future, detached: bool = False, made: str = "",
@@ -260,7 +263,7 @@ class Session:
         if result._call and not result._call.lost:
             return result._call
         taken = self.taken.get(result._place)
-        return taken if taken is not None and taken.is_here else result._place
+        return taken if taken is not None and (taken.is_here or isinstance(taken, Call)) else result._place
 
     def adopt(self, ticket: Any) -> Call:
         """Returns the future of a call, which gets one now if it has none."""
@@ -466,50 +469,25 @@ class Session:
             pass  # The path is too long, or the node is busy.
         return False
 
-    def _tell_why(self) -> None:
-        """Says why this program's calls wait, if none of them runs: no node can run one, or other jobs have the slots."""
-        try:
-            active = self.native.jobs(True)
-            running = {job: name for job, name, count in active if count}
-            own = {call.job for call in self.open()}
-            if not own.isdisjoint(running):
-                return
-            for job, name, _ in [one for one in reversed(active) if one[0] in own][:_NAMED]:
-                waits = json.loads(self._ask("explain", job, "--json") or "{}").get("waits", ())
-                if any(isinstance(wait["for"], str) or _PASSING.isdisjoint(wait["for"]) for wait in waits):
-                    _show(f"filch: {name} does not begin: {self._ask('explain', job)}", sys.stderr)
-                    return
-        except errors.NodeError:
-            return
-        if running and own and self.private is None:
-            names = [f"{name} ({job[:8]})" for job, name in running.items()][:_NAMED] + ["…"] * (len(running) > _NAMED)
-            _show(f"filch: calls of this program wait; the slots are busy with {', '.join(names)}. `filch cancel JOB` ends a job\n", sys.stderr)
+    def busy(self) -> bool:
+        """Whether the node still has something to do."""
+        return any(json.loads(line)["state"] == "active" for line in self.ask("ls", "--json").splitlines())
 
-    def _ask(self, *words: str) -> str:
+    def ask(self, *words: str) -> str:
         """Returns what a command of `filch` prints for the node of this session."""
         return subprocess.run([program(), *words, "--socket", self.native.socket()], capture_output=True, text=True).stdout
 
-    def busy(self) -> bool:
-        """Whether the node still has something to do."""
-        return any(json.loads(line)["state"] == "active" for line in self._ask("ls", "--json").splitlines())
-
     def follow(self, job: str, task: int) -> Pending:
-        """Waits for a task that some other program called. All who do so get the same call."""
+        """Waits for a task by its id. All who do so get the same call."""
         taken = self.taken.get((job, task))
-        if taken is None or taken.lost:
-            taken = self._follow(job, task, is_shared=True)
-        return taken
-
-    def _follow(self, job: str, task: int, is_shared: bool) -> Pending:
-        """Asks the node for the result of a task."""
+        if taken is not None and not taken.lost:
+            return taken
         pending = Pending(Future())
         pending.future.set_running_or_notify_cancel()
         pending.job, pending.task = job, task
         pending.detached = pending.is_unseen = True
         number = next(numbers)
-        self.calls[number] = pending
-        if is_shared:
-            self.taken[job, task] = pending
+        self.calls[number] = self.taken[job, task] = pending
         try:
             self.native.follow(job, task, number)
         except BaseException:
@@ -521,14 +499,17 @@ class Session:
         """Returns a call that has ended with a value that nobody else has: who gets a result by its id and changes it, changes nobody else's."""
         if call.future.cancelled() or call.future.exception() or vars(call).pop("is_unseen", False):
             return call
-        packed = call.packed or isinstance(call.kept, dict) and call.kept.get("file")
-        if not packed:
-            is_fixed = call.is_here or type(call.future.result()) in _worker.PLAIN
-            return call if is_fixed else self._follow(str(call.job), call.task, is_shared=False)
-        copy = Pending(Future())
+        packed = call.packed
+        if not packed and not isinstance(call.kept, dict):  # Nothing can change it.
+            return call
+        copy = Call()
         copy.job, copy.task, copy.made, copy.is_here = call.job, call.task, call.made, call.is_here
-        copy.packed, copy.kept, copy.reason = call.packed, call.kept, call  # Its files last as long as it does.
-        copy.future.set_result(_worker.read(packed) if isinstance(packed, str) else _worker.unpack(packed))
+        copy.packed, copy.kept, copy.reason = packed, call.kept, call  # Its files last as long as it does.
+        if packed:
+            copy._read = lambda: _worker.read(packed) if isinstance(packed, str) else _worker.unpack(packed)
+            copy.settle(None)
+        else:
+            self._leave(copy, call.kept)
         return copy
 
     def cancel_all(self) -> None:
@@ -669,13 +650,8 @@ class Session:
                 self._end(number, what, value, text, more)
 
     def _collect(self) -> None:
-        silent = 0
         while True:
             news = self.calling.news(_PACE)
-            silent = silent + 1 if news is None and (self.calls or self.calling.counts()[0]) else 0
-            news = news or []
-            if silent == _SILENT and not _nested.worker:
-                threading.Thread(target=self._tell_why, name="filch-why", daemon=True).start()
             before, self.returned = self.returned, []
             self._hear(news)
             # Who waits for the last value goes on when this thread does nothing more.
@@ -746,9 +722,10 @@ def _complete(pending: Pending, what: str, value: bytes | None, text: str, stder
                     _worker.remove(path)
             future.set_result(result)
         elif what == "value":
-            pending.packed = value if len(value or b"") <= _LONG else None
+            pending.packed = value if len(value or b"") <= _LONG or pending.is_unseen else None
             future.set_result(_worker.unpack(value or b""))
         elif what == "file":
+            pending.packed = text if pending.is_unseen else None
             future.set_result(_worker.read(text))
         else:
             pending.lost = what == "lost" and pending.job is not None

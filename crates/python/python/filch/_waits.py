@@ -1,0 +1,61 @@
+"""Tells a program why its calls wait: no machine can run one, or other jobs have the slots."""
+
+from __future__ import annotations
+
+import json
+import sys
+import time
+from collections.abc import Callable, Iterator
+from typing import TYPE_CHECKING, Any
+
+from . import errors
+
+if TYPE_CHECKING:
+    from ._session import Session
+
+#: Seconds between two looks: at first, and at most while the same calls wait.
+_PAUSE = 2.5, 20
+#: The oldest calls that are watched; the jobs that are asked about at each look, and those that are named.
+_WATCHED, _JOBS = 16, 3
+#: What tasks wait for in `filch explain` that comes by itself.
+_PASSING = {"slot", "group", "job", "delay", "room", "limit", "steward"}
+
+
+def watch(session: Session, show: Callable[[str, Any], None]) -> None:
+    """Shows each reason once for calls that were open at two looks in a row. Ends with the session."""
+    before: set[str] = set()
+    told: set[str] = set()
+    pause = _PAUSE[0]
+    while not session.over:
+        time.sleep(pause)
+        try:
+            jobs = {call.job for call in session.open(_WATCHED)[:_WATCHED] if call.job}
+            if session.private and session.nested:  # The program waits for the calls of its tasks, too.
+                jobs.update(job for job, _, _ in session.native.jobs(True))
+            old, before = jobs & before, jobs
+            for about, text in _reasons(session, old) if old else ():
+                if about not in told:
+                    told.add(about)
+                    show(f"filch: {text}\n", sys.stderr)
+        except (errors.NodeError, OSError):  # Calls hear of it themselves.
+            continue
+        pause, told = (min(2 * pause, _PAUSE[1]), told) if old else (_PAUSE[0], set())
+
+
+def _reasons(session: Session, own: set[str]) -> Iterator[tuple[str, str]]:
+    """Yields why some of these jobs do not run, each with what it is about."""
+    active = {job: (name, running) for job, name, running in reversed(session.native.jobs(True))}
+    busy = [f"{name} ({job[:8]})" for job, (name, running) in active.items() if running]
+    is_shut_out = busy and not session.private and not any(active[job][1] for job in own & active.keys())
+    asked = [job for job in active if job in own and not active[job][1]][:_JOBS]
+    for job in asked:
+        for wait in json.loads(session.ask("explain", job, "--json") or "{}").get("waits", ()):
+            ((kind, details),) = wait["for"].items() if isinstance(wait["for"], dict) else ((wait["for"], {}),)
+            if kind not in _PASSING:
+                name = active[job][0] if job in active else f"job {job[:8]}"
+                yield job, f"{name} does not begin: {session.ask('explain', job).rstrip()}"
+            elif kind == "job" and details["job"] not in asked and len(asked) < 4 * _JOBS:
+                asked.append(details["job"])
+            elif kind == "slot" and is_shut_out:
+                names = ", ".join(busy[:_JOBS] + ["…"] * (len(busy) > _JOBS))
+                yield "slots", f"calls of this program wait; the slots are busy with {names}. `filch cancel JOB` ends a job"
