@@ -461,9 +461,9 @@ class AsyncResult(Generic[R]):
     @property
     def id(self) -> str:
         """Names the result for any program: `app.result(id)`. Waits for a moment if the call is not sent yet."""
-        place, call = self._place, self._call
-        if call and call.job and not self._found and (session := self._origin[1]).memory:
-            session.taken.setdefault(place, call)  # A long result of a private node can come only once.
+        place = self._place
+        if self._call and not self._found:
+            self._origin[1].share(self._call)
         return "%s:%d" % place
 
     @property

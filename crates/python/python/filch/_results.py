@@ -42,21 +42,21 @@ class Node(http.client.HTTPConnection):
         return answer
 
 
-class Errors:
+class ErrorsModule:
     """Becomes the module `filch.errors` in the program. A worker may not have it."""
 
     def __reduce__(self):
         return importlib.import_module, ("filch.errors",)
 
 
-class Error:
+class ErrorByName:
     """Becomes an exception of that module."""
 
     def __init__(self, kind: str, why: str):
         self.make = operator.methodcaller(kind, why)
 
     def __reduce__(self):
-        return self.make, (Errors(),)
+        return self.make, (ErrorsModule(),)
 
 
 def failed(error, why: str, node: str = "") -> Failed:
@@ -66,7 +66,7 @@ def failed(error, why: str, node: str = "") -> Failed:
 
 def gone(why: str) -> Failed:
     """Returns the error for a result that cannot be had."""
-    return failed(Error("NodeError", why), why)
+    return failed(ErrorByName("NodeError", why), why)
 
 
 def get(number: int):
@@ -80,7 +80,7 @@ def get(number: int):
         from concurrent.futures import CancelledError
 
         why = ending(result)
-        error = CancelledError(why) if is_cancelled(result) else Error("TaskTimeout", why) if result.get("cause") == "timed_out" else None
+        error = CancelledError(why) if is_cancelled(result) else ErrorByName("TaskTimeout", why) if result.get("cause") == "timed_out" else None
         if isinstance(packed, str):
             with open(packed, "rb") as file:
                 packed = file.read()

@@ -71,8 +71,8 @@ class Pending:
     then: Any = ()
     #: Calls whose results this one needs, as long as it has none itself: their values must stay.
     uses: Sequence[Pending] = ()
-    #: Whether it was found by its id, and nobody has got its value yet.
-    is_unseen = False
+    #: Whether several may get it by its id, so that `packed` stays whatever its length; and whether nobody has got its value yet.
+    is_shared = is_unseen = False
     #: Whether only this program has the result, not the node.
     is_here = False
     #: Whether another call has this one's result as an argument.
@@ -485,7 +485,7 @@ class Session:
         pending = Pending(Future())
         pending.future.set_running_or_notify_cancel()
         pending.job, pending.task = job, task
-        pending.detached = pending.is_unseen = True
+        pending.detached = pending.is_shared = pending.is_unseen = True
         number = next(numbers)
         self.calls[number] = self.taken[job, task] = pending
         try:
@@ -494,6 +494,13 @@ class Session:
             del self.calls[number]
             raise
         return pending
+
+    def share(self, call: Pending) -> None:
+        """Lets those who ask for a call of this program by its id wait for the call itself: a long result of a private node comes only once."""
+        if self.memory and call.job:
+            call.is_shared = True
+            if not call.future.done():
+                self.taken.setdefault((call.job, call.task), call)
 
     def as_returned(self, call: Pending) -> Pending:
         """Returns a call that has ended with a value that nobody else has: who gets a result by its id and changes it, changes nobody else's."""
@@ -639,7 +646,7 @@ class Session:
                 pending = calls.pop(number)
                 try:
                     result = pickle.loads(value)
-                    if type(result) not in _worker.PLAIN and len(value) <= _LONG:
+                    if type(result) not in _worker.PLAIN and (len(value) <= _LONG or pending.is_shared):
                         pending.packed = value
                     pending.settle(result)
                 except Exception as error:  # It cannot be unpickled here.
@@ -722,10 +729,10 @@ def _complete(pending: Pending, what: str, value: bytes | None, text: str, stder
                     _worker.remove(path)
             future.set_result(result)
         elif what == "value":
-            pending.packed = value if len(value or b"") <= _LONG or pending.is_unseen else None
+            pending.packed = value if len(value or b"") <= _LONG or pending.is_shared else None
             future.set_result(_worker.unpack(value or b""))
         elif what == "file":
-            pending.packed = text if pending.is_unseen else None
+            pending.packed = text if pending.is_shared else None
             future.set_result(_worker.read(text))
         else:
             pending.lost = what == "lost" and pending.job is not None
