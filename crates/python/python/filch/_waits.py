@@ -25,7 +25,7 @@ def watch(session: Session, show: Callable[[str, Any], None]) -> None:
     """Shows each reason once for calls that were open at two looks in a row. Ends with the session."""
     before: set[str] = set()
     told: set[str] = set()
-    pause = _PAUSE[0]
+    pause, count = _PAUSE[0], 0
     while not session.over:
         time.sleep(pause)
         try:
@@ -33,7 +33,8 @@ def watch(session: Session, show: Callable[[str, Any], None]) -> None:
             if session.private and session.nested:  # The program waits for the calls of its tasks, too.
                 jobs.update(job for job, _, _ in session.native.jobs(True))
             old, before = jobs & before, jobs
-            for about, text in _reasons(session, old) if old else ():
+            last, count = count, session.calling.counts()[0]
+            for about, text in _reasons(session, old, count == last) if old else ():
                 if about not in told:
                     told.add(about)
                     show(f"filch: {text}\n", sys.stderr)
@@ -42,11 +43,11 @@ def watch(session: Session, show: Callable[[str, Any], None]) -> None:
         pause, told = (min(2 * pause, _PAUSE[1]), told) if old else (_PAUSE[0], set())
 
 
-def _reasons(session: Session, own: set[str]) -> Iterator[tuple[str, str]]:
-    """Yields why some of these jobs do not run, each with what it is about."""
+def _reasons(session: Session, own: set[str], is_still: bool) -> Iterator[tuple[str, str]]:
+    """Yields why some of these jobs do not run, each with what it is about. `is_still`: the program has as many open calls as before."""
     active = {job: (name, running) for job, name, running in reversed(session.native.jobs(True))}
-    busy = [f"{name} ({job[:8]})" for job, (name, running) in active.items() if running]
-    is_shut_out = busy and not session.private and not any(active[job][1] for job in own & active.keys())
+    busy = {job: f"{name} ({job[:8]})" for job, (name, running) in active.items() if running}
+    is_shut_out = is_still and busy and not session.private and not any(call.job in busy for call in session.open())
     asked = [job for job in active if job in own and not active[job][1]][:_JOBS]
     for job in asked:
         for wait in json.loads(session.ask("explain", job, "--json") or "{}").get("waits", ()):
@@ -57,5 +58,5 @@ def _reasons(session: Session, own: set[str]) -> Iterator[tuple[str, str]]:
             elif kind == "job" and details["job"] not in asked and len(asked) < 4 * _JOBS:
                 asked.append(details["job"])
             elif kind == "slot" and is_shut_out:
-                names = ", ".join(busy[:_JOBS] + ["…"] * (len(busy) > _JOBS))
+                names = ", ".join([*busy.values()][:_JOBS] + ["…"] * (len(busy) > _JOBS))
                 yield "slots", f"calls of this program wait; the slots are busy with {names}. `filch cancel JOB` ends a job"
