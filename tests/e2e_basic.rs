@@ -271,7 +271,12 @@ fn every_node_knows_what_runs_and_what_a_cancelled_task_had_printed() {
             check(logs.text().contains("hello"), logs)
         });
     }
-    c.filch(["logs", &job]).run().ok().tells(&["running task", "filch logs -f"]);
+    // Counts come with heartbeats, later than the lists above.
+    until("the owner counts them", LONG, || {
+        let counts = c.nodes[0].job(&job)?.summary.counts;
+        check(counts.running == 3, counts)
+    });
+    c.nodes[0].filch(["logs", &job]).run().ok().tells(&["running task", "filch logs -f"]);
     let follow = c.nodes[2].filch(["logs", "--follow", &job, &ran[0].to_string()]).start();
     c.filch(["cancel", &job]).run().ok();
     for task in &ran {
