@@ -20,16 +20,18 @@ pub fn disk(why: &str) {
 /// Ends the process when a file of its data directory is removed or replaced: the system keeps the
 /// ledger of a removed directory as long as it is open, and nobody finds it after that.
 pub async fn without(file: PathBuf) {
+    const GONE: (u64, u64) = (0, 0);
     let mark = || match std::fs::metadata(&file) {
         Ok(meta) => Some((meta.dev(), meta.ino())),
-        Err(e) if e.kind() == ErrorKind::NotFound => Some((0, 0)),
+        Err(e) if e.kind() == ErrorKind::NotFound => Some(GONE),
         // The directory may be there nevertheless.
         Err(_) => None,
     };
     let Some(own) = mark() else { return };
     loop {
         tokio::time::sleep(LOOK).await;
-        if mark().is_some_and(|now| now != own) {
+        // It may have been removed before the first look.
+        if mark().is_some_and(|now| now != own || now == GONE) {
             disk(&format!("{} was removed or replaced", file.display()));
         }
     }
