@@ -224,6 +224,7 @@ fn a_stdout_that_is_full() {
     let c = one();
     let n = &c.nodes[0];
     let job = n.filch(["submit", "--", "echo", "x"]).run().ok().text();
+    n.filch(["wait", job.trim()]).run().ok();
     for command in [
         "nodes",
         "ls",
