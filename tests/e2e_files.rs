@@ -819,6 +819,11 @@ fn collect_replaces_only_what_the_task_got() {
                 filch wait $job; echo $?; cat p/f p/g"#,
                 "4\nmine\nmine\n",
             ),
+            // To replace one name of a file changes the time of the others.
+            (
+                r#"mkdir h; echo 1 > h/a; ln h/a h/b; ln h/a h/c; filch run -q --collect -i h 'echo 2 | tee h/a > h/b; rm -f h/c'; echo $?; cat h/*"#,
+                "0\n2\n2\n",
+            ),
             // The only copy would stay on the node.
             (
                 "echo only > z; for end in true false; do filch run --collect \"mv z .z.orig; : > z; $end\"; done; cat z",

@@ -65,18 +65,25 @@ pub struct Destination {
     pub only_adds: bool,
 }
 
+/// What the job has said of the path that is written.
+#[derive(Default)]
+enum Expected {
+    /// It is an output, which replaces what is older.
+    #[default]
+    Output,
+    /// Nothing: what is there stays, unless a job has written it.
+    Addition,
+    /// It went along from here, by itself or in a directory. With the content that the task got, if that is known.
+    Sent(Option<BlobRef>),
+}
+
 /// Open directory that files are delivered into.
 pub struct Target {
     dir: OwnedFd,
     umask: Mode,
     read_ms: u64,
     only_adds: bool,
-    /// True while files are written of which the job has said nothing: what is there stays, unless a job has written it.
-    only_adds_files: bool,
-    /// True while a path is written that went along from here, by itself or in a directory.
-    was_sent: bool,
-    /// The content that the task got there, if that is known.
-    got: Option<BlobRef>,
+    expected: Expected,
     /// True if the job goes on with an earlier one, as a retry does: it replaces what that has left.
     pub(super) continues: bool,
     stamps: Arc<Stamps>,
@@ -102,29 +109,12 @@ impl Target {
         let dir = open(&to.dir, DIR, Bits::empty())
             .map_err(|e| DeliverError::Failed(format!("{}: {}", to.dir.display(), e)))?;
         let Destination { umask, read_ms, only_adds, .. } = *to;
-        let (only_adds_files, was_sent, got, continues, last) = Default::default();
-        Ok(Self {
-            dir,
-            umask,
-            read_ms,
-            only_adds,
-            only_adds_files,
-            was_sent,
-            got,
-            continues,
-            stamps,
-            last,
-            store,
-        })
+        let (expected, continues, last) = Default::default();
+        Ok(Self { dir, umask, read_ms, only_adds, expected, continues, stamps, last, store })
     }
 
     /// Notes what the job has said of the path that is written next.
     pub(super) fn expect(&mut self, declared: &Declared, sent: &SentFiles, path: &Path) {
-        let is_careful = self.read_ms != u64::MAX;
-        self.only_adds_files = is_careful && declared.is_addition(path, self.only_adds);
-        let is_from_here =
-            !self.only_adds && declared.was_sent(path) && !declared.is_from_elsewhere(path);
-        self.was_sent = is_careful && is_from_here;
         let archived = || {
             let (archive, inner) = declared.archive(path)?;
             // Most jobs only add files, and then no archive is read.
@@ -132,7 +122,15 @@ impl Target {
             let is_file = FileType::from_raw_mode(there.st_mode) == FileType::RegularFile;
             is_file.then(|| sent.content(&self.store, archive, inner))?
         };
-        self.got = self.was_sent.then(|| declared.content(path).or_else(archived)).flatten();
+        self.expected = if self.read_ms == u64::MAX {
+            Expected::Output
+        } else if declared.is_addition(path, self.only_adds) {
+            Expected::Addition
+        } else if !self.only_adds && declared.was_sent(path) && !declared.is_from_elsewhere(path) {
+            Expected::Sent(declared.content(path).or_else(archived))
+        } else {
+            Expected::Output
+        };
     }
 
     /// Checks that files can be made in the directory, so that a mistake shows before a job has run
@@ -240,7 +238,7 @@ impl Target {
 
     /// Returns true if no job has written the file, and this one has said nothing of it.
     fn is_foreign(&self, stat: &Stat) -> bool {
-        self.only_adds_files && self.stamps.last(stat).is_none()
+        matches!(self.expected, Expected::Addition) && self.stamps.last(stat).is_none()
     }
 
     /// Removes what a task has removed, unless it has changed here or a directory is not empty.
@@ -297,26 +295,30 @@ impl Target {
             return None;
         }
         if self.changed(place, &stat) {
-            return Some(match self.only_adds_files {
-                true => "was here, and the job neither got nor named it",
-                false => "has changed here since the job was submitted",
+            return Some(match self.expected {
+                Expected::Addition => "was here, and the job neither got nor named it",
+                _ => "has changed here since the job was submitted",
             });
         }
         // The task may have got the file that it leads to, and changed that.
-        (is_file && kind == FileType::Symlink && self.was_sent).then_some("is a symbolic link")
+        let was_sent = matches!(self.expected, Expected::Sent(_));
+        (is_file && kind == FileType::Symlink && was_sent).then_some("is a symbolic link")
     }
 
     /// Returns true if this file has changed here since the job read its inputs, and not by this job. What an earlier job has
     /// written does not count either, unless the task got this file: its changes would undo those of that job.
     fn changed(&self, place: &TargetFile, stat: &Stat) -> bool {
         let written = self.stamps.last(stat);
-        if self.is_foreign(stat) || written.unwrap_or(changed_ms(stat)) > self.read_ms {
-            return true;
-        }
         let is_file = FileType::from_raw_mode(stat.st_mode) == FileType::RegularFile;
         let is_own = written.is_some_and(|ms| ms == self.read_ms || self.continues);
-        // Times do not tell if a directory on the way was replaced.
-        is_file && !is_own && self.got.is_some_and(|got| !place.holds(&got.into()))
+        let is_later = written.unwrap_or(changed_ms(stat)) > self.read_ms;
+        match self.expected {
+            // Times do not tell if a directory on the way was replaced, and they change with each hard link that comes or goes.
+            Expected::Sent(Some(got)) if is_file && !is_own => {
+                is_later && written.is_some() || !place.holds(&got.into())
+            }
+            _ => is_later || self.is_foreign(stat),
+        }
     }
 
     /// Makes a symbolic link. Later writes do not go through it.
