@@ -150,7 +150,7 @@ pub type Leaves = Arc<dyn Fn(u64) -> bool + Send + Sync>;
 /// Sends the calls of one function.
 #[derive(Clone, Debug)]
 pub struct Calls {
-    queue: mpsc::Sender<Call>,
+    queue: mpsc::Sender<Box<Call>>,
     /// Time until which calls do not gather.
     hurries: watch::Sender<Instant>,
 }
@@ -176,18 +176,21 @@ impl Calls {
     }
     /// Makes a call. Waits while too many calls wait to be sent. Returns false if nobody receives
     /// the news any more.
-    pub async fn call(&self, call: Call) -> bool {
+    pub async fn call(&self, call: Box<Call>) -> bool {
         self.queue.send(call).await.is_ok()
     }
     /// Makes a call, unless that needs waiting: then the call comes back.
-    pub fn try_call(&self, call: Call) -> Option<Call> {
+    pub fn try_call(&self, call: Box<Call>) -> Option<Box<Call>> {
         self.queue.try_send(call).err().map(TrySendError::into_inner)
     }
     /// Makes a call like [`Calls::call`], but from a thread outside of the runtime.
-    pub fn call_blocking(&self, call: Call) -> bool {
+    pub fn call_blocking(&self, call: Box<Call>) -> bool {
         self.queue.blocking_send(call).is_ok()
     }
 }
+
+/// Calls in their order. Each is moved several times on its way, so it has a box.
+type Queue = VecDeque<Box<Call>>;
 
 struct Sender {
     streams: Streams,
@@ -197,9 +200,12 @@ struct Sender {
 }
 
 impl Sender {
-    async fn run(self, mut calls: mpsc::Receiver<Call>, mut hurried: watch::Receiver<Instant>) {
-        let mut batch: Vec<Call> = Vec::new();
-        let mut left: VecDeque<Call> = VecDeque::new();
+    async fn run(
+        self,
+        mut calls: mpsc::Receiver<Box<Call>>,
+        mut hurried: watch::Receiver<Instant>,
+    ) {
+        let (mut batch, mut left) = (Vec::new(), Queue::new());
         // Number of calls in jobs that have not ended.
         let open_calls = Arc::new(AtomicU32::new(0));
         loop {
@@ -261,11 +267,11 @@ impl Sender {
 
     /// Submits calls as one job. The nonce stays the same, so that another attempt after a lost
     /// connection gives the same job.
-    async fn send(&self, calls: Vec<Call>) -> Result<(Updates, Follow), ClientError> {
+    async fn send(&self, mut calls: Queue) -> Result<(Updates, Follow), ClientError> {
         let mut list = Writer::default();
         let mut closure = (0u64, 0u32);
-        let name = self.name(&calls);
-        let after = calls.first().map(|call| call.after.clone()).unwrap_or_default();
+        let name = self.name(calls.make_contiguous());
+        let after = calls.front().map(|call| call.after.clone()).unwrap_or_default();
         let sources = crate::data::sources(calls.iter().flat_map(|c| c.sources.to_vec()).collect());
         for call in calls {
             closure.0 += call.files.iter().map(|f| f.len).sum::<u64>();
@@ -276,25 +282,26 @@ impl Sender {
         }
         let count = list.count();
         let list = Bytes::from(list.finish());
-        let spec = self.spec(&list, count, closure);
+        let short = list.len() <= routes::MAX_CALLS_LIST;
+        let id = match short {
+            true => BlobId::of(&list),
+            false => self.streams.client().put_blob(list.clone()).await?.blob,
+        };
+        let spec = self.spec(BlobRef { id, len: list.len() as u64 }, count, closure);
         let spec = JobSpec { name, after, after_any: true, sources, ..spec };
         // No files are delivered, so the umask does not matter, and to find it takes time.
         let (nonce, umask) = (crate::nonce()?, Mode::from(0o022));
         let (deliver_to, read_ms, copies) = (None, None, self.function.copies);
         let job =
             SubmitRequest { nonce, spec, deliver_to, umask, read_ms, elsewhere: false, copies };
-        let short = list.len() <= routes::MAX_CALLS_LIST;
         let request = CallsRequest::new(job, short.then_some(&list));
-        if !short {
-            self.streams.client().put_blob(list.clone()).await?;
-        }
         let submit = Submit { given: vec![StoredInput::List(list)], ..request.job.clone().into() };
         let how = Follow { submit: Some(Arc::new(submit)), ..how() };
         Ok((self.streams.client().submit_calls(&request, &how).await?, how))
     }
 
     /// Returns the name of the job for these calls, such as `train(0.1, seed=5) in sweep.py`.
-    fn name(&self, calls: &[Call]) -> String {
+    fn name(&self, calls: &[Box<Call>]) -> String {
         let f = &*self.function;
         let what = match calls {
             [one] if !one.made.is_empty() => &one.made,
@@ -309,9 +316,9 @@ impl Sender {
         )
     }
 
-    fn spec(&self, list: &Bytes, count: u32, (bytes, blobs): (u64, u32)) -> JobSpec {
+    fn spec(&self, list: BlobRef, count: u32, (bytes, blobs): (u64, u32)) -> JobSpec {
         let f = &*self.function;
-        let len = list.len() as u64;
+        let len = list.len;
         let inputs = f.files.iter().map(|(path, blob)| InFile {
             path: path.clone(),
             blob: blob.blob,
@@ -320,7 +327,7 @@ impl Sender {
             moved: false,
         });
         let group = Group {
-            tasks: Generator::Items { list: BlobId::of(list), len, count },
+            tasks: Generator::Items { list: list.id, len, count },
             env: f.env.iter().map(|(k, v)| (k.clone(), Template::literal(v))).collect(),
             inputs: inputs.collect(),
             limits: TaskLimits { timeout: f.timeout.map(Timeout::from), ..TaskLimits::default() },
@@ -344,10 +351,10 @@ impl Sender {
 }
 
 /// Takes the next calls that fit into one job: the first one, and others that wait for the same jobs. The rest stays in its order.
-fn take(left: &mut VecDeque<Call>) -> Vec<Call> {
+fn take(left: &mut Queue) -> Queue {
     let mut bytes = 0usize;
     let after = left.front().map(|c| c.after.clone()).unwrap_or_default();
-    let mut now = Vec::with_capacity(left.len().min(MAX_BATCH));
+    let mut now = Queue::with_capacity(left.len().min(MAX_BATCH));
     let all = left.len();
     for seen in 0..all {
         // Of a large graph, calls that wait for the same jobs come in rows: nothing needs to move for them.
@@ -364,7 +371,7 @@ fn take(left: &mut VecDeque<Call>) -> Vec<Call> {
         if now.is_empty()
             || call.after == after && now.len() < MAX_BATCH && bytes <= MAX_BATCH_BYTES
         {
-            now.push(call);
+            now.push_back(call);
         } else {
             left.push_back(call);
         }
@@ -507,7 +514,7 @@ mod tests {
     #[test]
     fn calls_that_wait_for_the_same_jobs_become_one_job() {
         let call = |id: u64| Call { id, after: vec![JobId([id as u8 % 2; 32])], ..Call::default() };
-        let mut left: VecDeque<Call> = (0..5).map(call).collect();
+        let mut left: Queue = (0..5).map(call).map(Box::new).collect();
         let mut next = || take(&mut left).iter().map(|call| call.id).collect::<Vec<_>>();
         assert_eq!([next(), next(), next()], [vec![0, 2, 4], vec![1, 3], vec![]]);
     }

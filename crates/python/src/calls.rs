@@ -53,7 +53,7 @@ impl Calling {
         }
         let record = lock(&session.graph).begin(&new);
         // Other threads of Python get no turn at each call: to change them takes longer than a call.
-        if let Some(call) = function.queue.try_call(call)
+        if let Some(call) = function.queue.try_call(Box::new(call))
             && !py.detach(|| function.queue.call_blocking(call))
         {
             self.end(py, number)?;
@@ -227,7 +227,7 @@ impl Calling {
             lock(graph).begin(record);
             let call =
                 Call { id: record.number, made: record.made.to_string(), data, ..Call::default() };
-            self.send((record.function.clone(), call));
+            self.send((record.function.clone(), Box::new(call)));
             return Ok(true);
         }
         uses.iter().try_for_each(|used| used.need(py))?;

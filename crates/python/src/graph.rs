@@ -22,7 +22,7 @@ const EACH: Duration = Duration::from_micros(250);
 const MAX_GATHERING: Duration = Duration::from_millis(500);
 /// From so many waiting calls on, all are sent if one is wanted at once: one by one, each would be a job.
 const MANY: usize = 1000;
-/// From so many calls without a result on, further ones do not wait here: the node keeps them.
+/// From so many calls without a result on, none waits here: the node keeps them.
 const MOST: usize = 20_000;
 
 /// What Python has to hear.
@@ -44,7 +44,7 @@ pub enum Line {
 }
 
 /// A call that is to be sent now.
-pub type Ready = (Arc<Callee>, Call);
+pub type Ready = (Arc<Callee>, Box<Call>);
 
 enum Stage {
     /// It waits for results, or if it is hurried only until the node has the calls that make them.
@@ -91,6 +91,8 @@ pub struct Graph {
     ready: Vec<Ready>,
     since: Option<Instant>,
     is_urgent: bool,
+    /// False if no call here waits for results.
+    has_patient: bool,
     /// The job that was named last, as text.
     named: Option<(JobId, String)>,
 }
@@ -121,13 +123,15 @@ impl Graph {
             return false;
         }
         let (mut waits, is_hurried) = (false, self.open.len() >= MOST);
-        let mut patient = Vec::new();
+        if is_hurried && self.has_patient {
+            self.hurry(None);
+        }
+        self.has_patient = !is_hurried;
         for used in &uses {
             if let Some(open) = self.open.get_mut(&used.number) {
                 open.then.reserve_exact(usize::from(open.then.is_empty()));
                 open.then.push(record.number);
                 waits = true;
-                patient.extend((is_hurried && open.is_patient()).then_some(used.number));
             }
         }
         let stage = Stage::Held { data, is_hurried };
@@ -135,9 +139,6 @@ impl Graph {
             record.number,
             Box::new(Open { record: record.clone(), stage, uses, then: Vec::new() }),
         );
-        if !patient.is_empty() {
-            self.hurry(Some(patient));
-        }
         if !waits || is_hurried {
             self.is_urgent |= self.advance(record.number);
         }
@@ -337,10 +338,8 @@ impl Open {
         *head.last_chunk_mut()? = u32::try_from(rest.len()).ok()?.to_le_bytes();
         list.extend(data);
         let (id, made) = (self.record.number, self.record.made.to_string());
-        Some((
-            self.record.function.clone(),
-            Call { id, made, data: list, after, ..Call::default() },
-        ))
+        let call = Call { id, made, data: list, after, ..Call::default() };
+        Some((self.record.function.clone(), Box::new(call)))
     }
 }
 

@@ -483,6 +483,17 @@ class Ends(unittest.TestCase):
             end = app.result(ids[1 + n]).get(LIMIT, propagate=False)
             self.assertEqual(type(end) if 1998 <= n <= 2000 else end, ZeroDivisionError if 1998 <= n <= 2000 else n + 3)
 
+    def test_no_call_waits_in_a_program_that_has_very_many(self):
+        subprocess.run([nodes.program(), "pause", "--socket", self.node.socket], check=True, capture_output=True)
+        self.program("""
+            import time
+            step = app.task(lambda n: n, name="step")
+            ends = [step.delay(step.delay(n)) for n in range(10_100)]
+            while app.session.calling.counts()[1]:
+                time.sleep(0.01)
+            app.session.cancel_all()
+        """)
+
     def test_files_of_calls_that_wait_outlive_the_program_and_leave_nothing(self):
         with tempfile.TemporaryDirectory() as directory:
             self.program("""
