@@ -116,6 +116,9 @@ pub struct IngestedFile {
     /// or other change of a file in it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub written_ms: Option<u64>,
+    /// True if the node would not read the file again as long as its inode, length and time of change stay.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_remembered: bool,
 }
 
 /// A line of the answer to `POST /v1/files`.

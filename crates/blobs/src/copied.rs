@@ -66,6 +66,13 @@ impl Copied {
     }
 }
 
+impl crate::BlobStore {
+    /// Returns the blob of a file that would not be read again as it is now.
+    pub fn remembered(&self, meta: &Metadata) -> Option<BlobId> {
+        self.inner.copied.blob(&Version::of(meta)?)
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use std::io::{Seek, Write};
@@ -92,7 +99,7 @@ mod tests {
         assert_eq!(store.inner.copied.blob(&first), Some(blob.id));
         assert_eq!(store.put_file(&path, Take::Copy).expect("stored"), blob);
         file.rewind().and_then(|()| file.write_all(b"8")).expect("written");
-        assert_eq!(store.inner.copied.blob(&version()), None);
+        assert_eq!(store.remembered(&path.metadata().expect("data")), None);
         assert_ne!(store.put_file(&path, Take::Copy).expect("stored"), blob);
         // One that has just changed could change again at the same time.
         let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).expect("a time");

@@ -6,6 +6,7 @@ mod calls;
 mod graph;
 mod kept;
 mod news;
+mod recent;
 mod snapshot;
 mod ticket;
 
@@ -33,6 +34,7 @@ use tokio::task::JoinHandle;
 use calls::Calling;
 use graph::Graph;
 use news::WAITING;
+use recent::RecentFiles;
 use ticket::Callee;
 
 import_exception!(filch.errors, NodeError);
@@ -87,6 +89,7 @@ struct Session {
     sender: mpsc::Sender<News>,
     news: Mutex<mpsc::Receiver<News>>,
     graph: Arc<Mutex<Graph>>,
+    recent: RecentFiles,
     /// As long as this exists, the node knows that the program is there. With the task that tells it.
     attends: Mutex<Option<(Staying, JoinHandle<()>)>>,
 }
@@ -124,6 +127,7 @@ impl Session {
             sender,
             news: Mutex::new(news),
             graph: Arc::default(),
+            recent: RecentFiles::default(),
             attends: Mutex::default(),
         })
     }
@@ -343,9 +347,8 @@ impl Session {
             call.sources = call.sources.iter().copied().chain(nodes).collect();
         }
         let (places, paths): (Vec<String>, Vec<String>) = files.into_iter().unzip();
-        let mut ingest = self.client.ingest(&paths);
-        for place in places {
-            let Some(file) = ingest.next().await? else { break };
+        let files = self.recent.ingest(&self.client, &paths).await?;
+        for (place, file) in places.into_iter().zip(files) {
             call.files.push(input(place, file.blob, file.len, file.mode));
         }
         Ok(())

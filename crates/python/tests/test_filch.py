@@ -182,6 +182,16 @@ class Calls(unittest.TestCase):
             back = upper.delay(File(given)).get(timeout=60)
             self.assertEqual(back.save(directory).read_text(), "HELLO")
 
+    def test_each_call_gets_a_large_file_as_it_is_then(self):
+        first = app.task(lambda file: file.read_bytes()[:1])
+        with tempfile.NamedTemporaryFile(dir="/var/tmp", buffering=0) as large:
+            large.write(b"a" * (16 << 20))
+            until(self, lambda: time.time() - os.stat(large.name).st_ctime > 1, "the file gets no older")  # Only then is it remembered.
+            calls = [first.delay(File(large.name)) for _ in range(3)]
+            os.pwrite(large.fileno(), b"b", 0)
+            calls.append(first.delay(File(large.name)))
+            self.assertEqual([call.get(timeout=60) for call in calls], [b"a", b"a", b"a", b"b"])
+
     def test_directories_travel(self):
         @app.task
         def copy(directory):

@@ -54,6 +54,7 @@ fn ingested(plan: &Plan) -> Vec<IngestedFile> {
             len: bytes.len() as u64,
             mode: Default::default(),
             written_ms: None,
+            is_remembered: false,
         }
     };
     plan.files.paths().iter().enumerate().map(file).collect()

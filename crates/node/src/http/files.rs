@@ -84,7 +84,7 @@ fn ingest(
     if path.ends_with('/') {
         let BlobRef { id: blob, len } = pack(store, incoming, path, without)?;
         let mode = Mode::of(meta.permissions().mode());
-        return Ok(IngestedFile { index, blob, len, mode, written_ms: None });
+        return Ok(IngestedFile { index, blob, len, mode, written_ms: None, is_remembered: false });
     }
     if !meta.is_file() {
         return Err(
@@ -99,7 +99,8 @@ fn ingest(
     let mode = Mode::of(meta.permissions().mode() | 0o400);
     let BlobRef { id: blob, len } =
         store.put_file(at, take).map_err(|e| put_problem(&e, Some(path)))?;
-    Ok(IngestedFile { index, blob, len, mode, written_ms: None })
+    let is_remembered = store.remembered(&meta) == Some(blob);
+    Ok(IngestedFile { index, blob, len, mode, written_ms: None, is_remembered })
 }
 
 /// Reads a file or directory of the user into the store as it is now. Blocks.
@@ -124,7 +125,7 @@ fn ingest_part(
     let put = store.put_part(&file, part.at, part.len, take);
     let BlobRef { id: blob, len } = put.map_err(|e| put_problem(&e, Some(path)))?;
     let mode = Mode::of(meta.permissions().mode());
-    Ok(IngestedFile { index: 0, blob, len, mode, written_ms: None })
+    Ok(IngestedFile { index: 0, blob, len, mode, written_ms: None, is_remembered: false })
 }
 
 /// Returns an error if what arrives in `dir` uses up the reserve of the store.
