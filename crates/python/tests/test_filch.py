@@ -175,6 +175,13 @@ class Calls(unittest.TestCase):
         with self.assertRaisesRegex(ValueError, "memory: `many` is no size"):
             threads.apply_async(memory="many")
 
+    def test_workers_let_the_program_go_first(self):
+        told = pathlib.Path("/proc/self/autogroup")
+        if not told.exists() or not told.read_text():
+            self.skipTest("SKIP: this kernel does not share processors between sessions")
+        nice = app.task(lambda: int(told.read_text().split()[-1]))
+        until(self, lambda: nice.delay().get(timeout=60) >= 10, "the worker's session is not nice")
+
     def test_files_travel(self):
         with tempfile.TemporaryDirectory() as directory:
             given = pathlib.Path(directory, "a name with spaces.txt")

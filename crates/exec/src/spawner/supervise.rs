@@ -34,6 +34,8 @@ const MAX_WATCH: usize = 64;
 /// Running time after which a task gets a lower priority, and by how much.
 const LASTS: Duration = Duration::from_millis(200);
 const NICER: i32 = 5;
+/// The same for the session of a worker. The program that makes its calls often runs beside it, and all nodes wait for that one.
+const NICER_WORKER: i32 = 10;
 /// Time between two looks at the memory of a task.
 const WEIGH: Duration = Duration::from_millis(200);
 /// Interval of checks when processes cannot be watched, as before Linux 5.3: at first, and later.
@@ -96,7 +98,7 @@ pub(super) fn run(
     group: Option<&Group>,
     nice: &mut SessionNice,
 ) -> io::Result<Next> {
-    nice.set(NICER + i32::from(run.launch.nice));
+    nice.set(session_nice(run));
     let serial = run.serial;
     // The output of a worker is divided between its tasks by its place in the file when they end.
     let [out, err] = pipes.each_mut().map(|pipe| run.outputs.is_some().then_some(pipe));
@@ -161,6 +163,11 @@ pub(super) fn run(
         return Ok(Next::End(Some(FromSpawner::Fault { serial, message })));
     }
     task.done().map(Next::Go)
+}
+
+/// Returns how much nicer than the node the session of a task is.
+fn session_nice(run: &Run) -> i32 {
+    i32::from(run.launch.nice) + if run.outputs.is_some() { NICER } else { NICER_WORKER }
 }
 
 impl Supervised<'_> {
@@ -254,7 +261,7 @@ impl Supervised<'_> {
     /// Puts a task that lasts behind the programs of whoever sits at the machine: they come first at the processor and the disk, and the
     /// kernel ends the task before them and before the node if memory runs out.
     fn stand_back(&mut self, now: Instant) {
-        self.nice.set(NICER + i32::from(self.run.launch.nice));
+        self.nice.set(session_nice(self.run));
         if self.stands_back || now < self.meter.began() + LASTS {
             return;
         }

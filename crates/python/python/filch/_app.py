@@ -134,7 +134,7 @@ class Filch:
         return _session.session(self.socket)
 
 
-class Task(Generic[P, R]):
+class Task(_habits.OfTasks, Generic[P, R]):
     """A function that can be called on every machine of the cluster."""
 
     def __init__(
@@ -178,11 +178,6 @@ class Task(Generic[P, R]):
 
     def __repr__(self) -> str:
         return f"<task {self.name}>"
-
-    if not TYPE_CHECKING:
-
-        def __getattr__(self, name):
-            raise _habits.attribute("a task", name, _habits.METHODS)
 
     def __reduce__(self):
         return functools.partial(Task, name=self.name, **self.options), (self.app, self.run), {"key": self.key}

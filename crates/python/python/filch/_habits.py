@@ -95,6 +95,27 @@ def attribute(what: str, name: str, known: dict[str, str]) -> AttributeError:
     return AttributeError(f"{what} has no {name!r}" + (f": {hint}" if hint else ""))
 
 
+class _Missing:
+    """An attribute of a task that only says what to write."""
+
+    def __init__(self, name: str):
+        self.name = name
+
+    def __get__(self, *_: object) -> None:
+        raise attribute("a task", self.name, METHODS)
+
+
+class OfTasks:
+    """Gives tasks these hints. A `__getattr__` would make each `delay` a tenth slower."""
+
+    def __dir__(self) -> list[str]:
+        return [name for name in super().__dir__() if hasattr(self, name)]
+
+
+for _name in METHODS | IMPORTS:
+    setattr(OfTasks, _name, _Missing(_name))
+
+
 def option(name: str, known: list[str]) -> TypeError:
     """The error for an unknown option."""
     hint = f": {OPTIONS[name]}" if name in OPTIONS else ""
