@@ -86,21 +86,22 @@ impl BlobStore {
     /// Makes a new file with the content of the blob. It shares blocks with the store if the file
     /// system can, otherwise it is a copy, but never a link, so that nobody can change the store
     /// through it. The file exists only if all bytes were correct. `mode` is reduced by the umask,
-    /// as for any new file.
-    pub fn place(&self, id: BlobId, dest: &Path, mode: u32) -> Result<(), ReadError> {
+    /// as for any new file. Returns the file, which is open.
+    pub fn place(&self, id: BlobId, dest: &Path, mode: u32) -> Result<File, ReadError> {
         let entry = self.entry(id)?;
         match entry.place {
             Place::Segment { .. } => {
                 let bytes = self.inner.read_small(id, &entry)?;
                 let mut file = create(dest, mode)?;
-                file.write_all(&bytes).map_err(|e| abandon(dest, e))
+                file.write_all(&bytes).map_err(|e| abandon(dest, e))?;
+                Ok(file)
             }
             Place::File => {
                 let source = self.inner.open_bytes(id, &entry)?;
                 let file = create(dest, mode)?;
                 let found = self.inner.copy_out(&source, entry.len, &file);
                 if found.map_err(|e| abandon(dest, e))? == Some(id) {
-                    return Ok(());
+                    return Ok(file);
                 }
                 let _ = std::fs::remove_file(dest);
                 if self.inner.has_moved(id, &source) {

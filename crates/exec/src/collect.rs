@@ -4,14 +4,14 @@
 use std::fs::File;
 use std::io::{self, Read};
 use std::os::fd::{BorrowedFd, OwnedFd};
+use std::path::Path;
 
 use filch_types::limits;
 use filch_types::result::OutFile;
 use filch_types::{Cause, Content, Mode, TaskOutput, text};
-use rustix::fs::{AtFlags, FileType, Mode as Bits, OFlags, Stat};
+use rustix::fs::{AtFlags, FileType, Mode as Bits, OFlags, ResolveFlags, Stat, openat2};
 use rustix::io::Errno;
 
-use crate::dirs::Workspace;
 use crate::executor::Fault;
 use crate::host::{Host, HostError};
 
@@ -46,17 +46,16 @@ fn inline_len(c: &Content) -> usize {
     }
 }
 
-/// Adds the file at `from` to `output`, as `path`. Both are normalised, and differ if links lead
+/// Adds the file at `from` in the open directory of a task to `output`, as `path`. Both are normalised, and differ if links lead
 /// from one to the other.
 pub(crate) fn collect(
     path: &str,
     from: &str,
-    workspace: &Workspace,
+    (dir, fd): (&Path, BorrowedFd<'_>),
     host: &dyn Host,
     output: &mut TaskOutput,
 ) -> Result<(), CollectError> {
     let missing = || CollectError::missing(path);
-    let (dir, fd) = workspace.opened().ok_or_else(missing)?;
     let (file, len, mode) = open(fd, from).map_err(|_| missing())?;
     let inline = inline_left(output);
     let content = if len <= inline as u64 {
@@ -153,6 +152,11 @@ const FLAGS: OFlags =
 
 /// Opens a file or directory without following any link.
 fn open_beneath(dir: BorrowedFd<'_>, path: &str) -> io::Result<OwnedFd> {
+    let how = ResolveFlags::NO_SYMLINKS | ResolveFlags::BENEATH;
+    if let Ok(opened) = openat2(dir, &*text::to_path(path), FLAGS, Bits::empty(), how) {
+        return Ok(opened);
+    }
+    // Linux before 5.6 lacks that call.
     let (at, name) = parent(dir, path, |_, _| Ok(()))?;
     Ok(rustix::fs::openat(&at, &*text::to_path(name), FLAGS, Bits::empty())?)
 }

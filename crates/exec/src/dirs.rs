@@ -14,7 +14,7 @@ use std::path::{Path, PathBuf};
 
 use filch_types::Unclaimed;
 use fresh::Fresh;
-pub(crate) use fresh::{changes_show, leads_to};
+pub(crate) use fresh::{FileId, changes_show};
 pub(crate) use large_inputs::LargeInputs;
 use rustix::fs::FallocateFlags;
 use trash::remove;
@@ -214,7 +214,7 @@ impl Workspace {
         self.inputs.rescue(&self.root);
         for kept in [&mut self.work, &mut self.temp] {
             if let Some(mut f) = kept.take() {
-                if (self.reuse && f.untouched()) || f.renew() {
+                if f.renew(self.reuse) {
                     *kept = Some(f);
                 } else {
                     drop(f.dir);
@@ -338,6 +338,12 @@ mod tests {
         fs::write(first.join("in/f"), "x").unwrap();
         ws.clean();
         assert_eq!(entries(&first.join("in")).len(), 0);
+        assert_eq!(ws.work_with(&needed).unwrap(), first);
+        fs::set_permissions(first.join("in"), fs::Permissions::from_mode(0o777)).unwrap();
+        ws.clean();
+        assert_eq!(entries(&first).len(), 0, "it is not like a new one");
+        fs::create_dir(ws.work_with(&needed).unwrap().join("in")).unwrap();
+        ws.clean();
         assert_eq!(ws.work().unwrap(), first);
         assert_eq!(entries(&first).len(), 0);
         fs::create_dir(ws.temp().unwrap().join("in")).unwrap();

@@ -95,7 +95,7 @@ fn collect(
             continue;
         }
         let file = match wanted.kind {
-            OutputKind::Path => collect::collect(path, &from, workspace, host, output),
+            OutputKind::Path => collect::collect(path, &from, (dir, fd), host, output),
             _ => missing(path),
         };
         let found = match file {

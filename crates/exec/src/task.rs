@@ -304,8 +304,16 @@ pub(crate) struct Plan<'a> {
     fed: Arc<Fed>,
     /// Number of the first task of the batch in its group.
     begins: u32,
-    list: Option<Arc<items::Reader<Vec<u8>>>>,
-    block: Option<(u32, Vec<Item>)>,
+    list: Option<(BlobId, Arc<items::Reader<Vec<u8>>>)>,
+    /// The items that were decoded last. They may serve the next batch, too.
+    pub(crate) block: Option<ItemBlock>,
+}
+
+/// A block of an item list.
+pub(crate) struct ItemBlock {
+    list: BlobId,
+    number: u32,
+    items: Vec<Item>,
 }
 
 impl<'a> Plan<'a> {
@@ -340,7 +348,7 @@ impl<'a> Plan<'a> {
                     let why = format!("has {} tasks, the job says {count}", reader.count());
                     return Err(PlanError::Unusable(Unusable::Items(why)));
                 }
-                Some(reader)
+                Some((list, reader))
             }
             _ => None,
         };
@@ -360,14 +368,14 @@ impl<'a> Plan<'a> {
         let number = index.saturating_sub(self.first).max(self.begins);
         let item = match &self.list {
             None => None,
-            Some(list) => {
-                let n = number / items::BLOCK;
-                if self.block.as_ref().is_none_or(|(have, _)| *have != n) {
-                    self.block =
-                        Some((n, list.block(n).map_err(|e| Unusable::Items(e.to_string()))?));
+            Some((list, reader)) => {
+                let (list, n) = (*list, number / items::BLOCK);
+                if self.block.as_ref().is_none_or(|b| (b.list, b.number) != (list, n)) {
+                    let items = reader.block(n).map_err(|e| Unusable::Items(e.to_string()))?;
+                    self.block = Some(ItemBlock { list, number: n, items });
                 }
                 let found =
-                    self.block.as_ref().and_then(|(_, b)| b.get((number % items::BLOCK) as usize));
+                    self.block.as_ref().and_then(|b| b.items.get((number % items::BLOCK) as usize));
                 Some(found.ok_or_else(|| Unusable::Items(format!("has no task {number}")))?)
             }
         };

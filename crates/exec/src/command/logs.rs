@@ -14,7 +14,7 @@ use rustix::fs::FallocateFlags;
 
 use super::{pipe, room};
 use crate::control::{Live, LiveFile};
-use crate::dirs::{leads_to, remove_tree};
+use crate::dirs::{FileId, remove_tree};
 use crate::output_capture::{self, CapturedOutput, LONG};
 use crate::spawner::proto::Written;
 
@@ -25,6 +25,7 @@ const BLOCK: u64 = 4096;
 pub(super) struct Log {
     path: Arc<Path>,
     file: File,
+    id: FileId,
     /// Number of bytes that earlier tasks wrote.
     end: u64,
 }
@@ -34,14 +35,14 @@ impl Log {
         remove_tree(path)?;
         let file =
             File::options().read(true).write(true).create_new(true).mode(0o600).open(path)?;
-        Ok(Self { path: path.into(), file, end: 0 })
+        Ok(Self { path: path.into(), id: FileId::of(&file)?, file, end: 0 })
     }
 
     /// Returns true if the next task can go on after this one: not too long, and its path still
     /// leads to it. If not, it is gone.
     fn reusable(&mut self, last: Written) -> bool {
         self.end = last.from.saturating_add(last.bytes).next_multiple_of(BLOCK);
-        let fits = self.end <= LONG && leads_to(&self.path, &self.file);
+        let fits = self.end <= LONG && self.id.is_at(&self.path);
         if last.bytes > 0 && fits {
             return self.file.set_len(self.end).is_ok();
         }
@@ -82,7 +83,7 @@ impl Log {
         let shorten = || {
             rustix::fs::fallocate(&self.file, FallocateFlags::COLLAPSE_RANGE, 0, part.from).is_ok()
         };
-        if leads_to(&self.path, &self.file) && (part.from == 0 || shorten()) {
+        if self.id.is_at(&self.path) && (part.from == 0 || shorten()) {
             return Ok(());
         }
         let rest = self.path.with_extension("rest");
@@ -95,6 +96,8 @@ impl Log {
 pub(super) struct Logs {
     pub(super) out: Log,
     pub(super) err: Log,
+    /// True once the spawner has got them with a task.
+    pub(super) were_given: bool,
 }
 
 impl Logs {
@@ -103,6 +106,7 @@ impl Logs {
         Ok(Self {
             out: Log::create(&slot.join("stdout"))?,
             err: Log::create(&slot.join("stderr"))?,
+            were_given: false,
         })
     }
     /// Returns the places where the next task's output will be.

@@ -159,6 +159,7 @@ impl CommandRunner {
             dir: dir.as_path().into(),
             stdout: (&*live.stdout.path).into(),
             stderr: (&*live.stderr.path).into(),
+            has_same_logs: logs.were_given,
             stdin: self.stdin(attempt, group.launch.stdin)?,
             argv,
             env,
@@ -220,6 +221,7 @@ impl CommandRunner {
             return Err(Fault::passing("stopped").into());
         }
         let reply = link.run(run);
+        self.logs.iter_mut().for_each(|logs| logs.were_given |= reply.is_ok());
         attempt.control.slot.set_interrupt(None);
         attempt.control.slot.keep_output();
         // From here on the output may be moved elsewhere.

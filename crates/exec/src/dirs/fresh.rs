@@ -1,6 +1,6 @@
 //! A directory for an attempt that knows whether it is like new.
 
-use std::ffi::CString;
+use std::ffi::{CStr, CString};
 use std::fs::{self, File, Metadata};
 use std::io;
 use std::os::fd::{AsFd, BorrowedFd};
@@ -23,6 +23,9 @@ const NEW_INNER: u32 = libc::S_IFDIR | 0o755;
 pub(super) struct Fresh {
     pub(super) path: PathBuf,
     pub(super) dir: File,
+    id: FileId,
+    /// Mount that it is on.
+    mount: Option<u64>,
     /// The state of the directory when it was new.
     state: DirProperties,
     /// Time of its last change of any kind (entries, mode, attributes), which only the kernel can
@@ -53,13 +56,13 @@ impl Fresh {
         let flags = OFlags::RDONLY | OFlags::DIRECTORY | OFlags::NOFOLLOW | OFlags::CLOEXEC;
         let dir = File::from(rustix::fs::openat(CWD, &path, flags, Mode::empty())?);
         let (state, changed) = look(dir.as_fd())?;
-        Ok(Self { path, dir, state, changed, inner: Vec::new(), given: false })
+        let (id, mount) = (FileId::of(&dir)?, mount(dir.as_fd()));
+        Ok(Self { path, dir, id, mount, state, changed, inner: Vec::new(), given: false })
     }
-    /// Returns true if nothing has changed in the directory. What is in an inner one does not show.
+    /// Returns true if nothing has changed in the directory, and it has no inner ones.
     pub(super) fn untouched(&self) -> bool {
         self.inner.is_empty()
-            && self.in_place()
-            && self.dir.metadata().is_ok_and(|now| change_time(&now) == self.changed)
+            && self.id.found_at(&self.path).is_some_and(|now| change_time(&now) == self.changed)
     }
     /// Gives the directory to an attempt. Of the directories that are left in it, only those that are `needed`
     /// stay.
@@ -79,22 +82,28 @@ impl Fresh {
     }
     /// Returns whether the path still leads to this directory.
     pub(super) fn in_place(&self) -> bool {
-        leads_to(&self.path, &self.dir)
+        self.id.is_at(&self.path)
     }
     /// Restores the directory to its state when new, if that is quick. This is far cheaper than
     /// removing it and creating another one, which on ext4 waits for the journal. Returns false if
-    /// any property differs.
-    pub(super) fn renew(&mut self) -> bool {
-        self.in_place() && self.sweep().unwrap_or(false)
+    /// any property differs. `is_exact` is true if the time of a directory shows every change.
+    pub(super) fn renew(&mut self, is_exact: bool) -> bool {
+        let Some(now) = self.id.found_at(&self.path) else { return false };
+        let is_same = is_exact && change_time(&now) == self.changed;
+        is_same && self.inner.is_empty() || self.sweep(is_same).unwrap_or(false)
     }
     /// Removes the entries of the directory if they are few and small, except empty directories that are
-    /// like new ones. Returns false if it is not like new then.
-    fn sweep(&mut self) -> io::Result<bool> {
+    /// like new ones. Returns false if it is not like new then. If it `is_same`, only the inner directories can have changed.
+    fn sweep(&mut self, mut is_same: bool) -> io::Result<bool> {
         let dir = self.dir.as_fd();
-        let mut few = Few { mount: mount(dir), ..Few::default() };
-        if !few.add(&mut Dir::read_from(dir)?, None)?
-            || few.crosses && !mounts::below(&self.path)?.is_empty()
-        {
+        let mut few = Few { mount: self.mount, ..Few::default() };
+        let are_few = match is_same {
+            true => self.inner.iter().try_fold(true, |are_few, name| {
+                io::Result::Ok(are_few && few.add_entry(dir, None, name)?)
+            })?,
+            false => few.add(&mut Dir::read_from(dir)?, None)?,
+        };
+        if !are_few || few.crosses && !mounts::below(&self.path)?.is_empty() {
             return Ok(false);
         }
         let new = DirProperties { mode: NEW_INNER, ..self.state.clone() };
@@ -104,11 +113,15 @@ impl Fresh {
             match fd(own) {
                 Some(inner) if parent.is_none() && look(inner)?.0 == new => self.inner.push(name),
                 inner => {
+                    is_same &= parent.is_some();
                     let flags = inner.map_or(AtFlags::empty(), |_| AtFlags::REMOVEDIR);
                     let at = parent.map_or(Some(dir), |n| fd(Some(n)));
                     rustix::fs::unlinkat(at.ok_or(io::ErrorKind::NotFound)?, name, flags)?;
                 }
             }
+        }
+        if is_same {
+            return Ok(true);
         }
         let (mut state, changed) = look(dir)?;
         // On most file systems, each inner directory is a link to this one.
@@ -124,11 +137,21 @@ impl Fresh {
     }
 }
 
-/// Returns whether a path leads to this open file or directory.
-pub(crate) fn leads_to(path: &Path, file: &File) -> bool {
-    let id = |meta: Metadata| (meta.dev(), meta.ino());
-    let there = fs::symlink_metadata(path).map(id);
-    there.is_ok_and(|there| file.metadata().is_ok_and(|here| id(here) == there))
+/// Device and inode of a file or directory. They name no other one as long as it is open.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct FileId(u64, u64);
+
+impl FileId {
+    pub(crate) fn of(file: &File) -> io::Result<Self> {
+        file.metadata().map(|meta| Self(meta.dev(), meta.ino()))
+    }
+    /// Returns whether a path leads to this file.
+    pub(crate) fn is_at(self, path: &Path) -> bool {
+        self.found_at(path).is_some()
+    }
+    fn found_at(self, path: &Path) -> Option<Metadata> {
+        fs::symlink_metadata(path).ok().filter(|meta| Self(meta.dev(), meta.ino()) == self)
+    }
 }
 
 fn look(dir: BorrowedFd<'_>) -> io::Result<(DirProperties, (i64, i64))> {
@@ -183,32 +206,42 @@ impl Few {
         while let Some(entry) = dir.read() {
             let entry = entry?;
             let name = entry.file_name();
-            if name == c"." || name == c".." {
-                continue;
-            }
-            let stat = rustix::fs::statat(dir.fd()?, name, AtFlags::SYMLINK_NOFOLLOW)?;
-            self.bytes = self.bytes.saturating_add(stat.st_size);
-            if self.entries.len() + self.inner.len() >= MAX_SWEEP || self.bytes > MAX_SWEEP_BYTES {
+            if name != c"." && name != c".." && !self.add_entry(dir.fd()?, number, name)? {
                 return Ok(false);
             }
-            let mut own = None;
-            if FileType::from_raw_mode(stat.st_mode) == FileType::Directory {
-                let place = self.inner.len();
-                own = Some(place);
-                let open = OFlags::RDONLY | OFlags::DIRECTORY | OFlags::NOFOLLOW | OFlags::CLOEXEC;
-                let inner = rustix::fs::openat(dir.fd()?, name, open, Mode::empty())?;
-                self.crosses |= self.mount.is_none() || mount(inner.as_fd()) != self.mount;
-                let mut inner = Dir::new(inner)?;
-                self.inner.push(None);
-                if !self.add(&mut inner, own)? {
-                    return Ok(false);
-                }
-                if let Some(place) = self.inner.get_mut(place) {
-                    *place = Some(inner);
-                }
-            }
-            self.entries.push((number, name.to_owned(), own));
         }
+        Ok(true)
+    }
+
+    /// Adds one entry of a directory with all that is in it.
+    fn add_entry(
+        &mut self,
+        dir: BorrowedFd<'_>,
+        number: Option<usize>,
+        name: &CStr,
+    ) -> io::Result<bool> {
+        let stat = rustix::fs::statat(dir, name, AtFlags::SYMLINK_NOFOLLOW)?;
+        self.bytes = self.bytes.saturating_add(stat.st_size);
+        if self.entries.len() + self.inner.len() >= MAX_SWEEP || self.bytes > MAX_SWEEP_BYTES {
+            return Ok(false);
+        }
+        let mut own = None;
+        if FileType::from_raw_mode(stat.st_mode) == FileType::Directory {
+            let place = self.inner.len();
+            own = Some(place);
+            let open = OFlags::RDONLY | OFlags::DIRECTORY | OFlags::NOFOLLOW | OFlags::CLOEXEC;
+            let inner = rustix::fs::openat(dir, name, open, Mode::empty())?;
+            self.crosses |= self.mount.is_none() || mount(inner.as_fd()) != self.mount;
+            let mut inner = Dir::new(inner)?;
+            self.inner.push(None);
+            if !self.add(&mut inner, own)? {
+                return Ok(false);
+            }
+            if let Some(place) = self.inner.get_mut(place) {
+                *place = Some(inner);
+            }
+        }
+        self.entries.push((number, name.to_owned(), own));
         Ok(true)
     }
 }

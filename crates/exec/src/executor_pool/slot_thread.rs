@@ -18,7 +18,7 @@ use crate::lock::lock;
 use crate::shortage::size;
 use crate::slot::{Next, Slot};
 use crate::slot_history::since_zero;
-use crate::task::{Plan, PlanError, Unusable};
+use crate::task::{ItemBlock, Plan, PlanError, Unusable};
 
 /// The state of a slot's thread.
 pub(super) struct SlotThread {
@@ -27,6 +27,8 @@ pub(super) struct SlotThread {
     info: SlotInfo,
     workspace: Workspace,
     runners: Vec<Option<Box<dyn Runner>>>,
+    /// The items around those of the last batch.
+    block: Option<ItemBlock>,
 }
 
 impl SlotThread {
@@ -41,7 +43,7 @@ impl SlotThread {
         let workspace = Workspace::new(dir, trash, shared.reuse);
         let mut runners = Vec::new();
         runners.resize_with(shared.executors.len(), || None);
-        Self { shared, slot, info, workspace, runners }
+        Self { shared, slot, info, workspace, runners, block: None }
     }
 
     pub(super) fn run(mut self) {
@@ -57,6 +59,7 @@ impl SlotThread {
                 Next::Rest => {
                     // Spawners and workers are processes that take megabytes of memory.
                     idle = limit.unwrap_or(idle);
+                    self.block = None;
                     let usual = self.shared.config.rest;
                     self.workspace.inputs.keep_only(std::iter::empty());
                     for runner in &mut self.runners {
@@ -93,6 +96,7 @@ impl SlotThread {
             Err(PlanError::Fault(why)) => return self.bounce_all(batch, why),
             Err(PlanError::Unusable(e)) => return self.all_unusable(batch, &e),
         };
+        plan.block = self.block.take();
         let program = &plan.group.program;
         let Some(which) = shared.executors.iter().position(|e| e.takes(program)) else {
             let why = format!("this node cannot run {}", name_of(program));
@@ -157,6 +161,7 @@ impl SlotThread {
                 }
             }
         }
+        self.block = plan.block;
         lock(&self.slot.results).flush(&shared.sink);
     }
 

@@ -5,18 +5,18 @@ use std::ffi::OsStr;
 use std::fs::File;
 use std::io::{self, Read};
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
-use std::os::unix::ffi::OsStrExt;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::time::Duration;
 
 use filch_types::manifest::Launch;
 use filch_types::text;
-use rustix::fs::{Access, Mode, OFlags};
+use rustix::fs::{Mode, OFlags};
 use rustix::io::{Errno, retry_on_intr};
 use rustix::pipe::{PipeFlags, SpliceFlags, fcntl_setpipe_size, pipe_with, splice};
 use rustix::process::{getpriority_process, setpriority_process};
 
 use super::process::Image;
+use super::programs::LastProgram;
 use super::proto::{Input, Run};
 
 /// The reason why a program was not started.
@@ -30,10 +30,8 @@ pub(super) enum Refusal {
 
 /// Exit code if a node lacks the directory to run in.
 const NO_DIRECTORY: i32 = 75;
-const NOT_FOUND: i32 = 127;
+pub(super) const NOT_FOUND: i32 = 127;
 pub(super) const NOT_EXECUTABLE: i32 = 126;
-/// Advice about a disk on which no program can be started.
-pub(super) const NOEXEC: &str = "their disk is mounted with `noexec`; mount it without that, or start the node with a --data-dir elsewhere";
 /// Number of attempts to start a program file that another process still has open for writing,
 /// which lasts only a moment.
 const BUSY_TRIES: u32 = 40;
@@ -41,11 +39,11 @@ const BUSY_WAIT: Duration = Duration::from_millis(5);
 /// Bytes that a pipe for standard input may hold.
 const FED: usize = 1 << 20;
 
-/// Starts the program in its directory, in the way that the job describes. Returns the process id.
+/// Starts the program in its directory, in the way that the job describes. Returns the process id. `streams` are its stdout and stderr.
 pub(super) fn launch(
     run: &Run,
-    stdout: BorrowedFd<'_>,
-    stderr: BorrowedFd<'_>,
+    last: &mut LastProgram,
+    streams: [BorrowedFd<'_>; 2],
 ) -> Result<i32, Refusal> {
     let Launch { stdin: _, workdir: _, shared_by, nice, umask } = &run.launch;
     // Done here and not in the child, to distinguish a missing directory from a missing program.
@@ -55,7 +53,7 @@ pub(super) fn launch(
         enter(dir, shared_by.as_deref())?;
     }
     let old = umask.map(|mode| rustix::process::umask(Mode::from_raw_mode(mode.bits())));
-    let start = || start(run, stdout, stderr);
+    let mut start = || start(run, last, streams);
     let started = match i32::from(*nice) {
         0 => start(),
         // Each thread has its own niceness, which its processes inherit.
@@ -98,22 +96,20 @@ fn enter(dir: &str, shared_by: Option<&str>) -> Result<(), Refusal> {
 }
 
 /// Starts the program in the present directory.
-fn start(run: &Run, stdout: BorrowedFd<'_>, stderr: BorrowedFd<'_>) -> Result<i32, Refusal> {
+fn start(
+    run: &Run,
+    last: &mut LastProgram,
+    [stdout, stderr]: [BorrowedFd<'_>; 2],
+) -> Result<i32, Refusal> {
     let name =
         run.argv.first().ok_or_else(|| Refusal::NotRun(NOT_FOUND, "no program".to_owned()))?;
-    let path = run
-        .env
-        .iter()
-        .rev()
-        .find(|(k, _)| k == "PATH")
-        .map(|(_, v)| v.os().as_bytes())
-        .unwrap_or_default();
-    let program = find(name, path)?;
+    let program = last.find(name, &run.env)?;
     let refused = |e| refusal(name, program.as_os_str(), &e);
     let argv = run.argv.iter().map(|word| text::to_bytes(word).into_owned());
     let env = run.env.iter().map(|(name, value)| (name.as_str(), value.os()));
     let image = Image::new(program.as_os_str(), argv, env).map_err(refused)?;
     let stdin = match &run.stdin {
+        // Each task opens it anew: flags and locks would pass to the next one.
         Input::Empty => File::open("/dev/null").map(OwnedFd::from),
         Input::File(path) => open_input(path.path()),
         Input::Part { path, at, len } => File::open(path.path()).and_then(|f| feed(f, *at, *len)),
@@ -201,95 +197,9 @@ fn processor(program: &OsStr) -> Option<&'static str> {
     })
 }
 
-/// Returns the file to execute. A name with a slash is relative to the task's directory. Other
-/// names are looked up in `PATH`, except in empty entries and in directories that cannot be
-/// searched.
-fn find(name: &str, path: &[u8]) -> Result<PathBuf, Refusal> {
-    if name.contains('/') {
-        let at = text::to_path(name);
-        return match executable(&at) {
-            Ok(()) => Ok(at.into_owned()),
-            Err(Excluded::Unseen(Errno::NOENT | Errno::NOTDIR)) => {
-                Err(Refusal::NotRun(NOT_FOUND, format!("{name}: no such file")))
-            }
-            Err(Excluded::Unseen(e) | Excluded::Seen(e)) => {
-                Err(Refusal::NotRun(NOT_EXECUTABLE, format!("{name}: {}", reason(&at, e))))
-            }
-        };
-    }
-    let mut found = None;
-    for dir in path.split(|b| *b == b':').filter(|d| !d.is_empty() && !name.is_empty()) {
-        let candidate = Path::new(OsStr::from_bytes(dir)).join(text::to_path(name));
-        match executable(&candidate) {
-            Ok(()) => return Ok(candidate),
-            Err(Excluded::Unseen(_) | Excluded::Seen(Errno::ISDIR)) => {}
-            Err(Excluded::Seen(e)) => found = found.or(Some((candidate, e))),
-        }
-    }
-    Err(match found {
-        Some((at, e)) => {
-            Refusal::NotRun(NOT_EXECUTABLE, format!("{}: {}", at.display(), reason(&at, e)))
-        }
-        None => Refusal::NotRun(NOT_FOUND, format!("{name}: command not found on this node")),
-    })
-}
-
-/// Returns true if no program on the disk of this path can be started.
-pub(super) fn is_noexec(path: &Path) -> bool {
-    let flags = rustix::fs::statvfs(path).map(|fs| fs.f_flag);
-    flags.is_ok_and(|flags| flags.contains(rustix::fs::StatVfsMountFlags::NOEXEC))
-}
-
-fn reason(path: &Path, e: Errno) -> String {
-    match e {
-        Errno::ACCESS if is_noexec(path) => format!("not executable: {NOEXEC}"),
-        Errno::ACCESS => "not executable".to_owned(),
-        Errno::ISDIR => "is a directory".to_owned(),
-        e => io::Error::from(e).to_string(),
-    }
-}
-
-/// The reason why a path does not lead to a program.
-enum Excluded {
-    /// The existence of the file is unknown.
-    Unseen(Errno),
-    /// The file exists.
-    Seen(Errno),
-}
-
-fn executable(path: &Path) -> Result<(), Excluded> {
-    let stat = rustix::fs::stat(path).map_err(Excluded::Unseen)?;
-    match rustix::fs::FileType::from_raw_mode(stat.st_mode) {
-        rustix::fs::FileType::Directory => Err(Excluded::Seen(Errno::ISDIR)),
-        rustix::fs::FileType::RegularFile => {
-            rustix::fs::access(path, Access::EXEC_OK).map_err(Excluded::Seen)
-        }
-        _ => Err(Excluded::Seen(Errno::ACCESS)),
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn looks_programs_up_as_a_shell_does() {
-        let dir = tempfile::tempdir().unwrap();
-        std::fs::write(dir.path().join("plain"), "").unwrap();
-        let path = format!("::{}:/usr/bin:/bin", dir.path().display());
-        let code = |name: &str| match find(name, path.as_bytes()) {
-            Ok(_) => 0,
-            Err(Refusal::NotRun(code, _)) => code,
-            Err(e) => panic!("{e:?}"),
-        };
-        assert_eq!(code("sh"), 0);
-        assert_eq!(code("plain"), 126);
-        assert_eq!(code("no-such-program"), 127);
-        assert_eq!(code(""), 127);
-        assert_eq!(code("/bin/sh"), 0);
-        assert_eq!(code("/"), 126);
-        assert_eq!(code("./none"), 127);
-    }
 
     #[test]
     fn the_pipe_of_a_dead_node_is_an_empty_input() {
@@ -316,29 +226,5 @@ mod tests {
         assert_eq!(told(243), format!("./tool: a program for riscv64; this machine is {ARCH}"));
         let own = if ARCH == "aarch64" { 183 } else { 62 };
         assert!(told(own).contains("a script needs #!"));
-    }
-
-    /// A shell ignores directories that cannot be searched and reports "not found" in the end. A
-    /// loop of links fails for root, too.
-    #[test]
-    fn a_directory_that_cannot_be_searched_is_passed_over() {
-        let dir = tempfile::tempdir().unwrap();
-        let (locked, round) = (dir.path().join("locked"), dir.path().join("round"));
-        std::fs::create_dir(&locked).unwrap();
-        let mode = |m| {
-            std::fs::set_permissions(&locked, std::os::unix::fs::PermissionsExt::from_mode(m))
-                .unwrap()
-        };
-        mode(0o000);
-        std::os::unix::fs::symlink(&round, &round).unwrap();
-        let path = format!("{}:{}:/bin", round.display(), locked.display());
-        let not_found = find("no-such-program", path.as_bytes());
-        let sh = find("sh", path.as_bytes());
-        let direct = find(round.join("x").to_str().unwrap(), path.as_bytes());
-        mode(0o700);
-        assert!(matches!(not_found, Err(Refusal::NotRun(127, _))), "{not_found:?}");
-        assert_eq!(sh, Ok(PathBuf::from("/bin/sh")));
-        // For an explicit path, the error names the path and the reason.
-        assert!(matches!(direct, Err(Refusal::NotRun(126, _))), "{direct:?}");
     }
 }

@@ -227,6 +227,11 @@ impl<'a> Logs<'a> {
         Ok(self.full.is_none())
     }
 
+    /// Returns the files for stdout and stderr.
+    pub(super) fn into_files(self) -> [File; 2] {
+        [self.out.file, self.err.file]
+    }
+
     /// Adds a line of the node to the stderr of the task.
     pub(super) fn say(&mut self, text: &str) {
         if let Err(e) = writeln!(&self.err.file, "filch: {text}") {

@@ -5,12 +5,14 @@
 //! that a task leaves behind becomes its child, so that it can kill and count them all. It runs one
 //! task at a time, has one thread, and lives until its node's end of the socket closes.
 
+mod deaths;
 pub(crate) mod group;
 mod inherited;
 mod launch;
 mod logs;
 mod meter;
 mod process;
+mod programs;
 pub(crate) mod proto;
 pub(crate) mod record;
 mod session;
@@ -23,9 +25,11 @@ use std::os::fd::AsFd;
 use std::os::unix::net::UnixStream;
 use std::path::PathBuf;
 
+use deaths::Deaths;
 use group::Group;
 use inherited::Inherited;
 use logs::Pipe;
+use programs::LastProgram;
 use proto::{Done, Frames, FromSpawner, ToSpawner};
 use record::Recorder;
 pub use record::boot_id;
@@ -77,6 +81,18 @@ impl Link {
     }
 }
 
+/// What serves one task after another.
+struct SpawnerState {
+    recorder: Recorder,
+    pipes: [Pipe; 2],
+    /// Files for stdout and stderr, if the last task has printed nothing.
+    files: Option<[File; 2]>,
+    program: LastProgram,
+    group: Option<Group>,
+    nice: SessionNice,
+    deaths: Deaths,
+}
+
 /// Next step after a task.
 enum Next {
     /// Send this answer, then run the next task.
@@ -90,10 +106,15 @@ fn serve() -> io::Result<()> {
     settle()?;
     let socket = UnixStream::from(io::stdin().as_fd().try_clone_to_owned()?);
     let mut link = Link { socket, frames: Frames::default(), stopped: None };
-    let mut nice = SessionNice::default();
-    let mut recorder = Recorder::create(&dir)?;
-    let mut pipes = [Pipe::new()?, Pipe::new()?];
-    let group = Group::enter();
+    let mut state = SpawnerState {
+        recorder: Recorder::create(&dir)?,
+        pipes: [Pipe::new()?, Pipe::new()?],
+        files: None,
+        program: LastProgram::default(),
+        group: Group::enter(),
+        nice: SessionNice::default(),
+        deaths: Deaths::watch()?,
+    };
     let mut inherited = None;
     loop {
         let run = match link.frames.next::<ToSpawner>()? {
@@ -107,8 +128,7 @@ fn serve() -> io::Result<()> {
         };
         // The node sets the limits of this process before it sends the first task.
         let before = inherited.map_or_else(Inherited::now, Ok)?;
-        match supervise::run(&run, &mut link, &mut recorder, &mut pipes, group.as_ref(), &mut nice)?
-        {
+        match supervise::run(&run, &mut link, &mut state)? {
             Next::Go(FromSpawner::Done(done)) => {
                 let altered = before != Inherited::now()?;
                 link.send(&FromSpawner::Done(Done { altered, ..done }))?;
@@ -121,7 +141,7 @@ fn serve() -> io::Result<()> {
 }
 
 /// Prepares this process for tasks that inherit its properties: own session, default signal
-/// handlers, no blocked signal, no open files, usual umask.
+/// handlers, no open files, usual umask.
 fn settle() -> io::Result<()> {
     // Fails only for a process that leads a session already.
     let _ = rustix::process::setsid();
@@ -133,8 +153,6 @@ fn settle() -> io::Result<()> {
             unsafe { libc::signal(signal, libc::SIG_DFL) };
         }
     }
-    // SAFETY: all zeros are the empty set, and no old one is asked for.
-    unsafe { libc::sigprocmask(libc::SIG_SETMASK, &std::mem::zeroed(), std::ptr::null_mut()) };
     // A write beyond the limit on files or into a closed pipe is an error, and does not end this process.
     // Programs start with the default again, which they would not if the signal were ignored.
     extern "C" fn nothing(_: i32) {}

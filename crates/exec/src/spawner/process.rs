@@ -1,4 +1,4 @@
-//! Makes a process and executes a program in it, with five system calls. `posix_spawn` of glibc, which the standard library
+//! Makes a process and executes a program in it, with six system calls. `posix_spawn` of glibc, which the standard library
 //! uses, makes 140: it asks for the handler of each signal. The spawner's own handlers do nothing, so that is not needed.
 
 use std::collections::BTreeMap;
@@ -39,7 +39,8 @@ impl Image {
         env: impl Iterator<Item = (&'a str, &'a OsStr)>,
     ) -> io::Result<Self> {
         let variable = |(name, value): (&str, &OsStr)| {
-            CString::new([name.as_bytes(), b"=", value.as_bytes()].concat())
+            CString::from_vec_with_nul([name.as_bytes(), b"=", value.as_bytes(), b"\0"].concat())
+                .map_err(|_| io::ErrorKind::InvalidInput)
         };
         Ok(Self {
             program: CString::new(program.as_bytes())?,
@@ -85,6 +86,8 @@ extern "C" fn child(shared: *mut c_void) -> c_int {
     // All functions here are plain system calls.
     unsafe {
         let shared = &*shared.cast::<ChildSetup>();
+        // The spawner blocks SIGCHLD. All zeros are the empty set.
+        libc::sigprocmask(libc::SIG_SETMASK, &std::mem::zeroed(), std::ptr::null_mut());
         let mut streams = shared.streams.iter().zip(0..);
         if libc::setpgid(0, 0) == 0 && streams.all(|(fd, to)| libc::dup2(*fd, to) == to) {
             libc::execve(shared.program, shared.argv.as_ptr(), shared.env.as_ptr());

@@ -61,6 +61,8 @@ pub(crate) struct Run {
     /// Existing files to which the task's output is appended.
     pub stdout: Raw,
     pub stderr: Raw,
+    /// True if these are the files of the task before.
+    pub has_same_logs: bool,
     pub argv: Vec<String>,
     pub env: Vec<(String, Raw)>,
     /// Directory in which the program starts, if not in `dir`.

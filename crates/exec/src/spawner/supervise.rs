@@ -1,25 +1,26 @@
 //! The supervision of one task from its start to the death of its last process.
 
 use std::io;
-use std::os::fd::{AsFd, OwnedFd};
+use std::os::fd::AsFd;
 use std::time::{Duration, Instant};
 
 use rustix::event::{PollFd, PollFlags, poll};
 use rustix::process::{
-    Pid, PidfdFlags, Signal, getpriority_process, kill_process, kill_process_group, pidfd_open,
-    setpriority_process,
+    Pid, Signal, getpriority_process, kill_process, kill_process_group, setpriority_process,
 };
 use rustix::time::Timespec;
 
-use super::group::{Group, Limit};
-use super::launch::{NOEXEC, NOT_EXECUTABLE, Refusal, is_noexec, launch};
-use super::logs::{Log, Logs, Pipe};
+use super::deaths::Deaths;
+use super::group::Limit;
+use super::launch::{NOT_EXECUTABLE, Refusal, launch};
+use super::logs::{Log, Logs};
 use super::meter::Meter;
-use super::proto::{Done, Ended, FromSpawner, Raw, Run, Status, ToSpawner};
-use super::record::{Recorder, since_boot};
+use super::programs::{NOEXEC, is_noexec};
+use super::proto::{Done, Ended, FromSpawner, Run, Status, ToSpawner};
+use super::record::since_boot;
 use super::session::SessionNice;
 use super::writers::{KeptFiles, Writer};
-use super::{Link, Next, open_log};
+use super::{Link, Next, SpawnerState, open_log};
 use crate::procs::{self, Proc};
 use crate::shortage::size;
 
@@ -29,8 +30,6 @@ const LAST_WORDS: Duration = Duration::from_secs(1);
 const LOOK: (Duration, Duration) = (Duration::from_millis(10), Duration::from_millis(500));
 /// Time after which the task's stderr names the process that is waited for.
 const TELL: Duration = Duration::from_secs(10);
-/// Maximum number of processes that are watched during that time.
-const MAX_WATCH: usize = 64;
 /// Running time after which a task gets a lower priority, and by how much.
 const LASTS: Duration = Duration::from_millis(200);
 const NICER: i32 = 5;
@@ -38,8 +37,6 @@ const NICER: i32 = 5;
 const NICER_WORKER: i32 = 10;
 /// Time between two looks at the memory of a task.
 const WEIGH: Duration = Duration::from_millis(200);
-/// Interval of checks when processes cannot be watched, as before Linux 5.3: at first, and later.
-const BLIND: (Duration, Duration) = (Duration::from_millis(1), Duration::from_millis(20));
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Phase {
@@ -84,27 +81,24 @@ struct Supervised<'a> {
     linger: Option<Linger>,
     ended: Option<Ended>,
     killed: u32,
-    /// The main process, or after its death the rest of its processes.
-    watch: Vec<OwnedFd>,
+    deaths: &'a Deaths,
     node_gone: bool,
 }
 
 /// Runs one task.
-pub(super) fn run(
-    run: &Run,
-    link: &mut Link,
-    recorder: &mut Recorder,
-    pipes: &mut [Pipe; 2],
-    group: Option<&Group>,
-    nice: &mut SessionNice,
-) -> io::Result<Next> {
+pub(super) fn run(run: &Run, link: &mut Link, kept: &mut SpawnerState) -> io::Result<Next> {
+    let SpawnerState { recorder, pipes, files, program, group, nice, deaths } = kept;
+    let group = group.as_ref();
     nice.set(session_nice(run));
     let serial = run.serial;
     // The output of a worker is divided between its tasks by its place in the file when they end.
     let [out, err] = pipes.each_mut().map(|pipe| run.outputs.is_some().then_some(pipe));
     let fault = |message: String| Ok(Next::Go(FromSpawner::Fault { serial, message }));
-    let log = |path: &Raw, pipe| Log::new(open_log(path.path())?, pipe);
-    let (out, err) = match log(&run.stdout, out).and_then(|o| Ok((o, log(&run.stderr, err)?))) {
+    let opened = match files.take().filter(|_| run.has_same_logs) {
+        Some(files) => Ok(files),
+        None => open_log(run.stdout.path()).and_then(|o| Ok([o, open_log(run.stderr.path())?])),
+    };
+    let (out, err) = match opened.and_then(|[o, e]| Ok((Log::new(o, out)?, Log::new(e, err)?))) {
         Ok(logs) => logs,
         Err(e) => return fault(format!("cannot open the files for a task's output: {e}")),
     };
@@ -113,7 +107,7 @@ pub(super) fn run(
     if limited.is_some() {
         meter.notice_kills();
     }
-    let pid = match launch(run, out.target(), err.target()) {
+    let pid = match launch(run, program, [out.target(), err.target()]) {
         Ok(pid) => pid,
         Err(Refusal::Fault(message)) => return fault(message),
         Err(Refusal::NotRun(code, message)) => {
@@ -141,13 +135,9 @@ pub(super) fn run(
         linger: None,
         ended: None,
         killed: 0,
-        watch: Vec::new(),
+        deaths,
         node_gone: false,
     };
-    match pidfd_open(main, PidfdFlags::empty()) {
-        Ok(fd) => task.watch.push(fd),
-        Err(e) => tracing::debug!(error = %e, "cannot watch a task directly"),
-    }
     if let Some(grace) = task.link.stop_for(serial) {
         task.stop(grace);
     }
@@ -162,7 +152,11 @@ pub(super) fn run(
         let message = "a process of the task runs as another user and cannot be killed".to_owned();
         return Ok(Next::End(Some(FromSpawner::Fault { serial, message })));
     }
-    task.done().map(Next::Go)
+    let done = task.done()?;
+    // A file with output may be moved into the store, or removed for its space.
+    let is_unused = done.stdout.bytes == 0 && done.stderr.bytes == 0 && run.outputs.is_some();
+    *files = is_unused.then(|| task.logs.into_files());
+    Ok(Next::Go(FromSpawner::Done(done)))
 }
 
 /// Returns how much nicer than the node the session of a task is.
@@ -194,6 +188,7 @@ impl Supervised<'_> {
     /// Reaps dead processes, at least one if `block`. Returns false once no child is left.
     fn reap(&mut self, mut block: bool) -> io::Result<bool> {
         let mut some = false;
+        self.deaths.take();
         self.meter.before_reaping();
         loop {
             match wait4(block)? {
@@ -225,11 +220,6 @@ impl Supervised<'_> {
         } else if let Some(linger) = &mut self.linger {
             (linger.next, linger.pause) = (linger.next.min(now + LOOK.0), LOOK.0);
         }
-        let open = |p: &Proc| {
-            Pid::from_raw(p.pid).and_then(|pid| pidfd_open(pid, PidfdFlags::empty()).ok())
-        };
-        self.watch =
-            children().iter().filter(|p| !p.zombie).take(MAX_WATCH).filter_map(open).collect();
     }
 
     /// Copies new output, checks its size and all time limits, and changes the phase if one is
@@ -394,13 +384,8 @@ impl Supervised<'_> {
         if !self.stands_back {
             until = until.min(self.meter.began() + LASTS);
         }
-        if self.watch.is_empty() {
-            let lasts = now.saturating_duration_since(self.meter.began());
-            until = until.min(now + (lasts / 8).clamp(BLIND.0, BLIND.1));
-        }
-        let socket = self.link.socket.as_fd();
-        let mut fds = vec![PollFd::from_borrowed_fd(socket, PollFlags::IN)];
-        fds.extend(self.watch.iter().map(|fd| PollFd::new(fd, PollFlags::IN)));
+        let all = [self.link.socket.as_fd(), self.deaths.as_fd()];
+        let mut fds = Vec::from(all.map(|fd| PollFd::from_borrowed_fd(fd, PollFlags::IN)));
         if now < self.logs.awake {
             until = until.min(self.logs.awake);
         } else {
@@ -459,7 +444,7 @@ impl Supervised<'_> {
         }
     }
 
-    fn done(mut self) -> io::Result<FromSpawner> {
+    fn done(&mut self) -> io::Result<Done> {
         // The system may have ended a part of the task since the last look, and a shell may have gone on without it.
         if self.outgrown.is_none() && self.outgrows().is_some() {
             (self.outgrown, self.end) = (self.outgrows(), Some(Status::Signalled(libc::SIGKILL)));
@@ -471,7 +456,7 @@ impl Supervised<'_> {
             self.logs.say(&why);
         }
         let (out, err) = (self.logs.out.size()?, self.logs.err.size()?);
-        Ok(FromSpawner::Done(Done {
+        Ok(Done {
             serial: self.run.serial,
             status: self.end.unwrap_or(Status::Signalled(libc::SIGKILL)),
             ended: self.ended,
@@ -481,7 +466,7 @@ impl Supervised<'_> {
             stderr: err.written,
             intact: out.intact && err.intact,
             altered: false,
-        }))
+        })
     }
 }
 

@@ -226,6 +226,7 @@ impl WorkerRunner {
             stdin: Input::Empty,
             stdout: Raw::new(""),
             stderr: Raw::new(""),
+            has_same_logs: false,
             argv: argv.to_vec(),
             env,
             workdir: attempt.task.workdir(&Paths::default())?,
@@ -253,8 +254,9 @@ impl WorkerRunner {
             None => CapturedOutput::Bytes(value).keep(&*self.info.host, &output)?.kept,
             Some(name) => {
                 let mut file = TaskOutput::default();
-                let taken =
-                    collect::collect(name, name, attempt.workspace, &*self.info.host, &mut file);
+                let dir = attempt.workspace.opened().ok_or_else(|| CollectError::missing(name));
+                let taken = dir
+                    .and_then(|dir| collect::collect(name, name, dir, &*self.info.host, &mut file));
                 match (taken, file.files.pop()) {
                     (Ok(()), Some(file)) => file.content,
                     (Err(CollectError::Fault(f)), _) => return Err(f.into()),

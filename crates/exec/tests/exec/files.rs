@@ -272,6 +272,12 @@ fn tampered_logs_harm_nobody_else() {
         let out = w.one(&shell("echo next").job());
         assert_eq!((w.stdout(&out).as_str(), w.stderr(&out).as_str()), ("next\n", ""), "{script}");
     }
+    // The task in between never reaches the spawner, which still has the files of the first one.
+    let long = Item { values: vec!["x".repeat(60_000)], ..Item::default() };
+    w.one(&shell("rm ../stdout").job());
+    assert!(!w.one(&command(&["{}"; 80]).items(&w.store, &[long]).job()).is_success());
+    let out = w.one(&shell("echo next").job());
+    assert_eq!(w.stdout(&out), "next\n");
 }
 
 /// The disk of the task's directory has room when the program ends.

@@ -1,19 +1,20 @@
 //! The submitter's directory. Files appear in it complete or not at all, and never through a
 //! symbolic link below it.
 
+use std::borrow::Cow;
 use std::fs::File;
 use std::io::{self, Read, Write};
 use std::os::fd::{AsFd, AsRawFd, BorrowedFd, OwnedFd};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use filch_blobs::{BlobStore, ReadError};
+use filch_blobs::{BlobStore, ReadError, SMALL_MAX};
 use filch_exec::Declared;
 use filch_types::result::OutFile;
 use filch_types::{BlobId, BlobRef, Content, Mode, paths, text};
 use rustix::fs::{
-    AtFlags, FileType, Mode as Bits, OFlags, Stat, fstat, open, openat, readlinkat, renameat,
-    statat, symlinkat, unlinkat,
+    AtFlags, CWD, FileType, Mode as Bits, OFlags, Stat, fstat, linkat, open, openat, readlinkat,
+    renameat, statat, symlinkat, unlinkat,
 };
 use rustix::io::Errno;
 use serde::{Deserialize, Serialize};
@@ -147,6 +148,10 @@ impl Target {
     /// Writes one file under a temporary name and then renames it.
     pub fn write(&mut self, file: &OutFile) -> Result<Written, DeliverError> {
         let place = self.place(&file.path)?;
+        if self.add(&place, file).is_some() {
+            self.stamp(&place);
+            return Ok(Written::New);
+        }
         if place.has(file) {
             return Ok(self.same(&place));
         }
@@ -157,6 +162,30 @@ impl Target {
                 place.finish(&made, temp, file)
             })
         })
+    }
+
+    /// Writes a small file whose name is free. It has no name until it is complete, which changes the directory once instead of three
+    /// times. Returns `None` if that is not possible, as on NFS; then nothing has changed.
+    fn add(&self, place: &TargetFile, file: &OutFile) -> Option<()> {
+        place.stat().err().filter(|e| *e == Errno::NOENT && file.mode.bits() & 0o200 != 0)?;
+        let bytes = match &file.content {
+            Content::Inline(bytes) => Cow::from(bytes),
+            Content::Blob(blob) => self.store.read(blob.id, SMALL_MAX).ok()?.into(),
+        };
+        let flags = OFlags::WRONLY | OFlags::TMPFILE | OFlags::CLOEXEC;
+        let mode = Bits::from_raw_mode(place.rights.create(file.mode));
+        let mut made = File::from(openat(&place.dir, ".", flags, mode).ok()?);
+        made.write_all(&bytes).ok()?;
+        place.rights.finish(made.as_fd(), file.mode, None).ok()?;
+        let name = |from, path: &str, flags| linkat(from, path, &place.dir, &*place.name, flags);
+        // Linux before 6.10 allows the first way only to root.
+        let by_path =
+            |_| name(CWD, &format!("/proc/self/fd/{}", made.as_raw_fd()), AtFlags::SYMLINK_FOLLOW);
+        name(made.as_fd(), "", AtFlags::EMPTY_PATH).or_else(by_path).ok()?;
+        // Programs that watch the directory wait until a file is closed under its name.
+        let flags = OFlags::WRONLY | OFlags::NOFOLLOW | OFlags::NONBLOCK | OFlags::CLOEXEC;
+        let _ = openat(&place.dir, &*place.name, flags, Bits::empty());
+        Some(())
     }
 
     /// Writes one file of an archived directory. Calls `may` when the content is known, and whether this job
@@ -423,17 +452,7 @@ impl Target {
                         place.failed(source)
                     }
                     e => place.failed(e),
-                })?;
-                let flags = OFlags::RDONLY | OFlags::NOFOLLOW | OFlags::NONBLOCK | OFlags::CLOEXEC;
-                let made = openat(&place.dir, temp, flags, Bits::empty());
-                let made = made.map_err(|e| place.failed(e))?;
-                // Others may write to the directory, too, and put something else there.
-                let stat = fstat(&made).map_err(|e| place.failed(e))?;
-                let whole = u64::try_from(stat.st_size) == Ok(blob.len);
-                if !whole || FileType::from_raw_mode(stat.st_mode) != FileType::RegularFile {
-                    return Err(place.failed("somebody has replaced it while it was written"));
-                }
-                Ok(File::from(made))
+                })
             }
         }
     }
@@ -558,6 +577,7 @@ pub(super) fn copy(from: &mut dyn Read, to: &mut dyn Write) -> io::Result<BlobRe
 #[cfg(test)]
 mod tests {
     use super::*;
+    use rustix::fs::inotify;
     use std::os::unix::fs::PermissionsExt;
     use std::path::Path;
 
@@ -647,6 +667,24 @@ mod tests {
         assert_eq!(std::fs::read(outside.join("f")).unwrap(), b"mine");
         assert_eq!(std::fs::read(out.join("g")).unwrap(), b"new", "the link itself is replaced");
         assert!(std::fs::symlink_metadata(out.join("g")).unwrap().is_file());
+    }
+
+    #[test]
+    fn who_watches_the_directory_hears_of_each_file_by_its_name() {
+        let (_tmp, out, mut target, _store) = setup();
+        let watcher = inotify::init(inotify::CreateFlags::NONBLOCK).unwrap();
+        let done = inotify::WatchFlags::CLOSE_WRITE | inotify::WatchFlags::MOVED_TO;
+        inotify::add_watch(&watcher, &out, done).unwrap();
+        let mut buffer = [std::mem::MaybeUninit::uninit(); 4096];
+        let mut events = inotify::Reader::new(&watcher, &mut buffer);
+        for content in [b"new", b"two"] {
+            target.write(&inline("f", content)).unwrap();
+            let mut is_named = false;
+            while let Ok(event) = events.next() {
+                is_named |= event.file_name() == Some(c"f");
+            }
+            assert!(is_named);
+        }
     }
 
     #[test]

@@ -86,9 +86,9 @@ impl Host for StoreHost {
             }
             placed => placed,
         };
-        placed.map_err(|e| self.unread(file.blob, &e, format!("{}: {e}", file.path)))?;
+        let made = placed.map_err(|e| self.unread(file.blob, &e, format!("{}: {e}", file.path)))?;
         // The umask of this process must not matter.
-        std::fs::set_permissions(dest, Permissions::from_mode(file.mode.bits()))
+        made.set_permissions(Permissions::from_mode(file.mode.bits()))
             .map_err(|e| HostError::Io(format!("{}: {e}", file.path)))
     }
 
