@@ -197,7 +197,8 @@ fn web() {}
     params(("id" = String, Path, description = "job id or prefix"), ("follow" = Option<bool>, Query, description = "wait for further results"),
         ("ordered" = Option<bool>, Query, description = "by index"), ("from" = Option<String>, Query, description = "continue after this cursor"),
         ("stage" = Option<String>, Query, description = "`final` or `visible`"), ("task" = Option<u32>, Query, description = "index in the job"),
-        ("count" = Option<u32>, Query, description = "number of tasks from `task` on; 1 if left out")),
+        ("count" = Option<u32>, Query, description = "number of tasks from `task` on; 1 if left out"),
+        ("prefer" = Option<String>, Header, description = "`return=minimal` leaves out the `files` of results")),
     responses((status = 200, body = ResultLine, content_type = "application/x-ndjson"), (status = 404, body = Problem, content_type = "application/problem+json")))]
 fn results() {}
 

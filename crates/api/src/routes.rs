@@ -74,6 +74,8 @@ pub const PROBLEM_JSON: &str = "application/problem+json";
 /// Media type of raw bytes.
 pub const OCTETS: &str = "application/octet-stream";
 
+/// Header of a request for `RESULTS` that are to come without their output files (RFC 7240), with its value.
+pub const WITHOUT_FILES: (&str, &str) = ("prefer", "return=minimal");
 /// Header of `LOGS` for a running task: the attempt that writes the output.
 pub const ATTEMPT: &str = "filch-attempt";
 /// Header of `LOGS` for a task that has ended: the attempt that wrote the output.

@@ -16,7 +16,7 @@ use http_body_util::combinators::UnsyncBoxBody;
 use http_body_util::{BodyExt, Full, Limited, StreamBody};
 use hyper::body::{Frame, Incoming};
 use hyper::client::conn::http1::{SendRequest, handshake};
-use hyper::header::{CONTENT_TYPE, HOST};
+use hyper::header::HOST;
 use hyper::{Method, Request, Response};
 use hyper_util::rt::TokioIo;
 use serde::Serialize;
@@ -26,6 +26,7 @@ use tokio::sync::mpsc;
 
 use crate::{Client, ClientError};
 
+const CONTENT_TYPE: &str = "content-type";
 /// Maximum time until the head of an answer.
 const HEAD: Duration = Duration::from_secs(60);
 /// The same if the node has to read or fetch a lot of data first.
@@ -151,7 +152,17 @@ impl Client {
             _ => HEAD,
         };
         let kind = body.content_type();
-        self.exchange(method, path, (kind, body.sent()), limit).await
+        self.exchange(method, path, (kind.map(|kind| (CONTENT_TYPE, kind)), body.sent()), limit)
+            .await
+    }
+
+    /// Sends a GET request once, with a further header if there is one.
+    pub(crate) async fn get_with(
+        &self,
+        path: &str,
+        header: Option<(&str, &str)>,
+    ) -> Result<Response<Incoming>, ClientError> {
+        self.exchange(Method::GET, path, (header, Body::Empty.sent()), HEAD).await
     }
 
     /// Sends a request whose body comes in pieces, in any number and at any speed. An error among them ends
@@ -164,7 +175,7 @@ impl Client {
     ) -> Result<T, ClientError> {
         let frames = futures::stream::poll_fn(move |cx| pieces.poll_recv(cx));
         let body = StreamBody::new(frames.map_ok(Frame::data)).boxed_unsync();
-        let body = (Some(routes::OCTETS), body);
+        let body = (Some((CONTENT_TYPE, routes::OCTETS)), body);
         decode(self.exchange(method, path, body, Duration::MAX).await?).await
     }
 
@@ -172,7 +183,7 @@ impl Client {
         &self,
         method: Method,
         path: &str,
-        (kind, body): (Option<&str>, Sent),
+        (header, body): (Option<(&str, &str)>, Sent),
         limit: Duration,
     ) -> Result<Response<Incoming>, ClientError> {
         let work = async {
@@ -187,8 +198,8 @@ impl Client {
                 }
             };
             let mut request = Request::builder().method(method).uri(path).header(HOST, "localhost");
-            if let Some(kind) = kind {
-                request = request.header(CONTENT_TYPE, kind);
+            if let Some((name, value)) = header {
+                request = request.header(name, value);
             }
             let request = request.body(body).map_err(|e| ClientError::Protocol(e.to_string()))?;
             let response = sender.send_request(request).await.map_err(lost)?;

@@ -7,7 +7,6 @@ use std::time::Duration;
 use filch_api::{CallsRequest, Code, Counts, JobState, ResultLine as Update, TaskResult, routes};
 use filch_types::JobId;
 use filch_types::ranges::{Range, RangeSet};
-use hyper::Method;
 use tokio::time::{Instant, sleep_until};
 
 use crate::http::{Body, query};
@@ -41,6 +40,8 @@ pub struct Follow {
     pub from: Option<String>,
     /// Return only the result of this task.
     pub task: Option<u32>,
+    /// Output files are not needed, and the node may leave them out of the results.
+    pub without_files: bool,
     /// Tasks whose results are known, so that they are left out.
     pub known: RangeSet,
     /// Request that made the job. It is sent again if the node ended before the job was on its disk.
@@ -260,9 +261,9 @@ impl Client {
             ("from", how.from.clone()),
             ("task", how.task.map(|task| task.to_string())),
         ];
-        let response = self
-            .send_once(Method::GET, &query(routes::of(routes::RESULTS, job), &pairs), Body::Empty)
-            .await?;
+        let path = query(routes::of(routes::RESULTS, job), &pairs);
+        let response =
+            self.get_with(&path, how.without_files.then_some(routes::WITHOUT_FILES)).await?;
         Ok(Lines::new(response.into_body()))
     }
 }

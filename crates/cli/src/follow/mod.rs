@@ -148,6 +148,7 @@ pub(crate) async fn follow(
         follow: true,
         ordered: options.keep_order,
         submit,
+        without_files: !cx.json,
         known: options.known,
         ..Follow::default()
     };

@@ -38,12 +38,20 @@ impl Lines {
 
 impl Api {
     pub async fn send(&self, method: Method, path: &str, body: Vec<u8>) -> Response<Incoming> {
+        self.request(Request::builder().method(method).uri(path), body).await
+    }
+
+    pub async fn request(
+        &self,
+        request: hyper::http::request::Builder,
+        body: Vec<u8>,
+    ) -> Response<Incoming> {
         let address = SocketAddress::of(&self.0).unwrap();
         let stream = tokio::net::UnixStream::connect(&address).await.unwrap();
         let (mut to, connection) =
             hyper::client::conn::http1::handshake(TokioIo::new(stream)).await.unwrap();
         tokio::spawn(connection);
-        let request = Request::builder().method(method).uri(path).header("host", "node");
+        let request = request.header("host", "node");
         to.send_request(request.body(Full::new(Bytes::from(body))).unwrap()).await.unwrap()
     }
 

@@ -1,7 +1,8 @@
 //! Jobs that run to their end.
 
 use filch_api::{Code, JobDetail, JobState, ResultLine, TaskResult, TaskState};
-use hyper::Method;
+use http_body_util::BodyExt;
+use hyper::{Method, Request};
 use serde_json::json;
 
 use crate::api::{array, assert_each_once, job};
@@ -21,6 +22,20 @@ pub async fn ordered_results_continue_behind_a_cursor() {
     assert_eq!(rest.iter().map(|r| r.task).collect::<Vec<_>>(), (12..30).collect::<Vec<_>>());
     let (rest, _) = node.api.results(id, "follow=true&from=o28").await;
     assert_eq!(rest.iter().map(|r| (r.task >= 28, r.count)).collect::<Vec<_>>(), [(true, 1); 2]);
+    node.end().await;
+}
+
+pub async fn results_come_without_their_files_for_who_prefers_that() {
+    let dir = tempfile::tempdir().unwrap();
+    let node = start(config(dir.path(), "a", &[])).await;
+    let group = json!({ "name": "main", "tasks": array(1), "outputs": ["f"],
+        "program": { "command": { "argv": ["sh", "-c", "echo kept > f; echo printed"] } } });
+    let (id, _) = node.api.submit(&job(1, group)).await;
+    assert_eq!(node.api.results(id, "follow=true").await.0[0].files.len(), 1);
+    let request = Request::get(format!("/v1/jobs/{id}/results")).header("prefer", "return=minimal");
+    let body = node.api.request(request, Vec::new()).await.collect().await.unwrap().to_bytes();
+    let text = String::from_utf8_lossy(&body);
+    assert!(text.contains("printed") && !text.contains(r#""path""#), "{text}");
     node.end().await;
 }
 

@@ -49,6 +49,7 @@ fn main() -> std::process::ExitCode {
     arguments.test_threads.get_or_insert(2);
     let trials = trials![
         jobs::ordered_results_continue_behind_a_cursor,
+        jobs::results_come_without_their_files_for_who_prefers_that,
         jobs::the_result_of_one_task_does_not_wait_for_the_others,
         jobs::ordered_results_go_on_behind_tasks_without_one,
         jobs::a_cancelled_job_accounts_for_every_task,

@@ -107,6 +107,10 @@ impl Reader {
             part.iter().for_each(|w| self.sent.insert(w.tasks));
             for (w, node, mut run) in read {
                 tallies::put(&mut run, &w, tallies);
+                if self.without_files {
+                    let (Outcome::Success(output) | Outcome::Failed(_, output)) = &mut run.outcome;
+                    output.files.clear();
+                }
                 for piece in by_group(&self.manifest, run) {
                     let (group, number) = place(&self.manifest, piece.lo);
                     let mut result = TaskResult::of(&piece, group, number, Some(node.clone()));

@@ -6,8 +6,9 @@ mod news;
 use std::time::{Duration, Instant};
 
 use axum::extract::{Path, State};
+use axum::http::HeaderMap;
 use axum::response::Response;
-use filch_api::{JobState, ResultLine, SubmitLine};
+use filch_api::{JobState, ResultLine, SubmitLine, routes};
 use filch_core::view::JobView;
 use filch_types::ranges::{Range, RangeSet};
 use filch_types::{JobId, Manifest};
@@ -37,6 +38,9 @@ pub struct ResultsQuery {
     task: Option<u32>,
     /// Number of tasks from `task` on, if not one.
     count: Option<u32>,
+    /// See [`routes::WITHOUT_FILES`]. Older nodes refuse an unknown parameter, but not an unknown header.
+    #[serde(skip)]
+    without_files: bool,
 }
 
 #[derive(Deserialize, Clone, Copy, PartialEq, Eq)]
@@ -49,8 +53,11 @@ enum Stage {
 pub async fn results(
     State(app): State<SharedApp>,
     Path(id): Path<String>,
-    Query(options): Query<ResultsQuery>,
+    Query(mut options): Query<ResultsQuery>,
+    headers: HeaderMap,
 ) -> Result<Response, Fail> {
+    let (name, value) = routes::WITHOUT_FILES;
+    options.without_files = headers.get(name).is_some_and(|given| given == value);
     // A client that follows sees new results as they come. Other clients want all results that any
     // node has now.
     let follow = options.follow;
@@ -107,6 +114,7 @@ struct Reader {
     stage: Stage,
     follow: bool,
     ordered: bool,
+    without_files: bool,
     sent: RangeSet,
     /// Tasks whose results may be due.
     todo: RangeSet,
@@ -146,6 +154,7 @@ impl Reader {
             stage: options.stage.unwrap_or(Stage::Final),
             follow: options.follow,
             ordered: options.ordered,
+            without_files: options.without_files,
             sent,
             todo,
             absent: None,
