@@ -17,6 +17,7 @@ use crate::flush::MAX_PENDING;
 use crate::layout::{Temp, create_new, make_dir};
 use crate::lent::LEAST;
 use crate::parallel::{Span, hash_large};
+use crate::segments::STRETCH;
 use crate::state::{Entry, Place, State, minute};
 use crate::store::{BlobStore, Inner, Take};
 use crate::{MAX_BLOB, SMALL_MAX};
@@ -131,6 +132,8 @@ impl Inner {
     pub(crate) fn put_small(&self, id: BlobId, bytes: &[u8]) -> Result<(), PutError> {
         self.relieve()?;
         let len = bytes.len() as u64;
+        // Asked before the lock is taken, for which other threads with small files wait.
+        let disk = self.check_disk(len);
         let mut state = self.state();
         if let Some(why) = &state.failed {
             return Err(PutError::Sync(SyncError::Fatal(why.clone())));
@@ -138,10 +141,15 @@ impl Inner {
         if self.refresh(&mut state, id, Take::Move) {
             return Ok(());
         }
-        self.check_room(len)?;
+        disk.and_then(|()| self.check_quota(len))?;
         let place = self.append(&mut state, id, bytes)?;
         let stored = minute();
         state.add(id, Entry { len, stored, place });
+        let completed = state.current.as_ref().and_then(|segment| segment.completed_by(len));
+        drop(state);
+        if let Some((file, from)) = completed {
+            filch_disk::begin_to_write(&file, from, STRETCH);
+        }
         Ok(())
     }
 

@@ -3,6 +3,7 @@
 //! Before each blob is a header with its length and id. The headers are read only to rebuild a lost
 //! index.
 
+use std::fs::File;
 use std::io;
 use std::ops::Range;
 use std::os::unix::fs::FileExt;
@@ -17,6 +18,9 @@ use crate::store::Inner;
 
 /// Length at which a segment is full and the next one is started.
 pub(crate) const SEGMENT_BYTES: u64 = 64 << 20;
+
+/// Bytes of a segment that go to the disk while further blobs come, so that the sync finds little to do.
+pub(crate) const STRETCH: u64 = 2 << 20;
 
 /// Length of a header: magic bytes, length, check, id.
 pub(crate) const HEADER: u64 = 48;
@@ -87,6 +91,14 @@ fn record(segment: u32, bytes: &[u8], start: usize) -> Option<SegmentRecord> {
     (good && end - begin <= rest.len()).then_some(SegmentRecord { id, range: begin..end })
 }
 
+impl OpenSegment {
+    /// Returns the file and the beginning of a [`STRETCH`] that the last blob, of this length, has completed.
+    pub(crate) fn completed_by(&self, len: u64) -> Option<(Arc<File>, u64)> {
+        let stretch = self.end.saturating_sub(HEADER + len) / STRETCH;
+        (stretch < self.end / STRETCH).then(|| (self.file.clone(), stretch * STRETCH))
+    }
+}
+
 impl Inner {
     /// Continues with the last segment if it has room and is complete.
     pub(crate) fn reopen_last_segment(&self, state: &mut State) -> io::Result<()> {
@@ -124,10 +136,7 @@ impl Inner {
         let offset = start + HEADER;
         let head =
             header(segment.number, start, u32::try_from(bytes.len()).unwrap_or(u32::MAX), id);
-        let written = segment
-            .file
-            .write_all_at(&head, start)
-            .and_then(|()| segment.file.write_all_at(bytes, offset));
+        let written = segment.file.write_all_at(&[&head, bytes].concat(), start);
         if let Err(e) = written {
             if is_full(&e) {
                 // The written bytes are beyond the end and will be overwritten. Truncating the file
@@ -169,7 +178,7 @@ impl Inner {
         let path = self.layout.segment(segment);
         let mut bytes =
             vec![0; usize::try_from(entry.len.min(crate::SMALL_MAX)).unwrap_or_default()];
-        let read = std::fs::File::open(&path).and_then(|f| f.read_exact_at(&mut bytes, offset));
+        let read = File::open(&path).and_then(|f| f.read_exact_at(&mut bytes, offset));
         match read {
             Ok(()) if BlobId::of(&bytes) == id => Ok(bytes),
             Ok(()) => Err(self.damaged(id, entry)),

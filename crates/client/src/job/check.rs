@@ -62,7 +62,7 @@ pub(super) fn tasks(plan: &Plan) -> Result<Found, JobError> {
         for name in names {
             let place = plan.implicit.place(&name.text);
             let covered = |by| place.as_ref().is_some_and(|place| is_covered(place, by));
-            if !plan.implicit.goes(&name) || covered(&inputs) {
+            if covered(&inputs) || !plan.implicit.goes(&name) {
                 continue;
             }
             if covered(&written) {

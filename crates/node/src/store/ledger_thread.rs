@@ -6,11 +6,13 @@ use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::mpsc::{Receiver, Sender, channel};
+use std::time::{Duration, Instant};
 
 use filch_blobs::{BlobStore, PutError, SyncError};
 use filch_core::{Input, Ticket};
 use filch_ledger::{CommitError, Ledger};
 use filch_types::BlobId;
+use filch_types::limits::RESULT_BATCH_BYTES;
 use filch_types::record::Record;
 use tokio::sync::oneshot;
 
@@ -23,6 +25,11 @@ const REFUSED: usize = 4096;
 
 /// Maximum number of records in one transaction, unless a single group has more.
 const GROUP: usize = 4096;
+
+/// Full result batches that follow each other within this time wait as long for the next one, until they are `TOGETHER`. They come
+/// from many short tasks, and a transaction with all that follows it takes as long as one of those.
+const LINGER: Duration = Duration::from_millis(50);
+const TOGETHER: usize = 4;
 
 struct Note {
     key: String,
@@ -41,6 +48,27 @@ struct WriteGroup {
     ticket: Ticket,
     blobs: Vec<BlobId>,
     records: Vec<Record>,
+}
+
+impl WriteGroup {
+    /// Returns true if it has a result batch of about the size at which one is closed.
+    fn is_full(&self) -> bool {
+        self.records.iter().any(|record| matches!(record, Record::Fact(_, _, fact) if fact.bytes.len() >= RESULT_BATCH_BYTES * 15 / 16))
+    }
+}
+
+/// Time at which the last full result batch came.
+#[derive(Default)]
+struct Pace(Option<Instant>);
+
+impl Pace {
+    /// Returns how long groups wait for a further one, now that the last of them has come.
+    fn linger(&mut self, groups: &[WriteGroup], now: Instant) -> Option<Duration> {
+        groups.last().filter(|last| last.is_full())?;
+        let is_quick = self.0.replace(now).is_some_and(|before| now - before < LINGER);
+        let waits = is_quick && groups.len() < TOGETHER && groups.iter().all(WriteGroup::is_full);
+        waits.then_some(LINGER)
+    }
 }
 
 /// Called when the disk fails for good. Ends the process (P2), except in tests.
@@ -154,11 +182,13 @@ impl LedgerWriter {
     fn run(mut self, jobs: &Receiver<LedgerOrder>) {
         let mut groups = Vec::new();
         let mut notes = Vec::new();
+        let mut pace = Pace::default();
         while let Ok(first) = jobs.recv() {
             let mut stop = take(first, &mut groups, &mut notes);
             let mut records: usize = groups.iter().map(|g: &WriteGroup| g.records.len()).sum();
             while !stop && records < GROUP {
-                let Ok(job) = jobs.try_recv() else { break };
+                let linger = pace.linger(&groups, Instant::now()).filter(|_| notes.is_empty());
+                let Ok(job) = jobs.recv_timeout(linger.unwrap_or_default()) else { break };
                 if let LedgerOrder::Commit(g) = &job {
                     records += g.records.len();
                 }
@@ -292,6 +322,26 @@ mod tests {
     use crate::driver::DriverWork;
     use filch_ledger::{LedgerError, LedgerReader, ReplayStats};
     use filch_types::JobId;
+    use filch_types::fact::SignedFact;
+    use filch_types::sign::Sig;
+
+    #[test]
+    fn only_full_result_batches_that_come_quickly_wait_for_more() {
+        let group = |len| {
+            let fact = SignedFact { bytes: vec![0; len], sig: Sig([0; 64]) };
+            let records = vec![Record::Fact(JobId([1; 32]), fact.id(), fact)];
+            WriteGroup { ticket: Ticket(0), blobs: vec![], records }
+        };
+        let (mut pace, now, full) = (Pace::default(), Instant::now(), RESULT_BATCH_BYTES);
+        let mut waits = |lens: &[usize], at| {
+            pace.linger(&Vec::from_iter(lens.iter().copied().map(group)), at).is_some()
+        };
+        assert!(!waits(&[full], now), "the first one");
+        assert!(waits(&[full], now) && waits(&[full; TOGETHER - 1], now));
+        assert!(!waits(&[full; TOGETHER], now));
+        assert!(!waits(&[full, 100], now) && !waits(&[100, full], now) && !waits(&[], now));
+        assert!(!waits(&[full], now + LINGER), "after a pause");
+    }
 
     /// Ledger that keeps nothing and reports a full disk for groups of more than `room` records.
     struct Small {
