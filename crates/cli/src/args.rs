@@ -46,7 +46,7 @@ pub(crate) struct Global {
     /// Print only results and errors
     #[arg(short, long, global = true)]
     pub(crate) quiet: bool,
-    /// The node's socket [default: $FILCH_SOCKET, or in the data directory]
+    /// The node's socket [default: in --data-dir, else $FILCH_SOCKET, else in the data directory]
     #[arg(long, global = true, value_name = "PATH", value_parser = crate::usage::path)]
     pub(crate) socket: Option<PathBuf>,
     /// The node's data directory [default: $FILCH_DATA_DIR, or ~/.local/share/filch]

@@ -101,11 +101,22 @@ class Calls(unittest.TestCase):
 
         newest = json.loads(ask("ls", "--json").splitlines()[0])
         self.assertEqual(newest["jobs"], 3)
+        earlier = ask("ls", "--calls").splitlines()[2].split()[0]
+        self.assertEqual((ask("logs", earlier), ask("logs", earlier[:10])), ("said 1\n", "said 0\nsaid 1\nsaid 2\n"))
+        self.assertEqual(ask("show", earlier[:10], "--tasks", "failed"), "")
         for job, calls in (newest["job"][:8], range(3)), (newest["job"], [2]):
             self.assertEqual([n for n in range(3) if f"say({n})" in ask("show", job) + ask("show", job, "--tasks")], [*calls])
             for words in ("logs",), ("wait", "-q"):
                 self.assertEqual(ask(*words, job), "".join(f"said {n}\n" for n in calls))
             self.assertEqual(ask("logs", f"{job}:0"), "said 2\n")
+
+    def test_filch_cancel_ends_all_calls_of_a_program(self):
+        node = str(app.session.native.socket())
+        program = f"import filch, time\nnap = filch.Filch(socket={node!r}, detached=True).task(lambda: time.sleep(600))\n"
+        said = subprocess.run([sys.executable, "-c", program + "for n in range(3): print(nap.delay().id)"], check=True, stdout=subprocess.PIPE, text=True)
+        ids = said.stdout.split()
+        subprocess.run([_session.program(), "cancel", ids[1][:10], "--socket", node], check=True, capture_output=True)
+        self.assertEqual([app.result(one).status for one in ids], ["REVOKED"] * 3)
 
     def test_named_data_of_the_cluster(self):
         with tempfile.TemporaryDirectory() as here:

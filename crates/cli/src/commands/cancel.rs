@@ -2,10 +2,9 @@
 
 use clap::Args;
 
-use super::{find, split_call};
+use super::{calls, find, split_call};
 use crate::context::Context;
 use crate::error::Error;
-use crate::render::words;
 
 /// Cancel jobs: running tasks end, and no more start
 ///
@@ -24,16 +23,19 @@ pub(crate) struct CancelArgs {
     delete: bool,
 }
 
-/// Number of jobs among which the calls of a program are looked for.
-const LISTED: u32 = 100;
-
 pub(crate) async fn run(args: CancelArgs, cx: &mut Context) -> Result<u8, Error> {
     // Look up all ids first, so that a mistyped one cancels nothing.
     let mut jobs = Vec::new();
     for id in &args.jobs {
         // Single tasks cannot be deleted.
         let (id, task) = if args.delete { (&**id, None) } else { split_call(id) };
-        jobs.push((find(cx, id).await?, task));
+        let mut all = if task.is_none() { calls(&cx.client, id).await? } else { Vec::new() };
+        all.retain(|call| args.delete || !call.state.is_over());
+        if all.is_empty() {
+            jobs.push((find(cx, id).await?, task));
+        }
+        // The newest first, because they may wait for the others.
+        jobs.extend(all.iter().rev().map(|call| (call.job, None)));
     }
     for (job, task) in jobs {
         if let Some(task) = task {
@@ -44,11 +46,6 @@ pub(crate) async fn run(args: CancelArgs, cx: &mut Context) -> Result<u8, Error>
         let answer =
             if args.delete { cx.client.delete(job).await? } else { cx.client.cancel(job).await? };
         cx.print(&answer, |a| format!("{} {}\n", a.job.short(), a.state.word()))?;
-        let listed = cx.client.jobs(Some(LISTED), None, false).await?.jobs;
-        if let Some(row) = listed.iter().find(|row| row.job == job && row.jobs > 1) {
-            let (id, name) = (job.short(), words::tame(&row.name, 60));
-            cx.say(format_args!("{id} is only the last of {name}: `filch ls --calls` lists all"));
-        }
     }
     Ok(0)
 }

@@ -30,7 +30,8 @@ pub(crate) struct LsArgs {
 
 pub(crate) async fn run(args: LsArgs, cx: &mut Context) -> Result<u8, Error> {
     let jobs = cx.client.jobs(Some(args.limit), args.state, args.calls).await?;
-    cx.print_all(&jobs.jobs, text::jobs)?;
+    let id = |job| if args.calls { super::call_id(job) } else { job.short() };
+    cx.print_all(&jobs.jobs, |jobs| text::jobs_by(jobs, &id))?;
     if jobs.jobs.is_empty() && !jobs.away.is_empty() {
         let away = words::names(&jobs.away);
         cx.warn(format_args!(

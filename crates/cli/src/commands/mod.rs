@@ -68,11 +68,20 @@ async fn find(cx: &Context, id: &str) -> Result<JobId, Error> {
     }
 }
 
-/// Returns all calls of a program, the oldest first, if these digits are those of their line in `filch ls`. That has the id of the newest
-/// call, whose full id means only this one.
+/// Digits of an id in `filch ls`. So many or fewer of a call's id mean all calls of its program: their line has the id of the newest, which
+/// changes while the program runs. Lists of single calls have longer ids.
+const OF_PROGRAM: usize = 10;
+const OF_CALL: usize = 16;
+
+/// Returns an id that means only this job of a program.
+fn call_id(job: JobId) -> String {
+    format!("{:.OF_CALL$}", job.to_string())
+}
+
+/// Returns the jobs with all calls of a program, the oldest first, if this id means them and they are several.
 async fn calls(client: &Client, id: &str) -> Result<Vec<JobSummary>, Error> {
     check(id)?;
-    if id.parse::<JobId>().is_ok() {
+    if id.len() > OF_PROGRAM {
         return Ok(Vec::new());
     }
     let job = client.job(id).await?;
@@ -80,8 +89,7 @@ async fn calls(client: &Client, id: &str) -> Result<Vec<JobSummary>, Error> {
         return Ok(Vec::new());
     }
     let mut all = client.calls_with(job.summary.job).await?.jobs;
-    let is_line = all.len() > 1 && all.first().is_some_and(|newest| newest.job == job.summary.job);
-    all.truncate(if is_line { all.len() } else { 0 });
+    all.truncate(if all.len() > 1 { all.len() } else { 0 });
     all.reverse();
     Ok(all)
 }

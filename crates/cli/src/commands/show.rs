@@ -5,7 +5,7 @@ use clap::builder::{PossibleValuesParser, TypedValueParser};
 use filch_api::{JobDetail, TaskState};
 use filch_client::Values;
 
-use super::{calls, find, split_call};
+use super::{call_id, calls, find, split_call};
 use crate::context::Context;
 use crate::error::Error;
 use crate::follow::capabilities;
@@ -44,15 +44,15 @@ pub(crate) async fn run(args: ShowArgs, cx: &mut Context) -> Result<u8, Error> {
         return cx.print_all(&page.tasks, |page| text::tasks(page, &values, true)).map(|()| 0);
     }
     let calls = calls(&cx.client, &args.job).await?;
-    if let Some(last) = calls.last() {
+    if !calls.is_empty() {
         let Some(wanted) = args.tasks else {
-            cx.print_all(&calls, text::jobs)?;
-            let (last, id) = (last.job, last.job.short());
-            cx.say(format_args!("`filch show {last}` shows only {id}"));
-            return Ok(0);
+            return cx.print_all(&calls, |calls| text::jobs_by(calls, &call_id)).map(|()| 0);
         };
         for call in &calls {
-            cx.say(format_args!("{} {}", call.job.short(), words::tame(&call.name, 60)));
+            if cx.client.tasks(call.job, wanted, 0, Some(1)).await?.tasks.is_empty() {
+                continue;
+            }
+            cx.say(format_args!("{} {}", call_id(call.job), words::tame(&call.name, 60)));
             tasks(cx, &cx.client.job(&call.job.to_string()).await?, wanted).await?;
         }
         return Ok(0);

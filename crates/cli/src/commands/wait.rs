@@ -1,5 +1,6 @@
 //! `filch wait`.
 
+use std::collections::{HashSet, VecDeque};
 use std::time::Duration;
 
 use clap::Args;
@@ -57,7 +58,8 @@ pub(crate) async fn run(args: WaitArgs, cx: &mut Context) -> Result<u8, Error> {
             return Ok(code::TIMEOUT);
         };
         let (jobs, of_program) = found?;
-        for job in jobs {
+        let (mut seen, mut jobs) = (HashSet::new(), VecDeque::from(jobs));
+        while let Some(job) = jobs.pop_front() {
             let options = Options {
                 keep_order: args.keep_order,
                 tag: args.tag.then(whole),
@@ -71,6 +73,12 @@ pub(crate) async fn run(args: WaitArgs, cx: &mut Context) -> Result<u8, Error> {
             }
             say_files(cx, job).await;
             warn_not_final(cx, job).await;
+            seen.insert(job);
+            // The program may have made further calls meanwhile.
+            if of_program && jobs.is_empty() && worst != code::TIMEOUT {
+                let now = find_all(&cx.client, id).await.unwrap_or_default();
+                jobs.extend(now.into_iter().filter(|job| !seen.contains(job)));
+            }
         }
     }
     Ok(worst)

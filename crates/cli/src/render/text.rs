@@ -5,6 +5,7 @@ use filch_api::{
     NodeInfo, NodeRef, Prunable, TaskRow, Used,
 };
 use filch_client::Values;
+use filch_types::JobId;
 use filch_types::manifest::{Group, Launch};
 use filch_types::template::{Part, Template};
 
@@ -137,6 +138,11 @@ fn labels(n: &Member) -> impl Iterator<Item = &String> {
 }
 
 pub(crate) fn jobs(jobs: &[JobSummary]) -> String {
+    jobs_by(jobs, &|job| job.short())
+}
+
+/// Returns the same table with ids in this form.
+pub(crate) fn jobs_by(jobs: &[JobSummary], id: &dyn Fn(JobId) -> String) -> String {
     let headings = ["JOB", "NAME", "STATE", "TASKS", "SUCCEEDED", "FAILED", "RUNNING", "WAITING"];
     let mut rows = vec![row(headings)];
     // Shown only where needed for the counts to add up.
@@ -145,7 +151,7 @@ pub(crate) fn jobs(jobs: &[JobSummary]) -> String {
     rows[0].extend(row(["CPU", "COPIES", "AGE", "OWNER"]));
     for j in jobs {
         let c = &j.counts;
-        let mut cells = row([&j.job.short(), &tame(&j.name, 30), j.state.word()]);
+        let mut cells = row([&id(j.job), &tame(&j.name, 30), j.state.word()]);
         let counts = [c.total, c.succeeded, c.failed, c.running, c.waiting];
         cells.extend(counts.iter().map(u64::to_string));
         cells.extend(cancelled.then(|| c.cancelled.to_string()));
