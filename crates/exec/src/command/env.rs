@@ -7,7 +7,7 @@ use filch_types::text;
 
 use crate::config::ExecConfig;
 use crate::executor::Attempt;
-use crate::spawner::proto::Raw;
+use crate::spawner::environment::Environment;
 use crate::task::{Paths, Unusable};
 
 /// Variables by which libraries for numbers learn how many threads to start.
@@ -19,39 +19,38 @@ const THREADS: [&str; 5] = [
     "RAYON_NUM_THREADS",
 ];
 
-/// Returns all variables. Later entries replace earlier ones.
+/// Returns all variables.
 pub(crate) fn build(
     config: &ExecConfig,
     attempt: &Attempt<'_>,
     paths: &Paths,
     dir: &Path,
     temp: &Path,
-) -> Result<Vec<(String, Raw)>, Unusable> {
+) -> Result<Environment, Unusable> {
     let group = attempt.task.group;
-    let mut env = Vec::with_capacity(24 + group.env.len());
-    let mut set = |name: &str, value: Raw| env.push((name.to_owned(), value));
-    set("PATH", Raw::new(&config.path));
-    set("HOME", dir.into());
-    set("TMPDIR", temp.into());
+    let mut env = Environment::new();
+    env.set("PATH", &config.path);
+    env.set("HOME", dir);
+    env.set("TMPDIR", temp);
     if !group.env.iter().any(|(name, _)| name == "LANG") {
         // With `LANG`, each program would read ten files about other things than characters.
-        set("LC_CTYPE", Raw::new("C.UTF-8"));
+        env.set("LC_CTYPE", "C.UTF-8");
     }
-    set("TZ", Raw::new("UTC"));
+    env.set("TZ", "UTC");
     let cpus = match group.resources.cpus {
         0 => config.cpus_per_slot,
         cpus => {
             // Libraries start as many threads as the machine has processors, unless one of these tells them.
-            THREADS.iter().for_each(|name| set(name, Raw::new(cpus.to_string())));
+            THREADS.iter().for_each(|name| env.set(name, cpus.to_string()));
             cpus.into()
         }
     };
     if !attempt.gpus.is_empty() {
         let names = attempt.gpus.iter().filter_map(|n| config.gpus.names.get(usize::from(*n)));
         let list = names.map(String::as_str).collect::<Vec<_>>().join(",");
-        config.gpus.variables.iter().for_each(|name| set(name, Raw::new(&list)));
+        config.gpus.variables.iter().for_each(|name| env.set(name, &list));
         // Otherwise CUDA counts the fastest GPU as the first one.
-        set("CUDA_DEVICE_ORDER", Raw::new("PCI_BUS_ID"));
+        env.set("CUDA_DEVICE_ORDER", "PCI_BUS_ID");
     }
     for (name, value) in &group.env {
         let value = attempt.task.text(value, paths)?;
@@ -61,26 +60,24 @@ pub(crate) fn build(
                 name.escape_debug()
             )));
         }
-        set(name, (&*text::to_path(&value)).into());
+        env.set(name, &*text::to_path(&value));
     }
-    let node = if config.node_name.is_empty() {
-        Raw::new(config.node.short())
-    } else {
-        Raw::new(&config.node_name)
-    };
-    set("FILCH_DIR", dir.into());
+    env.set("FILCH_DIR", dir);
     if attempt.task.inputs().any(|file| file.path.starts_with(DATA_DIR)) {
-        set("FILCH_DATA", (&*dir.join(DATA_DIR)).into());
+        env.set("FILCH_DATA", dir.join(DATA_DIR));
     }
-    set("FILCH_JOB", Raw::new(attempt.job.to_string()));
-    set("FILCH_TASK", Raw::new(attempt.task.index.to_string()));
-    set("FILCH_INDEX", Raw::new(attempt.task.public_index().to_string()));
-    set("FILCH_ATTEMPT", Raw::new(attempt.attempt.to_string()));
-    set("FILCH_NODE", node);
-    set("FILCH_SLOT", Raw::new(attempt.task.slot.to_string()));
-    set("FILCH_CPUS", Raw::new(cpus.to_string()));
+    env.set("FILCH_JOB", attempt.job.to_string());
+    env.set("FILCH_TASK", attempt.task.index.to_string());
+    env.set("FILCH_INDEX", attempt.task.public_index().to_string());
+    env.set("FILCH_ATTEMPT", attempt.attempt.to_string());
+    match config.node_name.as_str() {
+        "" => env.set("FILCH_NODE", config.node.short()),
+        name => env.set("FILCH_NODE", name),
+    }
+    env.set("FILCH_SLOT", attempt.task.slot.to_string());
+    env.set("FILCH_CPUS", cpus.to_string());
     // Scripts that were written for GNU parallel use these.
-    set("PARALLEL_SEQ", Raw::new((u64::from(attempt.task.place()) + 1).to_string()));
-    set("PARALLEL_JOBSLOT", Raw::new((u32::from(attempt.task.slot) + 1).to_string()));
+    env.set("PARALLEL_SEQ", (u64::from(attempt.task.place()) + 1).to_string());
+    env.set("PARALLEL_JOBSLOT", (u32::from(attempt.task.slot) + 1).to_string());
     Ok(env)
 }

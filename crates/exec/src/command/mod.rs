@@ -140,9 +140,7 @@ impl CommandRunner {
         let changes = group.outputs.iter().any(Output::is_changes);
         attempt.workspace.note(watched || changes).map_err(no_dir)?;
         let mut env = env::build(&self.info.config, attempt, paths, &dir, &temp)?;
-        env.extend(
-            values.iter().map(|(name, value)| (name.clone(), (&*text::to_path(value)).into())),
-        );
+        values.iter().for_each(|(name, value)| env.set(name, &*text::to_path(value)));
         if self.logs.is_none() {
             let no_logs =
                 |e| Fault::lasting(format!("cannot make the files for a task's output: {e}"));

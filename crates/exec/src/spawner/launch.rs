@@ -106,8 +106,7 @@ fn start(
     let program = last.find(name, &run.env)?;
     let refused = |e| refusal(name, program.as_os_str(), &e);
     let argv = run.argv.iter().map(|word| text::to_bytes(word).into_owned());
-    let env = run.env.iter().map(|(name, value)| (name.as_str(), value.os()));
-    let image = Image::new(program.as_os_str(), argv, env).map_err(refused)?;
+    let image = Image::new(program.as_os_str(), argv, &run.env).map_err(refused)?;
     let stdin = match &run.stdin {
         // Each task opens it anew: flags and locks would pass to the next one.
         Input::Empty => File::open("/dev/null").map(OwnedFd::from),

@@ -6,6 +6,7 @@
 //! task at a time, has one thread, and lives until its node's end of the socket closes.
 
 mod deaths;
+pub(crate) mod environment;
 pub(crate) mod group;
 mod inherited;
 mod launch;

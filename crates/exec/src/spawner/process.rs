@@ -1,7 +1,6 @@
 //! Makes a process and executes a program in it, with six system calls. `posix_spawn` of glibc, which the standard library
 //! uses, makes 140: it asks for the handler of each signal. The spawner's own handlers do nothing, so that is not needed.
 
-use std::collections::BTreeMap;
 use std::ffi::{CString, OsStr, c_char, c_int, c_void};
 use std::io;
 use std::mem::MaybeUninit;
@@ -11,15 +10,17 @@ use std::sync::atomic::{AtomicI32, Ordering};
 
 use rustix::process::{Pid, WaitOptions, waitpid};
 
+use super::environment::Environment;
+
 /// Stack of the new process until it executes the program. It has room for the frame of a signal.
 #[repr(align(16))]
 struct Stack(#[expect(dead_code, reason = "only its address is used")] [u8; 32 * 1024]);
 
 /// A program with its arguments and environment, in the form that the system takes.
-pub(super) struct Image {
+pub(super) struct Image<'a> {
     program: CString,
     argv: Vec<CString>,
-    env: Vec<CString>,
+    env: &'a Environment,
 }
 
 /// What the new process reads from the memory of this one, and where it leaves its error.
@@ -31,33 +32,28 @@ struct ChildSetup {
     errno: AtomicI32,
 }
 
-impl Image {
-    /// Of variables with one name, the last one counts. Fails if anything has a NUL byte.
-    pub(super) fn new<'a>(
+impl<'a> Image<'a> {
+    /// Fails if a word has a NUL byte.
+    pub(super) fn new(
         program: &OsStr,
         argv: impl Iterator<Item = Vec<u8>>,
-        env: impl Iterator<Item = (&'a str, &'a OsStr)>,
+        env: &'a Environment,
     ) -> io::Result<Self> {
-        let variable = |(name, value): (&str, &OsStr)| {
-            CString::from_vec_with_nul([name.as_bytes(), b"=", value.as_bytes(), b"\0"].concat())
-                .map_err(|_| io::ErrorKind::InvalidInput)
-        };
-        Ok(Self {
-            program: CString::new(program.as_bytes())?,
-            argv: argv.map(CString::new).collect::<Result<_, _>>()?,
-            env: BTreeMap::from_iter(env).into_iter().map(variable).collect::<Result<_, _>>()?,
-        })
+        let argv = argv.map(CString::new).collect::<Result<_, _>>()?;
+        Ok(Self { program: CString::new(program.as_bytes())?, argv, env })
     }
 
     /// Starts the program as the leader of a new process group, and returns its process id. `streams` become its stdin,
     /// stdout and stderr; none of them may be one of those here.
     pub(super) fn start(&self, streams: [BorrowedFd<'_>; 3]) -> io::Result<i32> {
-        let list =
-            |all: &[CString]| all.iter().map(|s| s.as_ptr()).chain([std::ptr::null()]).collect();
+        let (argv, env) = (
+            self.argv.iter().map(|word| word.as_ptr()),
+            self.env.entries().into_iter().map(|entry| entry.as_ptr().cast()),
+        );
         let shared = ChildSetup {
             program: self.program.as_ptr(),
-            argv: list(&self.argv),
-            env: list(&self.env),
+            argv: argv.chain([std::ptr::null()]).collect(),
+            env: env.chain([std::ptr::null()]).collect(),
             streams: streams.map(|fd| fd.as_raw_fd()),
             errno: AtomicI32::new(0),
         };
@@ -105,8 +101,7 @@ mod tests {
 
     use super::*;
 
-    fn image(argv: &[&str], env: &[(&str, &str)]) -> io::Result<Image> {
-        let env = env.iter().map(|(name, value)| (*name, OsStr::new(value)));
+    fn image<'a>(argv: &[&str], env: &'a Environment) -> io::Result<Image<'a>> {
         Image::new(argv[0].as_ref(), argv.iter().map(|word| word.as_bytes().to_vec()), env)
     }
 
@@ -114,7 +109,9 @@ mod tests {
     fn a_program_gets_its_words_variables_streams_and_a_group_of_its_own() {
         let line =
             "read -r _ _ _ _ group _ < /proc/$$/stat; echo $1 $A $((group - $$)); cat; echo e >&2";
-        let image = image(&["/bin/sh", "-c", line, "sh", "x"], &[("A", "1"), ("A", "2")]).unwrap();
+        let mut env = Environment::new();
+        env.set("A", "2");
+        let image = image(&["/bin/sh", "-c", line, "sh", "x"], &env).unwrap();
         let (null, (mut reader, writer)) = (File::open("/dev/null").unwrap(), io::pipe().unwrap());
         let pid = image.start([null.as_fd(), writer.as_fd(), writer.as_fd()]).unwrap();
         drop(writer);
@@ -127,10 +124,11 @@ mod tests {
     #[test]
     fn a_program_that_cannot_start_is_an_error_and_leaves_no_process() {
         let null = File::open("/dev/null").unwrap();
-        let started = image(&["/no/such/program"], &[]).unwrap().start([null.as_fd(); 3]);
+        let env = Environment::new();
+        let started = image(&["/no/such/program"], &env).unwrap().start([null.as_fd(); 3]);
         assert_eq!(started.unwrap_err().kind(), io::ErrorKind::NotFound);
         // Not every kernel has this list.
         assert_eq!(std::fs::read_to_string("/proc/thread-self/children").unwrap_or_default(), "");
-        assert!(image(&["/bin/true"], &[("A", "a\0b")]).is_err());
+        assert!(image(&["/bin/true", "a\0b"], &env).is_err());
     }
 }

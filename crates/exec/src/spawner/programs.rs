@@ -10,8 +10,8 @@ use filch_types::text;
 use rustix::fs::Access;
 use rustix::io::Errno;
 
+use super::environment::Environment;
 use super::launch::{NOT_EXECUTABLE, NOT_FOUND, Refusal};
-use super::proto::Raw;
 
 /// Advice about a disk on which no program can be started.
 pub(super) const NOEXEC: &str = "their disk is mounted with `noexec`; mount it without that, or start the node with a --data-dir elsewhere";
@@ -20,34 +20,36 @@ const REMEMBERED: Duration = Duration::from_millis(100);
 
 /// The program that was last found in `PATH`. Each directory before the right one costs a short task a thousandth of its time.
 #[derive(Default)]
-pub(super) struct LastProgram(Option<(Search, PathBuf, Instant)>);
+pub(super) struct LastProgram(Option<FoundProgram>);
 
-#[derive(PartialEq)]
-struct Search {
-    name: String,
-    path: Option<Raw>,
-    job: Option<Raw>,
+struct FoundProgram {
+    /// Its name, `PATH`, and the job.
+    search: [Vec<u8>; 3],
+    file: PathBuf,
+    at: Instant,
 }
 
 impl LastProgram {
     /// Returns the file to execute for a task with these variables. Call it in the directory of the task.
-    pub(super) fn find(&mut self, name: &str, env: &[(String, Raw)]) -> Result<PathBuf, Refusal> {
-        let variable = |name| env.iter().rfind(|(key, _)| key == name).map(|(_, v)| v.clone());
-        let search =
-            Search { name: name.to_owned(), path: variable("PATH"), job: variable("FILCH_JOB") };
-        if let Some((last, found, at)) = &self.0
-            && *last == search
-            && at.elapsed() < REMEMBERED
-            && rustix::fs::access(found, Access::EXEC_OK).is_ok()
+    pub(super) fn find(&mut self, name: &str, env: &Environment) -> Result<PathBuf, Refusal> {
+        let [path, job] = ["PATH", "FILCH_JOB"].map(|name| env.get(name).unwrap_or_default());
+        let search = [name.as_bytes(), path, job];
+        if let Some(last) = &self.0
+            && last.search == search
+            && last.at.elapsed() < REMEMBERED
+            && rustix::fs::access(&last.file, Access::EXEC_OK).is_ok()
         {
-            return Ok(found.clone());
+            return Ok(last.file.clone());
         }
-        let path = search.path.as_ref().map(|path| path.os().as_bytes()).unwrap_or_default();
-        let found = find(name, path)?;
+        let file = find(name, path)?;
         // What is in a relative directory differs between tasks.
         let is_fixed = !name.contains('/') && directories(path).all(Path::is_absolute);
-        self.0 = is_fixed.then(|| (search, found.clone(), Instant::now()));
-        Ok(found)
+        self.0 = is_fixed.then(|| FoundProgram {
+            search: search.map(Vec::from),
+            file: file.clone(),
+            at: Instant::now(),
+        });
+        Ok(file)
     }
 }
 
@@ -151,9 +153,10 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let (own, mut last) = (dir.path().join("sh"), LastProgram::default());
         let mut find = |job: &str| {
-            let path = format!("{}:/bin", dir.path().display());
-            let env = [("PATH", path.as_str()), ("FILCH_JOB", job)];
-            last.find("sh", &env.map(|(name, value)| (name.to_owned(), Raw::new(value)))).unwrap()
+            let mut env = Environment::new();
+            env.set("PATH", format!("{}:/bin", dir.path().display()));
+            env.set("FILCH_JOB", job);
+            last.find("sh", &env).unwrap()
         };
         assert_eq!(find("a"), Path::new("/bin/sh"));
         std::os::unix::fs::symlink("/bin/sh", &own).unwrap();

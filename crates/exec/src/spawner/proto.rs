@@ -10,6 +10,8 @@ use filch_types::Usage;
 use filch_types::manifest::Launch;
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
+use super::environment::Environment;
+
 /// Maximum length of a frame. Kernels accept less than this for arguments and environment by
 /// default.
 pub(crate) const MAX_FRAME: usize = 4 * 1024 * 1024;
@@ -64,7 +66,7 @@ pub(crate) struct Run {
     /// True if these are the files of the task before.
     pub has_same_logs: bool,
     pub argv: Vec<String>,
-    pub env: Vec<(String, Raw)>,
+    pub env: Environment,
     /// Directory in which the program starts, if not in `dir`.
     pub workdir: Option<String>,
     pub launch: Launch,

@@ -214,11 +214,10 @@ impl WorkerRunner {
         }
         let mut env =
             env::build(&self.info.config, attempt, &Paths::default(), &home.work, &home.temp)?;
-        env.retain(|(name, _)| !OF_TASK.contains(&name.as_str()));
-        env.push(("FILCH_ANSWERS".to_owned(), home.answers.as_path().into()));
-        let cache = self.info.config.work_dir.with_file_name("cache");
-        env.push(("FILCH_CACHE".to_owned(), cache.as_path().into()));
-        env.push(("FILCH_SOCKET".to_owned(), self.info.config.socket.as_path().into()));
+        OF_TASK.iter().for_each(|name| env.remove(name));
+        env.set("FILCH_ANSWERS", &home.answers);
+        env.set("FILCH_CACHE", self.info.config.work_dir.with_file_name("cache"));
+        env.set("FILCH_SOCKET", &self.info.config.socket);
         self.serial += 1;
         let run = Run {
             serial: self.serial,
