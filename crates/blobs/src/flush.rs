@@ -127,6 +127,8 @@ impl Inner {
             drop(state);
             self.bring_in(id, &entry).map_err(|e| SyncError::Full { why: e.to_string() })?;
         };
+        // In the order of the index, which then changes each of its pages once.
+        batch.changes.sort_unstable_by_key(|(id, _)| *id);
         if let Err(e) = self.sync_bytes(&mut batch) {
             return Err(self.fail(e.to_string()));
         }

@@ -63,6 +63,9 @@ impl Default for Options {
     }
 }
 
+/// Number of attempts to lock the state before a thread sleeps; some tens of microseconds.
+const SPINS: u32 = 200;
+
 /// Treatment of the source file by `put_file`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Take {
@@ -219,6 +222,13 @@ impl BlobStore {
 
 impl Inner {
     pub(crate) fn state(&self) -> MutexGuard<'_, State> {
+        // Most hold it for the microseconds of one small write. To sleep and wake takes several times as long.
+        for _ in 0..SPINS {
+            match self.state.try_lock() {
+                Ok(state) => return state,
+                Err(_) => (0..8).for_each(|_| std::hint::spin_loop()),
+            }
+        }
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
