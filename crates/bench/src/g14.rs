@@ -26,11 +26,18 @@ pub(crate) async fn run(plan: &Plan) -> anyhow::Result<()> {
         ("parallel -j2", Path::new("parallel"), &["--will-cite", "-j2", "cp", "{}", "out/"], 200),
     ];
     let (mut took, mut least): ([Samples; 3], Samples) = Default::default();
+    // The speed of a shared machine changes between rounds, so the two are compared within each.
+    let mut ratios = Vec::new();
     for round in 0..plan.rounds() {
         let (dir, files) = (rig.path(&format!("{round}-bare")), plan.size(FILES, 20));
         files_in(&dir, files)?;
         least.add(timed(|| bare(&dir, files))? / f64::from(files));
-        for (n, ((name, program, args, files), took)) in tools.iter().zip(&mut took).enumerate() {
+        let mut turns = Vec::from_iter(tools.iter().zip(&mut took).enumerate());
+        if round % 2 == 1 {
+            turns.swap(0, 1);
+        }
+        let mut seconds = [0.0; 3];
+        for (n, ((name, program, args, files), took)) in turns {
             if n > 0 && procs::which(name.split(' ').next().unwrap_or_default()).is_none() {
                 continue;
             }
@@ -38,10 +45,12 @@ pub(crate) async fn run(plan: &Plan) -> anyhow::Result<()> {
             let names = files_in(&dir, plan.size(*files, 20))?;
             let mut command = Command::new(program);
             command.args(*args).current_dir(&dir).env("FILCH_SOCKET", &socket);
-            took.add(timed(|| copy(&mut command, &names))? / f64::from(plan.size(*files, 20)));
+            seconds[n] = timed(|| copy(&mut command, &names))?;
+            took.add(seconds[n] / f64::from(plan.size(*files, 20)));
             let made = std::fs::read_dir(dir.join("out"))?.count();
             ensure!(made == names.lines().count(), "{name} made {made} files");
         }
+        ratios.extend((seconds[1] > 0.0).then(|| seconds[0] / seconds[1]));
     }
     for ((name, ..), took) in tools.iter().zip(&took).filter(|(_, took)| took.len() > 0) {
         line(name, format!("{:.0} files/s", 1.0 / took.median()));
@@ -50,10 +59,11 @@ pub(crate) async fn run(plan: &Plan) -> anyhow::Result<()> {
         "bare: private directories, whole files, one sync",
         format!("{:.0} files/s", 1.0 / least.median()),
     );
-    if let [filch, xargs, _] = &took
-        && xargs.len() > 0
+    ratios.sort_by(f64::total_cmp);
+    if let (Some(best), Some(median), Some(worst)) =
+        (ratios.first(), ratios.get(ratios.len() / 2), ratios.last())
     {
-        line("filch / xargs, time", format!("{:.2} x", filch.median() / xargs.median()));
+        line("filch / xargs, time", format!("{median:.2} x ({best:.2} to {worst:.2})"));
     }
     Ok(())
 }
