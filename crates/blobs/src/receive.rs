@@ -48,6 +48,21 @@ struct Partial {
     outboard: File,
     /// Verified bytes that are not written yet. They end at `Receiver::at`.
     buffer: Vec<u8>,
+    /// Verified inner nodes that are not written yet, with their places.
+    nodes: Vec<(u64, [u8; 64])>,
+}
+
+impl Partial {
+    /// Writes the inner nodes. Those of one buffer are mostly neighbours, so that they need few writes.
+    fn write_nodes(&mut self) -> io::Result<()> {
+        let mut nodes = std::mem::take(&mut self.nodes);
+        nodes.sort_unstable_by_key(|(at, _)| *at);
+        for row in nodes.chunk_by(|a, b| a.0 + 64 == b.0) {
+            let bytes: Vec<u8> = row.iter().flat_map(|(_, node)| *node).collect();
+            self.outboard.write_all_at(&bytes, row.first().map_or(0, |(at, _)| *at))?;
+        }
+        Ok(())
+    }
 }
 
 impl std::fmt::Debug for Receiver {
@@ -115,7 +130,7 @@ impl Inner {
         };
         // Zeros are not written, so there must be nothing else where they come.
         data.set_len(at).and_then(|()| data.set_len(len)).map_err(io)?;
-        Ok((Partial { data, outboard, buffer: Vec::new() }, at))
+        Ok((Partial { data, outboard, buffer: Vec::new(), nodes: Vec::new() }, at))
     }
 }
 
@@ -169,12 +184,11 @@ impl Receiver {
             && let Some((step, good)) =
                 walk.next(|_, buf| from.read_exact(buf)).map_err(|e| self.broken(e))?
         {
-            match (step, &self.sink) {
+            match (step, &mut self.sink) {
                 _ if !good => return Err(self.bad_piece()),
                 (Step::Bytes(_), _) => self.keep(&walk.buf)?,
                 (Step::Node(at), Sink::Partial(partial)) => {
-                    let written = partial.outboard.write_all_at(&walk.buf, at);
-                    written.map_err(|e| self.store_error(64, e))?;
+                    partial.nodes.extend(walk.buf.first_chunk().map(|node| (at, *node)));
                 }
                 (Step::Node(_), _) => {}
             }
@@ -207,7 +221,8 @@ impl Receiver {
         let need = buffer.len() as u64;
         let start = self.at.saturating_sub(need);
         let written = self.store.inner.check_room(need).and_then(|()| {
-            let written = write_sparse_at(&partial.data, &buffer, start);
+            let written =
+                partial.write_nodes().and_then(|()| write_sparse_at(&partial.data, &buffer, start));
             written.map_err(|e| {
                 self.store.inner.put_error(&self.store.inner.layout.partial(self.id), need, e)
             })
@@ -274,11 +289,6 @@ impl Receiver {
 
     fn broken(&self, source: io::Error) -> ReceiveError {
         ReceiveError::Broken { id: self.id, offset: self.at, len: self.len, source }
-    }
-
-    fn store_error(&self, need: u64, e: io::Error) -> ReceiveError {
-        let inner = &self.store.inner;
-        inner.put_error(&inner.layout.partial_outboard(self.id), need, e).into()
     }
 }
 
