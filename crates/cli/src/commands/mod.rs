@@ -21,6 +21,7 @@ pub(crate) mod logs;
 pub(crate) mod ls;
 pub(crate) mod machines;
 pub(crate) mod map;
+mod memcpy;
 mod node;
 pub(crate) mod nodes;
 mod output_args;

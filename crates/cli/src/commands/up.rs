@@ -107,6 +107,9 @@ pub(super) fn has_members(config: &Config) -> bool {
 }
 
 pub(crate) fn run(args: UpArgs, global: Global) -> Result<u8, Error> {
+    if !args.detach && !args.ephemeral {
+        super::memcpy::restart_with_quick_copies();
+    }
     let usual = if global.json { LogFormat::Json } else { LogFormat::Text };
     let format = args.log_format.unwrap_or(usual);
     // With --json, errors are objects anyway.
