@@ -78,8 +78,8 @@ impl Keyring for Ed25519 {
     }
 }
 
-/// A replacement for simulations: a keyed BLAKE3 hash. Anybody could forge it, but simulated nodes
-/// do so only if told to.
+/// A replacement for simulations, and for nodes that never meet another one: a keyed BLAKE3 hash. Anybody could forge it, but simulated
+/// nodes do so only if told to.
 #[derive(Clone)]
 pub struct Simulated(pub NodeId);
 

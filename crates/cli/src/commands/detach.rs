@@ -13,7 +13,6 @@ use filch_node::Config;
 use rustix::io::{FdFlags, fcntl_getfd};
 
 use super::as_root;
-use super::up::has_members;
 use crate::args::Global;
 use crate::context::Context;
 use crate::error::Error;
@@ -64,7 +63,7 @@ pub(super) fn up(config: &Config, global: &Global) -> Result<u8, Error> {
                         node.pid,
                         log.display()
                     ));
-                    if has_members(config) && as_root::is_root(node.pid) {
+                    if config.has_members() && as_root::is_root(node.pid) {
                         cx.warn(format_args!("{}; {}", as_root::WHAT, as_root::MEND));
                     }
                     if config.mdns || !config.bootstrap.is_empty() {

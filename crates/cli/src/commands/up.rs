@@ -101,11 +101,6 @@ impl UpArgs {
     }
 }
 
-/// Returns whether nodes of others can be in the same cluster.
-pub(super) fn has_members(config: &Config) -> bool {
-    config.mdns || !config.listen.is_empty() || !config.bootstrap.is_empty()
-}
-
 pub(crate) fn run(args: UpArgs, global: Global) -> Result<u8, Error> {
     if !args.detach && !args.ephemeral {
         super::memcpy::restart_with_quick_copies();
@@ -132,7 +127,7 @@ fn start(args: &UpArgs, mut global: Global, format: LogFormat) -> Result<u8, Err
     }
     let file = args.background.then(|| log::path(&config.data_dir));
     log::start(format, &config.name, file);
-    if has_members(&config) && as_root::is_root(std::process::id()) {
+    if config.has_members() && as_root::is_root(std::process::id()) {
         tracing::warn!("{}; {}", as_root::WHAT, as_root::MEND);
     }
     let told = !global.quiet && !global.json && format == LogFormat::Text;

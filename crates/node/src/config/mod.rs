@@ -86,6 +86,11 @@ pub struct Config {
 }
 
 impl Config {
+    /// Returns whether nodes of others can be in the same cluster.
+    pub fn has_members(&self) -> bool {
+        self.mdns || !self.listen.is_empty() || !self.bootstrap.is_empty()
+    }
+
     /// Reads the file, if any. Settings in `over` have precedence.
     pub fn load(file: Option<&Path>, over: Settings) -> Result<Self, UpError> {
         let below = match file {

@@ -7,7 +7,7 @@ use filch_blobs::BlobStore;
 use filch_core::{AskId, Input, LaunchId, Node};
 use filch_exec::{Exec, ExecConfig, Handlers, Report};
 use filch_ledger::{Ledger, LedgerReader, RedbLedger};
-use filch_types::sign::{Ed25519, Keyring};
+use filch_types::sign::{Ed25519, Keyring, Simulated};
 use filch_types::{BlobId, MachineId, NodeId, Resources};
 
 use crate::clock::Clock;
@@ -212,5 +212,9 @@ fn new_node(
         timing: config.timing.clone(),
     };
     let seed = random().map_err(io_at("randomness".as_ref()))?;
-    Ok(Node::new(core, Box::new(keys), seed, Clock.now()))
+    // Nobody ever checks the signatures of a program's private node, and they would be a twelfth of a call's time.
+    let is_private = filch_disk::is_brief() && !config.has_members();
+    let keys: Box<dyn Keyring> =
+        if is_private { Box::new(Simulated(keys.id())) } else { Box::new(keys) };
+    Ok(Node::new(core, keys, seed, Clock.now()))
 }
