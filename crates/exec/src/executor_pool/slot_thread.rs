@@ -90,8 +90,7 @@ impl SlotThread {
 
     fn batch(&mut self, batch: &Batch) {
         let shared = self.shared.clone();
-        let manifest = batch.manifest.clone();
-        let mut plan = match Plan::new(&manifest, batch, &*shared.host) {
+        let mut plan = match Plan::new(&batch.manifest, batch, &*shared.host) {
             Ok(plan) => plan,
             Err(PlanError::Fault(why)) => return self.bounce_all(batch, why),
             Err(PlanError::Unusable(e)) => return self.all_unusable(batch, &e),
@@ -110,8 +109,7 @@ impl SlotThread {
             self.slot.open_asks();
         }
         // Handlers run thousands of tasks in a batch.
-        let noted =
-            batch.tasks.len() == 1 || !matches!(plan.group.program, Program::Handler { .. });
+        let noted = batch.tasks.len() == 1 || !matches!(program, Program::Handler { .. });
         let mut began = Instant::now();
         for index in batch.tasks.lo..batch.tasks.hi {
             if self.slot.is_stopped() {
