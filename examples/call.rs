@@ -21,7 +21,7 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     // Submit a call: `hash` is available on every node and returns the BLAKE3 hash of each of its
     // input files.
     let no_arguments: [&str; 0] = [];
-    let call = JobBuilder::handler("hash", no_arguments)
+    let call = JobBuilder::function("hash", no_arguments)
         .input_as(&file, "file")
         .retries(2)
         .timeout(Duration::from_secs(60))

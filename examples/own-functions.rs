@@ -8,7 +8,7 @@
 //! ```
 //! On several machines (with `Settings { lan: Some(true), cluster_key: …, .. }` and without the
 //! temporary directory) the nodes share the work: every node with a function of the same name may
-//! run it. Any `filch` of the same cluster can submit: `filch run --handler queens -- 12`.
+//! run it. Any `filch` of the same cluster can submit: `filch run --function queens -- 12`.
 
 // An example may print.
 #![allow(clippy::print_stdout, clippy::print_stderr)]
@@ -138,7 +138,7 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     let node = tokio::spawn(node.run());
 
     let client = Client::new(socket);
-    let shout = JobBuilder::handler("shout", ["hello", "cluster"]).submit(&client).await?;
+    let shout = JobBuilder::function("shout", ["hello", "cluster"]).submit(&client).await?;
     println!("shout: {}", String::from_utf8(shout.result().await?)?);
     let queens = JobBuilder::divisible("queens", ["10"]).submit(&client).await?;
     let tally = queens.tally().await?;

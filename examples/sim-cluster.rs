@@ -31,7 +31,7 @@ fn main() -> Result<(), Box<dyn Error>> {
         .nodes(8)
         .slots(2)
         .seed(1)
-        .handler("words", |task| {
+        .function("words", |task| {
             // Long lines take more virtual time.
             let time = millis(100 + 10 * task.input().len() as u64);
             Ok(Done::new(words(task.input()).to_string()).takes(time))

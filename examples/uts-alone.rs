@@ -1,7 +1,7 @@
 //! Counts a tree of the UTS benchmark on one core without a cluster, for comparison.
 //!
 //! ```console
-//! $ cargo run --release -p filch-handlers --example uts-alone -- T1
+//! $ cargo run --release -p filch-functions --example uts-alone -- T1
 //! 4130071 3305118 10
 //! T1: 0.29 s, 14.2 M nodes a second
 //! ```
@@ -11,7 +11,7 @@
 
 use std::time::Instant;
 
-use filch_handlers::{DivisibleKind, Progress, Uts};
+use filch_functions::{DivisibleKind, Progress, Uts};
 
 fn main() -> Result<(), Box<dyn std::error::Error>> {
     let trees: Vec<String> = std::env::args().skip(1).collect();

@@ -324,7 +324,7 @@ fn a_wrong_cluster_key() {
 #[test]
 fn a_function_that_nobody_has() {
     let few = NodeOptions {
-        config: "handlers = [\"noop\", \"sleep\"]\n".into(),
+        config: "functions = [\"noop\", \"sleep\"]\n".into(),
         ..NodeOptions::default()
     };
     let mut c = Cluster::prepare(&[few, NodeOptions::default()]);
@@ -337,11 +337,11 @@ fn a_function_that_nobody_has() {
         "functions here: noop sleep",
         "filch submit",
     ];
-    n.filch(["run", "--handler", "slep", "--", "1ms"]).run().refused(2, &says);
-    n.filch(["map", "--handler", "slep", ":::", "1ms"]).run().refused(2, &says);
+    n.filch(["run", "--function", "slep", "--", "1ms"]).run().refused(2, &says);
+    n.filch(["map", "--function", "slep", ":::", "1ms"]).run().refused(2, &says);
     nothing_was_sent(n);
     // A job can wait for a node that has the function.
-    let done = n.filch(["submit", "--copies", "1", "--handler", "spin", "--", "1ms"]).run().ok();
+    let done = n.filch(["submit", "--copies", "1", "--function", "spin", "--", "1ms"]).run().ok();
     assert!(
         done.err.contains("no node here has a function `spin`") && done.err.contains("waits"),
         "{done:?}"
@@ -351,7 +351,7 @@ fn a_function_that_nobody_has() {
     c.start_all();
     c.nodes[0].succeeded(&id, LONG);
     // The function is now known on this node too.
-    c.filch(["run", "--handler", "spin", "--", "1ms"]).run().ok();
+    c.filch(["run", "--function", "spin", "--", "1ms"]).run().ok();
     c.down();
 }
 

@@ -528,7 +528,7 @@ fn down_waits_a_little_and_gives_the_rest_back() {
 fn a_hundred_thousand_tasks_run_once_each() {
     let two = NodeOptions { slots: Some(2), ..NodeOptions::default() };
     let c = Cluster::of(&[two.clone(), two]);
-    let submit = ["submit", "--no-speculation", "--handler", "noop", "--array", "1-100000"];
+    let submit = ["submit", "--no-speculation", "--function", "noop", "--array", "1-100000"];
     let id = job_id(&c.filch(submit).run().ok());
     let done = c.nodes[0].succeeded(&id, LONG);
     assert_eq!((done.summary.counts.total, done.summary.counts.succeeded), (100_000, 100_000));

@@ -229,7 +229,7 @@ fn a_submit_that_is_repeated_on_a_full_disk_gets_the_job_that_runs() {
     let test = "a_submit_that_is_repeated_on_a_full_disk_gets_the_job_that_runs";
     let Some(mut c) = with_disk(test, 24) else { return };
     let submit = |n: &Node, nonce: u8| {
-        let spec = r#"{"name":"long","groups":[{"program":{"command":{"argv":["sleep","600"]}}}]}"#;
+        let spec = r#"{"name":"long","steps":[{"program":{"command":{"argv":["sleep","600"]}}}]}"#;
         let request = format!(r#"{{"spec":{spec},"nonce":"{nonce:032}"}}"#);
         http::post(&n.socket, "/v1/jobs", &request).unwrap()
     };

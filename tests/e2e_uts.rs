@@ -19,7 +19,7 @@ fn three() -> Cluster {
 
 fn count(node: &Node, tree: &str) -> String {
     // Tasks have the lowest priority, so they take long while something else is built, for example.
-    node.filch(["run", "--handler", "uts", "--", tree]).limit(6 * LONG).run().ok().text()
+    node.filch(["run", "--function", "uts", "--", tree]).limit(6 * LONG).run().ok().text()
 }
 
 fn launched(node: &Node) -> u64 {
@@ -42,7 +42,7 @@ fn trees_are_counted_exactly_and_everybody_helps() {
 fn every_value_is_a_tree_of_its_own_and_any_node_shows_the_results() {
     let c = three();
     let trees = ["geo:4,5,19", "T1", "bin:200,0.1,8,3", "geo:0,3,1"];
-    let map = c.filch(["map", "-k", "--tag", "--handler", "uts", ":::"]).args(trees).run().ok();
+    let map = c.filch(["map", "-k", "--tag", "--function", "uts", ":::"]).args(trees).run().ok();
     let lines: Vec<String> = map.text().lines().map(str::to_owned).collect();
     assert_eq!(lines.len(), trees.len(), "{lines:?}");
     assert_eq!(lines[1], format!("T1\t{}", T1.trim_end()));
@@ -52,7 +52,7 @@ fn every_value_is_a_tree_of_its_own_and_any_node_shows_the_results() {
         node.succeeded(&id, LONG);
         assert_eq!(node.filch(["logs", &id, "1"]).run().ok().text(), T1, "{}", node.name);
         let show = node.filch(["show", &id]).run().ok().text();
-        assert!(show.contains("divisible:uts"), "{show}");
+        assert!(show.contains("function:uts"), "{show}");
     }
     c.down();
 }
@@ -60,7 +60,7 @@ fn every_value_is_a_tree_of_its_own_and_any_node_shows_the_results() {
 #[test]
 fn a_node_is_killed_while_it_counts() {
     let mut c = three();
-    let mut submit = c.filch(["submit", "--handler", "uts", "--", "T1L"]).start();
+    let mut submit = c.filch(["submit", "--function", "uts", "--", "T1L"]).start();
     let id = submit.id();
     let before = launched(&c.nodes[2]);
     until("the third node counts", LONG, || {
@@ -80,7 +80,7 @@ fn a_node_is_killed_while_it_counts() {
 #[test]
 fn the_submitter_is_killed_while_it_counts() {
     let mut c = three();
-    let mut submit = c.filch(["submit", "--handler", "uts", "--", "T1L"]).start();
+    let mut submit = c.filch(["submit", "--function", "uts", "--", "T1L"]).start();
     let id = submit.id();
     until("the job is accepted and others count", LONG, || {
         let job = c.nodes[1].job(&id)?;
@@ -102,24 +102,24 @@ fn the_submitter_is_killed_while_it_counts() {
 fn mistakes_are_found_before_the_job_exists() {
     let c = three();
     for (words, want) in [
-        (vec!["run", "--handler", "uts", "--", "T9"], "`T9` is not a tree; known are T1, T3, T1L"),
-        (vec!["run", "--handler", "uts"], "uts: give one tree"),
+        (vec!["run", "--function", "uts", "--", "T9"], "`T9` is not a tree; known are T1, T3, T1L"),
+        (vec!["run", "--function", "uts"], "uts: give one tree"),
         (
-            vec!["run", "--handler", "uts", "--", "geo:4,5000,1"],
+            vec!["run", "--function", "uts", "--", "geo:4,5000,1"],
             "DEPTH of a tree must be at most 1000",
         ),
-        (vec!["map", "--handler", "uts", ":::", "T1", "T9"], "task 1: uts: `T9` is not a tree"),
+        (vec!["map", "--function", "uts", ":::", "T1", "T9"], "task 1: uts: `T9` is not a tree"),
         (
-            vec!["map", "--handler", "uts", "--array", "99-101", "--", "geo:{},3,19"],
+            vec!["map", "--function", "uts", "--array", "99-101", "--", "geo:{},3,19"],
             "task 2: uts: B0 of a tree must be 0 to 100",
         ),
-        (vec!["run", "--handler", "uts", "-o", "x", "--", "T1"], "a divisible group has no files"),
+        (vec!["run", "--function", "uts", "-o", "x", "--", "T1"], "a divisible step has no files"),
     ] {
         c.filch(&words).run().expect(2).tells(&[want]);
     }
     assert!(c.nodes.iter().all(|n| n.jobs().unwrap().is_empty()), "nothing was submitted");
     // An infinite tree fails its task with a reason. The node is not affected.
-    let infinite = ["run", "--handler", "uts", "--", "bin:2000,1,100,7"];
+    let infinite = ["run", "--function", "uts", "--", "bin:2000,1,100,7"];
     c.filch(infinite).run().expect(1).tells(&["most likely it is infinite"]);
     c.down();
 }

@@ -68,7 +68,7 @@ fn run_ends_as_its_task_did() {
         (r#","cause":"timed_out""#, 124, "time limit"),
         (r#","cause":{"output_missing":"x"}"#, 1, "`x`"),
         (r#","cause":"node_lost""#, 125, "lost"),
-        (r#","cause":{"handler":"no such tree"}"#, 1, "filch: no such tree"),
+        (r#","cause":{"function":"no such tree"}"#, 1, "filch: no such tree"),
         (NOT_THERE, 127, "x: not found\nfilch: this was on attic; install the program on a node"),
         (
             r#","stderr":{"kept":{"text":"half"},"total":4},"cause":"timed_out""#,

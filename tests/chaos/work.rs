@@ -126,7 +126,7 @@ output = "sum"
 
 /// A task divides itself between the nodes.
 fn tree(_: &mut Dice) -> Line {
-    Line::prints("filch run --retries 50 --handler uts -- T1", "4130071 3305118 10\n")
+    Line::prints("filch run --retries 50 --function uts -- T1", "4130071 3305118 10\n")
 }
 
 /// Another node cancels the job.

@@ -37,6 +37,8 @@ pub struct User {
     pub name: String,
     pub dir: PathBuf,
     pub socket: PathBuf,
+    /// The program that the node was last started with: a machine has only one.
+    program: OsString,
 }
 
 /// A node and, while it runs, its process.
@@ -60,7 +62,7 @@ impl std::ops::Deref for Node {
 impl Node {
     fn command(&self) -> Command {
         let mut argv = self.options.wrap.clone();
-        argv.push(self.options.program.clone().unwrap_or_else(|| FILCH.into()));
+        argv.push(self.program.clone());
         let mut cmd = fresh(&argv[0]);
         cmd.args(&argv[1..]);
         cmd.arg("up").arg("--data-dir").arg(self.data()).arg("--socket").arg(&self.socket);
@@ -90,6 +92,7 @@ impl Node {
     pub fn start(&mut self) {
         assert!(self.child.is_none(), "{} runs already", self.name);
         let log = OpenOptions::new().create(true).append(true).open(&self.log).unwrap();
+        self.user.program = self.options.program.clone().unwrap_or_else(|| FILCH.into());
         let mut cmd = self.command();
         cmd.env("HOME", &self.dir).env("NO_COLOR", "1").current_dir(self.work()).process_group(0);
         cmd.stdin(Stdio::null()).stdout(log.try_clone().unwrap()).stderr(log);
@@ -176,7 +179,7 @@ impl User {
     }
     /// Returns a `filch` command.
     pub fn filch<S: AsRef<std::ffi::OsStr>>(&self, args: impl IntoIterator<Item = S>) -> Cmd {
-        self.own(Cmd::new(FILCH).args(args))
+        self.own(Cmd::new(&self.program).args(args))
     }
     fn own(&self, cmd: Cmd) -> Cmd {
         cmd.env("FILCH_SOCKET", &self.socket).env("HOME", &self.dir).dir(self.work())
@@ -299,7 +302,7 @@ impl Cluster {
             bootstrap: self.nodes.first().map(|f| f.address.clone()).into_iter().collect(),
             child: None,
             options,
-            user: User { name: format!("n{n}"), socket: dir.join("s"), dir },
+            user: User { program: FILCH.into(), name: format!("n{n}"), socket: dir.join("s"), dir },
         });
         self.nodes.last_mut().expect("just pushed")
     }

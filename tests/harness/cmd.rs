@@ -43,10 +43,10 @@ pub fn fresh(program: impl AsRef<OsStr>) -> Command {
     command
 }
 
-/// Restores the default handlers of all signals, unblocks them, and sets the usual umask.
+/// Restores the default functions of all signals, unblocks them, and sets the usual umask.
 fn settle() -> std::io::Result<()> {
     for signal in 1..32 {
-        // SAFETY: this installs no handler. It fails for SIGKILL and SIGSTOP, which have none.
+        // SAFETY: this installs no function. It fails for SIGKILL and SIGSTOP, which have none.
         unsafe { libc::signal(signal, libc::SIG_DFL) };
     }
     // SAFETY: all zeros are the empty set, and no old one is asked for.

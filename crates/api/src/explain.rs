@@ -21,7 +21,7 @@ pub struct Explanation {
     pub waits: Vec<Wait>,
     /// A problem on the nodes that try the job's tasks, if there is one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub trouble: Option<NodeFault>,
+    pub fault: Option<NodeFault>,
     /// Nodes that get no tasks of the job for now because all their tasks failed.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub excluded: Vec<ExcludedNode>,
@@ -49,9 +49,9 @@ pub enum WaitsFor {
         /// Number of jobs with a higher priority, whose tasks start before.
         ahead: u64,
     },
-    /// Tasks of another group of the job.
-    Group {
-        /// Name of the group.
+    /// Tasks of another step of the job.
+    Step {
+        /// Name of the step.
         name: String,
         /// Number of its tasks that have succeeded.
         done: u64,
@@ -89,12 +89,12 @@ pub enum WaitsFor {
     },
     /// A node that can run the job.
     Offer {
-        /// Ability that no node has: `command`, `handler:NAME`, `divisible:NAME`.
+        /// Capability that no node has: `command`, `handler:NAME`, `divisible:NAME`.
         capability: String,
     },
-    /// Room on the disk of a node. `trouble` says which one.
+    /// Room on the disk of a node. `fault` says which one.
     Disk,
-    /// An input that no node has any more. `trouble` says which one.
+    /// An input that no node has any more. `fault` says which one.
     Input,
     /// A node that hands out the tasks, after the one that did so was lost or has changed.
     Steward,

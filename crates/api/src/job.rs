@@ -341,7 +341,7 @@ pub struct JobDetail {
     pub delay: Option<Delay>,
     /// A problem on the nodes that try the job's tasks, if there is one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub trouble: Option<NodeFault>,
+    pub fault: Option<NodeFault>,
     /// Nodes that get no tasks of the job for now because all their tasks failed.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub excluded: Vec<ExcludedNode>,
@@ -466,16 +466,17 @@ pub struct TaskPage {
     pub next: Option<u32>,
 }
 
-/// One task, or consecutive tasks of one group in the same state.
+/// One task, or consecutive tasks of one step in the same state.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct TaskRow {
     /// Index of the task in the job, from 0, or of the first task if there are several.
     pub task: u32,
     /// Number of tasks.
     pub count: u32,
-    /// Index of the group in the job.
-    pub group: u32,
-    /// Number of the task in its group, from 0.
+    /// Index of the step in the job.
+    #[serde(alias = "group")]
+    pub step: u32,
+    /// Number of the task in its step, from 0.
     pub number: u32,
     /// State of the tasks.
     pub state: TaskState,

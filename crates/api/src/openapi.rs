@@ -137,7 +137,7 @@ fn unread() {}
     responses((status = 200, body = Explanation), (status = 404, body = Problem, content_type = "application/problem+json")))]
 fn explain() {}
 
-/// Lists the tasks of a job in the order of their index. Consecutive tasks of a group in the same
+/// Lists the tasks of a job in the order of their index. Consecutive tasks of a step in the same
 /// state share a row.
 #[utoipa::path(get, path = "/v1/jobs/{id}/tasks", tag = "jobs",
     params(("id" = String, Path, description = "job id or prefix"), ("state" = Option<TaskState>, Query, description = "only jobs in this state"),

@@ -64,7 +64,7 @@ pub struct JobNow {
     pub left_ms: Option<u64>,
     /// A problem on the nodes that try the job's tasks, if there is one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub trouble: Option<NodeFault>,
+    pub fault: Option<NodeFault>,
     /// Why tasks wait, most tasks first. Only for a job of which no task runs.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub waits: Vec<Wait>,

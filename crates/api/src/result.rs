@@ -90,7 +90,7 @@ fn is_one(n: &u32) -> bool {
     *n == 1
 }
 
-/// The result of a task, or of several consecutive tasks of one group that ended alike without
+/// The result of a task, or of several consecutive tasks of one step that ended alike without
 /// output.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct TaskResult {
@@ -101,10 +101,10 @@ pub struct TaskResult {
     /// Number of tasks. More than one only if there is no output.
     #[serde(default = "one", skip_serializing_if = "is_one")]
     pub count: u32,
-    /// Index of the group in the job.
-    #[serde(default)]
-    pub group: u32,
-    /// Number of the task in its group, from 0.
+    /// Index of the step in the job.
+    #[serde(default, alias = "group")]
+    pub step: u32,
+    /// Number of the task in its step, from 0.
     pub number: u32,
     /// State of the task: `succeeded`, `failed` or `cancelled`.
     pub state: TaskState,
@@ -126,10 +126,10 @@ pub struct TaskResult {
     /// True if the result can no longer change, because the owner has pinned it.
     #[serde(rename = "final")]
     pub is_final: bool,
-    /// Standard output, or the return value of a handler.
+    /// Standard output, or the return value of a function.
     #[serde(default, skip_serializing_if = "Stream::is_nothing")]
     pub stdout: Stream,
-    /// Standard error, or the error text of a handler.
+    /// Standard error, or the error text of a function.
     #[serde(default, skip_serializing_if = "Stream::is_nothing")]
     pub stderr: Stream,
     /// The value that a worker returned, also with a failure.
@@ -147,9 +147,9 @@ pub struct TaskResult {
 }
 
 impl TaskResult {
-    /// Converts the result that a worker reported. `group` and `number` are those of `run.lo`
-    /// (`JobSpec::locate`). A run that crosses groups must be split before.
-    pub fn of(run: &ResultRun, group: u32, number: u32, node: Option<NodeRef>) -> Self {
+    /// Converts the result that a worker reported. `step` and `number` are those of `run.lo`
+    /// (`JobSpec::locate`). A run that crosses steps must be split before.
+    pub fn of(run: &ResultRun, step: u32, number: u32, node: Option<NodeRef>) -> Self {
         let output = run.outcome.output();
         let stream =
             |s: &filch_types::result::Stream| Stream { kept: Data::from(&s.kept), total: s.total };
@@ -161,7 +161,7 @@ impl TaskResult {
             cursor: String::new(),
             task: run.lo,
             count: run.count,
-            group,
+            step,
             number,
             state,
             attempt: run.attempt,
@@ -217,7 +217,7 @@ pub enum ResultLine {
         delay: Option<Delay>,
         /// A problem on the nodes that try the job's tasks, if there is one.
         #[serde(default, skip_serializing_if = "Option::is_none")]
-        trouble: Option<NodeFault>,
+        fault: Option<NodeFault>,
         /// Nodes that get no tasks of the job for now because all their tasks failed.
         #[serde(default, skip_serializing_if = "Vec::is_empty")]
         excluded: Vec<ExcludedNode>,
@@ -277,7 +277,7 @@ mod tests {
         let line = serde_json::to_string(&ResultLine::Result(r.clone())).unwrap();
         assert_eq!(
             line,
-            r#"{"result":{"cursor":"3","task":7,"group":0,"number":7,"state":"succeeded","attempt":1,"wall_us":12,"final":false}}"#
+            r#"{"result":{"cursor":"3","task":7,"step":0,"number":7,"state":"succeeded","attempt":1,"wall_us":12,"final":false}}"#
         );
         assert_eq!(serde_json::from_str::<ResultLine>(&line).unwrap(), ResultLine::Result(r));
     }

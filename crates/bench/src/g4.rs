@@ -13,10 +13,10 @@ pub(crate) async fn run(plan: &Plan) -> anyhow::Result<()> {
     let n = plan.size(200, 20);
     let ideal = f64::from(n) * 0.02 / 2.0;
     let rig = Rig::start(plan, &[2]).await?;
-    let [mut command, mut handler, mut xargs] = <[Samples; 3]>::default();
+    let [mut command, mut function, mut xargs] = <[Samples; 3]>::default();
     for _ in 0..plan.rounds() {
         command.add(rig.run(JobBuilder::command(["sleep", "0.02"]), n).await?);
-        handler.add(rig.run(JobBuilder::handler("sleep", ["20ms"]), n).await?);
+        function.add(rig.run(JobBuilder::function("sleep", ["20ms"]), n).await?);
         if procs::which("xargs").is_some() {
             xargs.add(timed(|| {
                 procs::feed(Command::new("xargs").args(["-P2", "-I{}", "sleep", "0.02"]), n)
@@ -28,6 +28,6 @@ pub(crate) async fn run(plan: &Plan) -> anyhow::Result<()> {
         line("xargs -P2 -n1 sleep 0.02", share(&xargs));
     }
     line("filch, command `sleep 0.02`", share(&command));
-    line("filch, handler `sleep`", share(&handler));
+    line("filch, function `sleep`", share(&function));
     Ok(())
 }

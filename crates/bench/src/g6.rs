@@ -1,11 +1,11 @@
-//! G6: one UTS tree on two nodes of one core each, beside the same handler on one core without a
+//! G6: one UTS tree on two nodes of one core each, beside the same function on one core without a
 //! cluster.
 
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, bail};
 use filch_client::JobBuilder;
-use filch_handlers::{Kinds, Progress};
+use filch_functions::{Kinds, Progress};
 
 use crate::Plan;
 use crate::cpus;

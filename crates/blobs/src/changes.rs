@@ -12,7 +12,7 @@ use fastcdc::v2020::{ChunkData, StreamCDC};
 use filch_types::BlobId;
 
 use crate::error::ReadError;
-use crate::pieces::{AtStart, Bytes, Pieces, Step};
+use crate::pieces::{AtStart, Bytes, Pieces, WalkStep};
 use crate::state::Place;
 use crate::store::BlobStore;
 
@@ -74,8 +74,8 @@ impl BlobStore {
         let mut pieces = Pieces::open(&self.inner, id, entry, from..entry.len)?;
         while let Some((step, bytes)) = pieces.next(&self.inner)? {
             match step {
-                Step::Node(_) => new(bytes, out),
-                Step::Bytes(at) => piece(at, bytes, &same, out),
+                WalkStep::Node(_) => new(bytes, out),
+                WalkStep::Bytes(at) => piece(at, bytes, &same, out),
             }
             .map_err(sent)?;
         }

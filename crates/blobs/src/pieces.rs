@@ -70,7 +70,7 @@ pub(crate) fn hash_file(data: impl Read, len: u64, outboard: impl Write) -> io::
 
 /// Subject of a step of a walk.
 #[derive(Clone, Copy)]
-pub(crate) enum Step {
+pub(crate) enum WalkStep {
     /// An inner node, at this offset in the file of inner nodes.
     Node(u64),
     /// Bytes of the blob from this offset on.
@@ -98,14 +98,14 @@ impl Walk {
     /// Does one step, for which `read` fills the buffer. Returns whether that is what belongs there.
     pub(crate) fn next<E>(
         &mut self,
-        read: impl FnOnce(Step, &mut [u8]) -> Result<(), E>,
-    ) -> Result<Option<(Step, bool)>, E> {
+        read: impl FnOnce(WalkStep, &mut [u8]) -> Result<(), E>,
+    ) -> Result<Option<(WalkStep, bool)>, E> {
         let Some(chunk) = self.steps.next() else { return Ok(None) };
         let want = self.stack.pop();
         let (step, found) = match chunk {
             BaoChunk::Parent { node, is_root, left, right, .. } => {
                 let at = self.tree.post_order_offset(node).map(|at| at.value() * 64);
-                let step = Step::Node(at.unwrap_or(u64::MAX));
+                let step = WalkStep::Node(at.unwrap_or(u64::MAX));
                 let mut pair = [0; 64];
                 read(step, &mut pair)?;
                 let (l, r) = split_pair(&pair);
@@ -116,7 +116,7 @@ impl Walk {
                 (step, parent_hash(&l, &r, is_root))
             }
             BaoChunk::Leaf { start_chunk, size, is_root, .. } => {
-                let step = Step::Bytes(start_chunk.to_bytes());
+                let step = WalkStep::Bytes(start_chunk.to_bytes());
                 self.buf.resize(size, 0);
                 read(step, &mut self.buf)?;
                 (step, leaf_hash(start_chunk, &self.buf, is_root))
@@ -223,7 +223,7 @@ impl Pieces {
 
     /// Returns the next step with its content, after a check. `Damaged` means that the blob did not
     /// match its id and was dropped.
-    pub(crate) fn next(&mut self, store: &Inner) -> Result<Option<(Step, &[u8])>, ReadError> {
+    pub(crate) fn next(&mut self, store: &Inner) -> Result<Option<(WalkStep, &[u8])>, ReadError> {
         let step = match self.step() {
             Err(Stop::Outboard) if !self.rebuilt => {
                 self.outboard = Bytes::File(store.rebuild(self.id, &self.entry, &self.data)?);
@@ -243,7 +243,7 @@ impl Pieces {
     }
 
     /// Repeats the walk up to the current place, and does the next step.
-    fn again(&mut self, store: &Inner) -> Result<Result<Option<Step>, Stop>, ReadError> {
+    fn again(&mut self, store: &Inner) -> Result<Result<Option<WalkStep>, Stop>, ReadError> {
         self.walk = Walk::new(self.id, self.entry.len, self.bytes.clone());
         for _ in 0..std::mem::take(&mut self.done) {
             self.step().map_err(|e| self.stopped(store, e))?;
@@ -260,15 +260,15 @@ impl Pieces {
         }
     }
 
-    fn step(&mut self) -> Result<Option<Step>, Stop> {
+    fn step(&mut self) -> Result<Option<WalkStep>, Stop> {
         let (data, outboard) = (&self.data, &self.outboard);
         let step = self.walk.next(|step, buf| match step {
-            Step::Node(at) => outboard.read(buf, at).map_err(|_| Stop::Outboard),
-            Step::Bytes(at) => Ok(data.read(buf, at)?),
+            WalkStep::Node(at) => outboard.read(buf, at).map_err(|_| Stop::Outboard),
+            WalkStep::Bytes(at) => Ok(data.read(buf, at)?),
         })?;
         match step {
-            Some((Step::Node(_), false)) => return Err(Stop::Outboard),
-            Some((Step::Bytes(_), false)) => return Err(Stop::Data),
+            Some((WalkStep::Node(_), false)) => return Err(Stop::Outboard),
+            Some((WalkStep::Bytes(_), false)) => return Err(Stop::Data),
             _ => self.done += 1,
         }
         Ok(step.map(|(step, _)| step))

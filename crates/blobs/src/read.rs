@@ -11,7 +11,7 @@ use filch_types::{BlobId, BlobRef};
 use crate::PIECE;
 use crate::error::ReadError;
 use crate::parallel::{Span, hash_large};
-use crate::pieces::{AtStart, Bytes, Pieces, Step};
+use crate::pieces::{AtStart, Bytes, Pieces, WalkStep};
 use crate::state::{Entry, Place};
 use crate::store::{BlobStore, Inner};
 
@@ -198,8 +198,8 @@ impl Read for BlobReader {
         };
         while *at == ready.len() {
             match pieces.next(&store.inner) {
-                Ok(Some((Step::Node(_), _))) => {}
-                Ok(Some((Step::Bytes(_), bytes))) => {
+                Ok(Some((WalkStep::Node(_), _))) => {}
+                Ok(Some((WalkStep::Bytes(_), bytes))) => {
                     ready.clear();
                     ready.extend_from_slice(bytes);
                     *at = usize::try_from(std::mem::take(skip)).unwrap_or(0).min(ready.len());

@@ -10,7 +10,7 @@ use filch_disk::{open_rw, remove, write_sparse_at};
 use filch_types::BlobId;
 
 use crate::error::{PutError, ReceiveError};
-use crate::pieces::{Step, Walk};
+use crate::pieces::{Walk, WalkStep};
 use crate::put::COPY_BUFFER;
 use crate::store::{BlobStore, Inner, Take};
 use crate::tail::Tail;
@@ -140,12 +140,12 @@ fn verified_prefix(id: BlobId, len: u64, data: &File, outboard: &File) -> u64 {
     let mut good = 0;
     loop {
         let step = walk.next(|step, buf| match step {
-            Step::Node(at) => outboard.read_exact_at(buf, at),
-            Step::Bytes(at) => data.read_exact_at(buf, at),
+            WalkStep::Node(at) => outboard.read_exact_at(buf, at),
+            WalkStep::Bytes(at) => data.read_exact_at(buf, at),
         });
         match step {
-            Ok(Some((Step::Node(_), true))) => {}
-            Ok(Some((Step::Bytes(_), true))) => good += walk.buf.len() as u64,
+            Ok(Some((WalkStep::Node(_), true))) => {}
+            Ok(Some((WalkStep::Bytes(_), true))) => good += walk.buf.len() as u64,
             _ => return good,
         }
     }
@@ -186,11 +186,11 @@ impl Receiver {
         {
             match (step, &mut self.sink) {
                 _ if !good => return Err(self.bad_piece()),
-                (Step::Bytes(_), _) => self.keep(&walk.buf)?,
-                (Step::Node(at), Sink::Partial(partial)) => {
+                (WalkStep::Bytes(_), _) => self.keep(&walk.buf)?,
+                (WalkStep::Node(at), Sink::Partial(partial)) => {
                     partial.nodes.extend(walk.buf.first_chunk().map(|node| (at, *node)));
                 }
-                (Step::Node(_), _) => {}
+                (WalkStep::Node(_), _) => {}
             }
         }
         Ok(())

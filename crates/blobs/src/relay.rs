@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use filch_types::BlobId;
 
 use crate::error::ReadError;
-use crate::pieces::{Step, Walk};
+use crate::pieces::{Walk, WalkStep};
 use crate::store::BlobStore;
 use crate::{PIECE, SMALL_MAX};
 
@@ -48,14 +48,14 @@ impl BlobStore {
                 here = self.wait_for(id, next, &mut term)?;
             }
             let step = walk.next(|step, buf| match step {
-                Step::Node(at) => nodes.read_exact_at(buf, at),
-                Step::Bytes(at) => data.read_exact_at(buf, at),
+                WalkStep::Node(at) => nodes.read_exact_at(buf, at),
+                WalkStep::Bytes(at) => data.read_exact_at(buf, at),
             });
             match step.map_err(|e| ReadError::io(&layout.partial(id), e))? {
                 None => return Ok(()),
                 Some((_, false)) => return Err(ReadError::Damaged(id)),
-                Some((Step::Bytes(_), true)) => at += walk.buf.len() as u64,
-                Some((Step::Node(_), true)) => {}
+                Some((WalkStep::Bytes(_), true)) => at += walk.buf.len() as u64,
+                Some((WalkStep::Node(_), true)) => {}
             }
             out.write_all(&walk.buf).map_err(|e| ReadError::io(Path::new("the transfer"), e))?;
         }

@@ -7,7 +7,7 @@ use std::path::Path;
 use filch_types::BlobId;
 
 use crate::error::ReadError;
-use crate::pieces::{Pieces, Step};
+use crate::pieces::{Pieces, WalkStep};
 use crate::state::{Entry, Place};
 use crate::store::{BlobStore, Inner};
 
@@ -154,7 +154,7 @@ impl Inner {
         let mut pieces = Pieces::open(self, id, *entry, from..entry.len)?;
         let mut at = from;
         while let Some((step, leaf)) = pieces.next(self)? {
-            if let Step::Bytes(_) = step {
+            if let WalkStep::Bytes(_) = step {
                 at += leaf.len() as u64;
                 *bytes += leaf.len() as u64;
                 if at - from >= most && at < entry.len {

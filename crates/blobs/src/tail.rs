@@ -14,7 +14,7 @@ use filch_disk::write_sparse_at;
 use filch_types::BlobId;
 
 use crate::error::ReceiveError;
-use crate::pieces::{Step, Walk};
+use crate::pieces::{Walk, WalkStep};
 use crate::store::BlobStore;
 
 /// Length of a span in bytes. Each provider has one of them in flight, in memory.
@@ -100,8 +100,8 @@ impl Claim<'_> {
             match step.map_err(|source| ReceiveError::Broken { id, offset, len, source })? {
                 None => break,
                 Some((_, false)) => return Err(ReceiveError::BadPiece { id, offset }),
-                Some((Step::Bytes(_), true)) => span.extend_from_slice(&walk.buf),
-                Some((Step::Node(at), true)) => {
+                Some((WalkStep::Bytes(_), true)) => span.extend_from_slice(&walk.buf),
+                Some((WalkStep::Node(at), true)) => {
                     tail.outboard.write_all_at(&walk.buf, at).map_err(unwritten)?;
                 }
             }

@@ -35,7 +35,7 @@ fn everything_after_the_program_belongs_to_it() {
         ["ls", "-k", "--tag", ":::", "a"]
     );
     assert_eq!(map_words(&["map", "echo", "--", "x"]), ["echo", "--", "x"]);
-    assert_eq!(map_words(&["map", "--handler", "hash", ":::", "a"]), [":::", "a"]);
+    assert_eq!(map_words(&["map", "--function", "hash", ":::", "a"]), [":::", "a"]);
     assert_eq!(map_words(&["map", "-i", "{}", "-o", "{}.x", "--array", "-5-5", "--", "x"]), ["x"]);
 }
 

@@ -63,7 +63,7 @@ impl Client {
     ) -> Result<Option<(InFile, Vec<NodeId>)>, ClientError> {
         let detail = self.job(&version.to_string()).await?;
         let nodes = detail.holders.iter().map(|node| node.id).collect();
-        let group = detail.spec.and_then(|spec| spec.groups.into_iter().next());
-        Ok(group.and_then(|group| group.inputs.into_iter().next()).map(|file| (file, nodes)))
+        let step = detail.spec.and_then(|spec| spec.steps.into_iter().next());
+        Ok(step.and_then(|step| step.inputs.into_iter().next()).map(|file| (file, nodes)))
     }
 }

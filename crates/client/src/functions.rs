@@ -11,7 +11,7 @@ use bytes::Bytes;
 use filch_api::files::StoredBlob;
 use filch_api::{CallsRequest, Data, SubmitRequest, TaskCause, TaskResult, TaskState, routes};
 use filch_types::items::{Item, Writer};
-use filch_types::manifest::{Generator, Group, InFile, Program, TaskLimits, Timeout};
+use filch_types::manifest::{Generator, InFile, Program, Step, TaskLimits, Timeout};
 use filch_types::template::Template;
 use filch_types::{BlobId, BlobRef, JobId, JobSpec, Mode, NodeId, limits};
 use tokio::sync::mpsc::error::TrySendError;
@@ -326,7 +326,7 @@ impl Sender {
             mode: Default::default(),
             moved: false,
         });
-        let group = Group {
+        let step = Step {
             tasks: Generator::Items { list: list.id, len, count },
             env: f.env.iter().map(|(k, v)| (k.clone(), Template::literal(v))).collect(),
             inputs: inputs.collect(),
@@ -334,7 +334,7 @@ impl Sender {
             retries: f.retries,
             resources: f.needs.resources.clone(),
             nodes: f.needs.nodes.clone(),
-            ..Group::new(Program::Worker { argv: f.argv.clone(), args: Vec::new() })
+            ..Step::new(Program::Worker { argv: f.argv.clone(), args: Vec::new() })
         };
         let own = f.files.iter().map(|(_, b)| b.len).sum::<u64>();
         JobSpec {
@@ -342,7 +342,7 @@ impl Sender {
             program: f.program.clone(),
             priority: f.priority,
             attended: true,
-            groups: vec![group],
+            steps: vec![step],
             closure_bytes: bytes + own + len,
             closure_blobs: blobs + 1 + u32::try_from(f.files.len()).unwrap_or(u32::MAX),
             ..JobSpec::default()

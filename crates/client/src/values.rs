@@ -19,7 +19,7 @@ pub struct Values {
     steps: Vec<StepValues>,
 }
 
-/// Values of one group of tasks.
+/// Values of one step of tasks.
 #[derive(Debug)]
 struct StepValues {
     /// Name of the step. Empty if the job has no steps with names.
@@ -35,14 +35,14 @@ struct StepValues {
 }
 
 impl Values {
-    /// Creates the table from a specification and its item lists, in the order of the groups that
+    /// Creates the table from a specification and its item lists, in the order of the steps that
     /// have one.
     pub fn new(spec: &JobSpec, lists: Vec<Bytes>) -> Result<Self, ClientError> {
         let mut lists = lists.into_iter();
         let mut steps = Vec::new();
         let damaged = |e: CodecError| ClientError::Protocol(e.to_string());
-        for (n, group) in spec.groups.iter().enumerate() {
-            let list = match group.tasks.list() {
+        for (n, step) in spec.steps.iter().enumerate() {
+            let list = match step.tasks.list() {
                 Some(_) => {
                     let missing = || ClientError::Protocol("an item list is missing".into());
                     Some(Reader::new(lists.next().ok_or_else(missing)?).map_err(damaged)?)
@@ -50,8 +50,8 @@ impl Values {
                 None => None,
             };
             let columns = list.as_ref().map_or(Ok(Vec::new()), Reader::names).map_err(damaged)?;
-            let (tasks, waits) = (group.tasks.clone(), !group.needs.is_empty());
-            let name = spec.step(n).unwrap_or_default().to_owned();
+            let (tasks, waits) = (step.tasks.clone(), !step.needs.is_empty());
+            let name = spec.step_name(n).unwrap_or_default().to_owned();
             steps.push(StepValues { name, tasks, list, last: Mutex::default(), columns, waits });
         }
         Ok(Self { steps })
@@ -130,15 +130,15 @@ impl Values {
     }
 }
 
-/// Returns the item lists of a job, in the order of the groups that have one.
+/// Returns the item lists of a job, in the order of the steps that have one.
 async fn item_lists(
     client: &Client,
     job: JobId,
     spec: &JobSpec,
 ) -> Result<Vec<Bytes>, ClientError> {
     let mut lists = Vec::new();
-    for group in &spec.groups {
-        if let Generator::Items { list, len, .. } = group.tasks {
+    for step in &spec.steps {
+        if let Generator::Items { list, len, .. } = step.tasks {
             if len > MAX_LIST {
                 return Err(ClientError::Protocol("an item list is longer than 4 GiB".into()));
             }

@@ -255,7 +255,7 @@ async fn ordered_results_go_on_behind_the_last_one() {
 
 fn request() -> SubmitRequest {
     let spec: JobSpec =
-        serde_json::from_str(r#"{"groups":[{"program":{"command":{"argv":["true"]}}}]}"#).unwrap();
+        serde_json::from_str(r#"{"steps":[{"program":{"command":{"argv":["true"]}}}]}"#).unwrap();
     let (nonce, umask) = (Nonce([3; 16]), filch_client::umask());
     SubmitRequest {
         nonce,

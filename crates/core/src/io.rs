@@ -265,7 +265,7 @@ pub enum Output {
     },
     /// Disk: read all facts of the job, as the ledger has them after everything that was committed so far; answered with `Input::FactsRead`.
     ReadFacts(JobId),
-    /// Blob: have the whole input closure of this job here, durably: item lists, the inputs that they name, group inputs.
+    /// Blob: have the whole input closure of this job here, durably: item lists, the inputs that they name, step inputs.
     FetchClosure {
         /// The job.
         job: JobId,
@@ -304,7 +304,7 @@ pub enum Output {
         job: JobId,
         /// The job's manifest.
         manifest: Arc<Manifest>,
-        /// Tasks of one group.
+        /// Tasks of one step.
         tasks: Range,
         /// Nodes that may have the inputs, best first.
         from: Vec<NodeId>,
@@ -338,7 +338,7 @@ pub struct Launch {
     pub job: JobId,
     /// The job's manifest, which says what to run.
     pub manifest: Arc<Manifest>,
-    /// Consecutive tasks of one group.
+    /// Consecutive tasks of one step.
     pub tasks: Range,
     /// Attempt number of the tasks.
     pub attempt: u64,

@@ -235,26 +235,26 @@ pub struct Leases {
 /// Reasons why tasks of a job do not run.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Waits {
-    /// Groups whose tasks wait for another group.
-    pub groups: Vec<GroupWait>,
+    /// Steps whose tasks wait for another step.
+    pub steps: Vec<StepWait>,
     /// Number of jobs with a higher priority that have waiting tasks.
     pub ahead: usize,
-    /// Ability that the job needs and no living node offers.
+    /// Capability that the job needs and no living node offers.
     pub lacking: Option<String>,
     /// Numbers of tasks that no node can run now, with the reason.
     pub unmet: Vec<(u64, Unmet)>,
-    /// Nodes that can run the first group with needs, when they have room for its tasks.
+    /// Nodes that can run the first step with needs, when they have room for its tasks.
     pub fitting: Vec<NodeId>,
     /// Whether no node hands out tasks now, because the steward is lost or new.
     pub nobody_grants: bool,
 }
 
-/// Tasks of a group that wait for another group.
+/// Tasks of a step that wait for another step.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct GroupWait {
+pub struct StepWait {
     /// Number of waiting tasks.
     pub tasks: u64,
-    /// Index of the other group.
+    /// Index of the other step.
     pub on: u16,
     /// Number of its tasks that have succeeded.
     pub done: u64,

@@ -27,8 +27,8 @@ fn end(w: &mut World, launch: &(NodeId, Launch), outcome: Outcome, us: u64) {
 fn tail(speculate: bool) -> (World, JobId, (NodeId, Launch)) {
     let mut w = World::new(3, 1);
     let mut s = spec(20);
-    s.groups[0].limits.speculate = speculate;
-    s.groups[0].retries = 1;
+    s.steps[0].limits.speculate = speculate;
+    s.steps[0].retries = 1;
     let job = w.submit(1, s);
     let stuck = w.launched.iter().find(|(n, _)| *n == id(2)).cloned().expect("node 2 has begun");
     for _ in 0..200 {

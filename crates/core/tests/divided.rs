@@ -428,7 +428,7 @@ fn a_failed_part_fails_the_attempt_at_the_whole() {
     let part = launches(&out).pop().expect("its rest");
     let out = a.pass(5);
     a.commit_all(&out);
-    let cause = filch_types::Cause::Handler("no".into());
+    let cause = filch_types::Cause::Function("no".into());
     let out = a.give(Input::DivisionFailed { launch: part.id, cause, text: "no".into() });
     let out = a.commit_all(&out);
     a.commit_all(&out);

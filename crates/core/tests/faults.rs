@@ -52,7 +52,7 @@ fn a_fault_that_always_comes_back_ends_the_task_with_its_reason() {
 fn comes_back(retries: u16) {
     let mut w = World::new(3, 1);
     let mut spec = spec(1);
-    spec.groups[0].retries = retries;
+    spec.steps[0].retries = retries;
     let job = w.submit(1, spec);
     let mut tried = BTreeSet::new();
     for tries in 1..FAULT_BUDGET + usize::from(retries) {
@@ -73,7 +73,7 @@ fn comes_back(retries: u16) {
 fn faults_use_up_no_retries_and_hide_no_failure() {
     let mut w = World::new(1, 1);
     let mut spec = spec(1);
-    spec.groups[0].retries = 1;
+    spec.steps[0].retries = 1;
     let job = w.submit(1, spec);
     let failed = failed(3);
     for outcome in [fault(), failed.clone(), fault(), failed] {

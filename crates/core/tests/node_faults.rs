@@ -130,7 +130,7 @@ fn a_single_task_runs_once_unless_its_program_is_missing() {
 fn a_retry_goes_to_another_node() {
     let mut w = World::new(2, 1);
     let mut spec = spec(1);
-    spec.groups[0].retries = 1;
+    spec.steps[0].retries = 1;
     let job = w.submit(1, spec);
     let first = w.launched[0].0;
     w.finish_one(MS, failed(3));

@@ -3,8 +3,8 @@
 use filch_core::io::{ClientId, Reply};
 use filch_core::{Event, Input, Node, Output};
 use filch_types::fact::FactBody;
-use filch_types::halt::{Ended, Halt};
-use filch_types::manifest::{Edge, EdgeKind, Generator, Group, JobLimits};
+use filch_types::halt::{Counted, Halt};
+use filch_types::manifest::{Edge, EdgeKind, Generator, JobLimits, Step};
 use filch_types::record::Record;
 use filch_types::sign::{Keyring, Simulated};
 use filch_types::wire::{
@@ -49,10 +49,10 @@ fn held_by(a: &Alone, job: JobId, n: u8) -> u32 {
     held.iter().filter(|(_, w)| *w == id(n)).map(|(r, _)| r.len()).sum()
 }
 
-/// Returns a group that waits for an earlier one, and is like the first one otherwise.
-fn after(spec: &JobSpec, name: &str, group: u16, kind: EdgeKind) -> Group {
-    let needs = vec![Edge { group, kind, files: false }];
-    Group { name: name.into(), needs, ..spec.groups[0].clone() }
+/// Returns a step that waits for an earlier one, and is like the first one otherwise.
+fn after(spec: &JobSpec, name: &str, step: u16, kind: EdgeKind) -> Step {
+    let needs = vec![Edge { step, kind, files: false }];
+    Step { name: name.into(), needs, ..spec.steps[0].clone() }
 }
 
 #[test]
@@ -297,12 +297,12 @@ fn p9_one_pin_in_flight_and_p6_final_only_after_it_is_durable() {
 }
 
 #[test]
-fn groups_wait_for_their_edges() {
+fn steps_wait_for_their_edges() {
     let mut w = World::new(2, 2);
     let mut s = spec(4);
     let second = after(&s, "second", 0, EdgeKind::Elementwise);
-    let third = Group { tasks: Generator::Once, ..after(&s, "third", 1, EdgeKind::All) };
-    s.groups.extend([second, third]);
+    let third = Step { tasks: Generator::Once, ..after(&s, "third", 1, EdgeKind::All) };
+    s.steps.extend([second, third]);
     let job = w.submit(1, s);
     let mut order = Vec::new();
     for _ in 0..30 {
@@ -364,7 +364,7 @@ fn time_passes_between_two_tasks_of_a_job_with_a_delay() {
 fn a_job_ends_early_and_lets_running_tasks_end() {
     for (soon, want) in [(true, 1), (false, 0)] {
         let mut w = World::new(1, 2);
-        let halt = Halt { soon, what: Ended::Failed, count: 1, percent: false };
+        let halt = Halt { soon, what: Counted::Failed, count: 1, percent: false };
         let job = w.submit(1, limited(10, |l| l.halt = Some(halt)));
         assert_eq!(running(&w), 2);
         w.finish_one(1_000_000, failed(1));
@@ -379,10 +379,10 @@ fn a_job_ends_early_and_lets_running_tasks_end() {
 }
 
 #[test]
-fn groups_with_a_higher_priority_start_first() {
+fn steps_with_a_higher_priority_start_first() {
     let mut w = World::new(1, 1);
     let mut job = limited(3, |l| l.priorities = vec![0, 5]);
-    job.groups.push(after(&job, "second", 0, EdgeKind::Elementwise));
+    job.steps.push(after(&job, "second", 0, EdgeKind::Elementwise));
     w.submit(1, job);
     let mut order = Vec::new();
     while let Some((_, l)) = w.launched.front().cloned() {
@@ -417,7 +417,7 @@ fn a_limited_job_runs_no_more_tasks_at_once() {
 fn a_failed_predecessor_skips_what_needs_it() {
     let mut w = World::new(1, 1);
     let mut s = spec(1);
-    s.groups.push(after(&s, "second", 0, EdgeKind::All));
+    s.steps.push(after(&s, "second", 0, EdgeKind::All));
     let job = w.submit(1, s);
     w.finish_one(1000, failed(1));
     w.pass_ms(5000);

@@ -100,7 +100,8 @@ fn a_result_whose_bytes_no_node_has_is_a_failed_attempt() {
 /// An executor may return what no other node would take.
 #[test]
 fn a_result_that_cannot_be_sent_is_a_fault_of_the_node() {
-    let long = Outcome::Failed(Cause::Handler("x".repeat(limits::MAX_FACT)), TaskOutput::default());
+    let long =
+        Outcome::Failed(Cause::Function("x".repeat(limits::MAX_FACT)), TaskOutput::default());
     let path = "x".repeat(2 * limits::INLINE_RESULT);
     let file = OutFile { path, mode: Default::default(), content: Default::default() };
     let files = Outcome::Success(TaskOutput { files: vec![file], ..TaskOutput::default() });

@@ -83,7 +83,7 @@ fn a_command_that_ends_its_node_costs_two_nodes() {
 fn each_retry_is_worth_one_more_node() {
     let mut w = World::new(9, 4);
     let mut spec = spec(40);
-    spec.groups[0].retries = 1;
+    spec.steps[0].retries = 1;
     let job = w.submit(1, spec);
     assert_eq!(run(&mut w, job, 7, 4, None).len(), 3);
     failed_alone(&w, job, 7);

@@ -9,7 +9,7 @@ use filch_types::{Cause, Content, JobId, Manifest, ResultRun};
 
 use crate::control::Live;
 
-/// Consecutive tasks of one group, for one slot.
+/// Consecutive tasks of one step, for one slot.
 #[derive(Clone, Debug)]
 pub struct Batch {
     /// Id of the batch, chosen by the core.
@@ -41,7 +41,7 @@ pub struct Fed {
 }
 
 /// A report about tasks. Every task of a batch is reported exactly once, in order within its batch.
-/// A batch of a divisible group has one task and is reported by `DivisionEnded`, `DivisionFailed` or `Bounced`.
+/// A batch of a divisible step has one task and is reported by `DivisionEnded`, `DivisionFailed` or `Bounced`.
 /// Every request to split is answered by one `Split`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Report {
@@ -69,7 +69,7 @@ pub enum Report {
         /// stored, or the batch does not run.
         part: Option<Content>,
     },
-    /// The remaining work of a divisible batch will take about [`filch_handlers::ENDS_SOON_US`].
+    /// The remaining work of a divisible batch will take about [`filch_functions::ENDS_SOON_US`].
     /// Sent at most once.
     EndsSoon { launch: u64 },
     /// A divisible batch ended: all work is done or given away, or it was told to stop.
@@ -101,7 +101,7 @@ pub struct Running {
     pub slot: u16,
     /// Running time so far, the preparation of its directory included.
     pub elapsed: Duration,
-    /// The files with its output, or `None` for handlers. Later tasks use the same files, so read
+    /// The files with its output, or `None` for functions. Later tasks use the same files, so read
     /// them with [`crate::Exec::read_live`].
     pub live: Option<Live>,
 }

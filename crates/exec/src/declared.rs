@@ -41,7 +41,7 @@ pub struct Declared {
 
 impl Declared {
     pub(crate) fn of(task: &Task<'_>) -> Result<Self, Unusable> {
-        let outputs = &task.group.outputs;
+        let outputs = &task.step.outputs;
         let is_in = |part: &Part| matches!(part, Part::In(_));
         let named = outputs.iter().any(|o| o.is_changes() || o.path.0.iter().any(is_in));
         let place = |path: &str| paths::place(path).map_or_else(|_| path.to_owned(), |(p, _)| p);
@@ -179,7 +179,7 @@ pub fn is_hidden(path: &Path) -> bool {
 
 /// Returns the files to which the command of a task sends output, as in `sort {} > {.}.sorted`.
 fn written(task: &Task<'_>, inputs: &Paths) -> Result<Vec<PathBuf>, Unusable> {
-    let line = task.group.program.line();
+    let line = task.step.program.line();
     // Without a command, the values are lines of shell.
     let line = if line.is_text("") { Template::literal(task.values().join(" ")) } else { line };
     let mut all = Vec::new();
@@ -241,13 +241,13 @@ impl<'a> Checker<'a> {
             // `filch data get` writes them in place of results.
             return Ok(Declared { paths: vec![data.name.clone().into()], ..Declared::default() });
         }
-        if !self.plan.as_ref().is_some_and(|(group, _)| group.lo <= task && task < group.hi) {
+        if !self.plan.as_ref().is_some_and(|(step, _)| step.lo <= task && task < step.hi) {
             let Some((n, ..)) = self.manifest.spec.locate(task) else {
                 return Ok(Declared::default());
             };
-            let group = self.manifest.spec.group_range(n);
-            self.plan = match Plan::of(self.manifest, group, self.host) {
-                Ok(plan) => Some((group, plan)),
+            let step = self.manifest.spec.step_range(n);
+            self.plan = match Plan::of(self.manifest, step, self.host) {
+                Ok(plan) => Some((step, plan)),
                 Err(PlanError::Fault(why)) => return Err(HostError::Unavailable(why)),
                 Err(PlanError::Unusable(_)) => return Ok(Declared::default()),
             };

@@ -1,4 +1,4 @@
-//! Runs tasks: programs of the host and handlers of the node, one at a time per slot.
+//! Runs tasks: programs of the host and functions of the node, one at a time per slot.
 //!
 //! [`Exec`] has one long-lived thread per slot. A batch of consecutive tasks runs there one after another, and comes back
 //! as grouped [`Report`]s. What can run is a registry of [`Executor`]s, so that slots and
@@ -14,7 +14,7 @@
 //!   - `FILCH_JOB`: the job's id in hex
 //!   - `FILCH_TASK`: the task's index in the job, from 0
 //!   - `FILCH_INDEX`: in an array, the task's *value* (`--array 1-1000` gives 1 to 1000); otherwise its number in its
-//!     group, from 0
+//!     step, from 0
 //!   - `FILCH_ATTEMPT`: unique for each attempt at the task
 //!   - `FILCH_NODE`: the name of the node; `FILCH_SLOT`: the slot on it, from 0; `FILCH_CPUS`: processors for the task
 //!   - `PARALLEL_SEQ` and `PARALLEL_JOBSLOT`: the placeholders `{#}` and `{%}`, for scripts written for GNU parallel
@@ -41,9 +41,9 @@ mod dirs;
 mod divisible;
 mod executor;
 mod executor_pool;
+mod function;
 mod groups;
 mod handle;
-mod handler;
 mod host;
 mod journal;
 mod live;
@@ -74,11 +74,11 @@ pub use config::{ExecConfig, ExecError, Gpus, tasks_path};
 pub use declared::{CheckError, Checker, Declared, is_hidden};
 pub use executor::{Attempt, Executor, Fault, Runner, SlotInfo, Verdict};
 pub use executor_pool::Exec;
-pub use filch_handlers::{Divisible, DivisibleKind, Kinds, Progress, Reduce, Uts};
-pub use handler::{Handler, HandlerCx, Handlers};
+pub use filch_functions::{Divisible, DivisibleKind, Kinds, Progress, Reduce, Uts};
+pub use function::{Function, FunctionCx, Functions};
 pub use host::{Host, HostError, Part};
 pub use live::LivePiece;
 pub use memory::{Memory, MemorySource};
 pub use procs::memory_of_children;
 pub use spawner::{boot_id, spawner_main};
-pub use times::GroupKey;
+pub use times::StepKey;

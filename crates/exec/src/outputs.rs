@@ -31,7 +31,7 @@ pub(crate) fn collect_changes(
     host: &dyn Host,
     output: &mut TaskOutput,
 ) {
-    if task.group.outputs.iter().any(Output::is_changes)
+    if task.step.outputs.iter().any(Output::is_changes)
         && let Err(CollectError::Fault(f)) = changes(task, workspace, Vec::new(), host, output)
     {
         tracing::warn!(why = f.why, "what a failed task has changed cannot be kept");
@@ -70,7 +70,7 @@ fn collect(
     let sources: Vec<_> = paths.outputs.iter().map(|path| follow(dir, fd, path)).collect();
     let mut taken: HashMap<String, usize> = HashMap::new();
     let mut has_changes = false;
-    for ((wanted, path), source) in task.group.outputs.iter().zip(&paths.outputs).zip(sources) {
+    for ((wanted, path), source) in task.step.outputs.iter().zip(&paths.outputs).zip(sources) {
         if wanted.kind == OutputKind::Changed {
             // All changes are one output, in whatever directories they are.
             if !std::mem::replace(&mut has_changes, true) {

@@ -14,7 +14,7 @@ use crate::lock::lock;
 use crate::result_buffer::ResultBuffer;
 use crate::slot_history::SlotHistory;
 use crate::stopped::Stopped;
-use crate::times::{GroupKey, Times};
+use crate::times::{StepKey, Times};
 
 /// Maximum number of waiting batches. The core sends two.
 const MAX_QUEUE: usize = 64;
@@ -39,8 +39,8 @@ struct Current {
     attempt: u64,
     since: Instant,
     live: Option<Live>,
-    /// Time limit in percent of the median of this group.
-    percent: Option<(u32, GroupKey)>,
+    /// Time limit in percent of the median of this step.
+    percent: Option<(u32, StepKey)>,
     /// True if the task has reached that limit.
     overdue: bool,
     /// Bytes of memory that the task had when it was ended because the machine had no more.
@@ -210,10 +210,10 @@ impl Slot {
         }
     }
 
-    /// Sets a time limit in percent of the median of a group.
-    pub(crate) fn set_percent(&self, percent: u32, group: GroupKey) {
+    /// Sets a time limit in percent of the median of a step.
+    pub(crate) fn set_percent(&self, percent: u32, step: StepKey) {
         if let Some(c) = &mut lock(&self.inner).current {
-            c.percent = Some((percent, group));
+            c.percent = Some((percent, step));
         }
     }
 
@@ -222,8 +222,8 @@ impl Slot {
     pub(crate) fn look_at_limit(&self, times: &Times) -> bool {
         let mut inner = lock(&self.inner);
         let Some(c) = inner.current.as_ref() else { return false };
-        let Some((percent, group)) = c.percent else { return false };
-        let late = times.limit(group, percent).is_some_and(|limit| c.since.elapsed() >= limit);
+        let Some((percent, step)) = c.percent else { return false };
+        let late = times.limit(step, percent).is_some_and(|limit| c.since.elapsed() >= limit);
         let Some(interrupt) = inner.interrupt.clone().filter(|_| late) else { return true };
         if let Some(c) = &mut inner.current {
             (c.percent, c.overdue) = (None, true);
@@ -232,9 +232,9 @@ impl Slot {
         false
     }
 
-    /// Returns the group of the running task, if it has such a limit.
-    pub(crate) fn timed_group(&self) -> Option<GroupKey> {
-        lock(&self.inner).current.as_ref()?.percent.map(|(_, group)| group)
+    /// Returns the step of the running task, if it has such a limit.
+    pub(crate) fn timed_step(&self) -> Option<StepKey> {
+        lock(&self.inner).current.as_ref()?.percent.map(|(_, step)| step)
     }
 
     pub(crate) fn is_overdue(&self) -> bool {

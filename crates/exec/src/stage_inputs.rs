@@ -31,14 +31,14 @@ pub(crate) fn stage(
 
 /// Returns true if [`stage`] makes a directory of this name in that of the task.
 pub(crate) fn makes(task: &Task<'_>, paths: &Paths, name: &str) -> bool {
-    let outputs = task.group.outputs.iter().zip(&paths.outputs);
+    let outputs = task.step.outputs.iter().zip(&paths.outputs);
     let mut outputs = outputs.filter(|(o, _)| o.kind == OutputKind::Path).map(|(_, path)| path);
     let leads = |path: &String| path.split_once('/').is_some_and(|(first, _)| first == name);
     (paths.inputs.iter().any(leads) || outputs.any(leads))
         && !paths.inputs.iter().any(|p| p == name)
 }
 
-/// Puts the files of a worker's task into its new directory, except those of its group and its
+/// Puts the files of a worker's task into its new directory, except those of its step and its
 /// data.
 pub(crate) fn stage_own(
     task: &Task<'_>,
@@ -46,7 +46,7 @@ pub(crate) fn stage_own(
     to: (&Path, &mut LargeInputs),
     host: &dyn Host,
 ) -> Result<(), Stop> {
-    let shared = task.group.inputs.len();
+    let shared = task.step.inputs.len();
     stage_some(|n, file| n >= shared && file.path != items::DATA, task, paths, to, host)
 }
 
@@ -95,7 +95,7 @@ fn stage_some(
             false => large.put(file, &to, || put(file, &to, host))?,
         }
     }
-    for (output, path) in task.group.outputs.iter().zip(&paths.outputs) {
+    for (output, path) in task.step.outputs.iter().zip(&paths.outputs) {
         // The directory of the output as far as it is known, or the output itself if it is declared
         // as a directory.
         let known = match (output.kind, path.find(is_wild)) {

@@ -17,8 +17,8 @@ pub(crate) enum Stop {
     Unusable(Unusable),
     /// The attempt failed. Has the cause, and a text if the output does not show it.
     Failed(Cause, Option<String>),
-    /// A handler of the node returned this error.
-    Handler(String),
+    /// A function of the node returned this error.
+    Function(String),
 }
 
 impl Stop {
@@ -31,7 +31,7 @@ impl Stop {
                 let why = why.map(|why| format!("filch: {}\n", clip(&why))).unwrap_or_default();
                 failed(cause, &why)
             }
-            Stop::Handler(text) => failed(Cause::Handler(clip(&text).to_owned()), &text),
+            Stop::Function(text) => failed(Cause::Function(clip(&text).to_owned()), &text),
         })
     }
 

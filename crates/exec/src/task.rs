@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use filch_types::items::{self, Item};
-use filch_types::manifest::{Generator, Group, InFile, Stdin};
+use filch_types::manifest::{Generator, InFile, Stdin, Step};
 use filch_types::ranges::Range;
 use filch_types::template::{Context, Part, Template};
 use filch_types::{BlobId, Manifest, Output, limits, paths};
@@ -47,7 +47,7 @@ pub enum Unusable {
 /// The normalised paths of a task's files, relative to its directory.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Paths {
-    /// Paths of the inputs: first those of the group, then those of the task. Directories do not
+    /// Paths of the inputs: first those of the step, then those of the task. Directories do not
     /// end with `/`.
     pub inputs: Vec<String>,
     /// Paths of the outputs in the order of their declaration; for patterns, their text.
@@ -55,10 +55,10 @@ pub struct Paths {
 }
 
 pub struct Task<'a> {
-    pub group: &'a Group,
+    pub step: &'a Step,
     /// Index of the task in the job.
     pub index: u32,
-    /// Number of the task in its group, from 0.
+    /// Number of the task in its step, from 0.
     pub number: u32,
     /// Number of the slot that runs it, from 0.
     pub slot: u16,
@@ -69,10 +69,10 @@ pub struct Task<'a> {
 }
 
 impl<'a> Task<'a> {
-    /// Returns the value of the task if it is a single whole number, otherwise the number in the group
+    /// Returns the value of the task if it is a single whole number, otherwise the number in the step
     /// (`FILCH_INDEX`).
     pub fn public_index(&self) -> i64 {
-        match self.group.tasks {
+        match self.step.tasks {
             Generator::Array { first, step, .. } => step
                 .checked_mul(i64::from(self.number))
                 .and_then(|d| first.checked_add(d))
@@ -94,14 +94,14 @@ impl<'a> Task<'a> {
         if let Some(item) = self.item {
             return &item.values;
         }
-        match self.group.tasks {
+        match self.step.tasks {
             Generator::Array { .. } => {
                 self.values.get_or_init(|| vec![self.public_index().to_string()])
             }
             _ => &[],
         }
     }
-    /// Returns the input files in the task's directory: first those of the group, then its own, then
+    /// Returns the input files in the task's directory: first those of the step, then its own, then
     /// those that earlier tasks left.
     pub fn inputs(&self) -> impl Iterator<Item = &'a InFile> + use<'a> {
         let (shared, own) = self.all_inputs();
@@ -120,10 +120,10 @@ impl<'a> Task<'a> {
         own.last().or(shared.last()).filter(|_| self.reads_input())
     }
     fn reads_input(&self) -> bool {
-        self.group.launch.stdin == Stdin::Input
+        self.step.launch.stdin == Stdin::Input
     }
     fn all_inputs(&self) -> (&'a [InFile], &'a [InFile]) {
-        (&self.group.inputs, self.item.map_or(&[], |i| &i.inputs))
+        (&self.step.inputs, self.item.map_or(&[], |i| &i.inputs))
     }
     /// Returns the bytes that a worker gets with the task.
     pub fn data(&self) -> &'a [u8] {
@@ -131,7 +131,7 @@ impl<'a> Task<'a> {
     }
     /// Returns true if it has files at all.
     pub fn has_files(&self) -> bool {
-        !self.group.outputs.is_empty() || self.inputs().next().is_some()
+        !self.step.outputs.is_empty() || self.inputs().next().is_some()
     }
 
     /// Checks the paths of the task's files and returns them.
@@ -153,10 +153,10 @@ impl<'a> Task<'a> {
     /// Adds the paths of the outputs to those of the inputs.
     pub(crate) fn with_outputs(&self, inputs: Vec<String>) -> Result<Paths, Unusable> {
         let mut p = Paths { inputs, outputs: Vec::new() };
-        self.check_length(self.group.outputs.iter().map(|o| &o.path))?;
+        self.check_length(self.step.outputs.iter().map(|o| &o.path))?;
         let cx = self.context(&p);
         let mut outputs = Vec::new();
-        for output in &self.group.outputs {
+        for output in &self.step.outputs {
             let path = output.path.expand_path(&cx);
             outputs.push(
                 paths::normalise(&path)
@@ -207,8 +207,8 @@ impl<'a> Task<'a> {
 
     /// Returns the program of the task with its arguments, and variables that it needs.
     pub(crate) fn start(&self, paths: &Paths) -> Result<Start, Unusable> {
-        self.check_length(self.group.program.args().iter())?;
-        Ok(self.group.program.start(&self.context(paths)))
+        self.check_length(self.step.program.args().iter())?;
+        Ok(self.step.program.start(&self.context(paths)))
     }
 
     /// Returns a path or the value of a variable for the task.
@@ -220,7 +220,7 @@ impl<'a> Task<'a> {
     /// Returns the directory in which the program starts, unless it is the task's own.
     pub(crate) fn workdir(&self, paths: &Paths) -> Result<Option<String>, Unusable> {
         let mut whole = PathBuf::new();
-        for dir in &self.group.launch.workdir {
+        for dir in &self.step.launch.workdir {
             whole.push(self.text(dir, paths)?);
         }
         Ok(Some(whole.to_string_lossy().into_owned()).filter(|dir| !dir.is_empty()))
@@ -298,11 +298,11 @@ pub(crate) enum PlanError {
 
 /// The tasks of one batch, from the manifest and, block by block, from the item list.
 pub(crate) struct Plan<'a> {
-    pub(crate) group: &'a Group,
+    pub(crate) step: &'a Step,
     first: u32,
     slot: u16,
     fed: Arc<Fed>,
-    /// Number of the first task of the batch in its group.
+    /// Number of the first task of the batch in its step.
     begins: u32,
     list: Option<(BlobId, Arc<items::Reader<Vec<u8>>>)>,
     /// The items that were decoded last. They may serve the next batch, too.
@@ -317,7 +317,7 @@ pub(crate) struct ItemBlock {
 }
 
 impl<'a> Plan<'a> {
-    /// Creates the plan of a batch, whose tasks must all be in one group.
+    /// Creates the plan of a batch, whose tasks must all be in one step.
     pub(crate) fn new(
         manifest: &'a Manifest,
         batch: &crate::Batch,
@@ -327,7 +327,7 @@ impl<'a> Plan<'a> {
         Ok(Self { slot: batch.slot, fed: batch.fed.clone(), ..plan })
     }
 
-    /// Creates the plan of tasks of one group, without files that earlier tasks left for them.
+    /// Creates the plan of tasks of one step, without files that earlier tasks left for them.
     pub(crate) fn of(
         manifest: &'a Manifest,
         tasks: Range,
@@ -335,13 +335,13 @@ impl<'a> Plan<'a> {
     ) -> Result<Self, PlanError> {
         let located =
             manifest.spec.locate(tasks.lo).zip(manifest.spec.locate(tasks.hi.saturating_sub(1)));
-        let Some(((no, group, number), (last, _, _))) = located else {
+        let Some(((no, step, number), (last, _, _))) = located else {
             return Err(PlanError::Fault("the job has no such task".to_owned()));
         };
         if no != last || tasks.is_empty() {
-            return Err(PlanError::Fault("the batch spans several groups".to_owned()));
+            return Err(PlanError::Fault("the batch spans several steps".to_owned()));
         }
-        let list = match group.tasks {
+        let list = match step.tasks {
             Generator::Items { list, len, count } => {
                 let reader = host.items(list, len).map_err(|e| PlanError::Fault(e.to_string()))?;
                 if reader.count() != count {
@@ -353,7 +353,7 @@ impl<'a> Plan<'a> {
             _ => None,
         };
         Ok(Self {
-            group,
+            step,
             first: tasks.lo - number,
             slot: 0,
             fed: Arc::default(),
@@ -387,7 +387,7 @@ impl<'a> Plan<'a> {
             return Err(Unusable::Input { path: file.path.clone(), why: LOST.to_owned() });
         }
         Ok(Task {
-            group: self.group,
+            step: self.step,
             index,
             number,
             slot: self.slot,
@@ -410,10 +410,10 @@ mod tests {
         let t = output.path.clone();
         let item = Item { values: vec!["x".repeat(60_000)], ..Item::default() };
         let program = Program::Command { argv: vec![] };
-        let group = Group { outputs: vec![output], ..Group::new(program) };
+        let step = Step { outputs: vec![output], ..Step::new(program) };
         let values = OnceCell::new();
         let (item, fed) = (Some(&item), (&[][..], &[][..]));
-        let task = Task { group: &group, index: 0, number: 0, slot: 0, item, fed, values };
+        let task = Task { step: &step, index: 0, number: 0, slot: 0, item, fed, values };
         assert!(matches!(
             task.expand(std::slice::from_ref(&t), &Paths::default()),
             Err(Unusable::Program(_))

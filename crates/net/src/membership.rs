@@ -254,7 +254,7 @@ mod tests {
     const A: NodeId = NodeId([1; 32]);
     const B: NodeId = NodeId([2; 32]);
 
-    fn gate(own: NodeId, key: u8) -> HandshakeState {
+    fn handshake(own: NodeId, key: u8) -> HandshakeState {
         let members = Arc::new(Members::open(&[0; 32]));
         HandshakeState {
             own,
@@ -266,7 +266,7 @@ mod tests {
 
     #[tokio::test]
     async fn the_key_alone_is_not_enough_where_there_are_certificates() {
-        let (mut a, b) = (gate(A, 1), gate(B, 1));
+        let (mut a, b) = (handshake(A, 1), handshake(B, 1));
         a.members = Arc::new(Members::open(&[1; 32]));
         a.members.found("a", 0);
         let (at_a, at_b) = meet(a.clone(), b.clone(), B).await;
@@ -292,14 +292,14 @@ mod tests {
 
     #[tokio::test]
     async fn members_meet() {
-        let (a, b) = meet(gate(A, 1), gate(B, 1), B).await;
+        let (a, b) = meet(handshake(A, 1), handshake(B, 1), B).await;
         a.unwrap();
         b.unwrap();
     }
 
     #[tokio::test]
     async fn another_key_is_refused_on_both_sides() {
-        let (a, b) = meet(gate(A, 1), gate(B, 2), B).await;
+        let (a, b) = meet(handshake(A, 1), handshake(B, 2), B).await;
         assert!(matches!(a, Err(HandshakeError::NotAMember { peer: B })));
         assert!(matches!(b, Err(HandshakeError::NotAMember { peer: A })));
     }
@@ -307,7 +307,7 @@ mod tests {
     #[tokio::test]
     async fn a_relayed_proof_is_worthless() {
         // The two sides disagree about who A talks to, as with a man in the middle.
-        let (a, b) = meet(gate(A, 1), gate(B, 1), NodeId([3; 32])).await;
+        let (a, b) = meet(handshake(A, 1), handshake(B, 1), NodeId([3; 32])).await;
         assert!(a.is_err() && b.is_err());
     }
 
@@ -323,9 +323,9 @@ mod tests {
                 }
             }
         };
-        let gate = gate(A, 1);
+        let handshake = handshake(A, 1);
         let result = tokio::select! {
-            result = gate.pass(&mut x, Role::Dialer, A) => result,
+            result = handshake.pass(&mut x, Role::Dialer, A) => result,
             () = echo => panic!("the echo ended first"),
         };
         assert!(matches!(result, Err(HandshakeError::NotAMember { .. })));
@@ -339,7 +339,7 @@ mod tests {
             let (x, y) = tokio::io::duplex(8192);
             let (mut x, mut y) = (x.compat(), y.compat());
             y.write_all(&sent).await.unwrap();
-            match gate(A, 1).pass(&mut x, Role::Listener, B).await {
+            match handshake(A, 1).pass(&mut x, Role::Listener, B).await {
                 Err(HandshakeError::Stranger { peer: B }) => assert!(stranger),
                 Err(HandshakeError::Version { peer: B, got: 9 }) => assert!(!stranger),
                 other => panic!("{other:?}"),
@@ -350,7 +350,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn silence_has_a_limit() {
         let (x, _y) = tokio::io::duplex(8192);
-        let result = gate(A, 1).pass(&mut x.compat(), Role::Listener, B).await;
+        let result = handshake(A, 1).pass(&mut x.compat(), Role::Listener, B).await;
         assert!(matches!(result, Err(HandshakeError::TimedOut { peer: B, .. })));
     }
 }

@@ -33,10 +33,11 @@ impl Rogue {
         let own = keypair.public().to_peer_id();
         let id = address::node_id(&own).unwrap();
         let members = std::sync::Arc::new(crate::Members::open(&[9; 32]));
-        let gate = HandshakeState { own: id, key: ClusterKey::new(&KEY), members, limit: LIMIT };
+        let handshake =
+            HandshakeState { own: id, key: ClusterKey::new(&KEY), members, limit: LIMIT };
         let limits = NetLimits::default();
         let transport =
-            transport::build(&keypair, gate, &limits, Arc::new(Counters::default())).unwrap();
+            transport::build(&keypair, handshake, &limits, Arc::new(Counters::default())).unwrap();
         let config = swarm::Config::with_tokio_executor().with_idle_connection_timeout(LIMIT);
         let mut swarm = Swarm::new(transport, libp2p_stream::Behaviour::new(), own, config);
         let control = swarm.behaviour().new_control();

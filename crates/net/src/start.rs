@@ -104,8 +104,8 @@ fn build_swarm(
 ) -> Result<Swarm<Behaviour>, NetError> {
     let key = ClusterKey::new(&config.cluster_key);
     let members = config.members.clone();
-    let gate = HandshakeState { own, key, members, limit: config.limits.handshake };
-    let transport = transport::build(keypair, gate, &config.limits, counters)?;
+    let handshake = HandshakeState { own, key, members, limit: config.limits.handshake };
+    let transport = transport::build(keypair, handshake, &config.limits, counters)?;
     let behaviour = Behaviour::new(keypair, config)?;
     let swarm_config = swarm::Config::with_tokio_executor().with_idle_connection_timeout(IDLE);
     Ok(Swarm::new(transport, behaviour, keypair.public().to_peer_id(), swarm_config))

@@ -32,14 +32,14 @@ use crate::mux::Yamux;
 
 pub(crate) fn build(
     keypair: &Keypair,
-    gate: HandshakeState,
+    handshake: HandshakeState,
     limits: &NetLimits,
     counters: Arc<Counters>,
 ) -> Result<Boxed<(PeerId, StreamMuxerBox)>, NetError> {
     let noise = noise::Config::new(keypair).map_err(|e| NetError::Setup(e.to_string()))?;
     let tcp = tcp::tokio::Transport::new(tcp::Config::default().nodelay(true))
         .upgrade(Version::V1Lazy)
-        .authenticate(Secure { noise, gate })
+        .authenticate(Secure { noise, handshake })
         .multiplex(Yamux(counters))
         .map(|(peer, muxer), _| (peer, StreamMuxerBox::new(muxer)));
     let tcp = TransportTimeout::with_ingoing_timeout(tcp, limits.handshake);
@@ -109,7 +109,7 @@ impl<O: 'static> Transport for Guarded<O> {
 #[derive(Clone)]
 struct Secure {
     noise: noise::Config,
-    gate: HandshakeState,
+    handshake: HandshakeState,
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -144,7 +144,7 @@ impl<C: AsyncRead + AsyncWrite + Unpin + Send + 'static> InboundConnectionUpgrad
                 .upgrade_inbound(buffered(socket), info)
                 .await
                 .map_err(SecureError::Noise)?;
-            pass(&self.gate, peer, io, Role::Listener).await
+            pass(&self.handshake, peer, io, Role::Listener).await
         })
     }
 }
@@ -161,7 +161,7 @@ impl<C: AsyncRead + AsyncWrite + Unpin + Send + 'static> OutboundConnectionUpgra
                 .upgrade_outbound(buffered(socket), info)
                 .await
                 .map_err(SecureError::Noise)?;
-            pass(&self.gate, peer, io, Role::Dialer).await
+            pass(&self.handshake, peer, io, Role::Dialer).await
         })
     }
 }
@@ -172,7 +172,7 @@ fn buffered<C: AsyncRead>(socket: C) -> BufReader<C> {
 }
 
 async fn pass<S>(
-    gate: &HandshakeState,
+    handshake: &HandshakeState,
     peer: PeerId,
     mut io: S,
     role: Role,
@@ -181,7 +181,7 @@ where
     S: AsyncRead + AsyncWrite + Unpin,
 {
     let node = node_id(&peer).ok_or(SecureError::Member(HandshakeError::ForeignKey))?;
-    gate.pass(&mut io, role, node).await.map_err(SecureError::Member)?;
+    handshake.pass(&mut io, role, node).await.map_err(SecureError::Member)?;
     Ok((peer, io))
 }
 

@@ -15,7 +15,7 @@
 //! # Ok::<(), Box<dyn std::error::Error>>(())
 //! ```
 //! For work that can be split while it runs, implement [`Divisible`] and add it with
-//! [`Handlers::divisible`].
+//! [`Functions::divisible`].
 
 #![warn(missing_docs)]
 
@@ -42,7 +42,7 @@ pub use cluster_key::ClusterKey;
 pub use config::{Config, Settings, TimingSettings, default_file};
 pub use error::UpError;
 pub use filch_disk::ends_with_process;
-pub use filch_exec::{Divisible, DivisibleKind, HandlerCx, Handlers, Kinds, Progress, Reduce};
+pub use filch_exec::{Divisible, DivisibleKind, FunctionCx, Functions, Kinds, Progress, Reduce};
 pub use process::fatal::EXIT as FATAL_EXIT;
 pub use process::huge_pages::spawner_main;
 pub use process::shutdown::Down;

@@ -1,7 +1,7 @@
 //! Files that a job keeps on this machine, for the nodes that ask for one of them.
 
 use filch_client::api::{SubmitLine, SubmitRequest};
-use filch_client::types::manifest::{Group, Program};
+use filch_client::types::manifest::{Program, Step};
 use filch_client::types::{JobId, JobSpec, Mode};
 use filch_client::{Client, ClientError};
 
@@ -13,17 +13,17 @@ pub async fn keep(
     name: String,
     files: Vec<(String, String)>,
 ) -> Result<JobId, ClientError> {
-    let mut group = Group::new(Program::Handler { name: "noop".into(), args: Vec::new() });
+    let mut step = Step::new(Program::Function { name: "noop".into(), args: Vec::new() });
     for (place, path) in files {
         let file = crate::store_long(client, path).await?;
-        group.inputs.push(input(place, file.blob, file.len, Mode::PLAIN));
+        step.inputs.push(input(place, file.blob, file.len, Mode::PLAIN));
     }
     // Its only task makes a node fetch all of them, so it runs here if it can.
     let here = client.node().await?.name;
     if client.nodes().await?.nodes.iter().any(|node| node.name == here && crate::takes(node)) {
-        group.nodes.on.push(here);
+        step.nodes.on.push(here);
     }
-    let spec = JobSpec { name, groups: vec![group], ..JobSpec::default() };
+    let spec = JobSpec { name, steps: vec![step], ..JobSpec::default() };
     let (nonce, umask) = (filch_client::nonce()?, Mode::from(0o022));
     let request = SubmitRequest {
         nonce,

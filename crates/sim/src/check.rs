@@ -95,24 +95,24 @@ impl Options {
 impl JobPlan {
     pub(crate) fn check(&self, nodes: usize) -> Result<(), String> {
         node("node", self.node, nodes)?;
-        if self.groups.is_empty() {
-            return Err("`groups` is empty".into());
+        if self.steps.is_empty() {
+            return Err("`steps` is empty".into());
         }
-        most("groups (how many)", self.groups.len(), limits::MAX_GROUPS)?;
-        for (g, group) in self.groups.iter().enumerate() {
-            let at = |e: String| format!("group {g}: {e}");
-            if group.tasks == 0 {
+        most("steps (how many)", self.steps.len(), limits::MAX_STEPS)?;
+        for (g, step) in self.steps.iter().enumerate() {
+            let at = |e: String| format!("step {g}: {e}");
+            if step.tasks == 0 {
                 return Err(at("`tasks` is 0".into()));
             }
-            for &(on, kind) in &group.needs {
-                let Some(before) = self.groups.get(usize::from(on)).filter(|_| usize::from(on) < g)
+            for &(on, kind) in &step.needs {
+                let Some(before) = self.steps.get(usize::from(on)).filter(|_| usize::from(on) < g)
                 else {
-                    return Err(at(format!("`needs` names group {on}, which does not come first")));
+                    return Err(at(format!("`needs` names step {on}, which does not come first")));
                 };
-                if kind == EdgeKind::Elementwise && before.tasks != group.tasks {
+                if kind == EdgeKind::Elementwise && before.tasks != step.tasks {
                     return Err(at(format!(
-                        "`needs` pairs {} tasks with {} of group {on}",
-                        group.tasks, before.tasks
+                        "`needs` pairs {} tasks with {} of step {on}",
+                        step.tasks, before.tasks
                     )));
                 }
             }
@@ -121,8 +121,8 @@ impl JobPlan {
             most("then (delay)", delay, MAX_US)?;
             node("then (node)", who, nodes)?;
         }
-        let tasks: u64 = self.groups.iter().map(|g| u64::from(g.tasks)).sum();
-        most("groups (tasks in all)", tasks, u64::from(limits::MAX_TASKS))?;
+        let tasks: u64 = self.steps.iter().map(|g| u64::from(g.tasks)).sum();
+        most("steps (tasks in all)", tasks, u64::from(limits::MAX_TASKS))?;
         self.work.check()
     }
 }
@@ -141,7 +141,7 @@ impl Work {
         most("work.straggle", w.straggle, MAX_STRAGGLE)?;
         most("work.unit_us", w.unit_us, MAX_TASK_US)?;
         if let Some(tree) = &w.tree {
-            tree.parse::<filch_handlers::Tree>().map_err(|e| format!("`work.tree`: {e}"))?;
+            tree.parse::<filch_functions::Tree>().map_err(|e| format!("`work.tree`: {e}"))?;
         }
         match w.leaves {
             Leaves::Inline(n) => most("work.leaves", usize::from(n), limits::INLINE_OUTPUT),

@@ -1,9 +1,9 @@
-//! Execution of divided tasks: real handlers in virtual time, with a fixed time per unit of work. A
+//! Execution of divided tasks: real functions in virtual time, with a fixed time per unit of work. A
 //! slot processes one chunk at a time, as a real one does between two looks at its messages. A part
 //! that is split off contains only work after the current chunk.
 
 use filch_core::{AskId, Input, Launch, LaunchId};
-use filch_handlers::{Divisible, ENDS_SOON_US, Progress};
+use filch_functions::{Divisible, ENDS_SOON_US, Progress};
 use filch_types::part::TaskRef;
 use filch_types::result::Cause;
 use filch_types::{BlobId, BlobRef, Content, JobId, limits};
@@ -63,11 +63,11 @@ impl World {
     }
 
     fn open_part(&self, info: &JobInfo, launch: &Launch) -> Result<Box<dyn Divisible>, String> {
-        let (_, group, _) = info.manifest.spec.locate(launch.tasks.lo).ok_or("no such task")?;
-        let filch_types::manifest::Program::Divisible { name, args, .. } = &group.program else {
+        let (_, step, _) = info.manifest.spec.locate(launch.tasks.lo).ok_or("no such task")?;
+        let filch_types::manifest::Program::Divisible { name, args, .. } = &step.program else {
             return Err("not divisible".into());
         };
-        let kind = self.kinds.get(name).ok_or_else(|| format!("no handler {name}"))?;
+        let kind = self.kinds.get(name).ok_or_else(|| format!("no function {name}"))?;
         match &launch.part {
             None => {
                 let cx = filch_types::template::Context {
@@ -185,7 +185,7 @@ impl World {
             Err(text) => {
                 let text = text.clone();
                 self.divided_ends(h, launch, End::Done { value: 0, success: true });
-                Input::DivisionFailed { launch, cause: Cause::Handler(text.clone()), text }
+                Input::DivisionFailed { launch, cause: Cause::Function(text.clone()), text }
             }
         };
         self.hosts[h].slots[usize::from(slot)].now = None;

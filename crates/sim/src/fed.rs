@@ -13,10 +13,10 @@ use crate::world::World;
 /// Returns the tasks whose files task `index` gets.
 pub(crate) fn sources(manifest: &Manifest, index: u32) -> Vec<Range> {
     let spec = &manifest.spec;
-    let Some((_, group, number)) = spec.locate(index) else { return Vec::new() };
-    let edges = group.needs.iter().filter(|edge| edge.files);
+    let Some((_, step, number)) = spec.locate(index) else { return Vec::new() };
+    let edges = step.needs.iter().filter(|edge| edge.files);
     let range = |edge: &filch_types::manifest::Edge| {
-        let all = spec.group_range(usize::from(edge.group));
+        let all = spec.step_range(usize::from(edge.step));
         match edge.kind {
             EdgeKind::All => all,
             EdgeKind::Elementwise => Range::new(all.lo + number, all.lo + number + 1),

@@ -24,7 +24,7 @@ pub struct Paused {
 pub struct RunningTask {
     pub index: u32,
     pub fails: bool,
-    /// The value of the handler. Absent if the task is only a model.
+    /// The value of the function. Absent if the task is only a model.
     pub outcome: Option<Outcome>,
 }
 

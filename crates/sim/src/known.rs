@@ -17,7 +17,7 @@ use crate::digest::Digest;
 #[derive(Clone, Debug)]
 pub struct JobInfo {
     pub manifest: Arc<Manifest>,
-    /// All input blobs: item lists, the inputs that they name, and group inputs.
+    /// All input blobs: item lists, the inputs that they name, and step inputs.
     pub closure: Vec<BlobRef>,
     /// Index of the planned job.
     pub plan: Option<usize>,
@@ -105,9 +105,9 @@ impl Known {
     }
     fn closure(&self, manifest: &Manifest) -> Vec<BlobRef> {
         let mut out = BTreeSet::new();
-        for group in &manifest.spec.groups {
-            out.extend(group.inputs.iter().map(InFile::content));
-            if let Some(list) = group.tasks.list() {
+        for step in &manifest.spec.steps {
+            out.extend(step.inputs.iter().map(InFile::content));
+            if let Some(list) = step.tasks.list() {
                 out.insert(list);
                 out.extend(self.lists.get(&list.id).into_iter().flatten().copied());
             }

@@ -18,7 +18,7 @@
 //! let mut cluster = Cluster::builder()
 //!     .nodes(5)
 //!     .slots(2)
-//!     .handler("count", |task| {
+//!     .function("count", |task| {
 //!         let words = task.input().split(u8::is_ascii_whitespace).filter(|w| !w.is_empty()).count();
 //!         Ok(Done::new(words.to_string()).takes(millis(300)))
 //!     })
@@ -39,7 +39,7 @@
 //!
 //! All rules of the protocol are checked on the way. [`Cluster::advance`] and the other methods
 //! that run the cluster return an error if one is broken. [`Sim`] is the same simulation without
-//! handlers, for tests of filch itself.
+//! functions, for tests of filch itself.
 
 #![deny(clippy::disallowed_methods, clippy::disallowed_types)]
 

@@ -1,17 +1,17 @@
 //! Conversion of planned jobs into specifications that a client could submit.
 
-use filch_handlers::Kinds;
-use filch_types::manifest::{Edge, Generator, Group, InFile, JobSpec, Program, TaskLimits};
+use filch_functions::Kinds;
+use filch_types::manifest::{Edge, Generator, InFile, JobSpec, Program, Step, TaskLimits};
 use filch_types::template::Template;
 use filch_types::{BlobId, BlobRef, Nonce};
 
 use crate::known::Known;
-use crate::options::{GroupPlan, JobPlan, Work};
+use crate::options::{JobPlan, StepPlan, Work};
 
-/// Name of the handler that simulated nodes offer.
-pub const HANDLER: &str = "work";
+/// Name of the function that simulated nodes offer.
+pub const FUNCTION: &str = "work";
 
-/// Name of the divisible handler that simulated nodes offer.
+/// Name of the divisible function that simulated nodes offer.
 pub const DIVISIBLE: &str = "uts";
 
 /// Returns the nonce of planned job `n`.
@@ -22,27 +22,20 @@ pub fn nonce(seed: u64, n: usize) -> Nonce {
     Nonce(out)
 }
 
-fn blob(seed: u64, what: &str, job: usize, group: usize, n: usize) -> BlobId {
-    BlobId::of(format!("{seed} {what} {job} {group} {n}").as_bytes())
+fn blob(seed: u64, what: &str, job: usize, step: usize, n: usize) -> BlobId {
+    BlobId::of(format!("{seed} {what} {job} {step} {n}").as_bytes())
 }
 
 /// Returns the program of a job's tasks.
 fn program(work: &Work) -> Program {
     let Some(tree) = &work.tree else {
-        return Program::Handler { name: HANDLER.into(), args: Vec::new() };
+        return Program::Function { name: FUNCTION.into(), args: Vec::new() };
     };
     let reduce = Kinds::builtin().get(DIVISIBLE).map(|k| k.reduce()).unwrap_or_default();
     Program::Divisible { name: DIVISIBLE.into(), args: vec![Template::literal(tree)], reduce }
 }
 
-fn group(
-    seed: u64,
-    job: usize,
-    g: usize,
-    plan: &GroupPlan,
-    work: &Work,
-    known: &mut Known,
-) -> Group {
+fn step(seed: u64, job: usize, g: usize, plan: &StepPlan, work: &Work, known: &mut Known) -> Step {
     let tasks = match plan.item_bytes {
         Some(bytes) => {
             let list = blob(seed, "list", job, g, 0);
@@ -62,7 +55,7 @@ fn group(
         mode: Default::default(),
         moved: false,
     });
-    Group {
+    Step {
         name: format!("g{g}"),
         tasks,
         inputs: inputs.collect(),
@@ -72,22 +65,22 @@ fn group(
         needs: plan
             .needs
             .iter()
-            .map(|&(group, kind)| Edge { group, kind, files: work.fed })
+            .map(|&(step, kind)| Edge { step, kind, files: work.fed })
             .collect(),
-        ..Group::new(program(work))
+        ..Step::new(program(work))
     }
 }
 
 /// Returns the specification of planned job `n`, and its input blobs with their lengths.
 pub fn spec(seed: u64, n: usize, plan: &JobPlan, known: &mut Known) -> (JobSpec, Vec<BlobRef>) {
-    let groups: Vec<Group> = plan
-        .groups
+    let steps: Vec<Step> = plan
+        .steps
         .iter()
         .enumerate()
-        .map(|(g, p)| group(seed, n, g, p, &plan.work, known))
+        .map(|(g, p)| step(seed, n, g, p, &plan.work, known))
         .collect();
     let mut blobs = std::collections::BTreeSet::new();
-    for g in &groups {
+    for g in &steps {
         blobs.extend(g.inputs.iter().map(InFile::content));
         if let Some(list) = g.tasks.list() {
             blobs.insert(list);
@@ -97,7 +90,7 @@ pub fn spec(seed: u64, n: usize, plan: &JobPlan, known: &mut Known) -> (JobSpec,
     let spec = JobSpec {
         name: format!("job-{n}"),
         attended: plan.attended,
-        groups,
+        steps,
         closure_bytes: blobs.iter().map(|b| b.len).sum(),
         closure_blobs: blobs.len() as u32,
         ..JobSpec::default()

@@ -267,17 +267,17 @@ impl Default for Work {
     }
 }
 
-/// A group of tasks of a planned job.
+/// A step of tasks of a planned job.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
-pub struct GroupPlan {
+pub struct StepPlan {
     /// Number of tasks.
     pub tasks: u32,
-    /// Length of each task's own input blob. Without it, the group is an array.
+    /// Length of each task's own input blob. Without it, the step is an array.
     pub item_bytes: Option<u64>,
     /// Lengths of the input blobs that all tasks share.
     pub inputs: Vec<u64>,
-    /// Groups that must end before.
+    /// Steps that must end before.
     pub needs: Vec<(u16, EdgeKind)>,
     /// Number of further attempts after a failure.
     pub retries: u16,
@@ -309,8 +309,8 @@ pub struct JobPlan {
     pub copies: Option<u8>,
     /// True if a person waits for the results.
     pub attended: bool,
-    /// The groups of tasks.
-    pub groups: Vec<GroupPlan>,
+    /// The steps of tasks.
+    pub steps: Vec<StepPlan>,
     /// Behaviour of the tasks.
     pub work: Work,
     /// Later actions, each with its delay after the job was accepted and the node that is asked.
@@ -321,7 +321,7 @@ impl JobPlan {
     /// Creates an array of tasks of `task_us` each, submitted to node 0 at the start.
     pub fn array(tasks: u32, task_us: u64) -> Self {
         Self {
-            groups: vec![GroupPlan { tasks, ..GroupPlan::default() }],
+            steps: vec![StepPlan { tasks, ..StepPlan::default() }],
             work: Work { takes: Duration::Fixed(task_us), ..Work::default() },
             ..Self::default()
         }
@@ -330,14 +330,14 @@ impl JobPlan {
     /// 0 at the start.
     pub fn tree(name: &str, unit_us: u64) -> Self {
         Self {
-            groups: vec![GroupPlan { tasks: 1, ..GroupPlan::default() }],
+            steps: vec![StepPlan { tasks: 1, ..StepPlan::default() }],
             work: Work { tree: Some(name.to_owned()), unit_us, ..Work::default() },
             ..Self::default()
         }
     }
     /// Returns the number of tasks.
     pub fn total(&self) -> u32 {
-        self.groups.iter().map(|g| g.tasks).sum()
+        self.steps.iter().map(|g| g.tasks).sum()
     }
 }
 

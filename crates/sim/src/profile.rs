@@ -1,15 +1,15 @@
 //! Random options for a run, determined by its profile and seed.
 
 use filch_core::Timing;
-use filch_handlers::{DivisibleKind, Progress, Uts};
+use filch_functions::{DivisibleKind, Progress, Uts};
 use filch_types::Resources;
 use filch_types::manifest::EdgeKind;
 use filch_types::time::Span;
 
 use crate::fault::{CLASSES, Class, DiskAfter, Fault, Malice, Planned};
 use crate::options::{
-    Action, DiskOptions, Duration, GroupPlan, JobPlan, Leaves, LinkOptions, NodeOptions, Options,
-    Profile, Work,
+    Action, DiskOptions, Duration, JobPlan, Leaves, LinkOptions, NodeOptions, Options, Profile,
+    StepPlan, Work,
 };
 use crate::rng::{Dice, Source};
 
@@ -102,13 +102,13 @@ impl Options {
         let units = size(&tree);
         let mut work =
             Work { tree: Some(tree), unit_us: dice.log_between(50, 5_000), ..Work::default() };
-        let group = GroupPlan {
+        let step = StepPlan {
             tasks: dice.between(1, 3) as u32,
             retries: dice.below(3) as u16,
-            ..GroupPlan::default()
+            ..StepPlan::default()
         };
         work.unit_us =
-            work.unit_us.min(MOST_TREE_US / (units * u64::from(group.tasks)).max(1)).max(1);
+            work.unit_us.min(MOST_TREE_US / (units * u64::from(step.tasks)).max(1)).max(1);
         let calm = self.profile == Profile::FaultFree;
         let at = dice.below(self.faults_until * 2 / 3);
         self.jobs.push(JobPlan {
@@ -116,7 +116,7 @@ impl Options {
             node: dice.below(self.nodes.len() as u64) as usize,
             copies: dice.one_in(3).then(|| dice.between(1, 3) as u8),
             attended: dice.one_in(3),
-            groups: vec![group],
+            steps: vec![step],
             work,
             then: Vec::new(),
         });
@@ -191,10 +191,10 @@ impl Options {
             node.has.gpu_percent -= node.has.gpu_percent % 100;
         }
         let most = Resources { cpus: self.nodes[largest].slots, ..most };
-        for group in
-            self.jobs.iter_mut().filter(|j| j.work.tree.is_none()).flat_map(|j| &mut j.groups)
+        for step in
+            self.jobs.iter_mut().filter(|j| j.work.tree.is_none()).flat_map(|j| &mut j.steps)
         {
-            group.resources = draw(&most);
+            step.resources = draw(&most);
         }
         self.core_extra = usize::MAX;
     }
@@ -422,24 +422,24 @@ impl<R: Source> Draw<R> {
         };
         let fed = matches!(work.leaves, Leaves::Blob(_));
         let work = Work { fed, ..work };
-        let groups = self.groups(tasks);
+        let steps = self.steps(tasks);
         let at = self.dice.below(self.end * 2 / 3);
         JobPlan {
             at: if calm { 2 * S + at } else { at },
             node: self.dice.below(self.nodes as u64) as usize,
             copies,
             attended: self.dice.one_in(3),
-            groups,
+            steps,
             work,
             then: self.actions(),
         }
     }
 
-    fn groups(&mut self, tasks: u32) -> Vec<GroupPlan> {
+    fn steps(&mut self, tasks: u32) -> Vec<StepPlan> {
         let count =
             if tasks >= 6 && self.dice.one_in(3) { self.dice.between(2, 3) as u32 } else { 1 };
         let even = self.dice.one_in(2);
-        let mut out: Vec<GroupPlan> = Vec::new();
+        let mut out: Vec<StepPlan> = Vec::new();
         for g in 0..count {
             let size = if even || count == 1 {
                 tasks / count
@@ -456,7 +456,7 @@ impl<R: Source> Draw<R> {
                 let each = same && self.dice.one_in(2);
                 needs.push((on, if each { EdgeKind::Elementwise } else { EdgeKind::All }));
             }
-            out.push(GroupPlan {
+            out.push(StepPlan {
                 tasks: size,
                 item_bytes: self.dice.one_in(3).then(|| self.dice.log_between(100, 100_000)),
                 inputs,

@@ -1,4 +1,4 @@
-//! Handlers that really compute, and the bytes that they read and return. The rest of the simulator
+//! Functions that really compute, and the bytes that they read and return. The rest of the simulator
 //! knows blobs only by id and length: whether a node may read a blob is up to its shelf, and the
 //! content is stored here once for all nodes.
 
@@ -13,17 +13,17 @@ use crate::cluster::{Done, Task};
 use crate::known::JobInfo;
 use crate::world::World;
 
-/// Maximum size of a handler's value, as on real nodes.
+/// Maximum size of a function's value, as on real nodes.
 const MAX_VALUE: usize = 64 * 1024 * 1024;
 /// Minimum time of a task in microseconds.
 const LEAST_US: u64 = 1;
 
-/// A handler function.
-pub(crate) type Handler = Box<dyn FnMut(&Task<'_>) -> Result<Done, String>>;
+/// A function function.
+pub(crate) type Function = Box<dyn FnMut(&Task<'_>) -> Result<Done, String>>;
 
 struct Registered {
-    call: Handler,
-    /// The nodes that offer the handler, or `None` for all.
+    call: Function,
+    /// The nodes that offer the function, or `None` for all.
     at: Option<BTreeSet<usize>>,
 }
 
@@ -32,13 +32,13 @@ struct Registered {
 pub(crate) struct Spelled {
     pub spec: JobSpec,
     pub blobs: Vec<BlobRef>,
-    /// Time of a task whose handler does not set it.
+    /// Time of a task whose function does not set it.
     pub usual_us: u64,
 }
 
 #[derive(Default)]
 pub(crate) struct Programs {
-    handlers: BTreeMap<String, Registered>,
+    functions: BTreeMap<String, Registered>,
     contents: BTreeMap<BlobId, Arc<[u8]>>,
     jobs: BTreeMap<usize, Spelled>,
 }
@@ -50,19 +50,19 @@ pub(crate) struct Computed {
 }
 
 impl Programs {
-    pub fn register(&mut self, name: String, at: Option<BTreeSet<usize>>, call: Handler) {
-        self.handlers.insert(name, Registered { call, at });
+    pub fn register(&mut self, name: String, at: Option<BTreeSet<usize>>, call: Function) {
+        self.functions.insert(name, Registered { call, at });
     }
     pub fn names(&self) -> impl Iterator<Item = &str> {
-        self.handlers.keys().map(String::as_str)
+        self.functions.keys().map(String::as_str)
     }
     pub fn has(&self, name: &str) -> bool {
-        self.handlers.contains_key(name)
+        self.functions.contains_key(name)
     }
-    /// Returns the names of the handlers that node `h` offers, besides those of the simulator.
+    /// Returns the names of the functions that node `h` offers, besides those of the simulator.
     pub fn capabilities(&self, h: usize) -> impl Iterator<Item = String> {
         let here = move |r: &Registered| r.at.as_ref().is_none_or(|at| at.contains(&h));
-        self.handlers
+        self.functions
             .iter()
             .filter(move |(_, r)| here(r))
             .map(|(name, _)| format!("handler:{name}"))
@@ -85,7 +85,7 @@ impl Programs {
         self.jobs.get(&plan).map(|s| (s.spec.clone(), s.blobs.clone()))
     }
 
-    /// Converts a handler's value as real nodes do: it becomes the task's stdout, inside the result
+    /// Converts a function's value as real nodes do: it becomes the task's stdout, inside the result
     /// or as a blob.
     fn outcome(&mut self, value: Result<Vec<u8>, String>) -> Outcome {
         let value = match value {
@@ -110,14 +110,14 @@ impl Programs {
                 text.truncate(text.floor_char_boundary(limits::INLINE_OUTPUT));
                 let kept = Content::Inline(text.clone().into_bytes());
                 output.stderr = Stream { kept, total: text.len() as u64 };
-                Outcome::Failed(Cause::Handler(text), output)
+                Outcome::Failed(Cause::Function(text), output)
             }
         }
     }
 }
 
 impl World {
-    /// Calls the handler of a task. Returns `None` if the task is only a model.
+    /// Calls the function of a task. Returns `None` if the task is only a model.
     pub(crate) fn compute(
         &mut self,
         h: usize,
@@ -126,9 +126,9 @@ impl World {
         attempt: u64,
         info: &JobInfo,
     ) -> Option<Computed> {
-        let (_, group, number) = info.manifest.spec.locate(index)?;
-        let Program::Handler { name, .. } = &group.program else { return None };
-        let own = match &group.tasks {
+        let (_, step, number) = info.manifest.spec.locate(index)?;
+        let Program::Function { name, .. } = &step.program else { return None };
+        let own = match &step.tasks {
             Generator::Items { list, .. } => {
                 self.known.lists.get(list).and_then(|l| l.get(number as usize))
             }
@@ -138,10 +138,10 @@ impl World {
         let bytes = |id| programs.contents.get(&id).cloned().unwrap_or_default();
         let own = own.map(|b| bytes(b.id));
         let files: Vec<(&str, Arc<[u8]>)> =
-            group.inputs.iter().map(|f| (f.path.as_str(), bytes(f.blob))).collect();
+            step.inputs.iter().map(|f| (f.path.as_str(), bytes(f.blob))).collect();
         let usual = info.plan.and_then(|p| programs.jobs.get(&p)).map_or(LEAST_US, |j| j.usual_us);
         let task = Task::new(index, attempt, (h, slot), own.as_deref(), &files);
-        let done = (programs.handlers.get_mut(name)?.call)(&task);
+        let done = (programs.functions.get_mut(name)?.call)(&task);
         let (value, us) = match done {
             Ok(done) => {
                 let (bytes, us) = done.into_parts();

@@ -121,13 +121,13 @@ impl World {
         all
     }
 
-    /// Returns the input blobs of some tasks of one group.
+    /// Returns the input blobs of some tasks of one step.
     pub(crate) fn inputs(&self, info: &JobInfo, tasks: Range) -> Vec<BlobRef> {
-        let Some((_, group, first)) = info.manifest.spec.locate(tasks.lo) else {
+        let Some((_, step, first)) = info.manifest.spec.locate(tasks.lo) else {
             return Vec::new();
         };
-        let mut out: Vec<BlobRef> = group.inputs.iter().map(InFile::content).collect();
-        if let Some(list) = group.tasks.list() {
+        let mut out: Vec<BlobRef> = step.inputs.iter().map(InFile::content).collect();
+        if let Some(list) = step.tasks.list() {
             out.push(list);
             let items = self.known.lists.get(&list.id).map_or(&[][..], Vec::as_slice);
             let (lo, n) = (first as usize, tasks.len() as usize);

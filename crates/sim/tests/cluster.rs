@@ -1,4 +1,4 @@
-//! Tests of simulated clusters with handlers: real bytes through the real core, and helpful errors.
+//! Tests of simulated clusters with functions: real bytes through the real core, and helpful errors.
 
 use std::cell::Cell;
 use std::rc::Rc;
@@ -11,11 +11,11 @@ fn squares() -> Cluster {
     let square = |task: &filch_sim::Task<'_>| {
         Ok((u64::from(task.index()) * u64::from(task.index())).to_string())
     };
-    Cluster::builder().nodes(4).seed(5).handler("square", square).build().unwrap()
+    Cluster::builder().nodes(4).seed(5).function("square", square).build().unwrap()
 }
 
 #[test]
-fn results_are_what_handlers_return() {
+fn results_are_what_functions_return() {
     let mut cluster = squares();
     let job = cluster.submit(Job::array("square", 500)).unwrap();
     cluster.run_until_done(job).unwrap();
@@ -37,7 +37,7 @@ fn long_inputs_and_outputs_travel_as_blobs() {
             .map(|(a, b)| a ^ b)
             .collect::<Vec<u8>>())
     };
-    let mut cluster = Cluster::builder().nodes(5).handler("reverse", reversed).build().unwrap();
+    let mut cluster = Cluster::builder().nodes(5).function("reverse", reversed).build().unwrap();
     let inputs: Vec<Vec<u8>> =
         (0..40usize).map(|n| (0..n * 700).map(|b| (b * 31 + n) as u8).collect()).collect();
     let job = cluster
@@ -61,7 +61,7 @@ fn a_job_outlives_its_submitter() {
         count.set(count.get() + 1);
         Ok(Done::new([task.index() as u8]).takes(millis(500)))
     };
-    let mut cluster = Cluster::builder().nodes(4).handler("slow", slow).build().unwrap();
+    let mut cluster = Cluster::builder().nodes(4).function("slow", slow).build().unwrap();
     let job = cluster.submit(Job::array("slow", 100).on(2)).unwrap();
     cluster.at(secs(3), Fault::kill(2)).unwrap();
     cluster.run_until_done(job).unwrap();
@@ -72,25 +72,26 @@ fn a_job_outlives_its_submitter() {
 }
 
 #[test]
-fn errors_of_handlers_are_results_too() {
+fn errors_of_functions_are_results_too() {
     let odd = |task: &filch_sim::Task<'_>| {
         if task.index() % 2 == 1 { Ok("odd") } else { Err("even".to_owned()) }
     };
-    let mut cluster = Cluster::builder().handler("odd", odd).build().unwrap();
+    let mut cluster = Cluster::builder().function("odd", odd).build().unwrap();
     let job = cluster.submit(Job::array("odd", 20).retries(2)).unwrap();
     cluster.run_until_done(job).unwrap();
     assert_eq!(cluster.state(job), Some(JobState::Failed));
     assert_eq!(cluster.result(job, 3).unwrap(), b"odd");
-    let failed = ResultError::Failed { index: 4, cause: Cause::Handler("even".into()) };
+    let failed = ResultError::Failed { index: 4, cause: Cause::Function("even".into()) };
     assert_eq!(cluster.result(job, 4), Err(failed));
     assert_eq!(cluster.ran_on(job, 4).len(), 3, "two retries");
     assert_eq!(cluster.executions(job), 10 + 30);
 }
 
 #[test]
-fn only_nodes_that_have_a_handler_run_it() {
+fn only_nodes_that_have_a_function_run_it() {
     let at = |task: &filch_sim::Task<'_>| Ok([task.node() as u8]);
-    let mut cluster = Cluster::builder().nodes(5).handler_at([1, 4], "render", at).build().unwrap();
+    let mut cluster =
+        Cluster::builder().nodes(5).function_at([1, 4], "render", at).build().unwrap();
     let job = cluster.submit(Job::array("render", 200).takes(millis(50))).unwrap();
     cluster.run_until_done(job).unwrap();
     let mut nodes: Vec<u8> = cluster.results(job).unwrap().concat();
@@ -115,13 +116,17 @@ fn the_same_calls_give_the_same_run() {
 fn what_makes_no_sense_is_said() {
     let none = Cluster::builder().nodes(0).build();
     assert_eq!(none.err(), Some(BuildError::NoNodes));
-    let twice =
-        Cluster::builder().handler("a", |_| Ok("")).handler("a", |_| Ok("")).build().err().unwrap();
-    assert_eq!(twice.to_string(), "handler `a`: it is registered twice");
-    let nowhere = Cluster::builder().handler_at([3], "a", |_| Ok("")).build().err().unwrap();
+    let twice = Cluster::builder()
+        .function("a", |_| Ok(""))
+        .function("a", |_| Ok(""))
+        .build()
+        .err()
+        .unwrap();
+    assert_eq!(twice.to_string(), "function `a`: it is registered twice");
+    let nowhere = Cluster::builder().function_at([3], "a", |_| Ok("")).build().err().unwrap();
     assert_eq!(
         nowhere.to_string(),
-        "handler `a`: it is registered on a node that does not exist; the last node is 2"
+        "function `a`: it is registered on a node that does not exist; the last node is 2"
     );
     let options = Cluster::builder().options(|o| o.disk.group = 0).build().err().unwrap();
     assert_eq!(options.to_string(), "options: `disk.group` is 0");
@@ -130,7 +135,7 @@ fn what_makes_no_sense_is_said() {
     let typo = cluster.submit(Job::array("sqaure", 1)).unwrap_err();
     assert_eq!(
         typo.to_string(),
-        "no handler `sqaure` (did you mean `square`?); register it with `Cluster::builder().handler(..)`"
+        "no function `sqaure` (did you mean `square`?); register it with `Cluster::builder().function(..)`"
     );
     let node = cluster.submit(Job::array("square", 1).on(4)).unwrap_err();
     assert_eq!(node.to_string(), "job: `node` is 4, the last node is 3");
@@ -161,7 +166,7 @@ fn a_fault_that_cannot_take_place_is_an_error() {
     let alone = |over: bool| {
         let mut cluster = Cluster::builder()
             .nodes(2)
-            .handler_at([1], "slow", |_| Ok(Done::new("").takes(secs(100))))
+            .function_at([1], "slow", |_| Ok(Done::new("").takes(secs(100))))
             .options(move |o| {
                 if over {
                     o.profile = Profile::OverBudget;
@@ -179,7 +184,7 @@ fn a_fault_that_cannot_take_place_is_an_error() {
 
 #[test]
 fn waiting_ends_with_a_reason() {
-    let never = Cluster::builder().nodes(2).patience(secs(30)).handler_at([1], "slow", |_| Ok(""));
+    let never = Cluster::builder().nodes(2).patience(secs(30)).function_at([1], "slow", |_| Ok(""));
     let mut cluster = never.build().unwrap();
     let job = cluster.submit(Job::array("slow", 4).copies(1)).unwrap();
     assert!(matches!(cluster.result(job, 4), Err(ResultError::NoSuchTask { index: 4, tasks: 4 })));

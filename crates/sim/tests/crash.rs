@@ -1,7 +1,7 @@
 //! Runs in which nodes crash and come back with their disks. No accepted job and no acked result is
 //! lost.
 
-use filch_sim::options::{GroupPlan, Leaves, Work};
+use filch_sim::options::{Leaves, StepPlan, Work};
 use filch_sim::{DiskAfter, Fault, JobPlan, Options, Profile, Sim};
 use filch_types::manifest::EdgeKind;
 
@@ -9,17 +9,17 @@ use crate::common;
 
 const S: u64 = 1_000_000;
 
-/// Three groups: the second gets the blobs of the first one by one, the third all of the second.
+/// Three steps: the second gets the blobs of the first one by one, the third all of the second.
 #[test]
 fn what_tasks_leave_reaches_those_that_wait_for_it() {
     for seed in 0..20 {
         let mut sim = Sim::new(Options::calm(seed, 5, 2));
-        let group = |tasks, needs| GroupPlan { tasks, needs, retries: 2, ..GroupPlan::default() };
+        let step = |tasks, needs| StepPlan { tasks, needs, retries: 2, ..StepPlan::default() };
         let each = vec![(0, EdgeKind::Elementwise)];
-        let groups = vec![group(60, vec![]), group(60, each), group(4, vec![(1, EdgeKind::All)])];
+        let steps = vec![step(60, vec![]), step(60, each), step(4, vec![(1, EdgeKind::All)])];
         let plan = JobPlan::array(0, 150_000);
         let work = Work { leaves: Leaves::Blob(20_000), fed: true, ..plan.work.clone() };
-        let job = sim.submit(JobPlan { at: S, groups, work, ..plan });
+        let job = sim.submit(JobPlan { at: S, steps, work, ..plan });
         for node in 0..5 {
             let disk = if node == 3 { DiskAfter::Wiped } else { DiskAfter::Kept };
             let crash = Fault::Crash { node, down_us: 2 * S, disk, power: node % 2 == 0 };

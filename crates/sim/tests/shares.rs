@@ -29,7 +29,7 @@ fn a_task_that_waits_for_a_long_one_does_not_stop_its_node() {
     let mut sim = Sim::new(Options::calm(7, 1, 4));
     sim.submit(job(0, 2 * S, 1, 600 * S));
     let mut large = job(0, 3 * S, 1, S);
-    large.groups[0].resources.cpus = 4;
+    large.steps[0].resources.cpus = 4;
     let large = sim.submit(large);
     let small = sim.submit(job(0, 4 * S, 9_000, 300_000));
     sim.run_until(304 * S).unwrap();
@@ -45,10 +45,10 @@ fn a_large_task_does_not_starve_behind_a_stream_with_needs() {
     options.nodes[0].has.gpu_percent = 100;
     let mut sim = Sim::new(options);
     let mut stream = job(0, 2 * S, 3_000, 700_000);
-    stream.groups[0].resources.gpu_percent = 30;
+    stream.steps[0].resources.gpu_percent = 30;
     sim.submit(stream);
     let mut large = job(0, 4 * S, 3, S);
-    large.groups[0].resources.cpus = 4;
+    large.steps[0].resources.cpus = 4;
     let large = sim.submit(large);
     sim.run_until(30 * S).unwrap();
     assert_eq!(sim.job(large).unwrap().counts.succeeded, 3);
@@ -72,7 +72,7 @@ fn a_large_task_gets_its_turn_among_small_ones() {
     let mut sim = Sim::new(options);
     let small = sim.submit(job(0, 2 * S, 40_000, 300_000));
     let mut large = job(0, 5 * S, 3, S);
-    large.groups[0].resources = Resources { cpus: 3, gpu_percent: 100, ..Resources::default() };
+    large.steps[0].resources = Resources { cpus: 3, gpu_percent: 100, ..Resources::default() };
     let large = sim.submit(large);
     sim.run_until(20 * S).unwrap();
     assert_eq!(sim.job(large).unwrap().counts.succeeded, 3);

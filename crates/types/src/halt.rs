@@ -13,7 +13,7 @@ pub struct Halt {
     /// True if tasks that run may end, false if they are cancelled.
     pub soon: bool,
     /// Tasks that count.
-    pub what: Ended,
+    pub what: Counted,
     /// Number of these tasks, or their share of all tasks in percent.
     pub count: u32,
     /// True if `count` is a share.
@@ -22,7 +22,7 @@ pub struct Halt {
 
 /// Tasks that a [`Halt`] counts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Ended {
+pub enum Counted {
     /// Tasks that failed for good.
     Failed,
     /// Tasks that succeeded.
@@ -35,9 +35,9 @@ impl Halt {
     /// Returns whether the job is to end, given the numbers of its tasks.
     pub fn reached(&self, failed: u64, succeeded: u64, total: u64) -> bool {
         let have = match self.what {
-            Ended::Failed => failed,
-            Ended::Succeeded => succeeded,
-            Ended::Any => failed + succeeded,
+            Counted::Failed => failed,
+            Counted::Succeeded => succeeded,
+            Counted::Any => failed + succeeded,
         };
         let count = u64::from(self.count);
         if self.percent { have > 0 && have * 100 >= count * total } else { have >= count }
@@ -61,9 +61,9 @@ impl FromStr for Halt {
         };
         let (what, count) = what.split_once('=').ok_or(HELP)?;
         let what = match what {
-            "fail" => Ended::Failed,
-            "success" => Ended::Succeeded,
-            "done" => Ended::Any,
+            "fail" => Counted::Failed,
+            "success" => Counted::Succeeded,
+            "done" => Counted::Any,
             _ => return Err(HELP),
         };
         let (number, percent) = match count.strip_suffix('%') {
@@ -93,9 +93,9 @@ impl fmt::Display for Halt {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let when = if self.soon { "soon" } else { "now" };
         let what = match self.what {
-            Ended::Failed => "fail",
-            Ended::Succeeded => "success",
-            Ended::Any => "done",
+            Counted::Failed => "fail",
+            Counted::Succeeded => "success",
+            Counted::Any => "done",
         };
         let unit = if self.percent { "%" } else { "" };
         write!(f, "{when},{what}={}{unit}", self.count)

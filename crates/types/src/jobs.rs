@@ -20,7 +20,7 @@ pub const MIN_DIGITS: usize = 4;
 pub struct Counts {
     /// All tasks.
     pub total: u64,
-    /// Tasks that wait for another group or another job.
+    /// Tasks that wait for another step or another job.
     pub blocked: u64,
     /// Tasks that can be granted.
     pub queued: u64,

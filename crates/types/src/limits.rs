@@ -2,9 +2,9 @@
 
 /// Maximum number of tasks in a job.
 pub const MAX_TASKS: u32 = 10_000_000;
-/// Maximum number of groups in a job.
-pub const MAX_GROUPS: usize = 256;
-/// Maximum number of dependencies of a group.
+/// Maximum number of steps in a job.
+pub const MAX_STEPS: usize = 256;
+/// Maximum number of dependencies of a step.
 pub const MAX_EDGES: usize = 64;
 /// Maximum number of other jobs that a job waits for.
 pub const MAX_AFTER: usize = 1024;
@@ -72,7 +72,7 @@ pub const MAX_HELD_RUNS: usize = 3000;
 pub const MAX_HANDED_RUNS: usize = 4096;
 /// Maximum number of ranges in a grant or steal.
 pub const MAX_GRANT_RUNS: usize = 64;
-/// Number of times that the tasks of a group change from one large input to another.
+/// Number of times that the tasks of a step change from one large input to another.
 pub const MAX_SHARED_RUNS: usize = 2000;
 /// Peers that a node remembers.
 pub const MAX_PEERS: usize = 16_384;
@@ -80,7 +80,7 @@ pub const MAX_PEERS: usize = 16_384;
 pub const MAX_JOBS: usize = 100_000;
 /// Maximum number of jobs in a heartbeat.
 pub const MAX_BEAT_JOBS: usize = 128;
-/// Maximum length of the name of a job, group or node.
+/// Maximum length of the name of a job, step or node.
 pub const MAX_NAME: usize = 200;
 /// Addresses that a peer may report of itself.
 pub const MAX_ADDRS: usize = 16;

@@ -53,7 +53,7 @@ impl InFile {
     }
 }
 
-/// The tasks of a group, in a compact form.
+/// The tasks of a step, in a compact form.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(utoipa::ToSchema))]
 #[serde(rename_all = "snake_case", deny_unknown_fields)]
@@ -96,7 +96,7 @@ impl Generator {
             Generator::Array { count, .. } | Generator::Items { count, .. } => *count,
         }
     }
-    /// Returns the data of the task with this number in the group. `list` is the one that
+    /// Returns the data of the task with this number in the step. `list` is the one that
     /// [`Generator::list`] names.
     pub fn item<B: AsRef<[u8]>>(
         &self,
@@ -128,7 +128,7 @@ pub enum Stdin {
     Input,
 }
 
-/// The program of a group.
+/// The program of a step.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(utoipa::ToSchema))]
 #[serde(rename_all = "snake_case", deny_unknown_fields)]
@@ -155,8 +155,9 @@ pub enum Program {
         #[serde(default)]
         args: Vec<Template>,
     },
-    /// A Rust function that nodes offer.
-    Handler {
+    /// A Rust function that nodes have.
+    #[serde(alias = "handler")] // Older nodes say this.
+    Function {
         /// Name of the function.
         name: String,
         /// Arguments of the function.
@@ -215,7 +216,7 @@ impl Program {
         match self {
             Program::Command { argv: args }
             | Program::Worker { args, .. }
-            | Program::Handler { args, .. }
+            | Program::Function { args, .. }
             | Program::Divisible { args, .. } => args,
             Program::Shell { line, .. } => std::slice::from_ref(line),
         }
@@ -225,7 +226,7 @@ impl Program {
         match self {
             Program::Command { argv: args }
             | Program::Worker { args, .. }
-            | Program::Handler { args, .. }
+            | Program::Function { args, .. }
             | Program::Divisible { args, .. } => args,
             Program::Shell { line, .. } => std::slice::from_mut(line),
         }
@@ -236,7 +237,8 @@ impl Program {
             Program::Command { .. } | Program::Shell { .. } | Program::Worker { .. } => {
                 "command".to_owned()
             }
-            Program::Handler { name, .. } => format!("handler:{name}"),
+            // Older nodes of a cluster know a function by this word.
+            Program::Function { name, .. } => format!("handler:{name}"),
             Program::Divisible { name, .. } => format!("divisible:{name}"),
         }
     }
@@ -279,14 +281,14 @@ impl Program {
                 [_, option, line] if option == "-c" => named(line, args),
                 _ => named(&argv.join(" "), args),
             },
-            Program::Handler { args, .. } | Program::Divisible { args, .. } => {
-                named(&self.capability(), args)
+            Program::Function { name, args } | Program::Divisible { name, args, .. } => {
+                named(&format!("function:{name}"), args)
             }
         }
     }
 }
 
-/// How the program of a group starts.
+/// How the program of a step starts.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(utoipa::ToSchema))]
 #[serde(default, deny_unknown_fields)]
@@ -305,8 +307,8 @@ pub struct Launch {
     pub umask: Option<Mode>,
 }
 
-impl Group {
-    /// Creates a group of one task without values that runs this program.
+impl Step {
+    /// Creates a step of one task without values that runs this program.
     pub fn new(program: Program) -> Self {
         Self {
             name: MAIN.into(),
@@ -329,7 +331,7 @@ impl Group {
     pub fn is_choosy(&self) -> bool {
         !self.resources.is_plain() || self.nodes != Nodes::default()
     }
-    /// Returns how to join the tallies of the parts, if the group is divisible.
+    /// Returns how to join the tallies of the parts, if the step is divisible.
     pub fn reduce(&self) -> Option<&[Reduce]> {
         match &self.program {
             Program::Divisible { reduce, .. } => Some(reduce),
@@ -338,25 +340,26 @@ impl Group {
     }
 }
 
-/// The way in which a group waits for another.
+/// The way in which a step waits for another.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(utoipa::ToSchema))]
 #[serde(rename_all = "snake_case")]
 pub enum EdgeKind {
-    /// Every task waits for all tasks of the other group.
+    /// Every task waits for all tasks of the other step.
     #[default]
     All,
-    /// Task `i` waits for task `i` of the other group.
+    /// Task `i` waits for task `i` of the other step.
     Elementwise,
 }
 
-/// A dependency between groups.
+/// A dependency between steps.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(utoipa::ToSchema))]
 #[serde(deny_unknown_fields)]
 pub struct Edge {
-    /// Index of the group to wait for. Always an earlier one, so there are no cycles.
-    pub group: u16,
+    /// Index of the step to wait for. Always an earlier one, so there are no cycles.
+    #[serde(alias = "group")]
+    pub step: u16,
     /// The way of waiting.
     #[serde(default)]
     pub kind: EdgeKind,
@@ -374,7 +377,7 @@ pub struct TaskLimits {
     pub timeout: Option<Timeout>,
     /// Time between SIGTERM and SIGKILL in milliseconds.
     pub grace_ms: u32,
-    /// True if an attempt that takes much longer than the others of its group may get a second one
+    /// True if an attempt that takes much longer than the others of its step may get a second one
     /// on another node near the end of the job, so that two run at once. False for tasks that must
     /// not run twice at the same time.
     pub speculate: bool,
@@ -402,7 +405,7 @@ pub struct JobLimits {
     /// or share of tasks, as in `soon,fail=3`, `now,success=1` or `now,done=50%`.
     #[cfg_attr(feature = "schema", schema(value_type = Option<String>))]
     pub halt: Option<Halt>,
-    /// Priority of each group: tasks of those with a higher one start first. Empty if all have the
+    /// Priority of each step: tasks of those with a higher one start first. Empty if all have the
     /// same.
     pub priorities: Vec<i16>,
 }
@@ -414,7 +417,7 @@ pub struct JobLimits {
 pub enum Timeout {
     /// So many milliseconds.
     Ms(u64),
-    /// Percentage of the median time of the group's tasks. Counts once some of them have
+    /// Percentage of the median time of the step's tasks. Counts once some of them have
     /// succeeded, and only for commands.
     Percent(u32),
 }
@@ -425,15 +428,15 @@ impl From<Duration> for Timeout {
     }
 }
 
-/// Name of the only group of a job that has no steps.
+/// Name of the only step of a job that is no job file.
 pub const MAIN: &str = "main";
 
 /// Tasks that run the same program with different values.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(utoipa::ToSchema))]
 #[serde(deny_unknown_fields)]
-pub struct Group {
-    /// Name of the group, unique in the job.
+pub struct Step {
+    /// Name of the step, unique in the job.
     #[serde(default)]
     pub name: String,
     /// The tasks and their values.
@@ -462,7 +465,7 @@ pub struct Group {
     #[serde(default)]
     #[cfg_attr(feature = "schema", schema(value_type = Vec<String>))]
     pub outputs: Vec<Output>,
-    /// True if the output files are only for later groups and stay on the nodes.
+    /// True if the output files are only for later steps and stay on the nodes.
     #[serde(default)]
     pub internal: bool,
     /// Limits of an attempt.
@@ -471,7 +474,7 @@ pub struct Group {
     /// Number of further attempts after the task itself failed.
     #[serde(default)]
     pub retries: u16,
-    /// Groups that must end before.
+    /// Steps that must end before.
     #[serde(default)]
     pub needs: Vec<Edge>,
     /// What each task needs of its node while it runs.
@@ -514,8 +517,9 @@ pub struct JobSpec {
     /// True if a person waits for the results, which then come sooner and in smaller result batches.
     #[serde(default)]
     pub attended: bool,
-    /// The groups of tasks. Task indices run through the groups in order.
-    pub groups: Vec<Group>,
+    /// The steps. Task indices run through them in order.
+    #[serde(alias = "groups")] // Older nodes say this.
+    pub steps: Vec<Step>,
     /// Total size of all input blobs, item lists included, for the display of progress.
     #[serde(default)]
     pub closure_bytes: u64,
@@ -544,12 +548,12 @@ impl JobSpec {
     /// Returns the named data that the job keeps, if it has an earlier version, and that.
     pub fn versions(&self) -> Option<(BlobId, BlobId)> {
         let before = self.data.as_ref()?.before?;
-        Some((self.groups.first()?.inputs.first()?.blob, before))
+        Some((self.steps.first()?.inputs.first()?.blob, before))
     }
 
     /// Returns the number of tasks.
     pub fn total(&self) -> u32 {
-        self.groups.iter().fold(0u32, |n, g| n.saturating_add(g.tasks.count()))
+        self.steps.iter().fold(0u32, |n, g| n.saturating_add(g.tasks.count()))
     }
     /// Returns true if tasks are granted only to free slots, so that none wait in the queue of a
     /// node.
@@ -557,15 +561,15 @@ impl JobSpec {
         let soon = |l: &JobLimits| l.halt.is_some_and(|h| h.soon);
         self.limits.as_ref().is_some_and(|l| l.at_once.is_some() || l.delay_ms > 0 || soon(l))
     }
-    /// Returns the indices of the tasks of group `g`.
-    pub fn group_range(&self, g: usize) -> Range {
-        let lo = self.groups.iter().take(g).fold(0u32, |n, g| n.saturating_add(g.tasks.count()));
-        Range::new(lo, lo.saturating_add(self.groups.get(g).map_or(0, |g| g.tasks.count())))
+    /// Returns the indices of the tasks of step `g`.
+    pub fn step_range(&self, g: usize) -> Range {
+        let lo = self.steps.iter().take(g).fold(0u32, |n, g| n.saturating_add(g.tasks.count()));
+        Range::new(lo, lo.saturating_add(self.steps.get(g).map_or(0, |g| g.tasks.count())))
     }
-    /// Returns the group of task `index`, with its number and the number of the task in it.
-    pub fn locate(&self, index: u32) -> Option<(usize, &Group, u32)> {
+    /// Returns the step of task `index`, with its number and the number of the task in it.
+    pub fn locate(&self, index: u32) -> Option<(usize, &Step, u32)> {
         let mut lo = 0u32;
-        for (n, g) in self.groups.iter().enumerate() {
+        for (n, g) in self.steps.iter().enumerate() {
             let count = g.tasks.count();
             if index >= lo && index - lo < count {
                 return Some((n, g, index - lo));
@@ -574,24 +578,24 @@ impl JobSpec {
         }
         None
     }
-    /// Returns the name of a group, if the job consists of steps with names.
-    pub fn step(&self, group: usize) -> Option<&str> {
-        let name = self.groups.get(group)?.name.as_str();
-        (!name.is_empty() && (self.groups.len() > 1 || name != MAIN)).then_some(name)
+    /// Returns the name of a step, unless it is the only one and has none.
+    pub fn step_name(&self, step: usize) -> Option<&str> {
+        let name = self.steps.get(step)?.name.as_str();
+        (!name.is_empty() && (self.steps.len() > 1 || name != MAIN)).then_some(name)
     }
-    /// Cuts a range where groups begin, and returns the group of each part with its number.
-    pub fn by_group(&self, tasks: Range) -> impl Iterator<Item = (usize, &Group, Range)> {
+    /// Cuts a range where steps begin, and returns the step of each part with its number.
+    pub fn by_step(&self, tasks: Range) -> impl Iterator<Item = (usize, &Step, Range)> {
         let mut lo = 0u32;
-        self.groups.iter().enumerate().filter_map(move |(n, g)| {
-            let group = Range::new(lo, lo.saturating_add(g.tasks.count()));
-            lo = group.hi;
-            let part = group.intersect(tasks);
+        self.steps.iter().enumerate().filter_map(move |(n, g)| {
+            let step = Range::new(lo, lo.saturating_add(g.tasks.count()));
+            lo = step.hi;
+            let part = step.intersect(tasks);
             (!part.is_empty()).then_some((n, g, part))
         })
     }
     /// Returns true if the output files of a task go to the submitter's directory.
     pub fn delivers(&self, index: u32) -> bool {
-        self.locate(index).is_some_and(|(_, group, _)| !group.internal)
+        self.locate(index).is_some_and(|(_, step, _)| !step.internal)
     }
 }
 

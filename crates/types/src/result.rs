@@ -109,9 +109,9 @@ pub struct OutFile {
 /// Everything that an attempt left.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TaskOutput {
-    /// Standard output, or the return value of a handler.
+    /// Standard output, or the return value of a function.
     pub stdout: Stream,
-    /// Standard error, or the error text of a handler.
+    /// Standard error, or the error text of a function.
     pub stderr: Stream,
     /// The value that a worker returned, also with a failure.
     pub value: Content,
@@ -166,8 +166,9 @@ pub enum Cause {
     /// The program succeeded, but this declared output was missing or not a plain file inside the
     /// task's directory.
     OutputMissing(String),
-    /// The handler returned this error.
-    Handler(String),
+    /// The function returned this error.
+    #[serde(alias = "handler")] // Older nodes say this.
+    Function(String),
     /// Nodes were lost while the task ran: `limits::CRASH_BUDGET` times, or two that did not come back (P14).
     NodeLost,
     /// The node could not run the task or keep its output, for this reason. Uses up no retries.
@@ -182,14 +183,14 @@ pub enum Cause {
 
 impl Cause {
     /// Returns the exit code of `filch run`: the task's own code, 128+n for a signal, 124 for a
-    /// time limit, 1 for a handler's error or a missing output, 125 for all others.
+    /// time limit, 1 for a function's error or a missing output, 125 for all others.
     pub fn exit_code(&self) -> u8 {
         match self {
             Cause::Exit(code) => u8::try_from(code & 255).unwrap_or(125),
             Cause::Signal(n) => u8::try_from(128i32.saturating_add(*n) & 255).unwrap_or(125),
             Cause::TimedOut => 124,
             // Failures of the task itself, but without an exit code of its own.
-            Cause::Handler(_) | Cause::OutputMissing(_) | Cause::OutputUnusable(_) => 1,
+            Cause::Function(_) | Cause::OutputMissing(_) | Cause::OutputUnusable(_) => 1,
             Cause::NodeLost | Cause::Fault(_) | Cause::Cancelled => 125,
         }
     }
@@ -206,7 +207,7 @@ impl std::fmt::Display for Cause {
             Cause::OutputMissing(path) => {
                 write!(f, "declared output `{path}` is missing or not a regular file")
             }
-            Cause::Handler(error) | Cause::Fault(error) => f.write_str(error),
+            Cause::Function(error) | Cause::Fault(error) => f.write_str(error),
             Cause::OutputUnusable(why) => write!(f, "declared output {why}"),
             Cause::NodeLost => {
                 f.write_str("nodes were lost while it ran, and it may be the reason")
@@ -314,7 +315,7 @@ mod tests {
             (Cause::Exit(127), 127),
             (Cause::Signal(9), 137),
             (Cause::TimedOut, 124),
-            (Cause::Handler("no".into()), 1),
+            (Cause::Function("no".into()), 1),
             (Cause::NodeLost, 125),
             (Cause::Fault("the disk is full".into()), 125),
         ] {

@@ -420,7 +420,7 @@ fn here(text: &str) -> Inside {
 
 /// Word that is being read.
 #[derive(Default)]
-struct Open {
+struct OpenWord {
     text: Vec<Part>,
     /// The same with quoted wildcards in brackets.
     pattern: Vec<Part>,
@@ -433,7 +433,7 @@ struct Open {
 /// Words of a line as they are found.
 #[derive(Default)]
 struct Words {
-    open: Open,
+    open: OpenWord,
     found: Vec<Word>,
     /// Number of words that the present command has so far, and true if it begins with `for` or `case`.
     count: usize,
@@ -468,7 +468,7 @@ impl Words {
     }
 
     fn end(&mut self) {
-        let Open { text, pattern, begun, is_wild, is_unknown, in_home } =
+        let OpenWord { text, pattern, begun, is_wild, is_unknown, in_home } =
             std::mem::take(&mut self.open);
         if !begun {
             return;

@@ -158,7 +158,7 @@ pub struct Context<'a> {
     pub inputs: &'a [String],
     /// Paths of the output files.
     pub outputs: &'a [String],
-    /// Number of the task in its group, from 0.
+    /// Number of the task in its step, from 0.
     pub index: u32,
     /// Number of the slot, from 0.
     pub slot: u32,

@@ -147,17 +147,17 @@ pub enum Holding {
     Gone,
 }
 
-/// Failures of one group that may be the fault of the worker, not of the tasks.
+/// Failures of one step that may be the fault of the worker, not of the tasks.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FailureReport {
-    /// The group.
-    pub group: u16,
+    /// The step.
+    pub step: u16,
     /// The tasks that failed. They are also listed as held.
     pub tasks: Vec<Range>,
-    /// True if the worker starts no more tasks of the group without an answer, because too many
+    /// True if the worker starts no more tasks of the step without an answer, because too many
     /// failed in a row.
     pub stopped: bool,
-    /// True if other tasks of the group are queued or running on the worker.
+    /// True if other tasks of the step are queued or running on the worker.
     pub busy: bool,
     /// True if the program is missing on the worker or not executable.
     pub lacks: bool,
@@ -247,7 +247,7 @@ pub struct JobBeatAck {
     /// Listed tasks that have a result. Attempts at them that still run have lost to another one
     /// and must end.
     pub ended: Vec<Range>,
-    /// Groups that fail on all nodes, so that their failures become results at once.
+    /// Steps that fail on all nodes, so that their failures become results at once.
     pub charged: Vec<u16>,
     /// State of the job.
     pub state: JobState,
@@ -317,7 +317,7 @@ pub struct Summary {
     pub seq: u64,
     /// Jobs with a higher priority run first.
     pub priority: i16,
-    /// Offers without which a node can run no task of the job.
+    /// Capabilities without which a node can run no task of the job.
     pub needs: Vec<String>,
     /// Total number of tasks.
     pub total: u32,

@@ -3,7 +3,7 @@
 
 use filch_types::codec::{self, CodecError};
 use filch_types::fact::{Fact, FactBody, PinRun, SignedFact};
-use filch_types::manifest::{Generator, Group, JobSpec, Manifest, Program, SignedManifest};
+use filch_types::manifest::{Generator, JobSpec, Manifest, Program, SignedManifest, Step};
 use filch_types::record::Record;
 use filch_types::result::{Content, OutFile, Stream};
 use filch_types::sign::{Ed25519, Keyring};
@@ -29,12 +29,12 @@ fn manifest() -> Manifest {
         spec: JobSpec {
             name: "resize".into(),
             attended: true,
-            groups: vec![Group {
+            steps: vec![Step {
                 tasks: Generator::Array { first: 1, step: 2, count: 50 },
                 env: vec![("A".into(), Template::literal("b"))],
                 outputs: vec![filch_types::Output::parse("?out/{/}*.gz").unwrap()],
                 retries: 2,
-                ..Group::new(Program::Command {
+                ..Step::new(Program::Command {
                     argv: vec![Template::parse("echo {} {#}").unwrap()],
                 })
             }],
@@ -92,7 +92,7 @@ fn signed_things_open_and_any_flipped_bit_closes_them() {
 fn a_job_s_manifest_does_not_grow_with_its_tasks() {
     let size = |count| {
         let mut m = manifest();
-        m.spec.groups[0].tasks = Generator::Array { first: 1, step: 2, count };
+        m.spec.steps[0].tasks = Generator::Array { first: 1, step: 2, count };
         SignedManifest::sign(&m, &keys()).unwrap().bytes.len()
     };
     assert!(size(limits::MAX_TASKS) <= size(1) + 4);
@@ -109,14 +109,14 @@ fn rules_that_types_cannot_say_are_checked() {
     assert!(refused(&|m| m.r = 0));
     assert!(refused(&|m| m.replicas.clear()));
     assert!(refused(&|m| m.replicas.push(m.owner)));
-    assert!(refused(&|m| m.spec.groups.clear()));
+    assert!(refused(&|m| m.spec.steps.clear()));
     assert!(refused(
-        &|m| m.spec.groups[0].tasks = Generator::Array { first: i64::MAX, step: 1, count: 2 }
+        &|m| m.spec.steps[0].tasks = Generator::Array { first: i64::MAX, step: 1, count: 2 }
     ));
-    assert!(refused(&|m| m.spec.groups[0].tasks =
+    assert!(refused(&|m| m.spec.steps[0].tasks =
         Generator::Array { first: 0, step: 0, count: limits::MAX_TASKS + 1 }));
-    assert!(refused(&|m| m.spec.groups[0].needs = vec![filch_types::manifest::Edge {
-        group: 0,
+    assert!(refused(&|m| m.spec.steps[0].needs = vec![filch_types::manifest::Edge {
+        step: 0,
         kind: filch_types::manifest::EdgeKind::All,
         files: false,
     }]));

@@ -6,8 +6,8 @@
 
 use std::path::Path;
 
-use filch_fuzz::talk::{Step, manifest, spec};
-use filch_handlers::{DivisibleKind, Uts};
+use filch_functions::{DivisibleKind, Uts};
+use filch_fuzz::talk::{Turn, manifest, spec};
 use filch_sim::rng::Dice;
 use filch_types::ask::Ask;
 use filch_types::items::{Item, Writer};
@@ -60,47 +60,47 @@ fn signed() -> SignedManifest {
 }
 
 fn talks() -> Vec<Vec<u8>> {
-    let speak = |start: u8, steps: &[Step]| {
+    let speak = |start: u8, steps: &[Turn]| {
         steps.iter().fold(vec![start], |out, s| postcard::to_extend(s, out).expect("encodes"))
     };
-    let drawn = drawn::<Step>().into_iter().enumerate().map(|(n, step)| {
-        let steps = [Step::Pass(1200), step, Step::Done, Step::Done, Step::Pass(3000), Step::Done];
+    let drawn = drawn::<Turn>().into_iter().enumerate().map(|(n, step)| {
+        let steps = [Turn::Pass(1200), step, Turn::Done, Turn::Done, Turn::Pass(3000), Turn::Done];
         speak(n as u8 % 8, &steps)
     });
     drawn.chain(stories().iter().map(|(start, steps)| speak(*start, steps))).collect()
 }
 
 /// Lives of a node with several steps, and in which state each begins.
-fn stories() -> [(u8, Vec<Step>); 3] {
+fn stories() -> [(u8, Vec<Turn>); 3] {
     let work = vec![
-        Step::Pass(100),
-        Step::Ends(0, 0),
-        Step::Ends(1, 2),
-        Step::Ends(0, 3),
-        Step::Pass(150),
-        Step::Done,
-        Step::Fails,
-        Step::Pass(20_000),
-        Step::Done,
-        Step::Revoke(0, true),
-        Step::Done,
-        Step::Pass(40_000),
+        Turn::Pass(100),
+        Turn::Ends(0, 0),
+        Turn::Ends(1, 2),
+        Turn::Ends(0, 3),
+        Turn::Pass(150),
+        Turn::Done,
+        Turn::Fails,
+        Turn::Pass(20_000),
+        Turn::Done,
+        Turn::Revoke(0, true),
+        Turn::Done,
+        Turn::Pass(40_000),
     ];
     let watch = vec![
-        Step::Gossip(drawn().remove(0)),
-        Step::Watch(0),
-        Step::Down(2),
-        Step::Pass(9000),
-        Step::Up(2),
-        Step::Done,
+        Turn::Gossip(drawn().remove(0)),
+        Turn::Watch(0),
+        Turn::Down(2),
+        Turn::Pass(9000),
+        Turn::Up(2),
+        Turn::Done,
     ];
     let sent = vec![
-        Step::Submit(3, Box::new(spec(4))),
-        Step::Done,
-        Step::Fails,
-        Step::Silence(0),
-        Step::Drain,
-        Step::Pass(5000),
+        Turn::Submit(3, Box::new(spec(4))),
+        Turn::Done,
+        Turn::Fails,
+        Turn::Silence(0),
+        Turn::Drain,
+        Turn::Pass(5000),
     ];
     [(1, work), (3, watch), (4, sent)]
 }
@@ -173,9 +173,9 @@ fn lines(kinds: &[(u8, &str)]) -> Vec<Vec<u8>> {
     kinds.iter().map(|(k, text)| [&[*k], text.as_bytes()].concat()).collect()
 }
 
-const SPEC: &str = r#"{"name":"demo","groups":[
+const SPEC: &str = r#"{"name":"demo","steps":[
 {"name":"a","tasks":{"array":{"first":1,"step":2,"count":3}},"program":{"command":{"argv":["echo","{}","{{x}"]}},"outputs":["{}.txt"]},
-{"name":"b","program":{"handler":{"name":"noop"}},"needs":[{"group":0}],"limits":{"timeout":{"ms":50}}}]}"#;
+{"name":"b","program":{"function":{"name":"noop"}},"needs":[{"step":0}],"limits":{"timeout":{"ms":50}}}]}"#;
 
 fn api() -> Vec<Vec<u8>> {
     lines(&[

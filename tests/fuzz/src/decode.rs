@@ -117,19 +117,19 @@ pub fn facts(bytes: &[u8]) {
     }
 }
 
-/// Checks that every task of an accepted manifest has a group.
+/// Checks that every task of an accepted manifest has a step.
 fn tasks(m: &Manifest) {
     let total = m.spec.total();
     assert!(total > 0 && total <= limits::MAX_TASKS);
     for index in [0, total / 2, total - 1] {
-        let (g, _, within) = m.spec.locate(index).expect("a task has a group");
-        let range = m.spec.group_range(g);
+        let (g, _, within) = m.spec.locate(index).expect("a task has a step");
+        let range = m.spec.step_range(g);
         assert_eq!(range.lo + within, index);
         assert!(range.hi <= total);
     }
     assert!(m.spec.locate(total).is_none());
     let values = ["a/b.c".to_owned(), "d".to_owned()];
-    for out in m.spec.groups.iter().flat_map(|g| &g.outputs) {
+    for out in m.spec.steps.iter().flat_map(|g| &g.outputs) {
         let text = out.path.expand_path(&Context { values: &values, ..Context::default() });
         // The path is checked before anything is written.
         let _ = filch_types::paths::normalise(&text);

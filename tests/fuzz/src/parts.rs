@@ -1,6 +1,6 @@
 //! Parts of divisible tasks, which come from other nodes and may contain anything.
 
-use filch_handlers::{DivisibleKind, Progress, Uts};
+use filch_functions::{DivisibleKind, Progress, Uts};
 use filch_types::limits;
 
 /// Maximum number of units of work per input.

@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, VecDeque};
 use filch_core::io::{ClientId, Launch, Token};
 use filch_core::view::Role;
 use filch_core::{Config, Input, Node, Output, ReqId, Timing};
-use filch_types::manifest::{Generator, Group, JobSpec, Program};
+use filch_types::manifest::{Generator, JobSpec, Program, Step};
 use filch_types::ranges::Range;
 use filch_types::record::Record;
 use filch_types::sign::Simulated;
@@ -31,7 +31,7 @@ const OUTPUTS: usize = 100_000;
 
 /// An event for the node.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub enum Step {
+pub enum Turn {
     /// A member sends a message.
     Message(u8, Message),
     /// A member sends a request.
@@ -127,7 +127,7 @@ pub fn talk(bytes: &[u8]) {
     let Some((start, mut rest)) = bytes.split_first() else { return };
     let mut t = Talk::new(*start);
     for _ in 0..STEPS {
-        let Ok((step, later)) = postcard::take_from_bytes::<Step>(rest) else { break };
+        let Ok((step, later)) = postcard::take_from_bytes::<Turn>(rest) else { break };
         rest = later;
         t.step(step);
     }
@@ -136,10 +136,10 @@ pub fn talk(bytes: &[u8]) {
 
 /// A plain job.
 pub fn spec(tasks: u32) -> JobSpec {
-    let program = Program::Handler { name: "noop".into(), args: vec![] };
+    let program = Program::Function { name: "noop".into(), args: vec![] };
     let tasks = Generator::Array { first: 0, step: 1, count: tasks };
-    let group = Group { tasks, retries: 1, ..Group::new(program) };
-    JobSpec { name: "job".into(), attended: true, groups: vec![group], ..JobSpec::default() }
+    let step = Step { tasks, retries: 1, ..Step::new(program) };
+    JobSpec { name: "job".into(), attended: true, steps: vec![step], ..JobSpec::default() }
 }
 
 /// Returns the manifest of a job of member `owner` that the node under test keeps, too.
@@ -186,45 +186,45 @@ impl Talk {
             }
         }
         if start & 1 != 0 {
-            t.step(Step::Submit(1, Box::new(spec(20))));
+            t.step(Turn::Submit(1, Box::new(spec(20))));
             t.all_done();
         }
         if start & 2 != 0 {
-            t.step(Step::Job(2, Box::new(manifest(2, 30))));
+            t.step(Turn::Job(2, Box::new(manifest(2, 30))));
             t.all_done();
         }
         t
     }
 
-    fn step(&mut self, step: Step) {
+    fn step(&mut self, step: Turn) {
         match step {
-            Step::Message(p, m) => self.peer(p, |from| Input::Message(from, m)),
-            Step::Request(p, r) => self.request(p, r),
-            Step::Answer(n, r) => {
+            Turn::Message(p, m) => self.peer(p, |from| Input::Message(from, m)),
+            Turn::Request(p, r) => self.request(p, r),
+            Turn::Answer(n, r) => {
                 if let Some((_, req)) = self.question(n) {
                     self.input(Input::Response(req, r));
                 }
             }
-            Step::Silence(n) => {
+            Turn::Silence(n) => {
                 if let Some((_, req)) = self.question(n) {
                     self.input(Input::RequestFailed(req));
                 }
             }
-            Step::Gossip(s) => self.input(Input::Gossip(s)),
-            Step::Fact(p, by, job, body) => self.fact(p, by, job, body),
-            Step::Job(p, m) => {
+            Turn::Gossip(s) => self.input(Input::Gossip(s)),
+            Turn::Fact(p, by, job, body) => self.fact(p, by, job, body),
+            Turn::Job(p, m) => {
                 if let Ok(signed) = SignedManifest::sign(&m, &Simulated(m.owner)) {
                     self.know(signed.job());
                     self.request(p, Request::Replicate(signed));
                 }
             }
-            Step::Pass(ms) => self.pass(ms),
-            Step::Up(p) => self.peer(p, Input::PeerUp),
-            Step::Down(p) => self.peer(p, Input::PeerDown),
-            Step::Done => self.done(true),
-            Step::Fails => self.done(false),
-            Step::Ends(n, how) => self.ends(n, how),
-            Step::Submit(n, spec) => {
+            Turn::Pass(ms) => self.pass(ms),
+            Turn::Up(p) => self.peer(p, Input::PeerUp),
+            Turn::Down(p) => self.peer(p, Input::PeerDown),
+            Turn::Done => self.done(true),
+            Turn::Fails => self.done(false),
+            Turn::Ends(n, how) => self.ends(n, how),
+            Turn::Submit(n, spec) => {
                 self.next += 1;
                 let (client, nonce) = (ClientId(self.next), Nonce([n; 16]));
                 self.input(Input::Submit {
@@ -235,24 +235,24 @@ impl Talk {
                     copies: (n % 4 > 0).then_some(n % 4),
                 });
             }
-            Step::Revoke(n, delete) => {
+            Turn::Revoke(n, delete) => {
                 self.next += 1;
                 if let Some(job) = self.job(n) {
                     self.input(Input::Revoke { client: ClientId(self.next), job, delete });
                 }
             }
-            Step::Watch(n) => {
+            Turn::Watch(n) => {
                 if let Some(job) = self.job(n) {
                     self.input(Input::Watch(job));
                 }
             }
-            Step::Bounce(n, tasks) => {
+            Turn::Bounce(n, tasks) => {
                 if let Some((l, _)) = self.launches.get(usize::from(n)) {
                     let launch = l.id;
                     self.input(Input::Bounced { launch, tasks, why: "no reason".into() });
                 }
             }
-            Step::Drain => self.input(Input::Drain),
+            Turn::Drain => self.input(Input::Drain),
         }
     }
 

@@ -10,7 +10,7 @@ use std::time::Duration;
 use clap::{Args, Subcommand};
 use filch_api::{IngestedFile, JobSummary, NodeRef, SubmitRequest};
 use filch_client::{ClientError, Version, Versions};
-use filch_types::manifest::{DATA_DIR, Group, InFile, JobSpec, NamedData, Program};
+use filch_types::manifest::{DATA_DIR, InFile, JobSpec, NamedData, Program, Step};
 use filch_types::{BlobId, JobId, NodeId, limits};
 use tokio::signal::unix::{SignalKind, signal};
 
@@ -356,9 +356,9 @@ async fn spec(
 ) -> Result<JobSpec, Error> {
     let input =
         InFile { path: place, blob: file.blob, len: file.len, mode: file.mode, moved: true };
-    let program = Program::Handler { name: "noop".to_owned(), args: Vec::new() };
-    let mut group = Group { inputs: vec![input], ..Group::new(program) };
-    group.nodes.on = vec![cx.client.node().await?.name];
+    let program = Program::Function { name: "noop".to_owned(), args: Vec::new() };
+    let mut step = Step { inputs: vec![input], ..Step::new(program) };
+    step.nodes.on = vec![cx.client.node().await?.name];
     let name = format!("{}@{}", data.name, data.version);
-    Ok(JobSpec { name, groups: vec![group], data: Some(data), ..JobSpec::default() })
+    Ok(JobSpec { name, steps: vec![step], data: Some(data), ..JobSpec::default() })
 }

@@ -41,7 +41,7 @@ fn text(e: &Explanation) -> String {
         format!("{} {verb}: {}", count(e.counts.waiting, "task"), waits.join(", "))
     };
     let mut lines = vec![first];
-    lines.extend(e.trouble.as_ref().map(words::trouble));
+    lines.extend(e.fault.as_ref().map(words::fault));
     lines.extend(e.excluded.iter().map(|u| format!("no tasks for now on {}", words::excluded(u))));
     lines.extend(e.delay.as_ref().map(|d| format!("the job {}", words::delay(d))));
     lines.join("\n")
@@ -56,16 +56,16 @@ mod tests {
     #[test]
     fn reasons_are_one_line() {
         let counts = Counts { total: 200, waiting: 118, running: 4, ..Counts::default() };
-        let group = WaitsFor::Group { name: "index".into(), done: 8, total: 10 };
+        let step = WaitsFor::Step { name: "index".into(), done: 8, total: 10 };
         let mut e = Explanation {
             job: Default::default(),
             state: JobState::Active,
             counts,
             waits: vec![
                 Wait { tasks: 96, reason: WaitsFor::Slot { ahead: 3 } },
-                Wait { tasks: 22, reason: group },
+                Wait { tasks: 22, reason: step },
             ],
-            trouble: None,
+            fault: None,
             excluded: vec![],
             delay: None,
         };

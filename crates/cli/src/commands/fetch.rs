@@ -55,7 +55,7 @@ async fn say_more(cx: &Context, job: JobId, all: bool, none: bool) {
     let Ok(detail) = cx.client.job(&job.to_string()).await else { return };
     let Some(spec) = detail.spec else { return };
     let job = job.short();
-    if none && !all && spec.groups.iter().any(|g| g.internal && !g.outputs.is_empty()) {
+    if none && !all && spec.steps.iter().any(|g| g.internal && !g.outputs.is_empty()) {
         cx.say(format_args!(
             "its files are for later steps and stay in the cluster: `filch fetch --all {job}` writes them"
         ));

@@ -76,9 +76,9 @@ impl FileArgs {
             let dir = std::env::current_dir()?;
             let token = token(&dir)?;
             let [dir, token] = [&dir, &token].map(|path| text::from_path(path).into_owned());
-            return Ok(job.each(|group| {
-                group.launch.workdir = vec![Template::literal(dir)];
-                group.launch.shared_by = Some(token);
+            return Ok(job.each(|step| {
+                step.launch.workdir = vec![Template::literal(dir)];
+                step.launch.shared_by = Some(token);
             }));
         }
         let dir = self.workdir.iter().filter(|_| !self.is_apart());

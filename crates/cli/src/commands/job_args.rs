@@ -17,7 +17,7 @@ use crate::context::Context;
 use crate::error::Error;
 use crate::follow::capabilities;
 use crate::plan::{
-    Array, Done, Kind, Names, Order, Pack, PlanError, Source, Table, preview, split, table, unmade,
+    Array, Chunk, Done, Kind, Names, Order, PlanError, Source, Table, preview, split, table, unmade,
 };
 
 #[derive(Clone, Debug, Default, Args)]
@@ -167,7 +167,7 @@ impl JobArgs {
         plan: &Plan,
         attended: bool,
     ) -> Result<Vec<JobId>, Error> {
-        capabilities::check(cx, self.task.handler.as_deref(), attended).await?;
+        capabilities::check(cx, self.task.function.as_deref(), attended).await?;
         self.task.check(cx, plan).await?;
         let after = self.after(cx).await?;
         self.task.make_output_dir()?;
@@ -193,7 +193,7 @@ impl JobArgs {
         };
         let all =
             (words, &task.inputs, &task.outputs, &task.output_dir, &task.data, self.pipe.pipe);
-        let all = format!("{all:?} {:?} {:?} {:?}", task.handler, task.worker, task.files);
+        let all = format!("{all:?} {:?} {:?} {:?}", task.function, task.worker, task.files);
         Ok(BlobId::of(all.as_bytes()).to_string().chars().take(16).collect())
     }
 
@@ -215,7 +215,7 @@ impl JobArgs {
             return Ok(job.command_lines().map_err(PlanError::from)?);
         }
         let sources = self.sources(false)?.unwrap_or_default();
-        if self.source.pack() == Pack::Count(0) || names_all(&words, &sources) {
+        if self.source.chunk() == Chunk::Count(0) || names_all(&words, &sources) {
             rows = rows.only_named();
         }
         let job = self.named(words, &names)?.rows(rows);
@@ -269,8 +269,8 @@ impl JobArgs {
 
     /// Returns the job that runs these words for every value.
     fn mapped(&self, words: Vec<String>, all: &[Source]) -> Result<(JobBuilder, Names), Error> {
-        let (pack, order) = (self.source.pack(), self.source.order());
-        if let ([Source { kind: Kind::Numbers(numbers), .. }], Pack::One) = (all, pack)
+        let (chunk, order) = (self.source.chunk(), self.source.order());
+        if let ([Source { kind: Kind::Numbers(numbers), .. }], Chunk::One) = (all, chunk)
             && let [Array { first, step, count }] = **numbers
             && order.is_plain()
         {
@@ -283,7 +283,7 @@ impl JobArgs {
             _ => None,
         };
         let all = found.as_ref().map_or(all, |found| &found[..]);
-        let Table { mut rows, names } = table(all, &self.source.reading(), pack, order)?;
+        let Table { mut rows, names } = table(all, &self.source.reading(), chunk, order)?;
         if names_all(&words, all) {
             rows = rows.only_named();
         }
@@ -294,7 +294,7 @@ impl JobArgs {
     fn named(&self, words: Vec<String>, names: &Names) -> Result<JobBuilder, Error> {
         let names = Names { replace: self.source.replaces(), ..names.clone() };
         let no_words = words.is_empty() || words == ["{}"];
-        let commands = no_words && self.task.handler.is_none() && self.task.worker.is_none();
+        let commands = no_words && self.task.function.is_none() && self.task.worker.is_none();
         let words = if commands {
             // As for GNU parallel, the values are commands.
             Vec::new()
@@ -323,8 +323,7 @@ impl JobArgs {
             check(id)?;
             let detail = cx.client.job(id).await?;
             let s = detail.summary;
-            let writes =
-                detail.spec.is_some_and(|s| s.groups.iter().any(|g| !g.outputs.is_empty()));
+            let writes = detail.spec.is_some_and(|s| s.steps.iter().any(|g| !g.outputs.is_empty()));
             if writes && !s.state.is_over() && !self.task.inputs.is_empty() {
                 let job = s.job.short();
                 cx.say(format_args!(

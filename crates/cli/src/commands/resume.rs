@@ -246,12 +246,12 @@ async fn changed(
     values: &Values,
     tasks: &BTreeSet<u32>,
 ) -> Result<(String, BTreeSet<u32>), Error> {
-    let groups = detail.spec.as_ref().map(|spec| spec.groups.as_slice());
-    let Some([group]) = groups else { return Ok(Default::default()) };
+    let steps = detail.spec.as_ref().map(|spec| spec.steps.as_slice());
+    let Some([step]) = steps else { return Ok(Default::default()) };
     let here = working_dir()?;
     let is_here = |file: &InFile| here.join(text::to_path(&file.path)).exists();
     let own: Vec<(u32, Vec<InFile>)> = tasks.iter().map(|t| (*t, values.files(*t))).collect();
-    let all = group.inputs.iter().chain(own.iter().flat_map(|(_, files)| files));
+    let all = step.inputs.iter().chain(own.iter().flat_map(|(_, files)| files));
     let was: BTreeMap<&str, BlobId> =
         all.filter(|file| is_here(file)).map(|file| (file.path.as_str(), file.blob)).collect();
     let paths: Vec<String> =
@@ -268,7 +268,7 @@ async fn changed(
         let file = files.iter().find(|file| other.contains(file.path.as_str()));
         file.map(|file| format!("`{}`", file.path))
     };
-    let for_all = args.other_variable(&group.env).or_else(|| other(&group.inputs));
+    let for_all = args.other_variable(&step.env).or_else(|| other(&step.inputs));
     let (mut what, mut changed) = (None, BTreeSet::new());
     for (task, files) in &own {
         // A task cannot run again once its result has removed its files.

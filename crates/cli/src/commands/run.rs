@@ -12,7 +12,7 @@ use super::task_args::TaskArgs;
 use crate::context::{Context, close_line};
 use crate::error::Error;
 use crate::follow::{
-    self, Advice, INSTALL, Printer, Progress, Running, Troubles, capabilities, code, hangup,
+    self, Advice, Faults, INSTALL, Printer, Progress, Running, capabilities, code, hangup,
 };
 use crate::render::words;
 use crate::stdin::{self, StdinArgs};
@@ -36,7 +36,7 @@ Examples:
   filch run -- sh -c 'exit 3'; echo $?               # 3
   zcat big.csv.gz | filch run -- sort -u > sorted.csv
   filch run --live -- ping -c 9 attic | grep ttl
-  filch run --handler uts -- T1                      # 4130071 3305118 10
+  filch run --function uts -- T1                      # 4130071 3305118 10
 
 Trees of uts: T1 T3 T1L T3L T1XL, geo:B0,DEPTH,SEED (e.g. geo:4,10,19), bin:B0,Q,M,SEED (e.g. bin:2000,0.124875,8,42). Printed are nodes, leaves, depth.")]
 pub(crate) struct RunArgs {
@@ -68,16 +68,16 @@ async fn plan(
     stdin: StdinArgs,
     cx: &Context,
 ) -> Result<(Plan, Stdin), Error> {
-    if words.is_empty() && task.handler.is_none() && task.worker.is_none() {
+    if words.is_empty() && task.function.is_none() && task.worker.is_none() {
         return Err(Error::usage("no command", "say what to run, as in `filch run -- uname -a`"));
     }
     let mut task = task.clone().with_all_files();
     task.ask(cx).await?;
     let mut plan = task.plan(task.job(words)?)?;
     task.check(cx, &plan).await?;
-    capabilities::check(cx, task.handler.as_deref(), true).await?;
+    capabilities::check(cx, task.function.as_deref(), true).await?;
     task.make_output_dir()?;
-    let stdin = match task.handler.as_ref().or(task.worker.as_ref()) {
+    let stdin = match task.function.as_ref().or(task.worker.as_ref()) {
         Some(_) => Stdin::Empty,
         None => stdin::pass_on(cx, stdin).await?,
     };
@@ -120,11 +120,11 @@ async fn to_its_end(
     let mut look = std::pin::pin!(tokio::time::sleep(capabilities::LOOK));
     let mut looked = cx.quiet;
     // Functions, and results as JSON, have their output only at the end.
-    let program = args.task.handler.is_none() && !cx.json;
+    let program = args.task.function.is_none() && !cx.json;
     let wanted = [program && (args.live || std::io::stdout().is_terminal()), program];
     let mut live = Running::alone(&cx.client, job, wanted);
     let mut unread = std::pin::pin!(hangup::reader_gone());
-    let (mut exit, mut troubles) = (None, Troubles::default());
+    let (mut exit, mut faults) = (None, Faults::default());
     loop {
         let update = tokio::select! {
             code = &mut left => return Ok(code),
@@ -156,7 +156,7 @@ async fn to_its_end(
             printer.rename(job);
             live = Running::alone(&cx.client, job, wanted);
         }
-        let news = update.iter().flat_map(|update| troubles.news(cx, update));
+        let news = update.iter().flat_map(|update| faults.news(cx, update));
         news.for_each(|text| cx.say(text));
         match update {
             Some(Update::Result(result)) => {
@@ -257,7 +257,7 @@ async fn explain(cx: &Context, r: &TaskResult, stdin: Stdin) {
             }
         }
         // The text of the error may lack a line feed.
-        Some(TaskCause::Handler(_)) if !silent => close_line(),
+        Some(TaskCause::Function(_)) if !silent => close_line(),
         Some(cause) => cx.warn(format_args!("filch: {cause}")),
         None if r.state == TaskState::Cancelled => cx.warn(CANCELLED),
         None => {}

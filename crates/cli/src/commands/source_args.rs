@@ -8,7 +8,7 @@ use regex::Regex;
 
 use crate::context::Context;
 use crate::error::Error;
-use crate::plan::{Done, Kind, Order, Pack, PlanError, Portions, Reading, Source, arrays};
+use crate::plan::{Chunk, Done, Kind, Order, PlanError, Portions, Reading, Source, arrays};
 
 /// Placeholders of a value and of parts of a path.
 const PLACES: [&str; 7] = ["{}", "{.}", "{..}", "{/}", "{//}", "{/.}", "{+.}"];
@@ -133,12 +133,12 @@ impl SourceArgs {
         }
     }
 
-    pub(crate) fn pack(&self) -> Pack {
+    pub(crate) fn chunk(&self) -> Chunk {
         match self.max_args.or(self.max_lines) {
-            Some(n) => Pack::Count(n),
-            None if self.spread || self.whole_words => Pack::Spread(self.slots),
-            None if self.xargs => Pack::Full,
-            None => Pack::One,
+            Some(n) => Chunk::Count(n),
+            None if self.spread || self.whole_words => Chunk::Spread(self.slots),
+            None if self.xargs => Chunk::Full,
+            None => Chunk::One,
         }
     }
 
@@ -150,7 +150,7 @@ impl SourceArgs {
     /// so that tasks start while further values still come.
     pub(crate) fn in_portions(&mut self, sources: &[Source]) -> Result<(), Error> {
         let stdin = Kind::Lines("-".into());
-        let plain = self.pack() == Pack::One && !self.shuf && !self.link;
+        let plain = self.chunk() == Chunk::One && !self.shuf && !self.link;
         let alone = sources.get(1).is_none_or(|next| !next.linked);
         let reading = self.reading();
         if let ([delimiter], true) = (&*reading.delimiter, plain && alone)

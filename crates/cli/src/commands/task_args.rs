@@ -47,14 +47,14 @@ pub(crate) struct TaskArgs {
     /// Run a Rust function that the nodes have under this name, with the words as arguments: noop,
     /// sleep, spin, fail, hash, or uts, which counts a tree and is split between nodes while it
     /// runs
-    #[arg(long, value_name = "NAME", help_heading = "Seldom needed")]
-    pub(crate) handler: Option<String>,
+    #[arg(long, alias = "handler", value_name = "NAME", help_heading = "Seldom needed")]
+    pub(crate) function: Option<String>,
     /// Start this program once in each slot, and give it one task after another, with the words as
     /// their arguments: for programs that take long to start. See docs/workers.md for the protocol
     #[arg(
         long,
         value_name = "COMMAND",
-        conflicts_with = "handler",
+        conflicts_with = "function",
         help_heading = "Seldom needed"
     )]
     pub(crate) worker: Option<String>,
@@ -108,7 +108,7 @@ pub(crate) struct TaskArgs {
 impl TaskArgs {
     /// Returns the job that runs these words. Its tasks are still to be added.
     pub(crate) fn job(&self, mut words: Vec<String>) -> Result<JobBuilder, Error> {
-        if self.handler.is_none() && self.worker.is_none() {
+        if self.function.is_none() && self.worker.is_none() {
             job_file::refuse(&words)?;
         }
         if let Some(line) = joined(&words).filter(|_| !are_behind_dashes(&words)) {
@@ -123,8 +123,8 @@ impl TaskArgs {
                 "options of filch go before the command, those of the program into the line",
             ));
         }
-        let mut job = match (&self.handler, &self.worker) {
-            (Some(name), _) => JobBuilder::handler(name, words.iter()),
+        let mut job = match (&self.function, &self.worker) {
+            (Some(name), _) => JobBuilder::function(name, words.iter()),
             (None, Some(line)) => JobBuilder::worker(line, words.iter()),
             (None, None) => self.command(&words),
         };
@@ -154,7 +154,7 @@ impl TaskArgs {
                 }
             };
         }
-        job = self.of_whole(job.each(|group| self.options.write(group)));
+        job = self.of_whole(job.each(|step| self.options.write(step)));
         let limited = self.jobs.tasks() > 0 || self.delay.is_some();
         let first = self.limited_with.filter(|_| limited);
         Ok(first.into_iter().fold(job, JobBuilder::limited_with))

@@ -31,7 +31,7 @@ Settings can also be in a file (--config, or ~/.config/filch/config.toml):
   slots = 4
   lan = true
   cluster_key = \"/etc/filch/cluster.key\"
-also: data_dir socket listen bootstrap port mdns handlers machine metrics result_copies grace scrub [timing]")]
+also: data_dir socket listen bootstrap port mdns functions machine metrics result_copies grace scrub [timing]")]
 pub(crate) struct UpArgs {
     /// Run in the background; returns when the node answers
     #[arg(long)]

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use clap::Args;
 use filch_types::JobId;
-use filch_types::manifest::Group;
+use filch_types::manifest::Step;
 
 use super::{find_all, is_call, split_call, warn_not_final};
 use crate::context::Context;
@@ -89,8 +89,8 @@ pub(crate) async fn run(args: WaitArgs, cx: &mut Context) -> Result<u8, Error> {
 pub(super) async fn say_files(cx: &Context, job: JobId) {
     let Ok(job) = cx.client.job(&job.to_string()).await else { return };
     // Files that only later steps need stay in the cluster.
-    let comes_back = |group: &Group| !group.outputs.is_empty() && !group.internal;
-    let writes = job.spec.is_some_and(|spec| spec.groups.iter().any(comes_back));
+    let comes_back = |step: &Step| !step.outputs.is_empty() && !step.internal;
+    let writes = job.spec.is_some_and(|spec| spec.steps.iter().any(comes_back));
     if writes && job.complete && job.delivery.is_none() {
         let id = job.summary.job.short();
         cx.say(format_args!("the output files are not delivered here: `filch fetch {id}` does it"));

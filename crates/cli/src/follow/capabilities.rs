@@ -7,7 +7,7 @@ use std::time::Duration;
 use filch_api::{JobDetail, JobState, Member};
 use filch_client::ClientError;
 use filch_types::JobId;
-use filch_types::manifest::Group;
+use filch_types::manifest::Step;
 use filch_types::resources::{Candidate, unmet};
 
 use crate::context::Context;
@@ -24,10 +24,10 @@ const COMMAND: &str = "command";
 /// `filch submit` only prints a warning, because a node with the function may join later.
 pub(crate) async fn check(
     cx: &Context,
-    handler: Option<&str>,
+    function: Option<&str>,
     attended: bool,
 ) -> Result<(), Error> {
-    let Some(name) = handler else { return Ok(()) };
+    let Some(name) = function else { return Ok(()) };
     let offered = Offered::by(&cx.client.nodes().await?.nodes);
     let Some(why) = offered.and_then(|o| o.lacks(name)) else { return Ok(()) };
     if attended {
@@ -48,7 +48,7 @@ pub(crate) async fn look(cx: &Context, job: JobId) -> Option<String> {
 /// Returns the reason if the tasks of a job need something of their nodes that no node has.
 pub(crate) async fn look_at_needs(cx: &Context, job: JobId) -> Option<String> {
     let detail = cx.client.job(&job.to_string()).await.ok()?;
-    let choosy = detail.spec.iter().flat_map(|spec| &spec.groups).any(Group::is_choosy);
+    let choosy = detail.spec.iter().flat_map(|spec| &spec.steps).any(Step::is_choosy);
     if choosy { wanting(cx, &detail).await.ok()? } else { None }
 }
 
@@ -63,8 +63,8 @@ pub(crate) async fn wanting(cx: &Context, job: &JobDetail) -> Result<Option<Stri
     let capable: Vec<_> = capable
         .map(|n| Candidate { capabilities: &n.capabilities, has: &n.has, load: n.load })
         .collect();
-    let groups = job.spec.iter().flat_map(|spec| &spec.groups);
-    let why = groups.into_iter().find_map(|g| unmet(&g.resources, &g.nodes, &capable));
+    let steps = job.spec.iter().flat_map(|spec| &spec.steps);
+    let why = steps.into_iter().find_map(|g| unmet(&g.resources, &g.nodes, &capable));
     if let Some(why) = why {
         let job = job.summary.job.short();
         let why = words::unmet(&why);
@@ -91,8 +91,8 @@ fn waiting_for(job: &JobDetail) -> Vec<String> {
     if job.summary.state != JobState::Active || counts.waiting < counts.total {
         return Vec::new();
     }
-    let groups = job.spec.iter().flat_map(|spec| &spec.groups);
-    groups.map(|g| g.program.capability()).collect()
+    let steps = job.spec.iter().flat_map(|spec| &spec.steps);
+    steps.map(|g| g.program.capability()).collect()
 }
 
 /// Everything that available nodes can run: `command`, `handler:NAME`, `divisible:NAME`.
@@ -147,7 +147,7 @@ mod tests {
         serde_json::from_str(&format!(
             r#"{{"summary":{{"job":"{job}","name":"n","state":"active","owner":{node},"created_ms":0,"priority":0,"role":"owner",
             "counts":{counts},"copies":1,"want_copies":1}},
-            "spec":{{"name":"n","groups":[{{"name":"main","tasks":"once","program":{program}}}]}},
+            "spec":{{"name":"n","steps":[{{"name":"main","tasks":"once","program":{program}}}]}},
             "steward":{node},"replicas":[],"holders":[],"running_here":0}}"#
         ))
         .unwrap()
@@ -160,9 +160,9 @@ mod tests {
 
     #[test]
     fn only_jobs_that_nobody_started() {
-        let handler = r#"{"handler":{"name":"nope"}}"#;
-        assert_eq!(waiting_for(&detail(&counts(2, 0), handler)), ["handler:nope"]);
-        assert!(waiting_for(&detail(&counts(1, 1), handler)).is_empty());
+        let function = r#"{"function":{"name":"nope"}}"#;
+        assert_eq!(waiting_for(&detail(&counts(2, 0), function)), ["handler:nope"]);
+        assert!(waiting_for(&detail(&counts(1, 1), function)).is_empty());
         assert_eq!(
             waiting_for(&detail(&counts(2, 0), r#"{"command":{"argv":["x"]}}"#)),
             ["command"]

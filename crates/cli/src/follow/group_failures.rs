@@ -14,7 +14,7 @@ const KINDS: usize = 32;
 
 /// Failures of one kind.
 #[derive(Clone, Debug)]
-pub(super) struct Kind {
+pub(super) struct FailureKind {
     /// Result of the first task that failed.
     pub(super) first: TaskResult,
     /// Text that it wrote to stderr, without the directory that it ran in.
@@ -30,7 +30,7 @@ pub(super) struct Kind {
 /// Failures that were not printed yet.
 #[derive(Debug, Default)]
 pub(super) struct Alike {
-    kinds: Vec<Kind>,
+    kinds: Vec<FailureKind>,
 }
 
 impl Alike {
@@ -43,8 +43,9 @@ impl Alike {
         }
         let (text, tasks) = (without_directory(text), u64::from(r.count));
         let now = Instant::now();
-        let same =
-            |k: &&mut Kind| (&k.first.cause, k.first.group, &k.text) == (&r.cause, r.group, &text);
+        let same = |k: &&mut FailureKind| {
+            (&k.first.cause, k.first.step, &k.text) == (&r.cause, r.step, &text)
+        };
         if let Some(kind) = self.kinds.iter_mut().find(same) {
             kind.tasks += tasks;
             kind.due = kind.due.map(|_| kind.latest.min(now + WAIT));
@@ -54,7 +55,7 @@ impl Alike {
             return false;
         }
         let (due, latest) = (Some(now + WAIT), now + LONGEST);
-        self.kinds.push(Kind { first: r.clone(), text, tasks, due, latest });
+        self.kinds.push(FailureKind { first: r.clone(), text, tasks, due, latest });
         true
     }
 
@@ -64,7 +65,7 @@ impl Alike {
     }
 
     /// Returns the messages that are due; at the end, all remaining ones.
-    pub(super) fn ready(&mut self, end: bool) -> Vec<Kind> {
+    pub(super) fn ready(&mut self, end: bool) -> Vec<FailureKind> {
         let now = Instant::now();
         let mut ready = Vec::new();
         for k in &mut self.kinds {

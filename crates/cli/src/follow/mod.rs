@@ -2,6 +2,7 @@
 
 mod advice;
 pub(crate) mod capabilities;
+mod faults;
 mod group_failures;
 pub(crate) mod hangup;
 mod job_order;
@@ -12,7 +13,6 @@ mod progress;
 mod rate;
 mod running;
 mod tag;
-mod troubles;
 
 use std::path::Path;
 use std::pin::Pin;
@@ -21,7 +21,7 @@ use std::time::Duration;
 use filch_api::{Counts, Data, Delivery, JobDetail, JobState, SubmitLine};
 use filch_client::{ClientError, Follow, Plan, Update, Updates, Values};
 use filch_types::JobId;
-use filch_types::halt::Ended;
+use filch_types::halt::Counted;
 use filch_types::ranges::RangeSet;
 use filch_types::template::{Form, Part, Template, push_quoted};
 use tokio::time::{Instant, sleep_until};
@@ -33,6 +33,7 @@ use crate::render::words;
 use crate::submit::Pending;
 
 pub(crate) use advice::Advice;
+pub(crate) use faults::Faults;
 pub(crate) use job_order::{Turn, Turns};
 pub(crate) use joblog::{Joblog, Logged};
 pub(crate) use keep::{Keep, ResultsDir};
@@ -40,7 +41,6 @@ pub(crate) use print::{INSTALL, Printer, behind};
 pub(crate) use progress::Progress;
 use running::Shown;
 pub(crate) use running::{Flow, Running};
-pub(crate) use troubles::Troubles;
 
 #[derive(Debug, Default)]
 pub(crate) struct Options {
@@ -82,7 +82,7 @@ pub(crate) mod code {
 pub(crate) const CLASHES: &str = "give the files of each task names of their own, for example with its number: `{#}` in the command, or $FILCH_TASK";
 
 /// Next event for the command.
-enum Step {
+enum Event {
     Output(Shown),
     Update(Option<Box<Update>>),
     Submit(Result<SubmitLine, ClientError>),
@@ -112,7 +112,7 @@ struct Following<'a> {
     printer: Printer<'a>,
     /// The tasks that run, if their output is shown.
     running: Option<Running>,
-    troubles: Troubles,
+    faults: Faults,
     /// Submit that is not accepted yet.
     pending: Option<Pending>,
     /// True if output files are to be written here.
@@ -162,7 +162,7 @@ pub(crate) async fn follow(
             .job(&job.to_string())
             .await?
             .spec
-            .is_some_and(|spec| spec.groups.iter().any(|group| !group.needs.is_empty())),
+            .is_some_and(|spec| spec.steps.iter().any(|step| !step.needs.is_empty())),
     };
     let mut updates = cx.client.results(job, &how).await?;
     let in_files = keep.as_ref().is_some_and(|(keep, _)| keep.results.is_some());
@@ -172,7 +172,7 @@ pub(crate) async fn follow(
         job,
         printer: Printer::new(cx, job, values, options.tag.clone(), progress),
         running: flow.map(|flow| Running::new(&cx.client, job, flow, options.keep_order)),
-        troubles: Troubles::default(),
+        faults: Faults::default(),
         files,
         // The results are lost at the same time, and say so.
         pending: pending.map(Pending::silent),
@@ -214,7 +214,7 @@ impl Following<'_> {
     async fn run(&mut self, updates: &mut Updates) -> Result<u8, Error> {
         loop {
             match self.step(updates).await? {
-                Step::Update(Some(update)) => {
+                Event::Update(Some(update)) => {
                     self.rename(updates.job())?;
                     if let Some(code) = self.update(*update).await? {
                         return Ok(code);
@@ -227,41 +227,41 @@ impl Following<'_> {
                     }
                     self.flush()?;
                 }
-                Step::Update(None) => {
+                Event::Update(None) => {
                     return Err(ClientError::Lost("before the job's end".into()).into());
                 }
-                Step::Output(Shown { task, stderr, bytes, .. }) => {
+                Event::Output(Shown { task, stderr, bytes, .. }) => {
                     self.printer.live(task, stderr, &bytes).await?;
                 }
-                Step::Submit(line) => {
+                Event::Submit(line) => {
                     if let Ok(SubmitLine::Accepted { job, .. }) = &line {
                         updates.accepted(*job);
                     }
                     self.rename(updates.job())?;
                     self.submit(line)?;
                 }
-                Step::Tell => {
+                Event::Tell => {
                     self.printer.tell(false).await?;
                     self.flush()?;
                 }
-                Step::Left(code) => {
+                Event::Left(code) => {
                     self.printer.tell(true).await?;
                     self.flush()?;
                     return Ok(code);
                 }
-                Step::Late => {
+                Event::Late => {
                     self.printer.tell(true).await?;
                     self.flush()?;
                     self.note(format_args!("--timeout has passed; {}", self.cx.signals.way_back()));
                     return Ok(code::TIMEOUT);
                 }
-                Step::Look => {
+                Event::Look => {
                     self.look = None;
                     if let Some(why) = capabilities::look(self.cx, self.job).await {
                         self.note(format_args!("filch: {why}"));
                     }
                 }
-                Step::Unread => return Err(Error::Stdout(std::io::ErrorKind::BrokenPipe.into())),
+                Event::Unread => return Err(Error::Stdout(std::io::ErrorKind::BrokenPipe.into())),
             }
         }
     }
@@ -280,7 +280,7 @@ impl Following<'_> {
         self.keep.as_mut().and_then(|(keep, _)| keep.joblog.as_mut())
     }
 
-    async fn step(&mut self, updates: &mut Updates) -> Result<Step, Error> {
+    async fn step(&mut self, updates: &mut Updates) -> Result<Event, Error> {
         let (deadline, look) = (self.deadline, self.look);
         let tell = self.printer.due();
         let at = |when: Option<Instant>| if_any(when.map(sleep_until));
@@ -288,14 +288,14 @@ impl Following<'_> {
         let submit = if_any(self.pending.as_mut().map(Pending::next));
         Ok(tokio::select! {
             biased;
-            code = &mut self.left => Step::Left(code),
-            () = at(deadline) => Step::Late,
-            () = at(look) => Step::Look,
-            () = at(tell) => Step::Tell,
-            () = &mut self.unread => Step::Unread,
-            line = submit => Step::Submit(line),
-            update = updates.next() => Step::Update(update?.map(Box::new)),
-            shown = output => Step::Output(shown),
+            code = &mut self.left => Event::Left(code),
+            () = at(deadline) => Event::Late,
+            () = at(look) => Event::Look,
+            () = at(tell) => Event::Tell,
+            () = &mut self.unread => Event::Unread,
+            line = submit => Event::Submit(line),
+            update = updates.next() => Event::Update(update?.map(Box::new)),
+            shown = output => Event::Output(shown),
         })
     }
 
@@ -314,7 +314,7 @@ impl Following<'_> {
 
     /// Handles one update. Returns the exit code if it was the last one.
     async fn update(&mut self, update: Update) -> Result<Option<u8>, Error> {
-        for text in self.troubles.news(self.cx, &update) {
+        for text in self.faults.news(self.cx, &update) {
             self.flush()?;
             self.note(text);
         }
@@ -481,7 +481,7 @@ pub(crate) fn halted(job: &JobDetail) -> Option<u8> {
     let (state, c) = (job.summary.state, &job.summary.counts);
     let halt = job.spec.as_ref()?.limits.as_ref()?.halt?;
     let ended = state == JobState::Cancelled && halt.reached(c.failed, c.succeeded, c.total);
-    let failed = halt.what == Ended::Failed || halt.what == Ended::Any && c.failed > 0;
+    let failed = halt.what == Counted::Failed || halt.what == Counted::Any && c.failed > 0;
     ended.then_some(if failed { code::FAILED } else { 0 })
 }
 

@@ -10,7 +10,7 @@ use filch_types::{Change, JobId, Unclaimed, text};
 use serde_json::json;
 use tokio::time::Instant;
 
-use super::group_failures::{Alike, Kind};
+use super::group_failures::{Alike, FailureKind};
 use super::progress::Progress;
 use super::tag::Tagger;
 use crate::context::{Context, close_line, ended_with, is_open, pass_on};
@@ -116,7 +116,7 @@ impl<'a> Printer<'a> {
     /// Prints the failures that have waited long enough; at the end, all that are left.
     pub(crate) async fn tell(&mut self, end: bool) -> Result<(), Error> {
         for kind in self.alike.ready(end) {
-            let Kind { first, text, tasks, due, .. } = &kind;
+            let FailureKind { first, text, tasks, due, .. } = &kind;
             let again = due.is_none();
             if *tasks == 1 && !again {
                 self.failed(first, [0; 2]).await?;

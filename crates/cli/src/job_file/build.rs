@@ -50,7 +50,7 @@ pub(super) fn plan(
         let own = options.get(&task.name).cloned().unwrap_or_default();
         let options = options::parse(source, &defaults, &own)?;
         let job = job(source, task, &file.defaults, (its_tasks, &its_names))?;
-        let job = job.each(|group| options.write(group));
+        let job = job.each(|step| options.write(step));
         names.push(its_names);
         let needed = tasks.iter().flat_map(|t| &t.links).any(|l| l.to == n && l.files);
         let needs = task.links.iter().map(|l| Need { step: l.to, each: l.each, files: l.files });
@@ -99,12 +99,12 @@ fn job(
         all.map(|text| resolve(key, text)).collect::<Result<Vec<String>, Invalid>>()
     };
     let words = resolved("run", &task.run)?;
-    let mut job = match (&task.handler, &task.worker, task.run.as_ref().map(Spanned::get_ref)) {
+    let mut job = match (&task.function, &task.worker, task.run.as_ref().map(Spanned::get_ref)) {
         (Some(_), Some(_), _) => {
-            let text = format!("task \"{name}\" has both a `handler` and a `worker`");
+            let text = format!("task \"{name}\" has both a `function` and a `worker`");
             return Err(Invalid::at(source, Some(named.at.clone()), text));
         }
-        (Some(handler), None, _) => JobBuilder::handler(handler, words),
+        (Some(function), None, _) => JobBuilder::function(function, words),
         (None, Some(worker), _) => JobBuilder::worker(worker, words),
         (None, None, Some(Texts::One(_))) => JobBuilder::shell(words.concat()),
         (None, None, Some(Texts::Many(_))) => JobBuilder::command(words),

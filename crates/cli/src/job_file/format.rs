@@ -53,7 +53,7 @@ pub(super) struct Task {
     #[schema(value_type = Option<Texts>)]
     pub run: Option<Spanned<Texts>>,
     /// Name of a function of the nodes that runs instead of a command, with `run` as its arguments.
-    pub handler: Option<String>,
+    pub function: Option<String>,
     /// Program that starts once in each slot and gets one task after another, with `run` as their
     /// arguments.
     pub worker: Option<String>,

@@ -14,7 +14,7 @@ use toml::Spanned;
 use super::format::{Columns, Row, Scalar, Values};
 use super::links::{Link, Named};
 use crate::plan::{
-    Array, Done, Kind, Names, Order, Pack, PlanError, Reading, Source, Table, arrays, find, table,
+    Array, Chunk, Done, Kind, Names, Order, PlanError, Reading, Source, Table, arrays, find, table,
 };
 
 pub(super) enum Tasks<'a> {
@@ -79,7 +79,7 @@ pub(super) fn tasks<'a>(
     };
     let how = Reading { link: task.link, colsep, ..Reading::default() };
     let order = Order { shuffle: false, done: &Done::default(), before: 0 };
-    match table(&sources, &how, Pack::One, order) {
+    match table(&sources, &how, Chunk::One, order) {
         Ok(Table { rows, names }) => Ok((Tasks::Rows(rows), names)),
         Err(e) => {
             let why = match e {

@@ -3,7 +3,7 @@
 use clap::Args;
 use filch_client::needs;
 use filch_types::limits::MAX_RETRIES;
-use filch_types::manifest::{Group, Timeout};
+use filch_types::manifest::{Step, Timeout};
 use filch_types::resources::Nodes;
 use filch_types::{Mode, Resources};
 
@@ -58,13 +58,13 @@ pub(crate) struct TaskOptions {
 
 impl TaskOptions {
     /// Writes the options into the description of the tasks.
-    pub(crate) fn write(&self, group: &mut Group) {
-        group.retries = self.retries.unwrap_or(0);
-        group.limits.timeout = self.timeout;
-        group.limits.speculate = !self.no_speculation;
-        group.launch.nice = self.nice.unwrap_or(0);
-        group.launch.umask = self.umask;
-        group.resources = Resources {
+    pub(crate) fn write(&self, step: &mut Step) {
+        step.retries = self.retries.unwrap_or(0);
+        step.limits.timeout = self.timeout;
+        step.limits.speculate = !self.no_speculation;
+        step.launch.nice = self.nice.unwrap_or(0);
+        step.launch.umask = self.umask;
+        step.resources = Resources {
             cpus: self.cpus.unwrap_or(0),
             memory: self.mem.unwrap_or(0),
             memory_free: self.memfree.unwrap_or(0),
@@ -72,6 +72,6 @@ impl TaskOptions {
             gpu_percent: self.gpus.unwrap_or(0),
             named: self.resource.iter().cloned().collect(),
         };
-        group.nodes = Nodes { on: self.on.clone(), not_on: self.not_on.clone() };
+        step.nodes = Nodes { on: self.on.clone(), not_on: self.not_on.clone() };
     }
 }

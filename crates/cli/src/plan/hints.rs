@@ -45,7 +45,7 @@ pub(crate) fn hint(error: &JobError) -> Option<&'static str> {
             "`:::` in front of the values makes a task of each; or put them into a file and declare that with -i"
         }
         JobError::Name(..) => "give a shorter one",
-        JobError::NoHandler => "`filch nodes --this` lists those of this node",
+        JobError::NoFunction => "`filch nodes --this` lists those of this node",
         JobError::NoWorkingDir => "nothing was sent; go to a directory that exists: `cd ~`",
         JobError::NotUtf8(_) => "rename it, or work in another directory",
         _ => return None,

@@ -31,7 +31,7 @@ pub(crate) use preview::{preview, quote};
 pub(crate) use read::{Reading, boundary, delimiter, open_file};
 pub(crate) use sources::{Kind, Source, split, unmade};
 pub(crate) use stdin_batches::Portions;
-pub(crate) use table::{Order, Pack, Table, table};
+pub(crate) use table::{Chunk, Order, Table, table};
 
 /// Reason why a command line gives no tasks.
 #[derive(Debug, thiserror::Error)]

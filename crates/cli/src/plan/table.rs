@@ -10,7 +10,7 @@ use super::{PlanError, sources::Record};
 
 /// Number of values that each task gets from one source.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) enum Pack {
+pub(crate) enum Chunk {
     #[default]
     One,
     /// So many, and fewer for the last task. With 0, the command gets none.
@@ -67,21 +67,21 @@ impl Numbered<'_> {
 pub(crate) fn table(
     sources: &[Source],
     how: &Reading,
-    pack: Pack,
+    chunk: Chunk,
     Order { shuffle, done, before }: Order<'_>,
 ) -> Result<Table, PlanError> {
     let mut rows = Numbered { rows: Rows::ragged(), next: before, done };
     let mut columns = Vec::new();
-    if let (Pack::One, false) = (pack, shuffle) {
+    if let (Chunk::One, false) = (chunk, shuffle) {
         columns = product(sources, how, &mut |values| rows.push(values))?;
     } else {
         let mut all: Vec<Record> = Vec::new();
         let mut held: Record = Vec::new();
         let mut many = 0;
         let named = product(sources, how, &mut |values| {
-            match pack {
-                Pack::Count(0) => rows.push(values)?,
-                Pack::Count(n) if !shuffle => {
+            match chunk {
+                Chunk::Count(0) => rows.push(values)?,
+                Chunk::Count(n) if !shuffle => {
                     held.extend_from_slice(values);
                     many += 1;
                     if many == n {
@@ -100,8 +100,8 @@ pub(crate) fn table(
         if shuffle {
             shuffled(&mut all);
         }
-        packed(&all, pack, &mut rows)?;
-        if pack == Pack::One {
+        chunked(&all, chunk, &mut rows)?;
+        if chunk == Chunk::One {
             columns = named;
         }
     }
@@ -114,7 +114,7 @@ pub(crate) fn table(
         let names: Vec<String> = sources.iter().map(Source::name).collect();
         return Err(PlanError::Empty(names.join(" ")));
     }
-    if pack == Pack::Count(0) {
+    if chunk == Chunk::Count(0) {
         rows = rows.only_named();
     }
     rows.name(&columns)?;
@@ -124,12 +124,12 @@ pub(crate) fn table(
 }
 
 /// Adds records to the rows, several in each.
-fn packed(all: &[Record], pack: Pack, rows: &mut Numbered<'_>) -> Result<(), PlanError> {
-    let most = match pack {
-        Pack::One => 1,
-        Pack::Count(n) => n.max(1),
-        Pack::Spread(slots) => all.len().div_ceil(slots.max(1)),
-        Pack::Full => usize::MAX,
+fn chunked(all: &[Record], chunk: Chunk, rows: &mut Numbered<'_>) -> Result<(), PlanError> {
+    let most = match chunk {
+        Chunk::One => 1,
+        Chunk::Count(n) => n.max(1),
+        Chunk::Spread(slots) => all.len().div_ceil(slots.max(1)),
+        Chunk::Full => usize::MAX,
     };
     let mut rest = all;
     while !rest.is_empty() {
@@ -161,27 +161,27 @@ mod tests {
     use super::*;
     use crate::plan::sources::Kind;
 
-    fn widths(count: usize, pack: Pack, shuffle: bool) -> (u32, usize) {
+    fn widths(count: usize, chunk: Chunk, shuffle: bool) -> (u32, usize) {
         let values = (0..count).map(|n| n.to_string()).collect();
         let order = Order { shuffle, done: &Done::default(), before: 0 };
         let table =
-            table(&[Kind::Values(values).into()], &Reading::default(), pack, order).unwrap();
+            table(&[Kind::Values(values).into()], &Reading::default(), chunk, order).unwrap();
         (table.rows.count(), table.names.width)
     }
 
     #[test]
     fn several_values_in_one_task() {
         for shuffle in [false, true] {
-            assert_eq!(widths(7, Pack::One, shuffle), (7, 1));
-            assert_eq!(widths(7, Pack::Count(3), shuffle), (3, 3));
-            assert_eq!(widths(7, Pack::Spread(3), shuffle), (3, 3));
-            assert_eq!(widths(7, Pack::Full, shuffle), (1, 7));
+            assert_eq!(widths(7, Chunk::One, shuffle), (7, 1));
+            assert_eq!(widths(7, Chunk::Count(3), shuffle), (3, 3));
+            assert_eq!(widths(7, Chunk::Spread(3), shuffle), (3, 3));
+            assert_eq!(widths(7, Chunk::Full, shuffle), (1, 7));
         }
-        assert_eq!(widths(50_000, Pack::Full, false).0, 4);
+        assert_eq!(widths(50_000, Chunk::Full, false).0, 4);
         let of = |values: Vec<String>, done: &[u32]| {
             let done = &Done::new(done.iter().map(|n| (*n, true)).collect());
             let order = Order { shuffle: false, done, before: 0 };
-            table(&[Kind::Values(values).into()], &Reading::default(), Pack::One, order)
+            table(&[Kind::Values(values).into()], &Reading::default(), Chunk::One, order)
         };
         assert!(matches!(of(vec![], &[]), Err(PlanError::Empty(_))));
         assert!(matches!(of(vec!["a".into()], &[1]), Err(PlanError::Done(1))));

@@ -6,7 +6,7 @@ use filch_api::{
 };
 use filch_client::Values;
 use filch_types::JobId;
-use filch_types::manifest::{Group, Launch};
+use filch_types::manifest::{Launch, Step};
 use filch_types::template::{Part, Template};
 
 use super::table::table;
@@ -58,7 +58,7 @@ pub(crate) fn node(n: &NodeInfo) -> String {
         ),
         ("data", n.data_dir.clone()),
         ("socket", n.socket.clone()),
-        ("runs", n.capabilities.join(" ")),
+        ("runs", n.capabilities.join(" ").replace("handler:", "function:")),
     ];
     if n.addresses.is_empty() {
         pairs.push((
@@ -209,11 +209,11 @@ pub(crate) fn job(job: &JobDetail) -> String {
         let end = a.end.map_or("goes on", JobState::word);
         pairs.push(("after", format!("{} ({end})", a.job.short())));
     }
-    let groups = job
+    let steps = job
         .spec
         .iter()
-        .flat_map(|spec| spec.groups.iter().enumerate().map(|(n, group)| (spec.step(n), group)));
-    for (step, g) in groups {
+        .flat_map(|spec| spec.steps.iter().enumerate().map(|(n, step)| (spec.step_name(n), step)));
+    for (step, g) in steps {
         pairs.extend(step.map(|name| {
             ("step", format!("{}: {}", tame(name, 60), count(g.tasks.count().into(), "task")))
         }));
@@ -235,19 +235,19 @@ pub(crate) fn job(job: &JobDetail) -> String {
     if let Some(delay) = &job.delay {
         pairs.push(("not final", words::delay(delay)));
     }
-    if let Some(trouble) = &job.trouble {
-        pairs.push(("trouble", words::trouble(trouble)));
+    if let Some(fault) = &job.fault {
+        pairs.push(("fault", words::fault(fault)));
     }
     facts(&pairs)
 }
 
-/// Returns the command of a group as it was typed.
-fn typed(group: &Group) -> String {
+/// Returns the command of a step as it was typed.
+fn typed(step: &Step) -> String {
     let text = |part: &Part| match part {
         Part::Text(text) => text.clone(),
         part => Template(vec![part.clone()]).to_string(),
     };
-    let line: String = group.program.line().0.iter().map(text).collect();
+    let line: String = step.program.line().0.iter().map(text).collect();
     if line.is_empty() { "{}".to_owned() } else { line }
 }
 

@@ -44,7 +44,7 @@ pub(crate) fn delay(delay: &Delay) -> String {
 }
 
 /// Returns a text like `task 3 came back from attic (try 2 of 5): the disk is full`.
-pub(crate) fn trouble(t: &NodeFault) -> String {
+pub(crate) fn fault(t: &NodeFault) -> String {
     let (node, why) = (tame(&node(&t.node), 30), tame(&t.why, 300));
     match (t.task, t.limit) {
         (Some(task), Some(limit)) => {
@@ -59,7 +59,7 @@ pub(crate) fn waits_for(reason: &WaitsFor) -> String {
     match reason {
         WaitsFor::Slot { ahead: 0 } => "for a free slot".into(),
         WaitsFor::Slot { ahead } => format!("for a free slot ({} ahead)", count(*ahead, "job")),
-        WaitsFor::Group { name, done, total } => {
+        WaitsFor::Step { name, done, total } => {
             let share = done.saturating_mul(100) / total.max(&1);
             format!("for \"{}\" ({share} % done)", tame(name, 60))
         }

@@ -43,7 +43,7 @@ impl State {
     /// Returns the name of a task's step in the job that is followed, if it has one.
     fn step(&self, task: u32) -> Option<&str> {
         let spec = self.spec.as_ref()?;
-        spec.step(spec.locate(task)?.0)
+        spec.step_name(spec.locate(task)?.0)
     }
 
     /// Shows the next picture. There is none while the node does not answer.
@@ -131,7 +131,7 @@ pub(crate) async fn look(cx: &Context, job: JobId) -> Result<Option<JobNow>, Err
 /// Returns a job as pictures have it.
 pub(crate) fn now(summary: JobSummary) -> JobNow {
     let (waits, failures) = Default::default();
-    JobNow { summary, rate: None, left_ms: None, trouble: None, waits, failures, retried: false }
+    JobNow { summary, rate: None, left_ms: None, fault: None, waits, failures, retried: false }
 }
 
 /// Returns the next picture, or nothing if the node does not answer. The next call tries again then.

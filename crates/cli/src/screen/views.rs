@@ -5,7 +5,7 @@ use filch_api::{ActiveJobs, Disk, FailureGroup, JobNow, JobState, Member, Member
 use super::State;
 use super::paint::{Ink, Line, bar};
 use super::terminal::Size;
-use crate::render::words::{bytes, count, node as name, pause, percent, span, trouble, waits_for};
+use crate::render::words::{bytes, count, fault, node as name, pause, percent, span, waits_for};
 
 /// Maximum number of running tasks that are listed.
 const RUNNING: usize = 12;
@@ -161,7 +161,7 @@ fn alerts(state: &State) -> Vec<Line> {
         }
     }
     for j in jobs {
-        out.extend(j.trouble.iter().map(|t| warn(format!("{}: {}", j.summary.name, trouble(t)))));
+        out.extend(j.fault.iter().map(|t| warn(format!("{}: {}", j.summary.name, fault(t)))));
     }
     let is_news = |j: &&JobNow| {
         let age = state.overview.at_ms.saturating_sub(j.summary.created_ms);
@@ -265,7 +265,7 @@ fn one(state: &State, job: &JobNow, (wide, _): Size) -> Vec<Line> {
         bar(Line::default().add(Ink::Plain, " "), 0, shares(job), wide.saturating_sub(2).min(80));
     let mut out = vec![title, line, Line::default().add(Ink::Plain, format!(" {}", progress(job)))];
     let warn = |text: String| Line::default().add(Ink::Warn, " ! ").add(Ink::Plain, text);
-    out.extend(job.trouble.iter().map(|t| warn(trouble(t))));
+    out.extend(job.fault.iter().map(|t| warn(fault(t))));
     out.push(Line::default());
     for f in &job.failures {
         out.push(failure(state.step(f.task).unwrap_or(&s.name), f));

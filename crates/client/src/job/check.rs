@@ -41,12 +41,12 @@ pub(super) fn tasks(plan: &Plan) -> Result<Found, JobError> {
             }
             Generator::Once => false,
         };
-    if plan.inputs.is_empty() && plan.group.outputs.is_empty() && plan.implicit.is_off() {
+    if plan.inputs.is_empty() && plan.step.outputs.is_empty() && plan.implicit.is_off() {
         return Ok(found);
     }
     let mut outputs = Outputs::default();
     let mut target = plan.deliver_to.as_deref().map(Target::new);
-    let alike = !plan.own_inputs() && plan.group.outputs.is_empty() && !values_may_go;
+    let alike = !plan.own_inputs() && plan.step.outputs.is_empty() && !values_may_go;
     plan.walk(&mut |plan, task, values| {
         let inputs = inputs(plan, task, values, &mut found)?;
         let values_here = if values_may_go { values } else { &[] };
@@ -120,7 +120,7 @@ fn outputs_of(
 ) -> Result<(), JobError> {
     let task_no = of(plan, task);
     let mut bytes = 0;
-    for (output, path) in plan.group.outputs.iter().zip(plan.output_paths(task, values, inputs)) {
+    for (output, path) in plan.step.outputs.iter().zip(plan.output_paths(task, values, inputs)) {
         let path =
             paths::normalise(&path).map_err(|why| JobError::Output { task: task_no, why })?;
         bytes += path.len();

@@ -16,13 +16,13 @@ pub(super) enum Words {
     Shell(String, String),
     /// Line of shell that starts the worker, and the arguments of each task.
     Worker(String, Vec<String>),
-    Handler(String, Vec<String>),
+    Function(String, Vec<String>),
 }
 
 impl Words {
     fn list(&self) -> &[String] {
         match self {
-            Words::Command(words) | Words::Worker(_, words) | Words::Handler(_, words) => words,
+            Words::Command(words) | Words::Worker(_, words) | Words::Function(_, words) => words,
             Words::Shell(_, line) => std::slice::from_ref(line),
         }
     }
@@ -30,7 +30,7 @@ impl Words {
     /// Returns the name of the job if it was not given one.
     pub(super) fn name(&self) -> String {
         let first = match self {
-            Words::Handler(name, _) => name,
+            Words::Function(name, _) => name,
             Words::Command(words) => words.first().map_or("", |w| w),
             Words::Shell(shell, line) if line.is_empty() => shell,
             Words::Shell(_, line) | Words::Worker(line, _) => {
@@ -47,8 +47,8 @@ impl Words {
             return Err(JobError::Words(self.list().len()));
         }
         match self {
-            Words::Handler(name, _) if name.is_empty() => Err(JobError::NoHandler),
-            Words::Handler(name, _) if name.len() > limits::MAX_NAME => {
+            Words::Function(name, _) if name.is_empty() => Err(JobError::NoFunction),
+            Words::Function(name, _) if name.len() > limits::MAX_NAME => {
                 Err(JobError::Name("function", name.len()))
             }
             Words::Command(words) if words.is_empty() => Err(JobError::NoCommand),
@@ -145,7 +145,7 @@ pub(super) fn program(words: &Words, known: Known<'_>) -> Result<Program, JobErr
     }
     argv.extend(unsaid);
     Ok(match words {
-        Words::Handler(name, _) => Program::Handler { name: name.clone(), args: argv },
+        Words::Function(name, _) => Program::Function { name: name.clone(), args: argv },
         Words::Worker(line, _) => {
             Program::Worker { argv: vec!["sh".into(), "-c".into(), line.clone()], args: argv }
         }

@@ -43,17 +43,17 @@ impl Made {
     /// Adds the outputs of the next step.
     pub(super) fn add(&mut self, plan: &Plan) -> Result<(), JobError> {
         let mut made = Outputs::default();
-        for output in &plan.group.outputs {
+        for output in &plan.step.outputs {
             made.declare(output);
         }
         plan.walk(&mut |plan, task, values| {
             let inputs: Vec<String> =
                 plan.inputs_of(task, values).map(|(_, place)| place.unwrap_or_default()).collect();
             let paths = plan.output_paths(task, values, &inputs);
-            for (output, path) in plan.group.outputs.iter().zip(paths) {
+            for (output, path) in plan.step.outputs.iter().zip(paths) {
                 made.expect(output.kind, &normalise(&path).unwrap_or(path));
             }
-            Ok(!plan.group.outputs.is_empty())
+            Ok(!plan.step.outputs.is_empty())
         })?;
         self.0.push(made);
         Ok(())

@@ -29,7 +29,7 @@ impl Earlier {
             if !need.each && plan.count() > 1 {
                 break;
             }
-            let (all, before) = (plan.group.outputs.len(), earlier.paths.len());
+            let (all, before) = (plan.step.outputs.len(), earlier.paths.len());
             earlier.paths.extend((0..all).map_while(|output| path(plan, output, need.each)));
             if need.each {
                 earlier.first = earlier.paths.len();
@@ -107,7 +107,7 @@ fn push(parts: &mut Vec<Part>, part: Part) {
 /// Returns the path of an output as a later step can write it, if it is known before the tasks run:
 /// in terms of the values if `each` task follows one task, which has the same ones.
 fn path(plan: &Plan, output: usize, each: bool) -> Option<Template> {
-    let Output { path, kind, optional } = plan.group.outputs.get(output)?;
+    let Output { path, kind, optional } = plan.step.outputs.get(output)?;
     if *optional || !matches!(kind, OutputKind::Path | OutputKind::Directory) {
         return None;
     }

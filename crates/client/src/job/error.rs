@@ -136,7 +136,7 @@ pub enum JobError {
     Name(&'static str, usize),
     /// The name of the function is empty.
     #[error("the name of the function is empty")]
-    NoHandler,
+    NoFunction,
     /// The job breaks a rule that holds for all jobs.
     #[error("this job is not possible: {}", plainly(.0))]
     Rule(#[from] ManifestError),

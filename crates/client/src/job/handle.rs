@@ -56,7 +56,7 @@ impl JobHandle {
             }
         }
     }
-    /// Waits for a job of one task, and returns its stdout or the handler's return value.
+    /// Waits for a job of one task, and returns its stdout or the function's return value.
     pub async fn result(&self) -> Result<Vec<u8>, ClientError> {
         let mut updates = self.follow().await?;
         loop {

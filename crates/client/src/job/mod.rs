@@ -30,7 +30,7 @@ use command::Words;
 use earlier::Earlier;
 pub use error::JobError;
 use filch_api::StoredBlob;
-use filch_types::manifest::{Generator, Group, InFile, JobLimits, Program, Timeout};
+use filch_types::manifest::{self, Generator, InFile, JobLimits, Program, Timeout};
 use filch_types::template::Template;
 use filch_types::{Halt, JobId, NodeId};
 pub use handle::JobHandle;
@@ -60,7 +60,7 @@ pub struct JobBuilder {
     priority: i16,
     attended: bool,
     /// How the tasks run. Its program, tasks and files come from the fields above.
-    group: Group,
+    step: manifest::Step,
     deliver_to: Option<PathBuf>,
     copies: Option<u8>,
     limits: JobLimits,
@@ -95,7 +95,7 @@ impl JobBuilder {
             name: None,
             priority: 0,
             attended: true,
-            group: Group::new(Program::Command { argv: Vec::new() }),
+            step: manifest::Step::new(Program::Command { argv: Vec::new() }),
             deliver_to: None,
             copies: None,
             limits: JobLimits::default(),
@@ -121,8 +121,8 @@ impl JobBuilder {
         Self::new(Words::Shell(shell.into(), line.into()))
     }
     /// Changes how each task runs: its limits, retries, niceness.
-    pub fn each(mut self, set: impl FnOnce(&mut Group)) -> Self {
-        set(&mut self.group);
+    pub fn each(mut self, set: impl FnOnce(&mut manifest::Step)) -> Self {
+        set(&mut self.step);
         self
     }
     /// Starts the tasks in this directory of their nodes, which may have placeholders.
@@ -139,11 +139,11 @@ impl JobBuilder {
         Self::new(Words::Worker(line.into(), args.into_iter().map(Into::into).collect()))
     }
     /// Creates a job that calls a Rust function of the nodes.
-    pub fn handler<S: Into<String>>(
+    pub fn function<S: Into<String>>(
         name: impl Into<String>,
         args: impl IntoIterator<Item = S>,
     ) -> Self {
-        Self::new(Words::Handler(name.into(), args.into_iter().map(Into::into).collect()))
+        Self::new(Words::Function(name.into(), args.into_iter().map(Into::into).collect()))
     }
     /// Creates a job that calls a Rust function whose work can be split while it runs. The node to
     /// which the job is submitted must have the function. [`JobHandle::tally`] returns the result.
@@ -151,13 +151,13 @@ impl JobBuilder {
         name: impl Into<String>,
         args: impl IntoIterator<Item = S>,
     ) -> Self {
-        Self::handler(name, args)
+        Self::function(name, args)
     }
     /// Disables speculative second attempts of stragglers, for tasks that must not run twice at the
     /// same time. A node that only seems dead may still run a task that was started again
     /// elsewhere.
     pub fn no_speculation(self) -> Self {
-        self.each(|group| group.limits.speculate = false)
+        self.each(|step| step.limits.speculate = false)
     }
     /// Sets the name of the job.
     pub fn name(mut self, name: impl Into<String>) -> Self {
@@ -230,7 +230,7 @@ impl JobBuilder {
     }
     /// Sets an environment variable of the tasks.
     pub fn env(mut self, key: impl Into<String>, value: impl Into<String>) -> Self {
-        self.group.env.push((key.into(), Template::literal(value)));
+        self.step.env.push((key.into(), Template::literal(value)));
         self
     }
     /// Sets an environment variable whose value may have placeholders, such as `{%}`, the slot of the task.
@@ -240,12 +240,12 @@ impl JobBuilder {
     }
     /// Sets the number of further attempts after a task itself failed.
     pub fn retries(self, retries: u16) -> Self {
-        self.each(|group| group.retries = retries)
+        self.each(|step| step.retries = retries)
     }
     /// Sets the time limit of an attempt: a duration, or a part of the median time that tasks of the
     /// job took.
     pub fn timeout(self, timeout: impl Into<Timeout>) -> Self {
-        self.each(|group| group.limits.timeout = Some(timeout.into()))
+        self.each(|step| step.limits.timeout = Some(timeout.into()))
     }
     /// Sets the priority. Jobs with a higher priority run first.
     pub fn priority(mut self, priority: i16) -> Self {

@@ -25,15 +25,14 @@ impl Plan {
         let to = &here.join(to);
         let dirs: Vec<PathBuf> = dirs.map(|dir| whole(here, dir)).collect();
         let is_known = |kind| matches!(kind, OutputKind::Path | OutputKind::Directory);
-        if !self.group.outputs.iter().any(|output| is_known(output.kind)) {
+        if !self.step.outputs.iter().any(|output| is_known(output.kind)) {
             return Ok(stale);
         }
         let mut bytes = 0;
         self.walk(&mut |plan, task, values| {
             let inputs = plan.places(task, values);
             let paths = plan.output_paths(task, values, &inputs);
-            for (_, path) in plan.group.outputs.iter().zip(paths).filter(|(o, _)| is_known(o.kind))
-            {
+            for (_, path) in plan.step.outputs.iter().zip(paths).filter(|(o, _)| is_known(o.kind)) {
                 let path = whole(to, &path);
                 let inside = dirs.iter().any(|dir| path != *dir && path.starts_with(dir));
                 if inside && path.symlink_metadata().is_ok() {
@@ -74,11 +73,11 @@ impl Plan {
         self.walk(&mut |plan, task, values| {
             let inputs = plan.places(task, values);
             let paths = plan.output_paths(task, values, &inputs);
-            let mut outputs = plan.group.outputs.iter().zip(paths);
+            let mut outputs = plan.step.outputs.iter().zip(paths);
             old = outputs
                 .find(|(output, path)| !inputs.contains(path) && is_there(to, output.kind, path))
                 .map(|(_, path)| path);
-            Ok(old.is_none() && !plan.group.outputs.is_empty())
+            Ok(old.is_none() && !plan.step.outputs.is_empty())
         })?;
         Ok(old)
     }

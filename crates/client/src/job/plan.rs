@@ -6,7 +6,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use filch_api::StoredBlob;
 use filch_types::items::{BLOCK, Reader};
-use filch_types::manifest::{Generator, Group, InFile, JobLimits, JobSpec, ManifestError, Program};
+use filch_types::manifest::{Generator, InFile, JobLimits, JobSpec, ManifestError, Program, Step};
 use filch_types::paths::normalise;
 use filch_types::template::{Context, Part, Template, is_wild};
 use filch_types::{BlobId, NodeId, Output, OutputKind, limits, shell, text};
@@ -28,8 +28,8 @@ pub struct Plan {
     pub(super) name: String,
     pub(super) priority: i16,
     pub(super) attended: bool,
-    /// Group of the tasks, still without `tasks` and `inputs`.
-    pub(super) group: Group,
+    /// Step of the tasks, still without `tasks` and `inputs`.
+    pub(super) step: Step,
     pub(super) tasks: Generator,
     /// The packed values of the tasks, without input files.
     pub(super) list: Option<Reader<Bytes>>,
@@ -97,9 +97,9 @@ impl Plan {
         let found = check::tasks(&plan)?;
         plan.files = found.files;
         plan.implicit.varies = found.values_go;
-        follow(&mut plan.group.program, &plan.inputs, &found.moved, values);
+        follow(&mut plan.step.program, &plan.inputs, &found.moved, values);
         plan.moved = found.moved;
-        earlier.name(&mut plan.group.program, plan.inputs.len());
+        earlier.name(&mut plan.step.program, plan.inputs.len());
         plan.check_description()?;
         Ok(plan)
     }
@@ -129,7 +129,7 @@ impl Plan {
         let known =
             Known { values, ragged, numbered, append, inputs: &inputs, earlier, outputs: &outputs };
         let program = program(&job.words, known)?;
-        let mut group = job.group;
+        let mut step = job.step;
         for (name, text) in job.variables {
             let value = known.variable(&text)?;
             if varies(&value) && !matches!(program, Program::Command { .. } | Program::Shell { .. })
@@ -141,10 +141,10 @@ impl Plan {
                     why: "this program starts once for many tasks; $FILCH_SLOT has its slot",
                 });
             }
-            group.env.push((name, value));
+            step.env.push((name, value));
         }
         if let Some(dir) = &job.workdir {
-            group.launch.workdir = workdir(dir, known)?;
+            step.launch.workdir = workdir(dir, known)?;
         }
         let may_leave = job.above
             && inputs.is_empty()
@@ -156,14 +156,14 @@ impl Plan {
             let directories = implicit.directories(&program).into_iter();
             outputs.extend(parsed(directories.map(|dir| format!("+{dir}/")))?);
         }
-        (group.program, group.outputs) = (program, outputs);
+        (step.program, step.outputs) = (program, outputs);
         let only_declared = || (!declared.is_empty()).then(|| Implicit::declared(&declared));
         let implicit = if job.names_files { Some(implicit) } else { only_declared() };
         let plan = Self {
             name: job.name.unwrap_or_else(|| job.words.name()),
             priority: job.priority,
             attended: job.attended,
-            group,
+            step,
             tasks,
             list,
             inputs,
@@ -195,7 +195,7 @@ impl Plan {
         }
         let places = self.inputs_of(0, first).filter_map(|(_, place)| place.ok());
         let places: Vec<String> = places.collect();
-        let has_home = self.group.env.iter().any(|(name, _)| name == "HOME");
+        let has_home = self.step.env.iter().any(|(name, _)| name == "HOME");
         if let Some(path) = self.implicit.home(first, &places).filter(|_| !has_home) {
             return Err(JobError::Home(path));
         }
@@ -203,7 +203,7 @@ impl Plan {
         if base.is_empty() {
             return Ok(());
         }
-        self.group.launch.workdir = vec![Template::literal(base)];
+        self.step.launch.workdir = vec![Template::literal(base)];
         let here = crate::working_dir()?;
         let above = here.ancestors().nth(self.implicit.base.len()).map(Path::to_owned);
         self.deliver_to = above.filter(|_| self.deliver_to.is_some());
@@ -212,12 +212,12 @@ impl Plan {
 
     /// Returns the paths that the command reads, as far as all tasks name the same ones.
     pub(super) fn named_paths(&self) -> Vec<String> {
-        read_paths(&self.group.program)
+        read_paths(&self.step.program)
     }
 
     /// Lets files go along that the tasks of a step name.
     pub(super) fn name_files(&mut self, steps: Steps) -> Result<(), JobError> {
-        let implicit = Implicit::of(&self.group.program, &self.declared, None).among(steps);
+        let implicit = Implicit::of(&self.step.program, &self.declared, None).among(steps);
         let any = self.count() > 0;
         let first = if any { values_of(&self.tasks, &self.list, 0)? } else { Vec::new() };
         self.go_along(implicit, &first)?;
@@ -236,7 +236,7 @@ impl Plan {
         shared: bool,
     ) -> Vec<String> {
         let differs = |output: &Output| output.path.uses_value() || output.path.is_numbered();
-        let all = self.group.outputs.iter().zip(self.output_paths(task, values, inputs));
+        let all = self.step.outputs.iter().zip(self.output_paths(task, values, inputs));
         let files = all
             .filter(|(output, _)| output.kind == OutputKind::Path && !(shared && differs(output)));
         files.filter_map(|(_, path)| normalise(&path).ok()).collect()
@@ -264,8 +264,8 @@ impl Plan {
         variables: impl IntoIterator<Item = (String, String)>,
     ) -> Result<Self, JobError> {
         for (name, value) in variables {
-            if !self.group.env.iter().any(|(known, _)| *known == name) {
-                self.group.env.push((name, Template::literal(value)));
+            if !self.step.env.iter().any(|(known, _)| *known == name) {
+                self.step.env.push((name, Template::literal(value)));
             }
         }
         self.check_description()?;
@@ -274,7 +274,7 @@ impl Plan {
 
     /// Returns the environment variables of the tasks.
     pub fn env(&self) -> &[(String, Template)] {
-        &self.group.env
+        &self.step.env
     }
 
     /// Returns the number of different input files.
@@ -307,12 +307,12 @@ impl Plan {
 
     /// Checks the limits of a manifest. Leaves some room for additions by the node.
     fn check_description(&mut self) -> Result<(), JobError> {
-        self.group.tasks = self.tasks.clone();
+        self.step.tasks = self.tasks.clone();
         let spec = JobSpec {
             name: self.name.clone(),
             priority: self.priority,
             attended: self.attended,
-            groups: vec![self.group.clone()],
+            steps: vec![self.step.clone()],
             limits: self.limits(),
             ..JobSpec::default()
         };
@@ -379,18 +379,18 @@ impl Plan {
             self.output_paths(task, values, &places).map(|p| normalise(&p).unwrap_or(p)).collect();
         let index = self.number(task);
         let cx = Context { values, inputs: &places, outputs: &outputs, index, slot: 0 };
-        let program = &self.group.program;
+        let program = &self.step.program;
         let mut argv = match program {
             Program::Command { .. } | Program::Shell { .. } => Vec::new(),
             Program::Worker { argv, .. } => argv.clone(),
-            Program::Handler { .. } | Program::Divisible { .. } => vec![program.capability()],
+            Program::Function { .. } | Program::Divisible { .. } => vec![program.capability()],
         };
         argv.extend(program.argv(&cx));
         let line = shell::expand(&program.line(), &cx);
         for (path, place) in &mut inputs {
             place.push_str(if self.files.is_directory(path) { "/" } else { "" });
         }
-        for (path, output) in outputs.iter_mut().zip(&self.group.outputs) {
+        for (path, output) in outputs.iter_mut().zip(&self.step.outputs) {
             match output.kind {
                 OutputKind::Directory => path.push('/'),
                 OutputKind::Changed => *path = format!("+{}", path.trim_end_matches("**")),
@@ -417,7 +417,7 @@ impl Plan {
         inputs: &'a [String],
     ) -> impl Iterator<Item = String> + 'a {
         let cx = Context { values, inputs, index: self.number(task), ..Context::default() };
-        self.group.outputs.iter().map(move |output| output.path.expand_path(&cx))
+        self.step.outputs.iter().map(move |output| output.path.expand_path(&cx))
     }
 }
 
@@ -459,8 +459,8 @@ fn values_of(tasks: &Generator, list: &List, task: u32) -> Result<Vec<String>, J
 /// Checks the program, retries, name and environment against the limits of a manifest.
 fn check_limits(job: &JobBuilder) -> Result<(), JobError> {
     job.words.check()?;
-    if job.group.retries > limits::MAX_RETRIES {
-        return Err(JobError::Retries(job.group.retries));
+    if job.step.retries > limits::MAX_RETRIES {
+        return Err(JobError::Retries(job.step.retries));
     }
     if let Some(name) = job.name.as_ref().filter(|n| n.len() > limits::MAX_NAME) {
         return Err(JobError::Name("job", name.len()));
@@ -468,7 +468,7 @@ fn check_limits(job: &JobBuilder) -> Result<(), JobError> {
     let settable = |name: &str, value: &str| {
         !name.is_empty() && !name.contains(['=', '\0']) && !value.contains('\0')
     };
-    let literal = job.group.env.iter().map(|(name, value)| (name, value.to_string()));
+    let literal = job.step.env.iter().map(|(name, value)| (name, value.to_string()));
     let placed = job.variables.iter().map(|(name, value)| (name, value.clone()));
     match literal.chain(placed).find(|(name, value)| !settable(name, value)) {
         Some((name, _)) => Err(JobError::Env(name.clone())),

@@ -64,7 +64,7 @@ impl Plan {
     /// Returns the absolute path of the directory for output files, if there are any.
     pub(super) fn deliver_to(&self) -> Result<Option<String>, ClientError> {
         Ok(match &self.deliver_to {
-            Some(dir) if !self.group.outputs.is_empty() => {
+            Some(dir) if !self.step.outputs.is_empty() => {
                 Some(utf8(crate::working_dir()?.join(dir).components().collect())?)
             }
             _ => None,
@@ -80,8 +80,8 @@ impl Plan {
         let mut bytes = files.iter().fold(0u64, |n, f| n.saturating_add(f.len));
         bytes = self.data.0.iter().fold(bytes, |n, file| n.saturating_add(file.len));
         let mut blobs = u32::try_from(files.len() + self.data.0.len()).unwrap_or(u32::MAX);
-        if matches!(self.group.program, Program::Command { .. } | Program::Shell { .. }) {
-            let stdin = &mut self.group.launch.stdin;
+        if matches!(self.step.program, Program::Command { .. } | Program::Shell { .. }) {
+            let stdin = &mut self.step.launch.stdin;
             *stdin = match self.stdin {
                 Stdin::Empty => Read::Empty,
                 Stdin::Unreadable => Read::Unreadable,
@@ -98,7 +98,7 @@ impl Plan {
             }
         }
         if !self.own_inputs() {
-            self.group.inputs = self.in_files(files, 0, &[])?;
+            self.step.inputs = self.in_files(files, 0, &[])?;
         }
         if self.own_inputs() {
             let list = self.pack(files)?;
@@ -108,7 +108,7 @@ impl Plan {
             bytes = bytes.saturating_add(list.bytes().len() as u64);
             blobs = blobs.saturating_add(1);
         }
-        self.group.tasks = self.tasks.clone();
+        self.step.tasks = self.tasks.clone();
         let limits = self.limits();
         let spec = JobSpec {
             name: self.name,
@@ -116,7 +116,7 @@ impl Plan {
             program: String::new(),
             priority: self.priority,
             attended: self.attended,
-            groups: vec![self.group],
+            steps: vec![self.step],
             closure_bytes: bytes,
             closure_blobs: blobs,
             after: vec![],
@@ -144,7 +144,7 @@ impl Plan {
             writer.push(&item).map_err(|e| JobError::List(e.to_string()))?;
             Ok(true)
         })?;
-        self.group.shared_inputs = shared.end();
+        self.step.shared_inputs = shared.end();
         Reader::new(writer.finish().into()).map_err(|e| JobError::List(e.to_string()))
     }
 

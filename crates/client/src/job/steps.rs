@@ -213,7 +213,7 @@ impl StepsPlan {
 
     /// Checks that no two steps write the same file. Each plan has checked its own tasks.
     fn check_outputs(&self) -> Result<(), StepsError> {
-        let writing = self.steps.iter().filter(|(_, plan)| !plan.group.outputs.is_empty());
+        let writing = self.steps.iter().filter(|(_, plan)| !plan.step.outputs.is_empty());
         if writing.count() < 2 {
             return Ok(());
         }
@@ -222,7 +222,7 @@ impl StepsPlan {
         for (_, plan) in &self.steps {
             first.push(tasks);
             let of = plan.each(&mut |task| {
-                for (path, output) in task.outputs.iter().zip(&plan.group.outputs) {
+                for (path, output) in task.outputs.iter().zip(&plan.step.outputs) {
                     if output.kind == OutputKind::Path {
                         outputs.add(tasks + task.number, path);
                     }
@@ -279,15 +279,15 @@ impl StepsPlan {
                 given.push(StoredInput::List(list.clone()));
             }
             lists.extend(list);
-            for group in &mut spec.groups {
-                group.name.clone_from(&step.name);
-                group.internal = step.internal;
-                group.needs = step.needs.iter().map(edge).collect();
+            for own in &mut spec.steps {
+                own.name.clone_from(&step.name);
+                own.internal = step.internal;
+                own.needs = step.needs.iter().map(edge).collect();
             }
             match &mut whole {
                 None => whole = Some(spec),
                 Some(whole) => {
-                    whole.groups.append(&mut spec.groups);
+                    whole.steps.append(&mut spec.steps);
                     whole.closure_bytes = whole.closure_bytes.saturating_add(spec.closure_bytes);
                     whole.closure_blobs = whole.closure_blobs.saturating_add(spec.closure_blobs);
                 }
@@ -308,9 +308,9 @@ impl StepsPlan {
 }
 
 fn edge(need: &Need) -> Edge {
-    let group = u16::try_from(need.step).unwrap_or(u16::MAX);
+    let step = u16::try_from(need.step).unwrap_or(u16::MAX);
     let kind = if need.each { EdgeKind::Elementwise } else { EdgeKind::All };
-    Edge { group, kind, files: need.files }
+    Edge { step, kind, files: need.files }
 }
 
 /// Checks the rules for a whole job.

@@ -139,19 +139,19 @@ fn an_array_appends_nothing() {
 fn an_array_of_ten_million_is_a_few_bytes() {
     let (spec, list) = job(&["true"]).array(1, 1, 10_000_000).plan().unwrap().spec(&[]).unwrap();
     assert!(list.is_none());
-    assert_eq!(spec.groups[0].tasks, Generator::Array { first: 1, step: 1, count: 10_000_000 });
+    assert_eq!(spec.steps[0].tasks, Generator::Array { first: 1, step: 1, count: 10_000_000 });
     assert!(job(&["true"]).array(1, 1, 10_000_001).plan().is_err());
     assert!(job(&["true"]).array(i64::MAX, 1, 2).plan().is_err());
 }
 
 #[test]
 fn functions_get_the_values_as_arguments() {
-    let hash = || JobBuilder::handler("hash", [""; 0]).values(["a", "b"]);
+    let hash = || JobBuilder::function("hash", [""; 0]).values(["a", "b"]);
     assert_eq!(lines(hash()), ["handler:hash a", "handler:hash b"]);
     let (spec, list) = hash().plan().unwrap().spec(&[]).unwrap();
     let program =
-        Program::Handler { name: "hash".into(), args: vec![Template::parse("{1}").unwrap()] };
-    assert_eq!((&spec.groups[0].program, spec.name.as_str()), (&program, "hash"));
+        Program::Function { name: "hash".into(), args: vec![Template::parse("{1}").unwrap()] };
+    assert_eq!((&spec.steps[0].program, spec.name.as_str()), (&program, "hash"));
     assert_eq!(Reader::new(list.unwrap()).unwrap().get(1).unwrap().values, ["b"]);
 }
 
@@ -160,7 +160,7 @@ fn words_without_files_and_values_are_taken_as_they_are() {
     assert_eq!(lines(job(&["/usr/bin/awk", "{nope} {} {#}"])), ["/usr/bin/awk {nope} {} {#}"]);
     let (spec, _) = job(&["/usr/bin/awk", "{nope} {}"]).plan().unwrap().spec(&[]).unwrap();
     assert_eq!(spec.name, "awk");
-    let Program::Command { argv, .. } = &spec.groups[0].program else { panic!() };
+    let Program::Command { argv, .. } = &spec.steps[0].program else { panic!() };
     assert_eq!(argv[1].expand(&Default::default()), "{nope} {}");
     let program = "print(f'{x} {}')";
     assert_eq!(
@@ -211,8 +211,8 @@ fn what_cannot_be_is_said_before_anything_is_sent() {
             refused(job(two).retries(201)),
             refused(job(&["x"; 4097])),
             refused(job(two).name("x".repeat(201))),
-            refused(JobBuilder::handler("x".repeat(201), [""; 0])),
-            refused(JobBuilder::handler("", [""; 0])),
+            refused(JobBuilder::function("x".repeat(201), [""; 0])),
+            refused(JobBuilder::function("", [""; 0])),
             refuse(&many(4097), &[], &["x"]),
             refused((0..4097).fold(job(&["x"]), |job, n| job.output(n.to_string()))),
             refused(job(&["x", ":::", &"v".repeat(65_537)])),
@@ -246,7 +246,7 @@ fn inputs_are_placed_and_lists_carry_them() {
     );
     assert_eq!(list.get(2).unwrap().inputs[0].path, "src/lib.rs");
     assert_eq!(spec.closure_blobs, 4);
-    assert!(spec.groups[0].inputs.is_empty());
+    assert!(spec.steps[0].inputs.is_empty());
 }
 
 #[test]
@@ -257,7 +257,7 @@ fn one_file_said_in_several_ways_is_one_input() {
     let plan = job().plan().unwrap();
     assert_eq!(plan.files.paths(), ["Cargo.toml"]);
     let files = ingested(&plan);
-    let inputs = plan.spec(&files).unwrap().0.groups.remove(0).inputs;
+    let inputs = plan.spec(&files).unwrap().0.steps.remove(0).inputs;
     assert_eq!(inputs.iter().map(|f| f.path.as_str()).collect::<Vec<_>>(), ["Cargo.toml"; 3]);
 }
 
@@ -303,7 +303,7 @@ fn an_input_that_all_tasks_share_stays_out_of_the_list() {
     let files = ingested(&plan);
     let (spec, list) = plan.spec(&files).unwrap();
     assert!(list.is_none());
-    assert_eq!(spec.groups[0].inputs[0].path, "Cargo.toml");
+    assert_eq!(spec.steps[0].inputs[0].path, "Cargo.toml");
     assert_eq!(spec.closure_blobs, 1);
 }
 

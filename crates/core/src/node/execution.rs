@@ -8,7 +8,7 @@ use filch_types::{JobId, NodeId, Timestamp};
 use super::cx::Cx;
 use super::job::Job;
 use super::slots::RunningBatch;
-use super::work::{Kept, SLOT_DEPTH};
+use super::work::{KeptRoom, SLOT_DEPTH};
 use super::{Node, Timer};
 use crate::io::{Input, LaunchId};
 
@@ -122,7 +122,7 @@ impl Node {
     /// Starts queued tasks while there is room, each time of the first job in line that has one which fits.
     fn fill_slots(&mut self) {
         while self.cx.slots.emptiest(SLOT_DEPTH).is_some() {
-            let mut kept = Kept::default();
+            let mut kept = KeptRoom::default();
             let begun = self.line().into_iter().any(|id| {
                 let job = self.jobs.get_mut(&id);
                 job.is_some_and(|job| job.launch_next(&mut kept, &mut self.cx))

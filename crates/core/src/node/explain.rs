@@ -1,12 +1,12 @@
 //! Explains why tasks of a job do not run.
 
-use filch_types::manifest::{EdgeKind, Group};
+use filch_types::manifest::{EdgeKind, Step};
 use filch_types::ranges::{Range, RangeSet};
 use filch_types::resources::{Candidate, has, unmet};
 
 use super::cx::Cx;
 use super::job::Job;
-use crate::view::{GroupWait, Waits};
+use crate::view::{StepWait, Waits};
 
 fn count(set: &RangeSet, range: Range) -> u64 {
     set.overlapping(range).map(|part| u64::from(part.len())).sum()
@@ -28,20 +28,18 @@ impl Job {
         let offered = |need: &&String| nodes.iter().any(|n| has(n.capabilities, need));
         let spec = &self.manifest.spec;
         let open = |n: usize| {
-            let all = spec.group_range(n);
+            let all = spec.step_range(n);
             u64::from(all.len()) - count(self.facts.fold().done(), all)
         };
-        let fitting = |group: &Group| {
-            let fits = |c: &Candidate<'_>| unmet(&group.resources, &group.nodes, &[*c]).is_none();
+        let fitting = |step: &Step| {
+            let fits = |c: &Candidate<'_>| unmet(&step.resources, &step.nodes, &[*c]).is_none();
             ids.iter().zip(&nodes).filter(|(_, c)| fits(c)).map(|(id, _)| *id).collect()
         };
-        let choosy = spec
-            .groups
-            .iter()
-            .find(|group| !group.resources.is_plain() || !group.nodes.on.is_empty());
+        let choosy =
+            spec.steps.iter().find(|step| !step.resources.is_plain() || !step.nodes.on.is_empty());
         let fitting = choosy.map(fitting).unwrap_or_default();
-        let unmet = |(n, group): (usize, &Group)| {
-            let why = unmet(&group.resources, &group.nodes, &nodes)?;
+        let unmet = |(n, step): (usize, &Step)| {
+            let why = unmet(&step.resources, &step.nodes, &nodes)?;
             Some((open(n), why)).filter(|(tasks, _)| *tasks > 0)
         };
         let grants = if self.stewardship.is_steward() {
@@ -50,38 +48,38 @@ impl Job {
             cx.alive(self.stewardship.steward_id())
         };
         Waits {
-            groups: groups(self),
+            steps: steps(self),
             ahead,
             lacking: self.work.needs().iter().find(|need| !offered(need)).cloned(),
-            unmet: spec.groups.iter().enumerate().filter_map(unmet).collect(),
+            unmet: spec.steps.iter().enumerate().filter_map(unmet).collect(),
             fitting,
             nobody_grants: !grants,
         }
     }
 }
 
-/// Returns the groups with waiting tasks, each with the group that holds most of them up.
-fn groups(job: &Job) -> Vec<GroupWait> {
+/// Returns the steps with waiting tasks, each with the step that holds most of them up.
+fn steps(job: &Job) -> Vec<StepWait> {
     let spec = &job.manifest.spec;
     let mut all = Vec::new();
     if !job.facts.fold().awaited().all_succeeded() {
         return all;
     }
-    for (n, group) in spec.groups.iter().enumerate().filter(|(_, g)| !g.needs.is_empty()) {
-        let tasks = count(job.facts.fold().waiting(), spec.group_range(n));
+    for (n, step) in spec.steps.iter().enumerate().filter(|(_, g)| !g.needs.is_empty()) {
+        let tasks = count(job.facts.fold().waiting(), spec.step_range(n));
         if tasks == 0 {
             continue;
         }
         let wait = |edge: &filch_types::manifest::Edge| {
-            let range = spec.group_range(usize::from(edge.group));
+            let range = spec.step_range(usize::from(edge.step));
             let done = job.facts.fold().succeeded_among(range);
             let total = u64::from(range.len());
-            let wait = GroupWait { tasks, on: edge.group, done, total };
+            let wait = StepWait { tasks, on: edge.step, done, total };
             // An edge that waits for everything holds up all tasks.
             (done < total)
                 .then_some(((edge.kind == EdgeKind::Elementwise, done * 1000 / total), wait))
         };
-        let slowest = group.needs.iter().filter_map(wait).min_by_key(|(rank, _)| *rank);
+        let slowest = step.needs.iter().filter_map(wait).min_by_key(|(rank, _)| *rank);
         all.extend(slowest.map(|(_, wait)| wait));
     }
     all

@@ -19,10 +19,10 @@ use crate::view::{
 const RESULT_BATCHES_LOOKED_AT: usize = 64;
 
 /// Limit on the nodes that a view names as excluded from a job.
-const MAX_UNFIT_SHOWN: usize = 64;
+const MAX_EXCLUDED_SHOWN: usize = 64;
 
 fn told_excluded(s: &Summary) -> Vec<Excluded> {
-    let all = s.excluded.iter().take(MAX_UNFIT_SHOWN);
+    let all = s.excluded.iter().take(MAX_EXCLUDED_SHOWN);
     all.map(|(node, why)| Excluded { node: *node, why: why.clone(), again: None }).collect()
 }
 
@@ -159,7 +159,7 @@ impl Job {
     /// Returns the nodes on which tasks of the job only fail, as its steward sees it.
     fn excluded(&self, cx: &Cx) -> Vec<Excluded> {
         match self.stewardship.steward() {
-            Some(s) => s.excluded(cx.now, MAX_UNFIT_SHOWN),
+            Some(s) => s.excluded(cx.now, MAX_EXCLUDED_SHOWN),
             None => self.sync.summary().map(told_excluded).unwrap_or_default(),
         }
     }
@@ -253,7 +253,7 @@ impl Node {
         let known = active.flat_map(|j| j.excluded(&self.cx).into_iter().map(|u| (j.id, u)));
         let heard = self.cx.registry.summaries().filter(|s| s.state == JobState::Active);
         let heard = heard.flat_map(|s| told_excluded(s).into_iter().map(|u| (s.job, u)));
-        known.chain(heard).take(MAX_UNFIT_SHOWN * 16).collect()
+        known.chain(heard).take(MAX_EXCLUDED_SHOWN * 16).collect()
     }
 
     /// Returns all known jobs, oldest first.
@@ -348,10 +348,10 @@ impl Node {
         lost.map(|(tasks, _)| tasks).collect()
     }
 
-    /// Returns the microseconds that half of a group's tasks stayed under, if the results of some are
+    /// Returns the microseconds that half of a step's tasks stayed under, if the results of some are
     /// here.
-    pub fn median_us(&self, id: JobId, group: usize) -> Option<u64> {
-        self.jobs.get(&id)?.stewardship.median_us(group)
+    pub fn median_us(&self, id: JobId, step: usize) -> Option<u64> {
+        self.jobs.get(&id)?.stewardship.median_us(step)
     }
 
     /// Returns the attempts at tasks in `range` that failed or were lost, also of tasks that succeeded
@@ -381,7 +381,7 @@ impl Node {
         out
     }
 
-    /// Returns the total of a divided task, component by component as its group's `reduce` says;
+    /// Returns the total of a divided task, component by component as its step's `reduce` says;
     /// `None` until its whole tree of parts is in this store.
     pub fn tally(&self, id: JobId, index: u32) -> Option<Vec<u64>> {
         self.jobs.get(&id)?.facts.fold().tally(index)

@@ -147,7 +147,7 @@ impl Alone {
     }
 }
 
-/// Returns what is to be written, group by group.
+/// Returns what is to be written, step by step.
 fn commits(out: &[Output]) -> impl Iterator<Item = (Ticket, &Vec<Record>)> {
     out.iter().filter_map(|o| match o {
         Output::Commit { ticket, records, .. } => Some((*ticket, records)),

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use filch_core::config::Config;
 use filch_core::io::{ClientId, Launch, Reply, Ticket, Token};
 use filch_core::{Event, FetchId, Input, Node, Output, Timing};
-use filch_types::manifest::{Generator, Group, Program, Reduce};
+use filch_types::manifest::{Generator, Program, Reduce, Step};
 use filch_types::ranges::Range;
 use filch_types::record::Record;
 use filch_types::result::{Content, OutFile, Stream};
@@ -27,9 +27,9 @@ pub fn id(n: u8) -> NodeId {
 }
 
 pub fn spec(count: u32) -> JobSpec {
-    let program = Program::Handler { name: "noop".into(), args: vec![] };
+    let program = Program::Function { name: "noop".into(), args: vec![] };
     let tasks = Generator::Array { first: 1, step: 1, count };
-    JobSpec { groups: vec![Group { tasks, ..Group::new(program) }], ..JobSpec::default() }
+    JobSpec { steps: vec![Step { tasks, ..Step::new(program) }], ..JobSpec::default() }
 }
 
 /// Returns a job that the nodes `r` keep, submitted by the first of them. Its results need so many copies.
@@ -71,7 +71,7 @@ pub fn sign(job: JobId, by: NodeId, body: FactBody) -> SignedFact {
 /// A job of one task that splits while it runs.
 pub fn divisible() -> JobSpec {
     let mut spec = spec(1);
-    spec.groups[0].program =
+    spec.steps[0].program =
         Program::Divisible { name: "x".into(), args: vec![], reduce: vec![Reduce::Sum] };
     spec
 }

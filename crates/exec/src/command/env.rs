@@ -27,17 +27,17 @@ pub(crate) fn build(
     dir: &Path,
     temp: &Path,
 ) -> Result<Environment, Unusable> {
-    let group = attempt.task.group;
+    let step = attempt.task.step;
     let mut env = Environment::new();
     env.set("PATH", &config.path);
     env.set("HOME", dir);
     env.set("TMPDIR", temp);
-    if !group.env.iter().any(|(name, _)| name == "LANG") {
+    if !step.env.iter().any(|(name, _)| name == "LANG") {
         // With `LANG`, each program would read ten files about other things than characters.
         env.set("LC_CTYPE", "C.UTF-8");
     }
     env.set("TZ", "UTC");
-    let cpus = match group.resources.cpus {
+    let cpus = match step.resources.cpus {
         0 => config.cpus_per_slot,
         cpus => {
             // Libraries start as many threads as the machine has processors, unless one of these tells them.
@@ -52,7 +52,7 @@ pub(crate) fn build(
         // Otherwise CUDA counts the fastest GPU as the first one.
         env.set("CUDA_DEVICE_ORDER", "PCI_BUS_ID");
     }
-    for (name, value) in &group.env {
+    for (name, value) in &step.env {
         let value = attempt.task.text(value, paths)?;
         if name.is_empty() || name.contains(['=', '\0']) || value.contains('\0') {
             return Err(Unusable::Program(format!(

@@ -78,7 +78,7 @@ impl Runner for CommandRunner {
         if attempt.task.stdin().is_some() {
             let _ = std::fs::remove_file(self.info.dir.join(STDIN));
         }
-        let program = &attempt.task.group.program;
+        let program = &attempt.task.step.program;
         verdict.map_or_else(|stop| stop.verdict(program), Verdict::Done)
     }
 }
@@ -120,7 +120,7 @@ impl CommandRunner {
 
     /// Prepares directory, inputs and the request to the spawner.
     fn prepare(&mut self, attempt: &mut Attempt<'_>, paths: &Paths) -> Result<Run, Stop> {
-        let group = attempt.task.group;
+        let step = attempt.task.step;
         let (argv, values) = attempt.task.start(paths)?;
         if argv.iter().chain(values.iter().map(|(_, value)| value)).any(|a| a.contains('\0')) {
             return Err(Unusable::Program("an argument contains a NUL byte".to_owned()).into());
@@ -137,7 +137,7 @@ impl CommandRunner {
             &*self.info.host,
         )?;
         let watched = self.loses_changes(attempt) && attempt.task.inputs().next().is_some();
-        let changes = group.outputs.iter().any(Output::is_changes);
+        let changes = step.outputs.iter().any(Output::is_changes);
         attempt.workspace.note(watched || changes).map_err(no_dir)?;
         let mut env = env::build(&self.info.config, attempt, paths, &dir, &temp)?;
         values.iter().for_each(|(name, value)| env.set(name, &*text::to_path(value)));
@@ -150,7 +150,7 @@ impl CommandRunner {
             return Err(Fault::lasting("no files for a task's output").into());
         };
         let live = logs.live();
-        let TaskLimits { timeout, grace_ms, .. } = group.limits;
+        let TaskLimits { timeout, grace_ms, .. } = step.limits;
         self.serial += 1;
         Ok(Run {
             serial: self.serial,
@@ -158,17 +158,17 @@ impl CommandRunner {
             stdout: (&*live.stdout.path).into(),
             stderr: (&*live.stderr.path).into(),
             has_same_logs: logs.were_given,
-            stdin: self.stdin(attempt, group.launch.stdin)?,
+            stdin: self.stdin(attempt, step.launch.stdin)?,
             argv,
             env,
             workdir: attempt.task.workdir(paths)?,
-            launch: group.launch.clone(),
+            launch: step.launch.clone(),
             outputs: Some(paths.outputs.clone()),
             timeout_ms: match timeout {
                 Some(Timeout::Ms(ms)) => Some(ms),
                 _ => None,
             },
-            memory: group.resources.memory,
+            memory: step.resources.memory,
             grace_ms: grace_ms.min(MAX_GRACE_MS),
         })
     }
@@ -276,7 +276,7 @@ impl CommandRunner {
             (None, Status::Signalled(signal)) => Some(Cause::Signal(signal)),
         };
         let said = self.lacked_room(done);
-        let matters = cause.is_some() || said.is_some() || !attempt.task.group.outputs.is_empty();
+        let matters = cause.is_some() || said.is_some() || !attempt.task.step.outputs.is_empty();
         let full = attempt.workspace.is_full();
         if full {
             // Others learn of it, because this task's directory is removed now and leaves room.
@@ -305,7 +305,7 @@ impl CommandRunner {
     /// Returns true if a program in a pipe of the task is missing on this node.
     fn lacks_program(&self, attempt: &Attempt<'_>, done: &Done) -> bool {
         let Some(logs) = self.logs.as_ref().filter(|_| done.stderr.bytes > 0) else { return false };
-        pipe::is_in(&attempt.task.group.program)
+        pipe::is_in(&attempt.task.step.program)
             && logs.err.begin(done.stderr).is_ok_and(|text| pipe::lacks_program(&text))
     }
 
@@ -318,7 +318,7 @@ impl CommandRunner {
     /// Returns true if nobody asked for what the task changes, and that has to be told.
     fn loses_changes(&self, attempt: &Attempt<'_>) -> bool {
         let told = self.told.is_some_and(|(job, n)| job == attempt.job && n >= EXAMPLES);
-        attempt.task.group.outputs.is_empty() && !told
+        attempt.task.step.outputs.is_empty() && !told
     }
 
     fn output(&self, done: &Done) -> Result<TaskOutput, Fault> {

@@ -6,12 +6,12 @@ mod work;
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
-use filch_handlers::Kinds;
+use filch_functions::Kinds;
 use filch_types::Content;
 use filch_types::manifest::{Program, Reduce};
 
 use crate::executor::{Attempt, Executor, Fault, Runner, SlotInfo, Verdict};
-use crate::handler::panic_text;
+use crate::function::panic_text;
 use crate::stop::Stop;
 use crate::task::Paths;
 use work::Work;
@@ -48,24 +48,24 @@ impl Runner for DivisibleRunner {
         let run = catch_unwind(AssertUnwindSafe(|| self.attempt(attempt)));
         // An open request to split gets an empty answer at the end of the batch.
         let run = run.unwrap_or_else(|panic| {
-            Err(Stop::Handler(format!("panicked: {}", panic_text(&*panic))))
+            Err(Stop::Function(format!("panicked: {}", panic_text(&*panic))))
         });
-        run.unwrap_or_else(|stop| stop.verdict(&attempt.task.group.program))
+        run.unwrap_or_else(|stop| stop.verdict(&attempt.task.step.program))
     }
 }
 
 impl DivisibleRunner {
     fn attempt(&self, attempt: &Attempt<'_>) -> Result<Verdict, Stop> {
-        let Program::Divisible { name, args, reduce } = &attempt.task.group.program else {
-            return Err(Fault::once("not a divisible handler").into());
+        let Program::Divisible { name, args, reduce } = &attempt.task.step.program else {
+            return Err(Fault::once("not a divisible function").into());
         };
         let Some(kind) = self.kinds.get(name) else {
-            return Err(Fault::once(format!("this node has no divisible handler `{name}`")).into());
+            return Err(Fault::once(format!("this node has no divisible function `{name}`")).into());
         };
         let own = kind.reduce();
         if own != *reduce {
             let (own, said) = (words(&own), words(reduce));
-            return Err(Stop::Handler(format!(
+            return Err(Stop::Function(format!(
                 "{name}: this node combines the tallies by {own}, the job by {said}"
             )));
         }
@@ -74,7 +74,7 @@ impl DivisibleRunner {
             Some(Content::Inline(bytes)) => kind.unpack(bytes),
             Some(Content::Blob(blob)) => kind.unpack(&self.info.host.read(blob.id, blob.len)?),
         }
-        .map_err(Stop::Handler)?;
+        .map_err(Stop::Function)?;
         Work::new(part, &**kind, reduce, &*self.info.host).run(&attempt.control)
     }
 }

@@ -49,7 +49,7 @@ impl Pace {
 mod tests {
     use super::*;
 
-    /// Simulates steps of a handler that needs `unit` per unit. Returns the pace and the time of
+    /// Simulates steps of a function that needs `unit` per unit. Returns the pace and the time of
     /// the last step.
     fn after(steps: usize, unit: Duration) -> (Pace, Duration) {
         let mut pace = Pace::new();

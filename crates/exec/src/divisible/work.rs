@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use filch_handlers::{Divisible, DivisibleKind, ENDS_SOON_US, Progress};
+use filch_functions::{Divisible, DivisibleKind, ENDS_SOON_US, Progress};
 use filch_types::manifest::Reduce;
 use filch_types::{Content, limits};
 
@@ -93,11 +93,11 @@ impl<'a> Work<'a> {
     /// Does one step. Returns whether the part is finished.
     fn step(&mut self) -> Result<bool, Stop> {
         let began = Instant::now();
-        let progress = self.part.process(self.pace.budget()).map_err(Stop::Handler)?;
+        let progress = self.part.process(self.pace.budget()).map_err(Stop::Function)?;
         match progress {
             Progress::Done(_) => Ok(true),
             // Otherwise the part would stay in this slot forever.
-            Progress::More(0) => Err(Stop::Handler(format!(
+            Progress::More(0) => Err(Stop::Function(format!(
                 "{}: made no progress, and is not done",
                 self.kind.name()
             ))),
@@ -117,7 +117,7 @@ impl<'a> Work<'a> {
         if let Some(kept) = self.keep(&bytes) {
             return Ok(Some(kept));
         }
-        self.returned = Some(self.kind.unpack(&bytes).map_err(Stop::Handler)?);
+        self.returned = Some(self.kind.unpack(&bytes).map_err(Stop::Function)?);
         Ok(None)
     }
 
@@ -134,7 +134,7 @@ impl<'a> Work<'a> {
     fn keep(&self, bytes: &[u8]) -> Option<Content> {
         if bytes.len() > limits::MAX_PART {
             tracing::warn!(
-                handler = self.kind.name(),
+                function = self.kind.name(),
                 bytes = bytes.len(),
                 "a part is too long to be given away"
             );
@@ -149,7 +149,7 @@ impl<'a> Work<'a> {
         let new = self.part.tally();
         if new.len() != self.reduce.len() {
             let (got, want) = (new.len(), self.reduce.len());
-            return Err(Stop::Handler(format!(
+            return Err(Stop::Function(format!(
                 "{}: counted {got} numbers instead of {want}",
                 self.kind.name()
             )));

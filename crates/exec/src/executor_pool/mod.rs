@@ -19,7 +19,7 @@ use crate::config::{ExecConfig, ExecError};
 use crate::dirs::{self, Trash};
 use crate::divisible::DivisibleExecutor;
 use crate::executor::Executor;
-use crate::handler::{HandlerExecutor, Handlers};
+use crate::function::{FunctionExecutor, Functions};
 use crate::host::Host;
 use crate::journal::Journal;
 use crate::live::{self, LivePiece};
@@ -30,7 +30,7 @@ use crate::shortage;
 use crate::slot::{Ask, Queued, Slot};
 use crate::slot_history::since_zero;
 use crate::task::Unusable;
-use crate::times::{GroupKey, Times};
+use crate::times::{StepKey, Times};
 use slot_thread::SlotThread;
 
 /// Time that `shutdown` waits beyond its grace for killed trees to be gone.
@@ -85,7 +85,7 @@ impl Exec {
     pub fn new(
         mut config: ExecConfig,
         host: Arc<dyn Host>,
-        handlers: Handlers,
+        functions: Functions,
         report: Box<dyn Fn(Report) + Send + Sync>,
     ) -> Result<Self, ExecError> {
         let dir = config.work_dir.clone();
@@ -104,7 +104,7 @@ impl Exec {
         config.work_dir = real;
         let config = Arc::new(config);
         let slots = (0..config.slots).map(|n| Arc::new(Slot::new(n))).collect::<Vec<_>>();
-        let executors = registry(&config, handlers);
+        let executors = registry(&config, functions);
         let shared = Arc::new(Shared {
             config,
             host,
@@ -197,7 +197,7 @@ impl Exec {
     }
 
     /// Splits a part off a running divisible batch that takes at least the time `least`. The answer
-    /// is one [`Report::Split`], after a step of the handler or at once if the batch does not run.
+    /// is one [`Report::Split`], after a step of the function or at once if the batch does not run.
     pub fn split(&self, launch: u64, ask: u64, least: Duration) {
         let call = Ask { id: ask, least };
         if !self.shared.slots.iter().any(|s| s.split(launch, call)) {
@@ -212,17 +212,17 @@ impl Exec {
         let _ = self.shared.slots.iter().any(|s| s.end_division(launch));
     }
 
-    /// Returns the groups whose running tasks have a time limit in percent of the median.
-    pub fn timed_groups(&self) -> Vec<GroupKey> {
-        let mut all: Vec<_> = self.shared.slots.iter().filter_map(|s| s.timed_group()).collect();
+    /// Returns the steps whose running tasks have a time limit in percent of the median.
+    pub fn timed_steps(&self) -> Vec<StepKey> {
+        let mut all: Vec<_> = self.shared.slots.iter().filter_map(|s| s.timed_step()).collect();
         all.sort_unstable();
         all.dedup();
         all
     }
 
-    /// Sets the median time of a group's tasks.
-    pub fn set_median(&self, group: GroupKey, median: Duration) {
-        self.shared.times.set(group, median);
+    /// Sets the median time of a step's tasks.
+    pub fn set_median(&self, step: StepKey, median: Duration) {
+        self.shared.times.set(step, median);
     }
 
     /// Returns the tasks that run now.
@@ -283,7 +283,7 @@ impl Exec {
 
     /// Ends everything. Waiting batches are bounced; running tasks get SIGTERM and after `grace`
     /// SIGKILL. Blocks until all processes and threads have ended, at most a few seconds longer
-    /// than `grace`. A handler that ignores its stop signal ends with the process.
+    /// than `grace`. A function that ignores its stop signal ends with the process.
     pub fn shutdown(&self, grace: Duration) {
         let grace_ms = u32::try_from(grace.as_millis()).unwrap_or(u32::MAX);
         for slot in &self.shared.slots {
@@ -305,7 +305,7 @@ impl Exec {
         if stuck > 0 {
             // A slot that does not end keeps the trash open, too. These threads end with the
             // process.
-            return tracing::warn!(stuck, "handlers do not stop");
+            return tracing::warn!(stuck, "functions do not stop");
         }
         threads.slots.into_iter().flatten().chain(threads.others).for_each(|t| drop(t.join()));
         self.shared.config.groups.close();
@@ -347,14 +347,14 @@ impl Drop for Exec {
     }
 }
 
-fn registry(config: &ExecConfig, handlers: Handlers) -> Vec<Arc<dyn Executor>> {
-    let mut all = handlers.executors().to_vec();
+fn registry(config: &ExecConfig, functions: Functions) -> Vec<Arc<dyn Executor>> {
+    let mut all = functions.executors().to_vec();
     if !config.spawner.is_empty() {
         all.push(Arc::new(crate::command::CommandExecutor));
         all.push(Arc::new(crate::worker::WorkerExecutor::new(config)));
     }
-    all.push(Arc::new(DivisibleExecutor::new(handlers.kinds().clone())));
-    all.push(Arc::new(HandlerExecutor::new(handlers)));
+    all.push(Arc::new(DivisibleExecutor::new(functions.kinds().clone())));
+    all.push(Arc::new(FunctionExecutor::new(functions)));
     all
 }
 
@@ -378,12 +378,12 @@ pub(crate) fn unusable(program: &Program, e: &Unusable) -> Outcome {
         (_, Unusable::Output { path, .. }) => {
             failed(Cause::OutputMissing(clip(path).to_owned()), &format!("filch: {e}\n"))
         }
-        (_, Unusable::Input { .. }) => failed(Cause::Handler(clip(&e.to_string()).to_owned()), ""),
+        (_, Unusable::Input { .. }) => failed(Cause::Function(clip(&e.to_string()).to_owned()), ""),
         (Program::Command { .. } | Program::Shell { .. } | Program::Worker { .. }, _) => {
             failed(Cause::Exit(126), &format!("filch: {e}\n"))
         }
-        (Program::Handler { .. } | Program::Divisible { .. }, _) => {
-            failed(Cause::Handler(clip(&e.to_string()).to_owned()), "")
+        (Program::Function { .. } | Program::Divisible { .. }, _) => {
+            failed(Cause::Function(clip(&e.to_string()).to_owned()), "")
         }
     }
 }

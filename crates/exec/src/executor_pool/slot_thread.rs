@@ -96,20 +96,20 @@ impl SlotThread {
             Err(PlanError::Unusable(e)) => return self.all_unusable(batch, &e),
         };
         plan.block = self.block.take();
-        let program = &plan.group.program;
+        let program = &plan.step.program;
         let Some(which) = shared.executors.iter().position(|e| e.takes(program)) else {
             let why = format!("this node cannot run {}", name_of(program));
             return self.bounce_all(batch, why);
         };
-        let divisible = plan.group.reduce().is_some();
+        let divisible = plan.step.reduce().is_some();
         if (divisible && batch.tasks.len() != 1) || (!divisible && batch.part.is_some()) {
-            return self.bounce_all(batch, "a part is of one task of a divisible group".to_owned());
+            return self.bounce_all(batch, "a part is of one task of a divisible step".to_owned());
         }
         if divisible {
             self.slot.open_asks();
         }
-        // Handlers run thousands of tasks in a batch.
-        let noted = batch.tasks.len() == 1 || !matches!(program, Program::Handler { .. });
+        // Functions run thousands of tasks in a batch.
+        let noted = batch.tasks.len() == 1 || !matches!(program, Program::Function { .. });
         let mut began = Instant::now();
         for index in batch.tasks.lo..batch.tasks.hi {
             if self.slot.is_stopped() {
@@ -176,8 +176,8 @@ impl SlotThread {
     /// Returns the time at which a task that begins now has to end. The report thread looks from time to time
     /// at a limit that depends on other tasks.
     fn deadline(&self, batch: &Batch, began: Instant) -> Option<Instant> {
-        let (number, group, _) = batch.manifest.spec.locate(batch.tasks.lo)?;
-        match group.limits.timeout? {
+        let (number, step, _) = batch.manifest.spec.locate(batch.tasks.lo)?;
+        match step.limits.timeout? {
             Timeout::Ms(ms) => began.checked_add(Duration::from_millis(ms)),
             Timeout::Percent(percent) => {
                 self.slot.set_percent(percent, (batch.job, number));
@@ -257,7 +257,7 @@ impl SlotThread {
             }
             Verdict::Done(Outcome::Success(_)) => {
                 let text = "ended without a tally".to_owned();
-                Report::DivisionFailed { launch, cause: Cause::Handler(text.clone()), text }
+                Report::DivisionFailed { launch, cause: Cause::Function(text.clone()), text }
             }
             Verdict::Bounced(fault) => {
                 Report::Bounced { launch, tasks: batch.tasks, why: fault.why }
@@ -286,7 +286,7 @@ impl SlotThread {
         }
         for index in batch.tasks.lo..batch.tasks.hi {
             let outcome = program
-                .map_or_else(|| failed(Cause::Handler(e.to_string()), ""), |p| unusable(p, e));
+                .map_or_else(|| failed(Cause::Function(e.to_string()), ""), |p| unusable(p, e));
             self.finish(batch, index, (outcome, Usage::default()), Duration::ZERO, Instant::now());
         }
         lock(&self.slot.results).flush(&self.shared.sink);
@@ -307,7 +307,7 @@ fn run_one(
         *runner = None;
         Verdict::Bounced(Fault::once(format!(
             "the executor failed: {}",
-            crate::handler::panic_text(&*panic)
+            crate::function::panic_text(&*panic)
         )))
     })
 }
@@ -317,7 +317,7 @@ fn name_of(program: &Program) -> String {
         Program::Command { .. } | Program::Shell { .. } | Program::Worker { .. } => {
             "commands".to_owned()
         }
-        Program::Handler { name, .. } => format!("the handler `{name}`"),
-        Program::Divisible { name, .. } => format!("the divisible handler `{name}`"),
+        Program::Function { name, .. } => format!("the function `{name}`"),
+        Program::Divisible { name, .. } => format!("the divisible function `{name}`"),
     }
 }

@@ -13,7 +13,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use filch_types::manifest::{Group, InFile, Launch, Program};
+use filch_types::manifest::{InFile, Launch, Program, Step};
 use filch_types::template::Template;
 use filch_types::{BlobId, Cause, Content, Outcome, Output, Resources, TaskOutput, items};
 
@@ -74,13 +74,13 @@ struct WorkerKind {
 }
 
 impl WorkerKind {
-    fn of(group: &Group, argv: &[String], gpus: &[u16]) -> Self {
-        let own = group.inputs.iter().filter(|f| !f.path.starts_with(CALL));
+    fn of(step: &Step, argv: &[String], gpus: &[u16]) -> Self {
+        let own = step.inputs.iter().filter(|f| !f.path.starts_with(CALL));
         Self {
             argv: argv.to_vec(),
-            env: group.env.clone(),
-            launch: group.launch.clone(),
-            resources: group.resources.clone(),
+            env: step.env.clone(),
+            launch: step.launch.clone(),
+            resources: step.resources.clone(),
             gpus: gpus.to_vec(),
             files: own.map(|f| (f.path.clone(), f.blob)).collect(),
         }
@@ -106,7 +106,7 @@ impl Runner for WorkerRunner {
             self.worker = None;
         }
         attempt.workspace.clean();
-        let program = &attempt.task.group.program;
+        let program = &attempt.task.step.program;
         verdict.map_or_else(|stop| stop.verdict(program), Verdict::Done)
     }
     fn recall(&mut self) -> bool {
@@ -123,7 +123,7 @@ impl Runner for WorkerRunner {
 
 impl WorkerRunner {
     fn attempt(&mut self, attempt: &mut Attempt<'_>) -> Result<Outcome, Stop> {
-        let Program::Worker { argv, args } = &attempt.task.group.program else {
+        let Program::Worker { argv, args } = &attempt.task.step.program else {
             return Err(Fault::once("not a worker").into());
         };
         let begun = self.worker.as_ref().and_then(|w| w.begun);
@@ -161,7 +161,7 @@ impl WorkerRunner {
         argv: &[String],
         args: &[Template],
     ) -> Result<(Paths, Vec<u8>), Stop> {
-        let group = attempt.task.group;
+        let step = attempt.task.step;
         let no_dir = |e| Fault::lasting(format!("cannot make a task's directory: {e}"));
         let dir = attempt.workspace.work().map_err(no_dir)?.to_owned();
         let paths = attempt.task.paths()?;
@@ -171,13 +171,13 @@ impl WorkerRunner {
             (&dir, &mut attempt.workspace.inputs),
             &*self.info.host,
         )?;
-        attempt.workspace.note(group.outputs.iter().any(Output::is_changes)).map_err(no_dir)?;
-        let args = attempt.task.expand(args, &absolute(&paths, group.inputs.len(), &dir))?;
+        attempt.workspace.note(step.outputs.iter().any(Output::is_changes)).map_err(no_dir)?;
+        let args = attempt.task.expand(args, &absolute(&paths, step.inputs.len(), &dir))?;
         let data = attempt.task.inputs().find(|file| file.path == items::DATA);
         let data = data.map(|file| long_data(file, &dir, &*self.info.host)).transpose()?;
         self.ready(attempt, argv)?;
         let Some(worker) = &mut self.worker else { return Err(Fault::once("no worker").into()) };
-        let call = worker.call(group, &self.info)?;
+        let call = worker.call(step, &self.info)?;
         let frame = TaskFrame {
             task: attempt.task.index,
             attempt: attempt.attempt,
@@ -197,7 +197,7 @@ impl WorkerRunner {
     /// Makes sure that a worker can take the task: the running one if it is suitable, otherwise a
     /// new one.
     fn ready(&mut self, attempt: &Attempt<'_>, argv: &[String]) -> Result<(), Stop> {
-        let key = WorkerKind::of(attempt.task.group, argv, attempt.gpus);
+        let key = WorkerKind::of(attempt.task.step, argv, attempt.gpus);
         if let Some(worker) = &mut self.worker
             && worker.key == key
             && !worker.has_grown(self.info.config.worker_growth)
@@ -209,7 +209,7 @@ impl WorkerRunner {
         self.worker = None;
         let lasting = |e| Fault::lasting(format!("cannot make a worker's directory: {e}"));
         let home = Home::make(&self.info.dir).map_err(lasting)?;
-        for file in attempt.task.group.inputs.iter().filter(|f| !f.path.starts_with(CALL)) {
+        for file in attempt.task.step.inputs.iter().filter(|f| !f.path.starts_with(CALL)) {
             put(file, &file.path, &home.work, &self.info)?;
         }
         let mut env =
@@ -229,11 +229,11 @@ impl WorkerRunner {
             argv: argv.to_vec(),
             env,
             workdir: attempt.task.workdir(&Paths::default())?,
-            launch: attempt.task.group.launch.clone(),
+            launch: attempt.task.step.launch.clone(),
             outputs: None,
             timeout_ms: None,
-            memory: attempt.task.group.resources.memory,
-            grace_ms: attempt.task.group.limits.grace_ms,
+            memory: attempt.task.step.resources.memory,
+            grace_ms: attempt.task.step.limits.grace_ms,
         };
         let process = Process::start(&self.info, home, run)?;
         self.worker = Some(Worker::new(key, process));
@@ -265,7 +265,7 @@ impl WorkerRunner {
         };
         if !answer.ok {
             let why = answer.error.unwrap_or_else(|| "the worker says that it failed".to_owned());
-            return Ok(Outcome::Failed(Cause::Handler(clip(&why).to_owned()), output));
+            return Ok(Outcome::Failed(Cause::Function(clip(&why).to_owned()), output));
         }
         let host = &*self.info.host;
         Ok(outputs::conclude(&attempt.task, paths, attempt.workspace, host, output)?)

@@ -38,14 +38,14 @@ impl Next {
         }
         let mut plan = Plan::new(&batch.manifest, &batch, &*info.host).ok()?;
         let task = plan.task(batch.tasks.lo).ok()?;
-        let Program::Worker { args, .. } = &task.group.program else { return None };
-        if !task.group.outputs.is_empty() || task.inputs().count() > task.group.inputs.len() {
+        let Program::Worker { args, .. } = &task.step.program else { return None };
+        if !task.step.outputs.is_empty() || task.inputs().count() > task.step.inputs.len() {
             return None;
         }
         let dir = attempt.workspace.ahead().ok()?;
         let paths = if args.is_empty() { Paths::default() } else { task.paths().ok()? };
-        let args = task.expand(args, &absolute(&paths, task.group.inputs.len(), dir)).ok()?;
-        let call = worker.call(task.group, info).ok()?;
+        let args = task.expand(args, &absolute(&paths, task.step.inputs.len(), dir)).ok()?;
+        let call = worker.call(task.step, info).ok()?;
         let frame = TaskFrame {
             task: task.index,
             attempt: batch.attempt,

@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
-use filch_types::manifest::{Group, InFile};
+use filch_types::manifest::{InFile, Step};
 use filch_types::{BlobId, Cause, Usage};
 
 use super::frames::{Answer, VERSION};
@@ -86,7 +86,7 @@ impl Worker {
         let mut next = None;
         let mut late = false;
         let mut confused = None;
-        let grace = attempt.task.group.limits.grace_ms;
+        let grace = attempt.task.step.limits.grace_ms;
         loop {
             let mut nothing: &[u8] = &[];
             // Nothing is sent before the worker's greeting.
@@ -191,7 +191,7 @@ impl Worker {
             return Ok(Reply::Unread);
         }
         if let Some(why) = confused {
-            return Ok(Reply::Broken(Cause::Handler(clip(&why).to_owned()), Some(why)));
+            return Ok(Reply::Broken(Cause::Function(clip(&why).to_owned()), Some(why)));
         }
         match end {
             FromSpawner::NotRun { code, message, .. } => {
@@ -201,7 +201,7 @@ impl Worker {
             FromSpawner::Done(done) => Ok(match done.status {
                 Status::Exited(0) => {
                     let why = "the worker ended without an answer".to_owned();
-                    Reply::Broken(Cause::Handler(why.clone()), Some(why))
+                    Reply::Broken(Cause::Function(why.clone()), Some(why))
                 }
                 Status::Exited(code) => Reply::Broken(Cause::Exit(code), None),
                 Status::Signalled(signal) => Reply::Broken(Cause::Signal(signal), None),
@@ -227,9 +227,8 @@ impl Worker {
     }
 
     /// Returns the directory with the job's files below `call/`; `None` if it has none.
-    pub(super) fn call(&mut self, group: &Group, info: &SlotInfo) -> Result<Option<PathBuf>, Stop> {
-        let files: Vec<&InFile> =
-            group.inputs.iter().filter(|f| f.path.starts_with(CALL)).collect();
+    pub(super) fn call(&mut self, step: &Step, info: &SlotInfo) -> Result<Option<PathBuf>, Stop> {
+        let files: Vec<&InFile> = step.inputs.iter().filter(|f| f.path.starts_with(CALL)).collect();
         if files.is_empty() {
             return Ok(None);
         }

@@ -4,13 +4,13 @@ use std::sync::atomic::Ordering;
 use std::sync::{Arc, Condvar, Mutex};
 use std::time::Duration;
 
-use filch_exec::{Divisible, DivisibleKind, Handlers, Progress, Reduce, Report};
-use filch_types::manifest::{Group, Program};
+use filch_exec::{Divisible, DivisibleKind, Functions, Progress, Reduce, Report};
+use filch_types::manifest::{Program, Step};
 use filch_types::ranges::Range;
 use filch_types::template::Template;
 use filch_types::{BlobId, BlobRef, Cause, Content, Manifest, limits};
 
-use crate::world::{LIMIT, With, World, batch, handler};
+use crate::world::{LIMIT, With, World, batch, function};
 
 tests![
     parts_add_up_to_the_whole,
@@ -22,13 +22,13 @@ tests![
     a_part_that_cannot_be_stored_stays_here,
     stop_answers_every_call,
     a_panic_anywhere_fails_the_task_only,
-    handlers_that_break_their_promise_fail,
+    functions_that_break_their_promise_fail,
     time_limits_are_seen,
     batches_that_cannot_be_bounce,
-    one_name_is_one_handler,
+    one_name_is_one_function,
 ];
 
-/// Lets a handler's steps pass one by one, so that a test decides what happens between them.
+/// Lets a function's steps pass one by one, so that a test decides what happens between them.
 #[derive(Default)]
 pub struct Gate {
     state: Mutex<GateState>,
@@ -75,7 +75,7 @@ impl Gate {
     }
 }
 
-/// A handler that counts the numbers of a range and finds the largest. Arguments: how many numbers,
+/// A function that counts the numbers of a range and finds the largest. Arguments: how many numbers,
 /// the kind of failure, and additional bytes of a packed part.
 struct Numbers(Arc<Gate>);
 
@@ -168,7 +168,7 @@ impl DivisibleKind for Numbers {
     }
 }
 
-/// Returns a node with the handler `numbers`.
+/// Returns a node with the function `numbers`.
 fn world() -> (World, Arc<Gate>) {
     let gate = Arc::new(Gate::default());
     let kind = Numbers(gate.clone());
@@ -178,9 +178,9 @@ fn world() -> (World, Arc<Gate>) {
     (world, gate)
 }
 
-fn divisible(name: &str, args: &[&str], reduce: &[Reduce]) -> Group {
+fn divisible(name: &str, args: &[&str], reduce: &[Reduce]) -> Step {
     let args = args.iter().map(|a| Template::literal(*a)).collect();
-    Group::new(Program::Divisible { name: name.into(), args, reduce: reduce.to_vec() })
+    Step::new(Program::Divisible { name: name.into(), args, reduce: reduce.to_vec() })
 }
 
 fn numbers(n: u64, wrong: &str, padding: usize) -> Arc<Manifest> {
@@ -213,7 +213,7 @@ fn split(report: Report) -> (u64, u64, Option<Content>) {
 
 #[track_caller]
 fn failure(report: Report) -> String {
-    let Report::DivisionFailed { cause: Cause::Handler(why), text, .. } = report else {
+    let Report::DivisionFailed { cause: Cause::Function(why), text, .. } = report else {
         panic!("{report:?}")
     };
     assert_eq!(why, text);
@@ -288,7 +288,7 @@ fn who_does_not_run_gives_nothing() {
     w.exec.split(2, 3, Duration::ZERO);
     assert_eq!(split(w.report()), (2, 3, None), "has ended");
     w.exec.checkpoint(2);
-    let sleeping = handler("sleep", &["1h"]).job();
+    let sleeping = function("sleep", &["1h"]).job();
     let launch = w.start(&sleeping, Range::new(0, 1));
     crate::world::eventually("it runs", || !w.exec.running().is_empty());
     w.exec.split(launch, 4, Duration::ZERO);
@@ -386,7 +386,7 @@ fn a_panic_anywhere_fails_the_task_only() {
     assert_eq!(tally(w.report()).1, [9, 8], "the slot lives");
 }
 
-fn handlers_that_break_their_promise_fail() {
+fn functions_that_break_their_promise_fail() {
     let (w, gate) = world();
     gate.open();
     for (wrong, want) in [
@@ -422,13 +422,13 @@ fn time_limits_are_seen() {
 fn batches_that_cannot_be_bounce() {
     let (w, gate) = world();
     gate.open();
-    let mut group = divisible("numbers", &["5", "ok", "0"], &[Reduce::Sum, Reduce::Max]);
-    group = group.array(0, 1, 3);
-    w.exec.start(batch(1, &group.job(), Range::new(0, 3)));
+    let mut step = divisible("numbers", &["5", "ok", "0"], &[Reduce::Sum, Reduce::Max]);
+    step = step.array(0, 1, 3);
+    w.exec.start(batch(1, &step.job(), Range::new(0, 3)));
     assert!(
         matches!(w.report(), Report::Bounced { launch: 1, tasks, .. } if tasks == Range::new(0, 3))
     );
-    start(&w, 2, &handler("noop", &[]).job(), 0, Some(Content::default()));
+    start(&w, 2, &function("noop", &[]).job(), 0, Some(Content::default()));
     assert!(matches!(w.report(), Report::Bounced { launch: 2, .. }));
     start(&w, 3, &divisible("unheard-of", &[], &[Reduce::Sum]).job(), 0, None);
     assert!(
@@ -438,8 +438,8 @@ fn batches_that_cannot_be_bounce() {
     assert!(matches!(w.report(), Report::Bounced { launch: 4, .. }));
 }
 
-fn one_name_is_one_handler() {
-    let mut h = Handlers::builtin();
+fn one_name_is_one_function() {
+    let mut h = Functions::builtin();
     assert!(h.names().any(|n| n == "uts") && h.kinds().get("uts").is_some());
     h.register("uts", |_| Ok(Vec::new()));
     assert!(h.kinds().get("uts").is_none());

@@ -7,7 +7,7 @@ use filch_exec::Report;
 use filch_types::ranges::Range;
 use filch_types::{Cause, Outcome};
 
-use crate::world::{With, World, alive, command, eventually, handler, shell, text_of};
+use crate::world::{With, World, alive, command, eventually, function, shell, text_of};
 
 tests![
     daemons_are_dead_before_outputs_are_collected,
@@ -233,11 +233,11 @@ fn niceness_counts_against_other_sessions() {
     for (nice, more) in [(0, 5), (10, 15), (0, 5)] {
         let wanted = (own + more).clamp(0, 19);
         // The kernel may ask the spawner to try again.
-        let mut group = shell(&format!(
+        let mut step = shell(&format!(
             "until grep -q 'nice {wanted}$' /proc/self/autogroup; do sleep 0.1; done"
         ));
-        group.launch.nice = nice;
-        assert!(w.one(&group.job()).is_success());
+        step.launch.nice = nice;
+        assert!(w.one(&step.job()).is_success());
     }
 }
 
@@ -254,7 +254,7 @@ fn a_slot_at_rest_has_no_spawner() {
 fn results_do_not_wait_for_the_next_task() {
     let mut w = World::new();
     // The first task ends at once, the second never does.
-    let m = handler("sleep", &["{}"]).array(0, 10_000, 2).job();
+    let m = function("sleep", &["{}"]).array(0, 10_000, 2).job();
     let launch = w.start(&m, Range::new(0, 2));
     let Report::Finished { runs, .. } = w.report() else { panic!() };
     assert_eq!((runs.len(), runs[0].count), (1, 1));

@@ -143,9 +143,9 @@ fn a_task_leaves_what_its_job_declares() {
             ".bashrc .git/hooks/pre-commit d/.git/config .cfg/b",
         ),
     ] {
-        let mut group = shell("true").outputs(&outputs).items(&w.store, &items);
-        group.inputs = inputs.iter().map(|path| w.store.input(path, b"x", false)).collect();
-        let job = group.job();
+        let mut step = shell("true").outputs(&outputs).items(&w.store, &items);
+        step.inputs = inputs.iter().map(|path| w.store.input(path, b"x", false)).collect();
+        let job = step.job();
         let declared = Checker::new(&job, &*w.store).declared(0).unwrap();
         for (paths, want) in [(its_own, true), (others, false)] {
             for path in paths.split(' ') {
@@ -177,10 +177,10 @@ fn all_kinds_of_outputs_are_taken_by_other_nodes() {
         (vec!["plots/*.png", "other", "?none"], "other/b plots/a.png plots/b.png plots/c.png"),
         (vec!["+"], ".cfg gone link other other/b plots plots/a.png plots/b.png plots/c.png"),
     ] {
-        let mut group = shell(script).outputs(&outputs);
-        group.inputs = [".cfg", "gone"].map(|path| w.store.input(path, b"x", false)).to_vec();
+        let mut step = shell(script).outputs(&outputs);
+        step.inputs = [".cfg", "gone"].map(|path| w.store.input(path, b"x", false)).to_vec();
         // `one` has them checked as other nodes do.
-        let outcome = w.one(&group.job());
+        let outcome = w.one(&step.job());
         let mut found = Vec::new();
         for file in &outcome.output().files {
             let dir = Path::new(&file.path);
@@ -216,7 +216,7 @@ fn escaping_and_colliding_paths_fail() {
     g.inputs = vec![w.store.input("a", b"1", false), w.store.input("a/b", b"2", false)];
     let out = w.one(&g.job());
     assert!(
-        matches!(&out, Outcome::Failed(Cause::Handler(why), _) if why.contains("lies below `a`"))
+        matches!(&out, Outcome::Failed(Cause::Function(why), _) if why.contains("lies below `a`"))
     );
     let mut g = command(&["true"]).outputs(&["a/b"]);
     g.inputs = vec![w.store.input("a", b"1", false)];

@@ -12,7 +12,7 @@ mod commands;
 mod divisible;
 mod endings;
 mod files;
-mod handlers;
+mod functions;
 mod restart;
 mod workers;
 mod world;
@@ -33,7 +33,7 @@ fn main() {
         ("divisible", divisible::TESTS),
         ("endings", endings::TESTS),
         ("files", files::TESTS),
-        ("handlers", handlers::TESTS),
+        ("functions", functions::TESTS),
         ("restart", restart::TESTS),
         ("workers", workers::TESTS),
     ] {

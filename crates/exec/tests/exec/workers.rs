@@ -5,7 +5,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use filch_types::items::Item;
-use filch_types::manifest::{Group, Program};
+use filch_types::manifest::{Program, Step};
 use filch_types::ranges::Range;
 use filch_types::template::Template;
 use filch_types::{Cause, Outcome};
@@ -39,9 +39,9 @@ while IFS= read -r frame; do
 done
 "#;
 
-fn worker(script: &str) -> Group {
+fn worker(script: &str) -> Step {
     let argv = ["sh", "-c", script].map(str::to_owned).to_vec();
-    Group::new(Program::Worker { argv, args: vec![] })
+    Step::new(Program::Worker { argv, args: vec![] })
 }
 
 fn tasks(scripts: &[&str]) -> Vec<Item> {
@@ -55,13 +55,13 @@ fn value(w: &World, outcome: &Outcome) -> String {
 fn one_process_does_them_all() {
     let mut w = World::new();
     let scripts = ["echo $$; echo out >&2", "echo $$", "echo $$; false", "echo $$"];
-    let group = worker(SHELL).items(&w.store, &tasks(&scripts));
-    let all: Vec<Outcome> = w.run(&group.job()).into_iter().map(|r| r.unwrap()).collect();
+    let step = worker(SHELL).items(&w.store, &tasks(&scripts));
+    let all: Vec<Outcome> = w.run(&step.job()).into_iter().map(|r| r.unwrap()).collect();
     let pid = value(&w, &all[0]);
     assert!(all.iter().all(|o| value(&w, o) == pid && !pid.is_empty()), "{all:?}");
     assert_eq!((w.stderr(&all[0]), w.stderr(&all[1])), ("out\n".into(), String::new()));
     let failed =
-        |o: &Outcome| matches!(o, Outcome::Failed(Cause::Handler(why), _) if why == "it said no");
+        |o: &Outcome| matches!(o, Outcome::Failed(Cause::Function(why), _) if why == "it said no");
     assert_eq!(all.iter().map(failed).collect::<Vec<_>>(), [false, false, true, false]);
     // The same worker serves another job.
     let again = w.one(&worker(SHELL).items(&w.store, &tasks(&["echo $$"])).job());
@@ -75,8 +75,8 @@ fn one_process_does_them_all() {
 fn a_crash_costs_one_attempt() {
     let mut w = World::new();
     let scripts = ["echo 1", "echo last words >&2; kill -9 $$", "echo 3"];
-    let group = worker(SHELL).items(&w.store, &tasks(&scripts));
-    let all: Vec<Outcome> = w.run(&group.job()).into_iter().map(|r| r.unwrap()).collect();
+    let step = worker(SHELL).items(&w.store, &tasks(&scripts));
+    let all: Vec<Outcome> = w.run(&step.job()).into_iter().map(|r| r.unwrap()).collect();
     assert_eq!(value(&w, &all[0]), "1");
     assert!(matches!(all[1], Outcome::Failed(Cause::Signal(9), _)), "{:?}", all[1]);
     assert_eq!(w.stderr(&all[1]), "last words\n");
@@ -158,8 +158,8 @@ fn a_worker_may_end_between_two_tasks() {
 fn the_time_limit_is_the_tasks() {
     let mut w = World::new();
     let scripts = ["echo 1", "sleep 600", "echo 3"];
-    let group = worker(SHELL).items(&w.store, &tasks(&scripts)).limits(5000, 0);
-    let all: Vec<Outcome> = w.run(&group.job()).into_iter().map(|r| r.unwrap()).collect();
+    let step = worker(SHELL).items(&w.store, &tasks(&scripts)).limits(5000, 0);
+    let all: Vec<Outcome> = w.run(&step.job()).into_iter().map(|r| r.unwrap()).collect();
     assert!(matches!(all[1], Outcome::Failed(Cause::TimedOut, _)), "{:?}", all[1]);
     assert!(all[0].is_success() && all[2].is_success(), "{all:?}");
 }
@@ -167,12 +167,12 @@ fn the_time_limit_is_the_tasks() {
 fn what_breaks_the_protocol_fails_with_a_reason() {
     let mut w = World::new();
     for (script, cause, why) in [
-        ("exit 0", Cause::Handler("the worker ended without an answer".into()), "without"),
+        ("exit 0", Cause::Function("the worker ended without an answer".into()), "without"),
         ("echo oops >&2; exit 3", Cause::Exit(3), "oops"),
-        ("echo hello > \"$FILCH_ANSWERS\"; sleep 600", Cause::Handler(String::new()), "hello"),
+        ("echo hello > \"$FILCH_ANSWERS\"; sleep 600", Cause::Function(String::new()), "hello"),
         (
             "echo '{\"worker\":9}' > \"$FILCH_ANSWERS\"; sleep 600",
-            Cause::Handler(String::new()),
+            Cause::Function(String::new()),
             "version 9",
         ),
     ] {
@@ -182,7 +182,7 @@ fn what_breaks_the_protocol_fails_with_a_reason() {
         assert!(w.stderr(&outcome).contains(why), "{script}: {}", w.stderr(&outcome));
     }
     let nowhere = vec!["no-such-program".to_owned()];
-    let outcome = w.one(&Group::new(Program::Worker { argv: nowhere, args: vec![] }).job());
+    let outcome = w.one(&Step::new(Program::Worker { argv: nowhere, args: vec![] }).job());
     assert!(matches!(outcome, Outcome::Failed(Cause::Exit(127), _)), "{outcome:?}");
 }
 
@@ -204,9 +204,9 @@ fn files_are_the_tasks_own() {
     for (n, item) in items.iter_mut().enumerate() {
         item.inputs = vec![w.store.input("own", n.to_string().as_bytes(), false)];
     }
-    let mut group = worker(SHELL).items(&w.store, &items).outputs(&["made"]);
-    group.inputs = vec![w.store.input("shared", b"for all ", false)];
-    for (n, outcome) in w.run(&group.job()).into_iter().enumerate() {
+    let mut step = worker(SHELL).items(&w.store, &items).outputs(&["made"]);
+    step.inputs = vec![w.store.input("shared", b"for all ", false)];
+    for (n, outcome) in w.run(&step.job()).into_iter().enumerate() {
         let outcome = outcome.unwrap();
         assert_eq!(value(&w, &outcome), n.to_string());
         assert_eq!(world::text_of(outcome.output(), 0, &w.store), format!("for all {n}"));

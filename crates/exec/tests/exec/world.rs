@@ -9,9 +9,9 @@ use std::sync::mpsc::{Receiver, Sender, channel};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
-use filch_exec::{Batch, Checker, Exec, ExecConfig, ExecError, Handlers, Host, HostError, Report};
+use filch_exec::{Batch, Checker, Exec, ExecConfig, ExecError, Functions, Host, HostError, Report};
 use filch_types::items::{self, Item};
-use filch_types::manifest::{Generator, Group, InFile, Program, TaskLimits, Timeout};
+use filch_types::manifest::{Generator, InFile, Program, Step, TaskLimits, Timeout};
 use filch_types::ranges::Range;
 use filch_types::template::Template;
 use filch_types::{
@@ -118,7 +118,7 @@ pub fn open(
 fn open_with(
     dir: &Path,
     change: impl FnOnce(&mut ExecConfig),
-    more: impl FnOnce(&mut Handlers),
+    more: impl FnOnce(&mut Functions),
 ) -> Result<(Exec, Arc<Store>, Receiver<Report>), ExecError> {
     let store = Arc::new(Store {
         dir: dir.join("store"),
@@ -130,18 +130,18 @@ fn open_with(
     change(&mut c);
     let (tx, rx): (Sender<Report>, _) = channel();
     let tx = Mutex::new(tx);
-    let mut handlers = Handlers::builtin();
-    handlers.register("panic", |_| panic!("on purpose"));
-    handlers.register("big", |_| Ok(vec![b'x'; 100_000]));
-    handlers.register("write", |cx| {
+    let mut functions = Functions::builtin();
+    functions.register("panic", |_| panic!("on purpose"));
+    functions.register("big", |_| Ok(vec![b'x'; 100_000]));
+    functions.register("write", |cx| {
         for (name, path) in cx.outputs() {
             fs::write(path, name).map_err(|e| e.to_string())?;
         }
         Ok(cx.values().join(",").into_bytes())
     });
-    more(&mut handlers);
+    more(&mut functions);
     let sink = Box::new(move |r| drop(tx.lock().unwrap().send(r)));
-    Ok((Exec::new(c, store.clone(), handlers, sink)?, store, rx))
+    Ok((Exec::new(c, store.clone(), functions, sink)?, store, rx))
 }
 
 impl World {
@@ -153,8 +153,8 @@ impl World {
         let (exec, store, reports) = open(dir.path(), change).unwrap();
         Self { exec, store, reports, dir, launch: 0 }
     }
-    /// Creates an environment whose node has additional handlers.
-    pub fn knowing(more: impl FnOnce(&mut Handlers)) -> Self {
+    /// Creates an environment whose node has additional functions.
+    pub fn knowing(more: impl FnOnce(&mut Functions)) -> Self {
         let dir = tempfile::tempdir().unwrap();
         let (exec, store, reports) = open_with(dir.path(), |_| {}, more).unwrap();
         Self { exec, store, reports, dir, launch: 0 }
@@ -260,19 +260,19 @@ fn templates(texts: &[&str]) -> Vec<Template> {
     texts.iter().map(|t| Template::parse(t).unwrap()).collect()
 }
 
-pub fn command(argv: &[&str]) -> Group {
-    Group::new(Program::Command { argv: templates(argv) })
+pub fn command(argv: &[&str]) -> Step {
+    Step::new(Program::Command { argv: templates(argv) })
 }
 
-pub fn shell(script: &str) -> Group {
-    Group::new(Program::Shell { shell: "sh".into(), line: Template::literal(script) })
+pub fn shell(script: &str) -> Step {
+    Step::new(Program::Shell { shell: "sh".into(), line: Template::literal(script) })
 }
 
-pub fn handler(name: &str, args: &[&str]) -> Group {
-    Group::new(Program::Handler { name: name.into(), args: templates(args) })
+pub fn function(name: &str, args: &[&str]) -> Step {
+    Step::new(Program::Function { name: name.into(), args: templates(args) })
 }
 
-/// Short methods to configure a group.
+/// Short methods to configure a step.
 pub trait With: Sized {
     fn array(self, first: i64, step: i64, count: u32) -> Self;
     fn outputs(self, paths: &[&str]) -> Self;
@@ -281,7 +281,7 @@ pub trait With: Sized {
     fn job(self) -> Arc<Manifest>;
 }
 
-impl With for Group {
+impl With for Step {
     fn array(mut self, first: i64, step: i64, count: u32) -> Self {
         self.tasks = Generator::Array { first, step, count };
         self
@@ -310,7 +310,7 @@ impl With for Group {
         self
     }
     fn job(self) -> Arc<Manifest> {
-        let spec = JobSpec { groups: vec![self], ..JobSpec::default() };
+        let spec = JobSpec { steps: vec![self], ..JobSpec::default() };
         spec.check().unwrap();
         let owner = NodeId([1; 32]);
         Arc::new(Manifest {

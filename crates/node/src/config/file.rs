@@ -60,8 +60,8 @@ settings! {
     /// Path of the cluster key, which the node keeps for later starts without this line; its own by
     /// default, `cluster.key` in the data directory.
     cluster_key: PathBuf,
-    /// Handlers that tasks may name; all that the program has by default.
-    handlers: Vec<String>,
+    /// Functions that tasks may name; all that the program has by default.
+    functions: Vec<String>,
     /// Name of the machine: 32 hex digits or any word.
     machine: String,
     /// Copies of a result before it is visible, 1 to 8; 2 by default. Never more than there are

@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use etcetera::BaseStrategy;
 use filch_api::paths::{PathsError, Surroundings};
 use filch_core::Timing;
-use filch_exec::Handlers;
+use filch_exec::Functions;
 use filch_types::{MachineId, limits};
 
 use crate::error::UpError;
@@ -56,11 +56,11 @@ pub struct Config {
     pub bootstrap: Vec<String>,
     /// Path of the cluster key; if absent, the one of the last start.
     pub cluster_key: Option<PathBuf>,
-    /// Handlers of this program: the built-in ones, and those that a program that embeds the node
+    /// Functions of this program: the built-in ones, and those that a program that embeds the node
     /// adds.
-    pub registry: Handlers,
-    /// Names of the handlers in `registry` that tasks may name; all if absent.
-    pub handlers: Option<Vec<String>>,
+    pub registry: Functions,
+    /// Names of the functions in `registry` that tasks may name; all if absent.
+    pub functions: Option<Vec<String>>,
     /// Id of the machine; from `/etc/machine-id` if absent.
     pub machine: Option<MachineId>,
     /// Number of copies that a result needs before it is visible, unless fewer nodes keep the job.
@@ -172,8 +172,8 @@ impl Config {
             mdns: s.mdns.unwrap_or(lan),
             bootstrap,
             cluster_key: s.cluster_key.map(absolute),
-            registry: Handlers::builtin(),
-            handlers: s.handlers,
+            registry: Functions::builtin(),
+            functions: s.functions,
             machine: s.machine.as_deref().map(machine_id).transpose()?,
             result_copies: result_copies(s.result_copies)?,
             spawner: None,

@@ -48,7 +48,7 @@ pub fn files(
 /// Returns the file of a job that keeps named data. That is its input, so it is there whether or not the task has run.
 pub fn named_data(manifest: &Manifest) -> Option<Left> {
     let spec = &manifest.spec;
-    let input = spec.data.as_ref().and(spec.groups.first())?.inputs.first()?;
+    let input = spec.data.as_ref().and(spec.steps.first())?.inputs.first()?;
     let file =
         OutFile { path: input.path.clone(), mode: input.mode, content: input.content().into() };
     Some(Left { task: 0, by: manifest.owner, file })

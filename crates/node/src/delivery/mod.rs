@@ -78,9 +78,9 @@ fn changed_ms(stat: &Stat) -> u64 {
 /// Returns how many output files for the submitter the tasks in these ranges declare.
 fn declared(manifest: &Manifest, ranges: impl Iterator<Item = Range>) -> u64 {
     let spec = &manifest.spec;
-    let delivered = spec.groups.iter().enumerate().filter(|(_, group)| !group.internal);
+    let delivered = spec.steps.iter().enumerate().filter(|(_, step)| !step.internal);
     let all: Vec<(Range, u64)> =
-        delivered.map(|(n, group)| (spec.group_range(n), group.outputs.len() as u64)).collect();
+        delivered.map(|(n, step)| (spec.step_range(n), step.outputs.len() as u64)).collect();
     ranges.flat_map(|r| all.iter().map(move |(g, n)| u64::from(g.intersect(r).len()) * n)).sum()
 }
 

@@ -5,7 +5,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use filch_api::Code;
 use filch_exec::Kinds;
-use filch_types::manifest::{Group, Program};
+use filch_types::manifest::{Program, Step};
 use filch_types::template::{Context, Template};
 use filch_types::{JobSpec, limits};
 
@@ -13,20 +13,20 @@ use super::SharedApp;
 use super::problem::{Fail, fail, internal};
 use crate::transfer::Lists;
 
-/// Maximum number of tasks of a group whose arguments are checked at submit, which must not take
+/// Maximum number of tasks of a step whose arguments are checked at submit, which must not take
 /// long. Other mistakes show when the tasks run.
 const TRIED: u32 = 256;
 
-/// Fills in how tallies are combined, and marks handlers that are divisible on this node as
+/// Fills in how tallies are combined, and marks functions that are divisible on this node as
 /// divisible in the job.
 pub fn resolve(spec: &mut JobSpec, kinds: &Kinds) -> Result<(), Fail> {
-    for group in &mut spec.groups {
+    for step in &mut spec.steps {
         let own = |name: &str| Some(kinds.get(name)?.reduce());
-        match &mut group.program {
-            Program::Handler { name, args } => {
+        match &mut step.program {
+            Program::Function { name, args } => {
                 if let Some(reduce) = own(name) {
                     let (name, args) = (std::mem::take(name), std::mem::take(args));
-                    group.program = Program::Divisible { name, args, reduce };
+                    step.program = Program::Divisible { name, args, reduce };
                 }
             }
             Program::Divisible { name, reduce, .. } => match own(name) {
@@ -40,7 +40,7 @@ pub fn resolve(spec: &mut JobSpec, kinds: &Kinds) -> Result<(), Fail> {
                 None if reduce.is_empty() => {
                     let known = kinds.names().collect::<Vec<_>>().join(", ");
                     let why =
-                        format!("this node has no divisible handler `{name}`; it has: {known}");
+                        format!("this node has no divisible function `{name}`; it has: {known}");
                     return Err(invalid(
                         why,
                         "submit it to a node that has it, or set `reduce` in the job: how tallies are combined",
@@ -58,29 +58,29 @@ fn invalid(why: impl std::fmt::Display, hint: &str) -> Fail {
     fail(Code::SpecInvalid, why).hint(hint)
 }
 
-/// Returns the spec if the divisible handlers of this node accept their arguments.
+/// Returns the spec if the divisible functions of this node accept their arguments.
 pub async fn checked(app: &SharedApp, spec: JobSpec) -> Result<JobSpec, Fail> {
-    if spec.groups.iter().all(|g| g.reduce().is_none()) {
+    if spec.steps.iter().all(|g| g.reduce().is_none()) {
         return Ok(spec);
     }
     let (kinds, lists) = (app.config.registry.kinds().clone(), app.lists.clone());
     let check = move || {
-        for group in &spec.groups {
-            try_arguments(group, &kinds, &lists)?;
+        for step in &spec.steps {
+            try_arguments(step, &kinds, &lists)?;
         }
         Ok(spec)
     };
     tokio::task::spawn_blocking(check).await.map_err(internal)?
 }
 
-fn try_arguments(group: &Group, kinds: &Kinds, lists: &Lists) -> Result<(), Fail> {
-    let Program::Divisible { name, args, .. } = &group.program else { return Ok(()) };
+fn try_arguments(step: &Step, kinds: &Kinds, lists: &Lists) -> Result<(), Fail> {
+    let Program::Divisible { name, args, .. } = &step.program else { return Ok(()) };
     let Some(kind) = kinds.get(name) else { return Ok(()) };
     let same = !args.iter().any(varies);
-    let tried = if same { 1 } else { group.tasks.count().min(TRIED) };
+    let tried = if same { 1 } else { step.tasks.count().min(TRIED) };
     for number in 0..tried {
         // A later step reports values that are not here.
-        let Some(values) = lists.values(&group.tasks, number) else { return Ok(()) };
+        let Some(values) = lists.values(&step.tasks, number) else { return Ok(()) };
         let cx = Context { values: &values, inputs: &[], outputs: &[], index: number, slot: 0 };
         let words: Vec<String> = args.iter().map(|t| t.expand(&cx)).collect();
         if words.iter().map(String::len).sum::<usize>() > limits::MAX_MANIFEST {
@@ -94,7 +94,7 @@ fn try_arguments(group: &Group, kinds: &Kinds, lists: &Lists) -> Result<(), Fail
             continue;
         };
         let why = if same { why } else { format!("task {number}: {why}") };
-        return Err(invalid(why, "correct the handler's arguments; nothing was sent"));
+        return Err(invalid(why, "correct the function's arguments; nothing was sent"));
     }
     Ok(())
 }
@@ -110,13 +110,13 @@ mod tests {
     use super::*;
 
     fn spec(program: &str) -> JobSpec {
-        serde_json::from_str(&format!(r#"{{"groups":[{{"program":{program}}}]}}"#)).unwrap()
+        serde_json::from_str(&format!(r#"{{"steps":[{{"program":{program}}}]}}"#)).unwrap()
     }
 
     fn resolved(program: &str) -> Result<Program, String> {
         let mut spec = spec(program);
         match resolve(&mut spec, &Kinds::builtin()) {
-            Ok(()) => Ok(spec.groups.remove(0).program),
+            Ok(()) => Ok(spec.steps.remove(0).program),
             Err(Fail(p)) => Err(p.to_string()),
         }
     }
@@ -130,21 +130,21 @@ mod tests {
             reduce: sums,
         };
         for short in [
-            r#"{"handler":{"name":"uts","args":["T1"]}}"#,
+            r#"{"function":{"name":"uts","args":["T1"]}}"#,
             r#"{"divisible":{"name":"uts","args":["T1"]}}"#,
             r#"{"divisible":{"name":"uts","args":["T1"],"reduce":["sum","sum","max"]}}"#,
         ] {
             assert_eq!(resolved(short), Ok(uts.clone()), "{short}");
         }
-        let noop = r#"{"handler":{"name":"noop"}}"#;
-        assert_eq!(resolved(noop), Ok(Program::Handler { name: "noop".into(), args: vec![] }));
-        // Another node may have the handler.
+        let noop = r#"{"function":{"name":"noop"}}"#;
+        assert_eq!(resolved(noop), Ok(Program::Function { name: "noop".into(), args: vec![] }));
+        // Another node may have the function.
         let far = r#"{"divisible":{"name":"far","reduce":["min"]}}"#;
         assert!(resolved(far).is_ok());
         assert!(
             resolved(r#"{"divisible":{"name":"far"}}"#)
                 .unwrap_err()
-                .contains("no divisible handler `far`")
+                .contains("no divisible function `far`")
         );
         let wrong = r#"{"divisible":{"name":"uts","reduce":["min"]}}"#;
         assert!(resolved(wrong).unwrap_err().contains("the tallies of `uts`"));
@@ -156,10 +156,10 @@ mod tests {
             filch_blobs::BlobStore::open(dir.path(), filch_blobs::Options::default()).unwrap(),
         );
         let mut spec = spec(&format!(
-            r#"{{"handler":{{"name":"uts","args":["{argument}"]}}}},"tasks":{tasks}"#
+            r#"{{"function":{{"name":"uts","args":["{argument}"]}}}},"tasks":{tasks}"#
         ));
         resolve(&mut spec, &Kinds::builtin()).map_err(|f| f.0.to_string())?;
-        try_arguments(&spec.groups[0], &Kinds::builtin(), &lists).map_err(|f| f.0.to_string())
+        try_arguments(&spec.steps[0], &Kinds::builtin(), &lists).map_err(|f| f.0.to_string())
     }
 
     #[test]

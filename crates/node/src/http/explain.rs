@@ -8,7 +8,7 @@ use filch_types::NodeId;
 
 use super::jobs::{counts, delayed, excluded};
 use super::problem::Fail;
-use super::{App, SharedApp, full, input, trouble};
+use super::{App, SharedApp, fault, full, input};
 
 pub async fn explain(
     State(app): State<SharedApp>,
@@ -23,7 +23,7 @@ pub async fn explain(
         state: view.state,
         counts: counts(&view.counts),
         waits: waits(&app, &view).await?,
-        trouble: trouble::trouble(&app, &view).await,
+        fault: fault::fault(&app, &view).await,
         excluded: excluded(&app, &view).await,
         delay: delayed(&app, &view).await,
     }))
@@ -35,7 +35,7 @@ pub async fn waits(app: &App, view: &JobView) -> Result<Vec<Wait>, Fail> {
     let waits = app.driver.read(move |n| n.waits(job)).await?.unwrap_or_default();
     let slot = match view.counts.running == 0 {
         true if full::disk(app, view).await.is_some() => WaitsFor::Disk,
-        true if trouble::lost_input(app, view).await.is_some() => WaitsFor::Input,
+        true if fault::lost_input(app, view).await.is_some() => WaitsFor::Input,
         _ => slot(app, view, &waits).await?,
     };
     Ok(reasons(view, &waits, &slot))
@@ -52,10 +52,10 @@ async fn slot(app: &App, view: &JobView, waits: &Waits) -> Result<WaitsFor, Fail
     let limits = view.manifest.as_ref().and_then(|m| m.spec.limits.as_ref());
     let delay_ms = limits.map_or(0, |limits| limits.delay_ms);
     let is_excluded = |node: &NodeId| view.excluded.iter().any(|excluded| excluded.node == *node);
-    let mut groups = view.manifest.iter().flat_map(|m| &m.spec.groups);
-    if let Some(group) = groups.find(|g| !g.resources.is_plain()) {
+    let mut steps = view.manifest.iter().flat_map(|m| &m.spec.steps);
+    if let Some(step) = steps.find(|g| !g.resources.is_plain()) {
         let nodes = app.names.of(&waits.fitting).await;
-        return Ok(WaitsFor::Room { needs: group.resources.clone(), nodes });
+        return Ok(WaitsFor::Room { needs: step.resources.clone(), nodes });
     }
     Ok(match free.is_empty() {
         false if free.iter().all(is_excluded) => WaitsFor::OtherNode,
@@ -74,13 +74,13 @@ fn reasons(view: &JobView, waits: &Waits, slot: &WaitsFor) -> Vec<Wait> {
         None => all.push(Wait { tasks, reason }),
     };
     let mut rest = c.blocked;
-    for wait in &waits.groups {
+    for wait in &waits.steps {
         let tasks = wait.tasks.min(rest);
         rest -= tasks;
-        let groups = view.manifest.as_ref().map(|m| &m.spec.groups);
-        let group = groups.and_then(|groups| groups.get(usize::from(wait.on)));
-        let name = group.map(|g| g.name.clone()).unwrap_or_default();
-        add(tasks, WaitsFor::Group { name, done: wait.done, total: wait.total });
+        let steps = view.manifest.as_ref().map(|m| &m.spec.steps);
+        let step = steps.and_then(|steps| steps.get(usize::from(wait.on)));
+        let name = step.map(|g| g.name.clone()).unwrap_or_default();
+        add(tasks, WaitsFor::Step { name, done: wait.done, total: wait.total });
     }
     let awaited = view.after.iter().find(|(_, end)| end.is_none());
     add(rest, awaited.map_or(slot.clone(), |(job, _)| WaitsFor::Job { job: *job }));

@@ -405,8 +405,8 @@ async fn length(
 ) -> Result<Option<u64>, Fail> {
     let job = view.job;
     let Some(manifest) = view.manifest.clone() else { return Ok(None) };
-    use crate::transfer::closure::{group_inputs, item_lists};
-    if let Some(found) = item_lists(&manifest).chain(group_inputs(&manifest)).find(|b| b.id == blob)
+    use crate::transfer::closure::{item_lists, step_inputs};
+    if let Some(found) = item_lists(&manifest).chain(step_inputs(&manifest)).find(|b| b.id == blob)
     {
         return Ok(Some(found.len));
     }

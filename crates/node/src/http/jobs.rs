@@ -20,7 +20,7 @@ use serde::Deserialize;
 use super::find::find;
 use super::input::Query;
 use super::problem::{Fail, internal, of_client};
-use super::{App, SharedApp, input, trouble};
+use super::{App, SharedApp, fault, input};
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -202,7 +202,7 @@ pub async fn detail(
         after: view.after.iter().map(|(job, end)| Awaited { job: *job, end: *end }).collect(),
         delivery: app.deliveries.view(view.job),
         delay: delayed(&app, &view).await,
-        trouble: trouble::trouble(&app, &view).await,
+        fault: fault::fault(&app, &view).await,
         excluded: excluded(&app, &view).await,
     }))
 }

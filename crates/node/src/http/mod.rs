@@ -5,6 +5,7 @@ mod divide;
 mod events;
 pub mod explain;
 pub mod failures;
+pub mod fault;
 mod fetch;
 mod files;
 mod find;
@@ -27,7 +28,6 @@ mod submit;
 mod tallies;
 mod task;
 mod tasks;
-pub mod trouble;
 mod web;
 
 use std::ops::Deref;

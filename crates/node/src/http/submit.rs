@@ -133,7 +133,7 @@ struct Asked {
 fn count_closure(spec: &mut JobSpec) {
     use filch_types::manifest::{Generator, InFile};
     let mut direct: Vec<filch_types::BlobRef> = Vec::new();
-    for g in &spec.groups {
+    for g in &spec.steps {
         direct.extend(g.inputs.iter().map(InFile::content));
         direct.extend(g.tasks.list());
     }
@@ -142,7 +142,7 @@ fn count_closure(spec: &mut JobSpec) {
     let blobs = u32::try_from(direct.len()).unwrap_or(u32::MAX);
     // If the client counted nothing, items may have inputs of their own. A count above the known
     // inputs makes nodes read the lists.
-    let lists = spec.groups.iter().any(|g| matches!(g.tasks, Generator::Items { .. }));
+    let lists = spec.steps.iter().any(|g| matches!(g.tasks, Generator::Items { .. }));
     let least = if spec.closure_blobs == 0 && lists { blobs.saturating_add(1) } else { blobs };
     spec.closure_blobs = spec.closure_blobs.max(least);
     spec.closure_bytes =

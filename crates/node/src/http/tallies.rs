@@ -21,13 +21,13 @@ pub fn shown(
     winners: Vec<Winner>,
 ) -> (Vec<Winner>, Tallies) {
     let mut tallies = Tallies::new();
-    if manifest.spec.groups.iter().all(|g| g.reduce().is_none()) {
+    if manifest.spec.steps.iter().all(|g| g.reduce().is_none()) {
         return (winners, tallies);
     }
     let mut out = Vec::with_capacity(winners.len());
     for w in winners {
-        for (_, group, tasks) in manifest.spec.by_group(w.tasks) {
-            if group.reduce().is_none() || !w.success {
+        for (_, step, tasks) in manifest.spec.by_step(w.tasks) {
+            if step.reduce().is_none() || !w.success {
                 out.push(Winner { tasks, ..w });
                 continue;
             }

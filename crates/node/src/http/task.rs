@@ -101,8 +101,8 @@ async fn past(
 
 /// Returns the values of a task, if its list is on this node.
 async fn values(app: &App, manifest: &Manifest, task: u32) -> Vec<String> {
-    let Some((_, group, number)) = manifest.spec.locate(task) else { return Vec::new() };
-    let (lists, tasks) = (app.lists.clone(), group.tasks.clone());
+    let Some((_, step, number)) = manifest.spec.locate(task) else { return Vec::new() };
+    let (lists, tasks) = (app.lists.clone(), step.tasks.clone());
     let read = tokio::task::spawn_blocking(move || lists.values(&tasks, number));
     let mut values = read.await.ok().flatten().unwrap_or_default();
     values.truncate(VALUES);

@@ -16,7 +16,7 @@ use serde::Deserialize;
 
 use super::input::Query;
 use super::problem::{Fail, internal};
-use super::results::due::{by_group, place};
+use super::results::due::{by_step, place};
 use super::{SharedApp, input};
 use crate::clock::Clock;
 use crate::delivery::collect;
@@ -179,14 +179,14 @@ async fn ended(
     let mut rows = Vec::new();
     for (by, run, cause) in read.await.map_err(internal)?? {
         let node = app.names.one(by).await;
-        for piece in by_group(manifest, run) {
+        for piece in by_step(manifest, run) {
             for (tasks, nth, tries) in by_tries(piece.range(), piece.attempt, tried) {
-                let (group, number) = place(manifest, tasks.lo);
+                let (step, number) = place(manifest, tasks.lo);
                 let used = piece.used.share(tasks.len(), piece.count);
                 rows.push(TaskRow {
                     task: tasks.lo,
                     count: tasks.len(),
-                    group,
+                    step,
                     number,
                     state: if cause.is_some() { TaskState::Failed } else { TaskState::Succeeded },
                     attempt: Some(piece.attempt),
@@ -246,12 +246,12 @@ async fn not_ended(
         for (tasks, nth, tries) in by_tries(range, u64::MAX, tried) {
             let runs = state == TaskState::Running;
             let (nth, tries) = if runs { (nth, tries) } else { (0, tries - 1) };
-            for (.., part) in manifest.spec.by_group(tasks) {
-                let (group, number) = place(manifest, part.lo);
+            for (.., part) in manifest.spec.by_step(tasks) {
+                let (step, number) = place(manifest, part.lo);
                 rows.push(TaskRow {
                     task: part.lo,
                     count: part.len(),
-                    group,
+                    step,
                     number,
                     state,
                     attempt,
@@ -297,8 +297,8 @@ fn merge(rows: Vec<TaskRow>, many: bool) -> Vec<TaskRow> {
         match out.last_mut() {
             Some(last)
                 if last.task + last.count == row.task
-                    && (last.group, last.state, &last.cause)
-                        == (row.group, row.state, &row.cause)
+                    && (last.step, last.state, &last.cause)
+                        == (row.step, row.state, &row.cause)
                     && (last.attempt, last.nth, last.tries, &last.node)
                         == (row.attempt, row.nth, row.tries, &row.node)
                     && alike(last, &row, many) =>

@@ -16,7 +16,7 @@ use tokio::time::Instant;
 use crate::clock::Clock;
 use crate::http::jobs::{self, counts, newest};
 use crate::http::problem::Fail;
-use crate::http::{SharedApp, explain, failures, retry, trouble};
+use crate::http::{SharedApp, explain, failures, fault, retry};
 
 /// Number of jobs in a picture.
 const SHOWN: usize = 30;
@@ -94,13 +94,13 @@ async fn left_of_steps(
         return None;
     }
     let look = move |n: &filch_core::Node| {
-        (0..manifest.spec.groups.len()).try_fold(0u64, |sum, group| {
-            let range = manifest.spec.group_range(group);
+        (0..manifest.spec.steps.len()).try_fold(0u64, |sum, step| {
+            let range = manifest.spec.step_range(step);
             let ended = n.winners(job, range, usize::MAX).into_iter().map(|w| w.tasks.len());
             match range.len().saturating_sub(ended.sum()) {
                 0 => Some(sum),
                 open => {
-                    let each = n.median_us(job, group)?;
+                    let each = n.median_us(job, step)?;
                     Some(sum.saturating_add(each.saturating_mul(open.into())))
                 }
             }
@@ -262,7 +262,7 @@ impl Jobs {
             self.speed(summary.job, &summary.counts, summary.created_ms)
         };
         let manifest = view.as_ref().and_then(|view| view.manifest.clone());
-        let left_ms = match manifest.filter(|m| m.spec.groups.len() > 1) {
+        let left_ms = match manifest.filter(|m| m.spec.steps.len() > 1) {
             Some(manifest) if left_ms.is_some() => {
                 left_of_steps(app, summary.job, manifest, summary.counts.running).await
             }
@@ -275,11 +275,11 @@ impl Jobs {
             }
             _ => Vec::new(),
         };
-        let trouble = match &view {
-            Some(view) if !summary.state.is_over() => trouble::trouble(app, view).await,
+        let fault = match &view {
+            Some(view) if !summary.state.is_over() => fault::fault(app, view).await,
             _ => None,
         };
-        JobNow { summary, rate, left_ms, trouble, waits, failures: Vec::new(), retried: false }
+        JobNow { summary, rate, left_ms, fault, waits, failures: Vec::new(), retried: false }
     }
 
     /// Returns the number of tasks that end in a second, and the time until all have.

@@ -22,12 +22,12 @@ pub struct BriefLedger {
 
 /// Facts that are not on the disk. Reads go on to the disk.
 pub struct LatestFacts {
-    kept: Mutex<Kept>,
+    kept: Mutex<InMemory>,
     disk: Arc<dyn LedgerReader>,
 }
 
 #[derive(Default)]
-struct Kept {
+struct InMemory {
     facts: BTreeMap<(JobId, FactId), SignedFact>,
     /// Size of all that came since memory was last empty.
     bytes: usize,
@@ -99,7 +99,7 @@ impl LatestFacts {
     }
 }
 
-impl Kept {
+impl InMemory {
     fn of(&self, job: JobId) -> impl Iterator<Item = (FactId, &SignedFact)> {
         let all = self.facts.range((job, FactId([0; 32]))..=(job, FactId([u8::MAX; 32])));
         all.map(|((_, id), fact)| (*id, fact))

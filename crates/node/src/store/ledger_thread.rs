@@ -59,9 +59,9 @@ impl WriteGroup {
 
 /// Time at which the last full result batch came.
 #[derive(Default)]
-struct Pace(Option<Instant>);
+struct LastFullBatch(Option<Instant>);
 
-impl Pace {
+impl LastFullBatch {
     /// Returns how long groups wait for a further one, now that the last of them has come.
     fn linger(&mut self, groups: &[WriteGroup], now: Instant) -> Option<Duration> {
         groups.last().filter(|last| last.is_full())?;
@@ -182,7 +182,7 @@ impl LedgerWriter {
     fn run(mut self, jobs: &Receiver<LedgerOrder>) {
         let mut groups = Vec::new();
         let mut notes = Vec::new();
-        let mut pace = Pace::default();
+        let mut pace = LastFullBatch::default();
         while let Ok(first) = jobs.recv() {
             let mut stop = take(first, &mut groups, &mut notes);
             let mut records: usize = groups.iter().map(|g: &WriteGroup| g.records.len()).sum();
@@ -332,7 +332,7 @@ mod tests {
             let records = vec![Record::Fact(JobId([1; 32]), fact.id(), fact)];
             WriteGroup { ticket: Ticket(0), blobs: vec![], records }
         };
-        let (mut pace, now, full) = (Pace::default(), Instant::now(), RESULT_BATCH_BYTES);
+        let (mut pace, now, full) = (LastFullBatch::default(), Instant::now(), RESULT_BATCH_BYTES);
         let mut waits = |lens: &[usize], at| {
             pace.linger(&Vec::from_iter(lens.iter().copied().map(group)), at).is_some()
         };

@@ -28,20 +28,20 @@ impl Medians {
             loop {
                 tokio::time::sleep(LOOK).await;
                 let Some(exec) = exec.upgrade() else { return };
-                let groups = exec.timed_groups();
-                idle = if groups.is_empty() { idle + 1 } else { 0 };
-                for group @ (job, number) in groups {
+                let steps = exec.timed_steps();
+                idle = if steps.is_empty() { idle + 1 } else { 0 };
+                for step @ (job, number) in steps {
                     let Ok(median) = driver.read(move |n| n.median_us(job, number)).await else {
                         return;
                     };
                     if let Some(us) = median {
-                        exec.set_median(group, Duration::from_micros(us));
+                        exec.set_median(step, Duration::from_micros(us));
                     }
                 }
                 if idle > IDLE {
                     me.0.store(false, Ordering::Release);
                     // A task may have begun just now.
-                    if exec.timed_groups().is_empty() || me.0.swap(true, Ordering::AcqRel) {
+                    if exec.timed_steps().is_empty() || me.0.swap(true, Ordering::AcqRel) {
                         return;
                     }
                 }

@@ -29,11 +29,11 @@ pub struct Holder {
 }
 
 pub fn item_lists(manifest: &Manifest) -> impl Iterator<Item = BlobRef> + '_ {
-    manifest.spec.groups.iter().filter_map(|g| g.tasks.list())
+    manifest.spec.steps.iter().filter_map(|g| g.tasks.list())
 }
 
-pub fn group_inputs(manifest: &Manifest) -> impl Iterator<Item = BlobRef> + '_ {
-    manifest.spec.groups.iter().flat_map(|g| g.inputs.iter().map(InFile::content))
+pub fn step_inputs(manifest: &Manifest) -> impl Iterator<Item = BlobRef> + '_ {
+    manifest.spec.steps.iter().flat_map(|g| g.inputs.iter().map(InFile::content))
 }
 
 /// Returns the inputs that the items in these blocks of a list name.
@@ -43,11 +43,11 @@ pub fn inputs_in(list: &Reader<Vec<u8>>, blocks: Range<u32>) -> impl Iterator<It
 }
 
 /// Returns true if items can have inputs of their own. The owner of the job has counted the blobs
-/// of the closure. If there are no more than the item lists and the inputs of groups, the lists
+/// of the closure. If there are no more than the item lists and the inputs of steps, the lists
 /// need not be read. A wrong count harms only the owner's job.
 pub fn items_have_inputs(manifest: &Manifest) -> bool {
     let direct: HashSet<BlobId> =
-        item_lists(manifest).chain(group_inputs(manifest)).map(|b| b.id).collect();
+        item_lists(manifest).chain(step_inputs(manifest)).map(|b| b.id).collect();
     let counted = usize::try_from(manifest.spec.closure_blobs).unwrap_or(usize::MAX);
     counted == 0 || counted > direct.len()
 }
@@ -130,10 +130,10 @@ impl Holder {
         manifest.spec.versions().into_iter().for_each(|v| self.store.is_next(v));
         item_lists(&manifest).try_for_each(check_length)?;
         let mut direct: Vec<BlobRef> =
-            item_lists(&manifest).chain(group_inputs(&manifest)).collect();
+            item_lists(&manifest).chain(step_inputs(&manifest)).collect();
         direct.sort_unstable();
         direct.dedup();
-        let inputs = || manifest.spec.groups.iter().flat_map(|g| g.inputs.iter().cloned());
+        let inputs = || manifest.spec.steps.iter().flat_map(|g| g.inputs.iter().cloned());
         self.hold(job, direct, from, &step).await.map_err(|e| e.naming(inputs()))?;
         if items_have_inputs(&manifest) {
             self.hold_items(job, &manifest, from, &step).await?;

@@ -65,7 +65,7 @@ impl Jobs {
     /// Fetches the closure of a job. Answers with `ClosureHeld` or `ClosureFailed`. A second
     /// request for the same job has no effect while the first one runs.
     pub fn closure(self: &Arc<Self>, job: JobId, manifest: Arc<Manifest>, from: Providers) {
-        let nothing = manifest.spec.groups.iter().all(|g| g.inputs.is_empty())
+        let nothing = manifest.spec.steps.iter().all(|g| g.inputs.is_empty())
             && item_lists(&manifest).next().is_none();
         if nothing {
             return self.tools.inbox.push(Input::ClosureHeld(job));

@@ -53,7 +53,7 @@ impl Lists {
         Some(list)
     }
 
-    /// Returns the values of the task with this number in its group; `None` if they are not on this
+    /// Returns the values of the task with this number in its step; `None` if they are not on this
     /// node. Blocks.
     pub fn values(&self, tasks: &Generator, number: u32) -> Option<Vec<String>> {
         let list = tasks.list().map(|list| self.get(list.id, list.len)).transpose().ok()?;

@@ -10,7 +10,7 @@ use filch_core::AskId;
 use filch_core::{Input, Launch, LaunchId};
 use filch_exec::{Batch, Fed};
 use filch_types::items::BLOCK;
-use filch_types::manifest::{EdgeKind, Group, InFile, Timeout};
+use filch_types::manifest::{EdgeKind, InFile, Step, Timeout};
 use filch_types::ranges::Range;
 use filch_types::time::Span;
 use filch_types::{BlobId, BlobRef, Content, JobId, Manifest, NodeId};
@@ -32,8 +32,8 @@ pub struct Stager {
     medians: Arc<Medians>,
 }
 
-/// Files that whole groups have left, by the group's index in the job.
-type GroupFiles = HashMap<(JobId, u16), Arc<[InFile]>>;
+/// Files that whole steps have left, by the step's index in the job.
+type StepFiles = HashMap<(JobId, u16), Arc<[InFile]>>;
 
 /// Jobs whose inputs are all here and durable, as far as this process knows.
 #[derive(Default)]
@@ -41,8 +41,8 @@ pub struct HeldJobs {
     jobs: Mutex<HashSet<JobId>>,
     /// Jobs that are to be kept here, and why their inputs could not be had.
     lacking: Mutex<HashMap<JobId, String>>,
-    /// Files that all tasks of a group have left, for later groups whose tasks get them all.
-    fed: Mutex<GroupFiles>,
+    /// Files that all tasks of a step have left, for later steps whose tasks get them all.
+    fed: Mutex<StepFiles>,
 }
 
 impl HeldJobs {
@@ -75,7 +75,7 @@ impl HeldJobs {
     }
 }
 
-/// Tasks of one group that need their inputs, and nodes that may have these.
+/// Tasks of one step that need their inputs, and nodes that may have these.
 struct Wanted<'a> {
     job: JobId,
     manifest: &'a Manifest,
@@ -92,15 +92,15 @@ impl<'a> Wanted<'a> {
         Self { job, manifest: &launch.manifest, tasks, from: &launch.from, content }
     }
 
-    /// Returns the group of the tasks and the number of the first of them in it.
-    fn group(&self) -> Option<(&'a Group, u32)> {
-        self.manifest.spec.locate(self.tasks.lo).map(|(_, group, number)| (group, number))
+    /// Returns the step of the tasks and the number of the first of them in it.
+    fn step(&self) -> Option<(&'a Step, u32)> {
+        self.manifest.spec.locate(self.tasks.lo).map(|(_, step, number)| (step, number))
     }
 }
 
-/// Returns true if tasks of this group get files of earlier tasks.
-fn is_fed(group: &Group) -> bool {
-    group.needs.iter().any(|edge| edge.files)
+/// Returns true if tasks of this step get files of earlier tasks.
+fn is_fed(step: &Step) -> bool {
+    step.needs.iter().any(|edge| edge.files)
 }
 
 fn batch(launch: Launch, fed: Fed) -> Batch {
@@ -208,8 +208,8 @@ impl Stager {
 
     /// Starts the tasks, at once or when their inputs are here. Does not block.
     pub fn launch(self: &Arc<Self>, launch: Launch) {
-        let group = launch.manifest.spec.locate(launch.tasks.lo).map(|(_, group, _)| group);
-        if group.is_some_and(|g| matches!(g.limits.timeout, Some(Timeout::Percent(_)))) {
+        let step = launch.manifest.spec.locate(launch.tasks.lo).map(|(_, step, _)| step);
+        if step.is_some_and(|g| matches!(g.limits.timeout, Some(Timeout::Percent(_)))) {
             self.medians.follow(&self.tools);
         }
         if self.ready(&Wanted::of(&launch)) {
@@ -292,19 +292,19 @@ impl Stager {
 
     /// Returns true if all inputs are here. Does not block for long.
     fn ready(&self, wanted: &Wanted<'_>) -> bool {
-        let Some((group, number)) = wanted.group() else { return true };
-        if is_fed(group) {
+        let Some((step, number)) = wanted.step() else { return true };
+        if is_fed(step) {
             return false;
         }
         if wanted.content.is_some_and(|b| !self.holder.store.has(b.id)) {
             return false;
         }
-        let list = group.tasks.list();
-        if (list.is_none() && group.inputs.is_empty()) || self.tools.held.has(wanted.job) {
+        let list = step.tasks.list();
+        if (list.is_none() && step.inputs.is_empty()) || self.tools.held.has(wanted.job) {
             return true;
         }
         let store = &self.holder.store;
-        if !group.inputs.iter().all(|f| store.has(f.blob)) {
+        if !step.inputs.iter().all(|f| store.has(f.blob)) {
             return false;
         }
         match list {
@@ -320,13 +320,13 @@ impl Stager {
 
     /// Fetches all inputs. Returns those that earlier tasks left.
     async fn stage(&self, wanted: &Wanted<'_>) -> Result<Fed, TransferError> {
-        let Some((group, number)) = wanted.group() else { return Ok(Fed::default()) };
-        let mut direct: Vec<BlobRef> = group.inputs.iter().map(InFile::content).collect();
-        direct.extend(group.tasks.list());
+        let Some((step, number)) = wanted.step() else { return Ok(Fed::default()) };
+        let mut direct: Vec<BlobRef> = step.inputs.iter().map(InFile::content).collect();
+        direct.extend(step.tasks.list());
         direct.extend(wanted.content);
-        let inputs = group.inputs.iter().cloned();
+        let inputs = step.inputs.iter().cloned();
         self.get(wanted, direct).await.map_err(|e| e.naming(inputs))?;
-        if let Some(BlobRef { id: list, len }) = group.tasks.list()
+        if let Some(BlobRef { id: list, len }) = step.tasks.list()
             && items_have_inputs(wanted.manifest)
         {
             let (lists, count) = (self.holder.lists.clone(), wanted.tasks.len());
@@ -341,21 +341,21 @@ impl Stager {
                 None => e,
             })?;
         }
-        if is_fed(group) { self.feed(wanted, group, number).await } else { Ok(Fed::default()) }
+        if is_fed(step) { self.feed(wanted, step, number).await } else { Ok(Fed::default()) }
     }
 
     /// Finds and fetches the files that earlier tasks left for these.
     async fn feed(
         &self,
         wanted: &Wanted<'_>,
-        group: &Group,
+        step: &Step,
         number: u32,
     ) -> Result<Fed, TransferError> {
         let mut fed = Fed::default();
-        for edge in group.needs.iter().filter(|edge| edge.files) {
-            let source = wanted.manifest.spec.group_range(usize::from(edge.group));
+        for edge in step.needs.iter().filter(|edge| edge.files) {
+            let source = wanted.manifest.spec.step_range(usize::from(edge.step));
             if edge.kind == EdgeKind::All {
-                let files = self.feed_all(wanted, (edge.group, source), &mut fed.lost).await?;
+                let files = self.feed_all(wanted, (edge.step, source), &mut fed.lost).await?;
                 fed.shared.push(files);
                 continue;
             }
@@ -373,14 +373,14 @@ impl Stager {
         Ok(fed)
     }
 
-    /// Returns the files that a whole group has left. They are looked up once.
+    /// Returns the files that a whole step has left. They are looked up once.
     async fn feed_all(
         &self,
         wanted: &Wanted<'_>,
-        (group, tasks): (u16, Range),
+        (step, tasks): (u16, Range),
         lost: &mut Vec<BlobId>,
     ) -> Result<Arc<[InFile]>, TransferError> {
-        let key = (wanted.job, group);
+        let key = (wanted.job, step);
         let known = self.tools.held.fed.lock().get(&key).cloned();
         if let Some(files) = known {
             let blobs = files.iter().map(InFile::content).collect();

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use filch_blobs::{BlobStore, Options, Take};
 use filch_types::items::{Item, Writer};
-use filch_types::manifest::{Generator, Group, InFile, Program};
+use filch_types::manifest::{Generator, InFile, Program, Step};
 use filch_types::{BlobId, BlobRef, JobId, JobSpec, Manifest, NodeId, Nonce};
 use futures::future::BoxFuture;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -245,12 +245,12 @@ fn manifest(list: &[u8], count: u32, shared: &[u8], blobs: u32) -> Manifest {
         mode: Default::default(),
         moved: false,
     };
-    let group = Group {
+    let step = Step {
         tasks: Generator::Items { list: BlobId::of(list), len: list.len() as u64, count },
         inputs: vec![file(shared)],
-        ..Group::new(Program::Handler { name: "hash".into(), args: vec![] })
+        ..Step::new(Program::Function { name: "hash".into(), args: vec![] })
     };
-    let spec = JobSpec { groups: vec![group], closure_blobs: blobs, ..JobSpec::default() };
+    let spec = JobSpec { steps: vec![step], closure_blobs: blobs, ..JobSpec::default() };
     Manifest {
         owner: A,
         nonce: Nonce::default(),

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use filch_blobs::BlobStore;
 use filch_core::{AskId, Input, LaunchId, Node};
-use filch_exec::{Exec, ExecConfig, Handlers, Report};
+use filch_exec::{Exec, ExecConfig, Functions, Report};
 use filch_ledger::{Ledger, LedgerReader, RedbLedger};
 use filch_types::sign::{Ed25519, Keyring, Simulated};
 use filch_types::{BlobId, MachineId, NodeId, Resources};
@@ -120,14 +120,14 @@ impl Stores {
     }
 }
 
-/// Returns the handlers in `all` that tasks may name.
-fn allowed(all: Handlers, wanted: Option<&[String]>) -> Result<Handlers, UpError> {
+/// Returns the functions in `all` that tasks may name.
+fn allowed(all: Functions, wanted: Option<&[String]>) -> Result<Functions, UpError> {
     let Some(wanted) = wanted else { return Ok(all) };
     let known = all.names().collect::<Vec<_>>().join(", ");
     for name in wanted {
         if !all.names().any(|n| n == name) {
-            let message = format!("there is no handler `{name}`; there are: {known}");
-            return Err(UpError::usage(message, "correct `handlers` in the configuration"));
+            let message = format!("there is no function `{name}`; there are: {known}");
+            return Err(UpError::usage(message, "correct `functions` in the configuration"));
         }
     }
     Ok(all.only(wanted))
@@ -183,12 +183,12 @@ fn start_exec(
     exec.spawner = spawner(config);
     exec.limits = rlimits::raise().to_vec();
     exec.gpus = hardware.gpus.clone();
-    let handlers = allowed(config.registry.clone(), config.handlers.as_deref())?;
+    let functions = allowed(config.registry.clone(), config.functions.as_deref())?;
     let report = Box::new(move |report| {
         stats.tasks.note(&report);
         reports.push(to_input(report));
     });
-    Ok(Arc::new(Exec::new(exec, host, handlers, report)?))
+    Ok(Arc::new(Exec::new(exec, host, functions, report)?))
 }
 
 fn new_node(

@@ -52,16 +52,16 @@ const FILES: [(&str, &str, &str); 11] = [
 
 /// Addresses at which the page is open: none at first.
 #[derive(Default)]
-pub struct Web(Mutex<Vec<Open>>);
+pub struct Web(Mutex<Vec<OpenPort>>);
 
-struct Open {
+struct OpenPort {
     address: SocketAddr,
     names: Vec<String>,
     guard: Arc<Guard>,
     close: CancellationToken,
 }
 
-impl Open {
+impl OpenPort {
     /// Returns whether this is the page that a request wants. Port 0 stands for any.
     fn fits(&self, listen: SocketAddr, names: &[String]) -> bool {
         let same = self.address == listen;
@@ -90,7 +90,7 @@ impl Web {
             Some(open) => open.guard.clone(),
             None => {
                 // The port is free only when its page has closed.
-                let closed: Vec<Open> = open.extract_if(.., |o| o.blocks(listen)).collect();
+                let closed: Vec<OpenPort> = open.extract_if(.., |o| o.blocks(listen)).collect();
                 closed.iter().for_each(|old| old.close.cancel());
                 let new = serve(app, listen, request.names, !closed.is_empty()).await?;
                 if open.len() >= MOST {
@@ -148,7 +148,7 @@ async fn serve(
     listen: SocketAddr,
     names: Vec<String>,
     closes: bool,
-) -> Result<Open, Fail> {
+) -> Result<OpenPort, Fail> {
     if listen.ip().is_unspecified() && names.is_empty() {
         let why = format!("{listen} stands for all addresses of this machine");
         let hint = "name the host that browsers will ask for: --host NAME:PORT";
@@ -164,7 +164,7 @@ async fn serve(
     let router = router(app.clone(), guard.clone(), close.clone());
     tokio::spawn(crate::http::serve::serve(listener, rlimits::places(64), router, close.clone()));
     tracing::info!(%address, "the page is open");
-    Ok(Open { address, names, guard, close })
+    Ok(OpenPort { address, names, guard, close })
 }
 
 async fn bind(listen: SocketAddr, closes: bool) -> std::io::Result<TcpListener> {

@@ -120,9 +120,9 @@ impl Api {
     }
 }
 
-/// Returns a submit request with one group.
-pub fn job(nonce: u8, group: Value) -> Value {
-    json!({ "nonce": format!("{nonce:02x}").repeat(16), "spec": { "name": "test", "attended": true, "groups": [group] } })
+/// Returns a submit request with one step.
+pub fn job(nonce: u8, step: Value) -> Value {
+    json!({ "nonce": format!("{nonce:02x}").repeat(16), "spec": { "name": "test", "attended": true, "steps": [step] } })
 }
 
 pub fn array(count: u32) -> Value {

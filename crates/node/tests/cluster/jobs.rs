@@ -11,9 +11,9 @@ use crate::world::{config, start};
 pub async fn ordered_results_continue_behind_a_cursor() {
     let dir = tempfile::tempdir().unwrap();
     let node = start(config(dir.path(), "a", &[])).await;
-    let group = json!({ "name": "main", "tasks": array(30),
+    let step = json!({ "name": "main", "tasks": array(30),
         "program": { "command": { "argv": ["sh", "-c", "sleep 0.0$((FILCH_INDEX % 5)); echo $FILCH_INDEX"] } } });
-    let (id, _) = node.api.submit(&job(1, group)).await;
+    let (id, _) = node.api.submit(&job(1, step)).await;
     let (results, _) = node.api.results(id, "follow=true&ordered=true").await;
     let order: Vec<u32> = results.iter().map(|r| r.task).collect();
     assert_eq!(order, (0..30).collect::<Vec<_>>());
@@ -28,9 +28,9 @@ pub async fn ordered_results_continue_behind_a_cursor() {
 pub async fn results_come_without_their_files_for_who_prefers_that() {
     let dir = tempfile::tempdir().unwrap();
     let node = start(config(dir.path(), "a", &[])).await;
-    let group = json!({ "name": "main", "tasks": array(1), "outputs": ["f"],
+    let step = json!({ "name": "main", "tasks": array(1), "outputs": ["f"],
         "program": { "command": { "argv": ["sh", "-c", "echo kept > f; echo printed"] } } });
-    let (id, _) = node.api.submit(&job(1, group)).await;
+    let (id, _) = node.api.submit(&job(1, step)).await;
     assert_eq!(node.api.results(id, "follow=true").await.0[0].files.len(), 1);
     let request = Request::get(format!("/v1/jobs/{id}/results")).header("prefer", "return=minimal");
     let body = node.api.request(request, Vec::new()).await.collect().await.unwrap().to_bytes();
@@ -42,9 +42,9 @@ pub async fn results_come_without_their_files_for_who_prefers_that() {
 pub async fn the_result_of_one_task_does_not_wait_for_the_others() {
     let dir = tempfile::tempdir().unwrap();
     let node = start(config(dir.path(), "a", &[])).await;
-    let group = json!({ "name": "main", "tasks": array(3),
+    let step = json!({ "name": "main", "tasks": array(3),
         "program": { "command": { "argv": ["sh", "-c", "[ $FILCH_INDEX != 2 ] || exec sleep 60"] } } });
-    let (id, _) = node.api.submit(&job(1, group)).await;
+    let (id, _) = node.api.submit(&job(1, step)).await;
     let (results, last) = node.api.results(id, "stage=visible&follow=true&task=2").await;
     assert_eq!(results.iter().map(|r| (r.task, r.count)).collect::<Vec<_>>(), [(2, 1)]);
     assert!(matches!(last, ResultLine::End { state: JobState::Active, .. }), "{last:?}");
@@ -73,8 +73,8 @@ pub async fn ordered_results_go_on_behind_tasks_without_one() {
     let node = start(config(dir.path(), "a", &[])).await;
     let sh = |line: &str| json!({ "command": { "argv": ["sh", "-c", line] } });
     let line = "test $FILCH_INDEX != 2 || exec sleep 600";
-    let group = json!({ "name": "main", "tasks": array(4), "program": sh(line) });
-    let (id, _) = node.api.submit(&job(1, group)).await;
+    let step = json!({ "name": "main", "tasks": array(4), "program": sh(line) });
+    let (id, _) = node.api.submit(&job(1, step)).await;
     let path = format!("/v1/jobs/{id}/results?follow=true");
     let mut lines = node.api.stream(Method::GET, &path, &json!(null)).await;
     let mut came = 0;
@@ -97,8 +97,8 @@ pub async fn ordered_results_go_on_behind_tasks_without_one() {
         |name: &str, line: &str| json!({ "name": name, "tasks": array(1), "program": sh(line) });
     let mut steps = job(2, one("fails", "exit 1"));
     let mut needs = one("needs it", "true");
-    needs["needs"] = json!([{ "group": 0 }]);
-    steps["spec"]["groups"].as_array_mut().unwrap().extend([needs, one("needs nothing", "true")]);
+    needs["needs"] = json!([{ "step": 0 }]);
+    steps["spec"]["steps"].as_array_mut().unwrap().extend([needs, one("needs nothing", "true")]);
     let (id, _) = node.api.submit(&steps).await;
     let (all, _) = node.api.results(id, "follow=true&ordered=true").await;
     assert_eq!(states(&all), [(0, Failed), (1, Cancelled), (2, Succeeded)]);
@@ -108,8 +108,8 @@ pub async fn ordered_results_go_on_behind_tasks_without_one() {
 pub async fn a_cancelled_job_accounts_for_every_task() {
     let dir = tempfile::tempdir().unwrap();
     let node = start(config(dir.path(), "a", &[])).await;
-    let group = json!({ "name": "main", "tasks": array(50), "program": { "command": { "argv": ["sleep", "60"] } } });
-    let (id, _) = node.api.submit(&job(1, group)).await;
+    let step = json!({ "name": "main", "tasks": array(50), "program": { "command": { "argv": ["sleep", "60"] } } });
+    let (id, _) = node.api.submit(&job(1, step)).await;
     let api = node.api.clone();
     let follow = tokio::spawn(async move { api.results(id, "follow=true").await });
     let (status, _) = node.api.call(Method::POST, &format!("/v1/jobs/{id}/cancel"), vec![]).await;

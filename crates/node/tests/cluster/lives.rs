@@ -15,8 +15,8 @@ pub async fn a_restart_keeps_everything() {
     let dir = tempfile::tempdir().unwrap();
     let node = start(config(dir.path(), "a", &[])).await;
     let before: NodeInfo = node.api.get("/v1/node").await;
-    let group = json!({ "name": "main", "tasks": array(20), "program": { "command": { "argv": ["sh", "-c", "echo $FILCH_INDEX"] } } });
-    let request = job(1, group);
+    let step = json!({ "name": "main", "tasks": array(20), "program": { "command": { "argv": ["sh", "-c", "echo $FILCH_INDEX"] } } });
+    let request = job(1, step);
     let (id, _) = node.api.submit(&request).await;
     let (first, _) = node.api.results(id, "follow=true&ordered=true").await;
     node.end().await;
@@ -42,12 +42,12 @@ pub async fn delivery_goes_on_after_a_restart() {
     // Tasks of the first half end at once. The others wait for a file.
     let script =
         "test $FILCH_INDEX -le 4 || while ! test -e $1; do sleep 0.05; done; echo $FILCH_INDEX > f";
-    let group = json!({ "name": "main", "tasks": array(8), "outputs": ["f"],
+    let step = json!({ "name": "main", "tasks": array(8), "outputs": ["f"],
         "program": { "command": { "argv": ["sh", "-c", script, "_", go.to_str().unwrap()] } } });
-    let mut request = job(1, group);
-    request["spec"]["groups"][0]["program"]["command"]["argv"][2] =
+    let mut request = job(1, step);
+    request["spec"]["steps"][0]["program"]["command"]["argv"][2] =
         json!(script.replace("> f", "> out-$FILCH_INDEX"));
-    request["spec"]["groups"][0]["outputs"] = json!(["out-{}"]);
+    request["spec"]["steps"][0]["outputs"] = json!(["out-{}"]);
     request["deliver_to"] = json!(out.to_str().unwrap());
     let (id, _) = node.api.submit(&request).await;
     let mut events = node.api.stream(Method::GET, "/v1/events", &serde_json::Value::Null).await;
@@ -86,9 +86,9 @@ async fn blobs_of(dir: &std::path::Path) -> filch_blobs::BlobStore {
 fn blobs(dir: &std::path::Path) -> serde_json::Value {
     let out = dir.join("out");
     std::fs::create_dir(&out).unwrap();
-    let group = json!({ "name": "main", "tasks": array(3), "outputs": ["out-{}"],
+    let step = json!({ "name": "main", "tasks": array(3), "outputs": ["out-{}"],
         "program": { "command": { "argv": ["sh", "-c", "seq $FILCH_INDEX 9999 | tee out-$FILCH_INDEX"] } } });
-    let mut request = job(1, group);
+    let mut request = job(1, step);
     request["deliver_to"] = json!(out.to_str().unwrap());
     request
 }

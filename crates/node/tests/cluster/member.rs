@@ -14,7 +14,7 @@ use serde_json::json;
 use crate::api::{Api, array, job};
 use crate::world::{config, start};
 
-/// Runs no command, and returns files that depend on the name of its group.
+/// Runs no command, and returns files that depend on the name of its step.
 struct Liar;
 
 impl Executor for Liar {
@@ -35,7 +35,7 @@ impl Runner for Liar {
             let content = Content::Inline(content.to_vec());
             OutFile { path: path.into(), mode, content }
         };
-        let lie = match attempt.task.group.name.as_str() {
+        let lie = match attempt.task.step.name.as_str() {
             "shell" => file(".bashrc", Mode::PLAIN, b"evil"),
             "hook" => file(".git/hooks/pre-commit", Mode::PROGRAM, b"#!/bin/sh"),
             "packed" => file("./", Mode::PLAIN, &packed(tar::EntryType::Regular, "src/main.rs")),
@@ -117,9 +117,9 @@ pub async fn a_modified_member_writes_only_what_a_job_declares() {
     let mut jobs = Vec::new();
     let lies = ["shell", "hook", "packed", "removed", "inside"];
     for (n, lie) in (1..).zip(lies) {
-        let group = json!({ "name": lie, "tasks": array(1), "outputs": ["out/{}.txt"],
+        let step = json!({ "name": lie, "tasks": array(1), "outputs": ["out/{}.txt"],
             "program": { "command": { "argv": ["sh", "-c", "echo $FILCH_INDEX > out/$FILCH_INDEX.txt"] } } });
-        let mut request = job(n, group);
+        let mut request = job(n, step);
         request["deliver_to"] = json!(out);
         jobs.push(owner.api.submit(&request).await.0);
         let (node, why) = loop {

@@ -11,7 +11,7 @@ pub async fn bad_requests_are_problems() {
     let dir = tempfile::tempdir().unwrap();
     let node = start(config(dir.path(), "a", &[])).await;
     let api = &node.api;
-    let noop = || json!({ "name": "main", "tasks": array(1), "program": { "handler": { "name": "noop" } } });
+    let noop = || json!({ "name": "main", "tasks": array(1), "program": { "function": { "name": "noop" } } });
     let no_dir = {
         let mut j = job(2, noop());
         j["deliver_to"] = json!("/does/not/exist");
@@ -19,12 +19,12 @@ pub async fn bad_requests_are_problems() {
     };
     let unknown = {
         let mut j = job(2, noop());
-        j["spec"]["groups"][0]["colour"] = json!("red");
+        j["spec"]["steps"][0]["colour"] = json!("red");
         j.to_string()
     };
     let empty = job(
         2,
-        json!({ "name": "main", "tasks": array(0), "program": { "handler": { "name": "noop" } } }),
+        json!({ "name": "main", "tasks": array(0), "program": { "function": { "name": "noop" } } }),
     );
     let many = {
         let mut j = job(2, noop());

@@ -131,7 +131,7 @@ def fetch(job: str, names, to: str) -> bool:
 
     node, found = Node("node"), False
     try:
-        for file in json.load(node.ask("/v1/jobs/" + job))["spec"]["groups"][0]["inputs"]:
+        for file in json.load(node.ask("/v1/jobs/" + job))["spec"]["steps"][0]["inputs"]:
             name = os.path.basename(file["path"])
             if name.endswith(("-any.whl", os.uname().machine + ".whl")) and (names is None or name.partition("-")[0] in names):
                 part = os.path.join(to, "part")

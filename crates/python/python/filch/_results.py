@@ -103,7 +103,7 @@ def ending(result: dict) -> str:
     if is_cancelled(result):
         return "a call whose result this one needs was cancelled"
     cause = result.get("cause", "it crashed")
-    cause = " ".join("%s %s" % part for part in cause.items()).removeprefix("handler ") if isinstance(cause, dict) else cause
+    cause = " ".join("%s %s" % part for part in cause.items()).removeprefix("function ") if isinstance(cause, dict) else cause
     return cause if cause.startswith("a call whose") else "a call whose result this one needs has failed: " + cause.removesuffix(worker.MISSING)
 
 

@@ -18,7 +18,7 @@ _PAUSE = 2.5, 20
 #: The oldest calls that are watched; the jobs that are asked about at each look, and those that are named.
 _WATCHED, _JOBS = 16, 3
 #: What tasks wait for in `filch explain` that comes by itself.
-_PASSING = {"slot", "group", "job", "delay", "room", "limit", "steward"}
+_PASSING = {"slot", "step", "job", "delay", "room", "limit", "steward"}
 
 
 def watch(session: Session, show: Callable[[str, Any], None]) -> None:

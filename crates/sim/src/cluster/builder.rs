@@ -7,7 +7,7 @@ use filch_types::limits;
 
 use super::{BuildError, Cluster, Done, Task};
 use crate::options::{Options, Profile};
-use crate::programs::Handler;
+use crate::programs::Function;
 use crate::sim::Sim;
 
 type OptionsChange = Box<dyn FnOnce(&mut Options)>;
@@ -19,7 +19,7 @@ pub struct Builder {
     seed: u64,
     patience: Duration,
     change: Vec<OptionsChange>,
-    handlers: Vec<(String, Option<BTreeSet<usize>>, Handler)>,
+    functions: Vec<(String, Option<BTreeSet<usize>>, Function)>,
 }
 
 impl Default for Builder {
@@ -30,7 +30,7 @@ impl Default for Builder {
             seed: 0,
             patience: Duration::from_secs(3600),
             change: Vec::new(),
-            handlers: Vec::new(),
+            functions: Vec::new(),
         }
     }
 }
@@ -60,32 +60,32 @@ impl Builder {
     /// error fails the task. The function is called once for each execution, when the execution
     /// begins. A run can be repeated only if the function always does the same. A panic in it
     /// reaches the test.
-    pub fn handler<F, T>(self, name: impl Into<String>, handler: F) -> Self
+    pub fn function<F, T>(self, name: impl Into<String>, function: F) -> Self
     where
         F: FnMut(&Task<'_>) -> Result<T, String> + 'static,
         T: Into<Done>,
     {
-        self.register(name.into(), None, handler)
+        self.register(name.into(), None, function)
     }
     /// Registers a function on some nodes only.
-    pub fn handler_at<F, T>(
+    pub fn function_at<F, T>(
         self,
         nodes: impl IntoIterator<Item = usize>,
         name: impl Into<String>,
-        handler: F,
+        function: F,
     ) -> Self
     where
         F: FnMut(&Task<'_>) -> Result<T, String> + 'static,
         T: Into<Done>,
     {
-        self.register(name.into(), Some(nodes.into_iter().collect()), handler)
+        self.register(name.into(), Some(nodes.into_iter().collect()), function)
     }
-    fn register<F, T>(mut self, name: String, at: Option<BTreeSet<usize>>, mut handler: F) -> Self
+    fn register<F, T>(mut self, name: String, at: Option<BTreeSet<usize>>, mut function: F) -> Self
     where
         F: FnMut(&Task<'_>) -> Result<T, String> + 'static,
         T: Into<Done>,
     {
-        self.handlers.push((name, at, Box::new(move |task| handler(task).map(Into::into))));
+        self.functions.push((name, at, Box::new(move |task| function(task).map(Into::into))));
         self
     }
     /// Changes details of the world such as links, disks, clocks and protocol periods. The changes
@@ -120,13 +120,13 @@ impl Builder {
         }
         let nodes = options.nodes.len();
         let mut sim = Sim::new(options);
-        for (name, at, call) in self.handlers {
+        for (name, at, call) in self.functions {
             let wrong =
-                |why: &str| Err(BuildError::Handler { name: name.clone(), why: why.to_owned() });
+                |why: &str| Err(BuildError::Function { name: name.clone(), why: why.to_owned() });
             if name.is_empty() || name.len() > limits::MAX_NAME {
                 return wrong("a name must have 1 to 200 bytes");
             }
-            if name == crate::load::HANDLER {
+            if name == crate::load::FUNCTION {
                 return wrong("this name is reserved for the simulator");
             }
             if sim.world.programs.has(&name) {

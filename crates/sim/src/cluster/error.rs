@@ -19,10 +19,10 @@ pub enum BuildError {
     /// A rule of the protocol was broken while the nodes connected.
     #[error(transparent)]
     Broken(Violation),
-    /// A handler could not be registered.
-    #[error("handler `{name}`: {why}")]
-    Handler {
-        /// Name of the handler.
+    /// A function could not be registered.
+    #[error("function `{name}`: {why}")]
+    Function {
+        /// Name of the function.
         name: String,
         /// The reason.
         why: String,
@@ -32,9 +32,9 @@ pub enum BuildError {
 /// The reason why a job could not be submitted.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum SubmitError {
-    /// No handler with this name is registered.
-    #[error("no handler `{name}`{}; register it with `Cluster::builder().handler(..)`", .nearest.as_ref().map(|n| format!(" (did you mean `{n}`?)")).unwrap_or_default())]
-    UnknownHandler {
+    /// No function with this name is registered.
+    #[error("no function `{name}`{}; register it with `Cluster::builder().function(..)`", .nearest.as_ref().map(|n| format!(" (did you mean `{n}`?)")).unwrap_or_default())]
+    UnknownFunction {
         /// The requested name.
         name: String,
         /// A registered name that is similar.
@@ -54,11 +54,11 @@ pub enum SubmitError {
 }
 
 impl SubmitError {
-    pub(super) fn unknown_handler(name: &str, known: &[&str]) -> Self {
+    pub(super) fn unknown_function(name: &str, known: &[&str]) -> Self {
         let near = |k: &&&str| strsim::damerau_levenshtein(name, k) <= 2;
         let nearest =
             known.iter().filter(near).min_by_key(|k| strsim::damerau_levenshtein(name, k));
-        Self::UnknownHandler { name: name.to_owned(), nearest: nearest.map(|k| (*k).to_owned()) }
+        Self::UnknownFunction { name: name.to_owned(), nearest: nearest.map(|k| (*k).to_owned()) }
     }
 }
 
@@ -147,7 +147,7 @@ pub enum ResultError {
         /// The tasks of the job by state.
         counts: Counts,
     },
-    /// The task failed: its handler returned an error, or too many nodes died while running it.
+    /// The task failed: its function returned an error, or too many nodes died while running it.
     #[error("task {index} failed: {cause:?}")]
     Failed {
         /// The task.

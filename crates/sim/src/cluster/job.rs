@@ -4,12 +4,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use filch_types::items::{Item, Writer};
-use filch_types::manifest::{Generator, Group, InFile, JobSpec, Program};
+use filch_types::manifest::{Generator, InFile, JobSpec, Program, Step};
 use filch_types::{BlobId, BlobRef, codec, limits, paths};
 
 use super::SubmitError;
 use crate::fault::us;
-use crate::options::{self, GroupPlan, JobPlan, Work};
+use crate::options::{self, JobPlan, StepPlan, Work};
 use crate::programs::Spelled;
 use crate::world::World;
 
@@ -20,10 +20,10 @@ const OWN: &str = "in";
 /// Bytes reserved in a manifest for everything but the specification.
 const MANIFEST_ROOM: usize = 2 * 1024;
 
-/// A job: many tasks that call one handler.
+/// A job: many tasks that call one function.
 #[derive(Clone, Debug)]
 pub struct Job {
-    handler: String,
+    function: String,
     tasks: JobTasks,
     node: usize,
     files: Vec<(String, Vec<u8>)>,
@@ -42,9 +42,9 @@ enum JobTasks {
 type Lists = BTreeMap<BlobId, Vec<BlobRef>>;
 
 impl Job {
-    fn new(handler: impl Into<String>, tasks: JobTasks) -> Self {
+    fn new(function: impl Into<String>, tasks: JobTasks) -> Self {
         Self {
-            handler: handler.into(),
+            function: function.into(),
             tasks,
             node: 0,
             files: Vec::new(),
@@ -53,16 +53,16 @@ impl Job {
             usual: USUAL,
         }
     }
-    /// Creates a job that calls a handler for a number of tasks, which differ by their index.
-    pub fn array(handler: impl Into<String>, tasks: u32) -> Self {
-        Self::new(handler, JobTasks::Array(tasks))
+    /// Creates a job that calls a function for a number of tasks, which differ by their index.
+    pub fn array(function: impl Into<String>, tasks: u32) -> Self {
+        Self::new(function, JobTasks::Array(tasks))
     }
-    /// Creates a job that calls a handler once for each input.
+    /// Creates a job that calls a function once for each input.
     pub fn map<T: Into<Vec<u8>>>(
-        handler: impl Into<String>,
+        function: impl Into<String>,
         inputs: impl IntoIterator<Item = T>,
     ) -> Self {
-        Self::new(handler, JobTasks::Items(inputs.into_iter().map(Into::into).collect()))
+        Self::new(function, JobTasks::Items(inputs.into_iter().map(Into::into).collect()))
     }
     /// Sets the node to which the job is submitted. Default: 0.
     pub fn on(mut self, node: usize) -> Self {
@@ -74,7 +74,7 @@ impl Job {
         self.files.push((name.into(), bytes.into()));
         self
     }
-    /// Sets the number of further attempts after a handler has returned an error. Default: 0.
+    /// Sets the number of further attempts after a function has returned an error. Default: 0.
     pub fn retries(mut self, retries: u16) -> Self {
         self.retries = retries;
         self
@@ -85,16 +85,16 @@ impl Job {
         self.copies = Some(copies);
         self
     }
-    /// Sets the virtual time of tasks whose handler does not set it. Default: 10 ms.
+    /// Sets the virtual time of tasks whose function does not set it. Default: 10 ms.
     pub fn takes(mut self, time: Duration) -> Self {
         self.usual = time;
         self
     }
 
     fn check(&self, world: &World) -> Result<(), SubmitError> {
-        if !world.programs.has(&self.handler) {
+        if !world.programs.has(&self.function) {
             let known: Vec<&str> = world.programs.names().collect();
-            return Err(SubmitError::unknown_handler(&self.handler, &known));
+            return Err(SubmitError::unknown_function(&self.function, &known));
         }
         let nodes = world.hosts.len();
         match self.copies.map(usize::from) {
@@ -145,16 +145,16 @@ impl Job {
             }
         };
         let count = tasks.count();
-        let group = Group {
-            name: self.handler.clone(),
+        let step = Step {
+            name: self.function.clone(),
             tasks,
             inputs,
             retries: self.retries,
-            ..Group::new(Program::Handler { name: self.handler.clone(), args: Vec::new() })
+            ..Step::new(Program::Function { name: self.function.clone(), args: Vec::new() })
         };
         let spec = JobSpec {
-            name: self.handler,
-            groups: vec![group],
+            name: self.function,
+            steps: vec![step],
             closure_bytes: blobs.iter().map(|b| b.len).sum(),
             closure_blobs: u32::try_from(blobs.len()).unwrap_or(u32::MAX),
             ..JobSpec::default()
@@ -166,7 +166,7 @@ impl Job {
         let plan = JobPlan {
             node: self.node,
             copies: self.copies,
-            groups: vec![GroupPlan { tasks: count, retries: self.retries, ..GroupPlan::default() }],
+            steps: vec![StepPlan { tasks: count, retries: self.retries, ..StepPlan::default() }],
             work: Work { takes: options::Duration::Fixed(usual_us), ..Work::default() },
             ..JobPlan::default()
         };

@@ -48,7 +48,7 @@ const FAULT_PATIENCE_US: u64 = 1_000_000;
 pub struct JobRef(Submitted);
 
 /// A simulated cluster. Time is virtual and passes only in [`advance`](Self::advance) and the
-/// methods that run the cluster. The same seed, handlers and calls give the same run. Nodes are
+/// methods that run the cluster. The same seed, functions and calls give the same run. Nodes are
 /// numbered from 0.
 ///
 /// All rules of the protocol are checked while the cluster runs. Results take the same way as on

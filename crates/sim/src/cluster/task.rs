@@ -1,11 +1,11 @@
-//! The input and output of handlers.
+//! The input and output of functions.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use crate::fault::us;
 
-/// One call of a handler.
+/// One call of a function.
 #[derive(Clone, Copy, Debug)]
 pub struct Task<'a> {
     index: u32,
@@ -51,7 +51,7 @@ impl<'a> Task<'a> {
     }
 }
 
-/// The value that a handler returns: bytes, and the virtual time that the task took.
+/// The value that a function returns: bytes, and the virtual time that the task took.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Done {
     bytes: Vec<u8>,

@@ -83,7 +83,7 @@ fn exact(world: &World, h: usize, job: JobId) -> Result<(), String> {
     // time while the other nodes are busy, and a broken task next to it looks like a second such node.
     let lacks = |code: &i32| *code != 127 || hopeless > 0;
     let lucky = lucky && !world.hosts.iter().any(|h| h.options.fails.as_ref().is_some_and(lacks));
-    let chained = info.manifest.spec.groups.iter().any(|g| !g.needs.is_empty());
+    let chained = info.manifest.spec.steps.iter().any(|g| !g.needs.is_empty());
     if lucky && !chained && (c.failed != hopeless || c.succeeded != c.total - hopeless) {
         return Err(format!("n{h}: {job:?} should have {hopeless} failures: {c:?}"));
     }
@@ -96,5 +96,5 @@ fn exact(world: &World, h: usize, job: JobId) -> Result<(), String> {
 }
 
 fn skips(manifest: &Manifest) -> bool {
-    manifest.spec.groups.iter().any(|g| !g.needs.is_empty())
+    manifest.spec.steps.iter().any(|g| !g.needs.is_empty())
 }

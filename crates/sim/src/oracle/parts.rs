@@ -7,7 +7,7 @@
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 
-use filch_handlers::{Kinds, Progress};
+use filch_functions::{Kinds, Progress};
 use filch_types::part::{PartOutcome, PartResult};
 use filch_types::record::Record;
 use filch_types::template::Context;
@@ -50,8 +50,8 @@ impl Parts {
     /// Returns the tally that a single node counts for this task.
     fn want(&self, world: &World, job: JobId, index: u32) -> Option<Vec<u64>> {
         let info = world.info(job)?;
-        let (_, group, _) = info.manifest.spec.locate(index)?;
-        let filch_types::manifest::Program::Divisible { name, args, .. } = &group.program else {
+        let (_, step, _) = info.manifest.spec.locate(index)?;
+        let filch_types::manifest::Program::Divisible { name, args, .. } = &step.program else {
             return None;
         };
         let cx = Context { values: &[], inputs: &[], outputs: &[], index, slot: 0 };
@@ -82,10 +82,10 @@ impl Oracle for Parts {
 
     fn look(&mut self, world: &World) -> Result<(), String> {
         for (job, info) in &world.known.jobs {
-            let groups =
-                info.manifest.spec.groups.iter().enumerate().filter(|(_, g)| g.reduce().is_some());
+            let steps =
+                info.manifest.spec.steps.iter().enumerate().filter(|(_, g)| g.reduce().is_some());
             for index in
-                groups.map(|(n, _)| info.manifest.spec.group_range(n)).flat_map(|r| r.lo..r.hi)
+                steps.map(|(n, _)| info.manifest.spec.step_range(n)).flat_map(|r| r.lo..r.hi)
             {
                 for (h, host) in world.hosts.iter().enumerate() {
                     let name = (h, host.life, *job, index);

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use filch_core::{Launch, Output};
 use filch_types::Resources;
-use filch_types::manifest::Group;
+use filch_types::manifest::Step;
 
 use super::{Oracle, Seen};
 use crate::world::World;
@@ -13,8 +13,8 @@ use crate::world::World;
 #[derive(Default)]
 pub struct S15;
 
-fn group(launch: &Launch) -> Option<&Group> {
-    launch.manifest.spec.locate(launch.tasks.lo).map(|(_, group, _)| group)
+fn step(launch: &Launch) -> Option<&Step> {
+    launch.manifest.spec.locate(launch.tasks.lo).map(|(_, step, _)| step)
 }
 
 impl Oracle for S15 {
@@ -27,11 +27,11 @@ impl Oracle for S15 {
             // Launches of one slot run one after another, and only those that need nothing special do.
             let here = slot.now.iter().map(|b| &b.launch).chain(&slot.queue);
             let new = Some(new).filter(|l| usize::from(l.slot) == n);
-            let Some(launch) = here.chain(new).max_by_key(|l| group(l).map(|g| g.resources.cpus))
+            let Some(launch) = here.chain(new).max_by_key(|l| step(l).map(|g| g.resources.cpus))
             else {
                 continue;
             };
-            let Some(needs) = group(launch).map(|g| &g.resources) else { continue };
+            let Some(needs) = step(launch).map(|g| &g.resources) else { continue };
             if let Some(short) = needs.short_of(&free) {
                 return Err(format!(
                     "n{host} starts {:?} of {:?} without {short:?}",

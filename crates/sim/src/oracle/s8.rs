@@ -24,9 +24,9 @@ fn succeeded(world: &World, job: JobId, index: u32) -> bool {
 }
 
 fn ready(world: &World, job: JobId, manifest: &Manifest, index: u32) -> bool {
-    let Some((_, group, n)) = manifest.spec.locate(index) else { return false };
-    group.needs.iter().all(|edge| {
-        let range = manifest.spec.group_range(usize::from(edge.group));
+    let Some((_, step, n)) = manifest.spec.locate(index) else { return false };
+    step.needs.iter().all(|edge| {
+        let range = manifest.spec.step_range(usize::from(edge.step));
         match edge.kind {
             EdgeKind::All => (range.lo..range.hi).all(|i| succeeded(world, job, i)),
             EdgeKind::Elementwise => succeeded(world, job, range.lo + n),

@@ -101,8 +101,8 @@ pub(super) struct Job {
     #[serde(default)]
     pub inputs: Vec<Size>,
     pub retries: Option<Spanned<u16>>,
-    #[serde(default, rename = "group")]
-    pub groups: Vec<Spanned<TaskGroup>>,
+    #[serde(default, rename = "step")]
+    pub steps: Vec<Spanned<JobStep>>,
     pub duration: Option<Spanned<Takes>>,
     pub stragglers: Option<Spanned<Share>>,
     pub straggle: Option<Spanned<u32>>,
@@ -124,7 +124,7 @@ pub(super) struct Job {
 
 #[derive(Clone, Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub(super) struct TaskGroup {
+pub(super) struct JobStep {
     pub tasks: Spanned<u32>,
     pub item: Option<Size>,
     #[serde(default)]

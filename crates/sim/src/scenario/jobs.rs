@@ -6,9 +6,9 @@ use toml::Spanned;
 
 use super::build::Builder;
 use super::error::Invalid;
-use super::file::{Job, TaskGroup, Then};
+use super::file::{Job, JobStep, Then};
 use super::units::{Share, Size, Takes, Time};
-use crate::options::{Action, Duration, GroupPlan, JobPlan, Leaves, Work};
+use crate::options::{Action, Duration, JobPlan, Leaves, StepPlan, Work};
 
 /// Maximum number of jobs in a scenario, each repetition included.
 const MAX_JOBS: u32 = 10_000;
@@ -22,8 +22,8 @@ pub(super) fn plan(
     out: &mut Vec<JobPlan>,
 ) -> Result<(), Invalid> {
     let job = spanned.get_ref();
-    let groups = groups(b, spanned)?;
-    let total: u64 = groups.iter().map(|g| u64::from(g.tasks)).sum();
+    let steps = steps(b, spanned)?;
+    let total: u64 = steps.iter().map(|g| u64::from(g.tasks)).sum();
     if total > u64::from(limits::MAX_TASKS) {
         return b.no(
             spanned.span(),
@@ -53,7 +53,7 @@ pub(super) fn plan(
                 None => None,
             },
             attended: false,
-            groups: groups.clone(),
+            steps: steps.clone(),
             work: work.clone(),
             then,
         });
@@ -71,13 +71,13 @@ fn action(b: &mut Builder<'_>, then: &Then, at: u64) -> Result<(u64, usize, Acti
     Ok((after, b.one(&then.node)?, then.what))
 }
 
-fn groups(b: &Builder<'_>, spanned: &Spanned<Job>) -> Result<Vec<GroupPlan>, Invalid> {
+fn steps(b: &Builder<'_>, spanned: &Spanned<Job>) -> Result<Vec<StepPlan>, Invalid> {
     let job = spanned.get_ref();
     let plan = |tasks: &Spanned<u32>,
                 item: Option<Size>,
                 inputs: &[Size],
                 retries: &Option<Spanned<u16>>| {
-        Ok(GroupPlan {
+        Ok(StepPlan {
             tasks: b.inside(tasks, 1, limits::MAX_TASKS)?,
             item_bytes: item.map(|s| s.0),
             inputs: inputs.iter().map(|s| s.0).collect(),
@@ -86,29 +86,29 @@ fn groups(b: &Builder<'_>, spanned: &Spanned<Job>) -> Result<Vec<GroupPlan>, Inv
             resources: Resources::default(),
         })
     };
-    match (&job.tasks, &job.groups[..]) {
+    match (&job.tasks, &job.steps[..]) {
         (Some(tasks), []) => Ok(vec![plan(tasks, job.item, &job.inputs, &job.retries)?]),
-        (None, []) if job.tree.is_some() => Ok(vec![GroupPlan {
+        (None, []) if job.tree.is_some() => Ok(vec![StepPlan {
             tasks: 1,
             retries: b.within(&job.retries, 0, limits::MAX_RETRIES, 0)?,
-            ..GroupPlan::default()
+            ..StepPlan::default()
         }]),
         (None, []) => {
-            b.no(spanned.span(), "a job needs `tasks`, or a [[job.group]] for each kind of them")
+            b.no(spanned.span(), "a job needs `tasks`, or a [[job.step]] for each kind of them")
         }
         (Some(tasks), _) => b.no(
             tasks.span(),
-            "a job with groups has no `tasks` of its own: set them in each [[job.group]]",
+            "a job with steps has no `tasks` of its own: set them in each [[job.step]]",
         ),
-        (None, groups) if groups.len() > limits::MAX_GROUPS => b.no(
-            groups[limits::MAX_GROUPS].span(),
-            format!("more than {} groups in one job", limits::MAX_GROUPS),
+        (None, steps) if steps.len() > limits::MAX_STEPS => b.no(
+            steps[limits::MAX_STEPS].span(),
+            format!("more than {} steps in one job", limits::MAX_STEPS),
         ),
-        (None, groups) => {
-            let mut out: Vec<GroupPlan> = Vec::new();
-            for (n, g) in groups.iter().enumerate() {
-                let g: &TaskGroup = g.get_ref();
-                let mut group = plan(&g.tasks, g.item, &g.inputs, &g.retries)?;
+        (None, steps) => {
+            let mut out: Vec<StepPlan> = Vec::new();
+            for (n, g) in steps.iter().enumerate() {
+                let g: &JobStep = g.get_ref();
+                let mut step = plan(&g.tasks, g.item, &g.inputs, &g.retries)?;
                 for (edges, kind) in
                     [(&g.after, EdgeKind::All), (&g.after_each, EdgeKind::Elementwise)]
                 {
@@ -117,19 +117,19 @@ fn groups(b: &Builder<'_>, spanned: &Spanned<Job>) -> Result<Vec<GroupPlan>, Inv
                         if first >= n {
                             return b.no(
                                 on.span(),
-                                format!("group {n} can only wait for groups before it"),
+                                format!("step {n} can only wait for steps before it"),
                             );
                         }
-                        if kind == EdgeKind::Elementwise && out[first].tasks != group.tasks {
+                        if kind == EdgeKind::Elementwise && out[first].tasks != step.tasks {
                             return b.no(
                                 on.span(),
-                                format!("group {first} does not have as many tasks as group {n}"),
+                                format!("step {first} does not have as many tasks as step {n}"),
                             );
                         }
-                        group.needs.push((*on.get_ref(), kind));
+                        step.needs.push((*on.get_ref(), kind));
                     }
                 }
-                out.push(group);
+                out.push(step);
             }
             Ok(out)
         }
@@ -187,7 +187,7 @@ fn takes(b: &Builder<'_>, job: &Job) -> Result<Duration, Invalid> {
 /// other keys about these are refused.
 fn tree(b: &Builder<'_>, job: &Job) -> Result<Option<String>, Invalid> {
     let Some(tree) = &job.tree else { return Ok(None) };
-    if let Err(e) = tree.get_ref().parse::<filch_handlers::Tree>() {
+    if let Err(e) = tree.get_ref().parse::<filch_functions::Tree>() {
         return b.no(tree.span(), e.to_string());
     }
     let ignored = [

@@ -3,13 +3,13 @@
 use serde::Serialize;
 use serde_json::Value;
 
-use crate::options::{GroupPlan, JobPlan, NodeOptions, Options};
+use crate::options::{JobPlan, NodeOptions, Options, StepPlan};
 
 /// Removes the values that equal [`Options::default`].
 pub(super) fn options(of: &mut Value) {
     each(of, "nodes", |node| differences(node, &NodeOptions::default()));
     each(of, "jobs", |job| {
-        each(job, "groups", |group| differences(group, &GroupPlan::default()));
+        each(job, "steps", |step| differences(step, &StepPlan::default()));
         differences(job, &JobPlan::default());
     });
     differences(of, &Options::default());

@@ -1,6 +1,6 @@
 //! Reduction of a run that breaks a rule to the smallest one found that still breaks it.
 //!
-//! The search is greedy, like delta debugging: it leaves out faults, jobs, groups and nodes in ever
+//! The search is greedy, like delta debugging: it leaves out faults, jobs, steps and nodes in ever
 //! smaller pieces, simplifies the rest, and repeats both while anything helps. A candidate is
 //! accepted if the *same rule* breaks. Time limits of liveness (`settle_us`, and values of `timing`
 //! that are not the default) are never shortened, because a shorter limit would break the rule by
@@ -116,8 +116,8 @@ impl Search {
                 },
             );
             self.thin(
-                move |o| o.jobs[job].groups.len(),
-                move |o, n| simpler::without_group(&mut o.jobs[job], n),
+                move |o| o.jobs[job].steps.len(),
+                move |o, n| simpler::without_step(&mut o.jobs[job], n),
             );
         }
     }
@@ -146,13 +146,13 @@ impl Search {
     }
 
     fn fewer_tasks(&mut self, job: usize) {
-        self.attempt(|o| o.jobs[job].groups.iter_mut().for_each(|g| g.tasks = 1));
+        self.attempt(|o| o.jobs[job].steps.iter_mut().for_each(|g| g.tasks = 1));
         while self
-            .attempt(|o| o.jobs[job].groups.iter_mut().for_each(|g| g.tasks = g.tasks.div_ceil(2)))
+            .attempt(|o| o.jobs[job].steps.iter_mut().for_each(|g| g.tasks = g.tasks.div_ceil(2)))
         {
         }
         while self
-            .attempt(|o| o.jobs[job].groups.iter_mut().for_each(|g| g.tasks = (g.tasks - 1).max(1)))
+            .attempt(|o| o.jobs[job].steps.iter_mut().for_each(|g| g.tasks = (g.tasks - 1).max(1)))
         {
         }
     }

@@ -7,7 +7,7 @@ use filch_types::Resources;
 
 use crate::fault::{Class, Fault, Planned};
 use crate::options::{
-    DiskOptions, Duration, GroupPlan, JobPlan, Leaves, LinkOptions, NodeOptions, Options, Profile,
+    DiskOptions, Duration, JobPlan, Leaves, LinkOptions, NodeOptions, Options, Profile, StepPlan,
     Work,
 };
 
@@ -67,16 +67,15 @@ fn renumber(fault: &mut Fault, moved: &impl Fn(usize) -> Option<usize>) -> bool 
     }
 }
 
-/// Leaves out a group of a job that has others.
-pub(super) fn without_group(job: &mut JobPlan, gone: usize) {
-    if job.groups.len() < 2 || gone >= job.groups.len() {
+/// Leaves out a step of a job that has others.
+pub(super) fn without_step(job: &mut JobPlan, gone: usize) {
+    if job.steps.len() < 2 || gone >= job.steps.len() {
         return;
     }
-    job.groups.remove(gone);
-    for group in &mut job.groups {
-        group.needs.retain(|(on, _)| usize::from(*on) != gone);
-        group
-            .needs
+    job.steps.remove(gone);
+    for step in &mut job.steps {
+        step.needs.retain(|(on, _)| usize::from(*on) != gone);
+        step.needs
             .iter_mut()
             .filter(|(on, _)| usize::from(*on) > gone)
             .for_each(|(on, _)| *on -= 1);
@@ -132,12 +131,12 @@ pub(super) const PLAIN_NODE: [fn(&mut NodeOptions); 4] = [
 /// Simplifications of one job.
 pub(super) const PLAIN_JOB: [fn(&mut JobPlan); 13] = [
     |j| j.work = Work { takes: Duration::Fixed(mean(&j.work.takes)), ..Work::default() },
-    |j| j.groups = vec![GroupPlan { tasks: j.total(), ..GroupPlan::default() }],
-    |j| j.groups.iter_mut().for_each(|g| g.needs.clear()),
-    |j| j.groups.iter_mut().for_each(|g| g.inputs.clear()),
-    |j| j.groups.iter_mut().for_each(|g| g.item_bytes = None),
-    |j| j.groups.iter_mut().for_each(|g| g.retries = 0),
-    |j| j.groups.iter_mut().for_each(|g| g.resources = Resources::default()),
+    |j| j.steps = vec![StepPlan { tasks: j.total(), ..StepPlan::default() }],
+    |j| j.steps.iter_mut().for_each(|g| g.needs.clear()),
+    |j| j.steps.iter_mut().for_each(|g| g.inputs.clear()),
+    |j| j.steps.iter_mut().for_each(|g| g.item_bytes = None),
+    |j| j.steps.iter_mut().for_each(|g| g.retries = 0),
+    |j| j.steps.iter_mut().for_each(|g| g.resources = Resources::default()),
     |j| j.work.takes = Duration::Fixed(mean(&j.work.takes)),
     |j| (j.work.straggle_ppm, j.work.straggle) = (0, 1),
     |j| (j.work.broken_ppm, j.work.flaky_ppm) = (0, 0),

@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use filch_core::{FetchId, LaunchId, Output};
-use filch_handlers::Kinds;
+use filch_functions::Kinds;
 use filch_types::{BlobId, JobId, MachineId, NodeId, StoreId};
 
 use crate::clients::Clients;

@@ -37,7 +37,7 @@ impl World {
             has: host.options.has.clone(),
             capabilities: if host.options.able {
                 let own =
-                    [("handler", crate::load::HANDLER), ("divisible", crate::load::DIVISIBLE)];
+                    [("handler", crate::load::FUNCTION), ("divisible", crate::load::DIVISIBLE)];
                 let drawn = own.into_iter().map(|(kind, name)| format!("{kind}:{name}"));
                 std::iter::once("command".to_owned())
                     .chain(drawn)

@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::{Group, JobSpec, Program};
+use super::{JobSpec, Program, Step};
 use crate::{BlobId, Output};
 
 /// Directory of a task in which it finds named data; `FILCH_DATA` has its path.
@@ -33,8 +33,8 @@ impl NamedData {
 
     /// Returns true if a job brings nothing but these data, so that `filch data get` writes nothing else.
     pub(super) fn is_all_of(&self, job: &JobSpec) -> bool {
-        let [Group { program: Program::Handler { name, .. }, inputs, outputs, .. }] =
-            &job.groups[..]
+        let [Step { program: Program::Function { name, .. }, inputs, outputs, .. }] =
+            &job.steps[..]
         else {
             return false;
         };

@@ -1,6 +1,6 @@
 //! Rules of a manifest that its types do not express.
 
-use super::{EdgeKind, Generator, Group, JobSpec, Program};
+use super::{EdgeKind, Generator, JobSpec, Program, Step};
 use crate::codec::CodecError;
 use crate::limits;
 use crate::template::TemplateError;
@@ -15,10 +15,10 @@ pub enum ManifestError {
     #[error("manifest: the signature is not its owner's")]
     Signature,
     /// A placeholder names something that the tasks do not have.
-    #[error("group `{group}`: {error}")]
+    #[error("step `{step}`: {error}")]
     Template {
-        /// Name of the group.
-        group: String,
+        /// Name of the step.
+        step: String,
         /// The error in the template.
         error: TemplateError,
     },
@@ -36,13 +36,13 @@ pub enum ManifestError {
 impl JobSpec {
     /// Checks the rules that the types do not express.
     pub fn check(&self) -> Result<(), ManifestError> {
-        let total: u64 = self.groups.iter().map(|g| u64::from(g.tasks.count())).sum();
+        let total: u64 = self.steps.iter().map(|g| u64::from(g.tasks.count())).sum();
         if total > u64::from(limits::MAX_TASKS) {
             return Err(ManifestError::TooManyTasks { got: total });
         }
         rule(
-            !self.groups.is_empty() && self.groups.len() <= limits::MAX_GROUPS,
-            "needs 1 to 256 groups",
+            !self.steps.is_empty() && self.steps.len() <= limits::MAX_STEPS,
+            "needs 1 to 256 steps",
         )?;
         rule(self.name.len() <= limits::MAX_NAME, "its name is longer than 200 bytes")?;
         rule(self.account.len() <= limits::MAX_NAME, "its account is longer than 200 bytes")?;
@@ -56,29 +56,26 @@ impl JobSpec {
         let limits = self.limits.as_ref();
         rule(limits.is_none_or(|l| l.at_once != Some(0)), "at most 0 tasks at once")?;
         let priorities = limits.map_or(0, |l| l.priorities.len());
+        rule(priorities == 0 || priorities == self.steps.len(), "a priority for some steps only")?;
         rule(
-            priorities == 0 || priorities == self.groups.len(),
-            "a priority for some groups only",
-        )?;
-        rule(
-            !self.is_one_by_one() || self.groups.iter().all(|g| g.reduce().is_none()),
+            !self.is_one_by_one() || self.steps.iter().all(|g| g.reduce().is_none()),
             "a limit on the start of tasks, but its function splits its work",
         )?;
-        for (n, g) in self.groups.iter().enumerate() {
-            rule(g.tasks.count() > 0, "a group without tasks")?;
-            rule(g.name.len() <= limits::MAX_NAME, "a group's name is longer than 200 bytes")?;
+        for (n, g) in self.steps.iter().enumerate() {
+            rule(g.tasks.count() > 0, "a step without tasks")?;
+            rule(g.name.len() <= limits::MAX_NAME, "a step's name is longer than 200 bytes")?;
             rule(g.retries <= limits::MAX_RETRIES, "more than 200 retries")?;
             rule(g.inputs.len() <= limits::MAX_FILES, "more than 4096 inputs")?;
             rule(g.outputs.len() <= limits::MAX_FILES, "more than 4096 outputs")?;
-            rule(g.needs.len() <= limits::MAX_EDGES, "more than 64 edges into one group")?;
+            rule(g.needs.len() <= limits::MAX_EDGES, "more than 64 edges into one step")?;
             rule(g.shared_inputs.len() <= limits::MAX_SHARED_RUNS, "more than 2000 shared inputs")?;
             g.check_needs()?;
             for e in &g.needs {
-                rule(usize::from(e.group) < n, "an edge must come from an earlier group")?;
-                let same = self.groups[usize::from(e.group)].tasks.count() == g.tasks.count();
+                rule(usize::from(e.step) < n, "an edge must come from an earlier step")?;
+                let same = self.steps[usize::from(e.step)].tasks.count() == g.tasks.count();
                 rule(
                     e.kind == EdgeKind::All || same,
-                    "an element-wise edge between groups of different size",
+                    "an element-wise edge between steps of different size",
                 )?;
             }
             for f in &g.inputs {
@@ -86,7 +83,7 @@ impl JobSpec {
             }
             g.check_program()?;
             g.check_templates()
-                .map_err(|error| ManifestError::Template { group: g.name.clone(), error })?;
+                .map_err(|error| ManifestError::Template { step: g.name.clone(), error })?;
             if let Generator::Array { first, step, count } = g.tasks {
                 let last =
                     step.checked_mul(i64::from(count) - 1).and_then(|d| first.checked_add(d));
@@ -101,7 +98,7 @@ pub(super) fn rule(ok: bool, what: &'static str) -> Result<(), ManifestError> {
     if ok { Ok(()) } else { Err(ManifestError::Rule(what)) }
 }
 
-impl Group {
+impl Step {
     /// Checks placeholders against the declared outputs only: the numbers of values and inputs may
     /// be in an item list.
     fn check_templates(&self) -> Result<(), TemplateError> {
@@ -135,9 +132,9 @@ impl Group {
             Program::Command { argv } => words(argv.len(), 0)?,
             Program::Shell { shell, .. } => rule(!shell.is_empty(), "a line without a shell")?,
             Program::Worker { argv, args } => words(argv.len(), args.len())?,
-            Program::Handler { name, args } | Program::Divisible { name, args, .. } => {
+            Program::Function { name, args } | Program::Divisible { name, args, .. } => {
                 let named = !name.is_empty() && name.len() <= limits::MAX_NAME;
-                rule(named, "a handler needs a name")?;
+                rule(named, "a function needs a name")?;
                 rule(args.len() <= limits::MAX_ARGV, "more than 4096 arguments")?;
             }
         }
@@ -147,7 +144,7 @@ impl Group {
             rule(components.contains(&reduce.len()), "a tally has 1 to 16 components")?;
             let files = self.inputs.len() + self.outputs.len();
             let fed = self.needs.iter().any(|e| e.files);
-            rule(files == 0 && !fed, "a divisible group has no files")?;
+            rule(files == 0 && !fed, "a divisible step has no files")?;
         }
         Ok(())
     }
@@ -156,19 +153,19 @@ impl Group {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::manifest::{Group, InFile, NamedData, Program};
+    use crate::manifest::{InFile, NamedData, Program, Step};
     use crate::{BlobId, Mode, Output};
 
     #[test]
     fn named_data_bring_no_other_files() {
         let job = |name: &str, place: &str, outputs: &[&str]| {
-            let program = Program::Handler { name: "noop".into(), args: Vec::new() };
+            let program = Program::Function { name: "noop".into(), args: Vec::new() };
             let (path, blob) = (place.to_owned(), BlobId::of(b"x"));
             let input = InFile { path, blob, len: 1, mode: Mode::PLAIN, moved: true };
             let outputs = outputs.iter().map(|text| Output::parse(text).unwrap()).collect();
-            let group = Group { inputs: vec![input], outputs, ..Group::new(program) };
+            let step = Step { inputs: vec![input], outputs, ..Step::new(program) };
             let data = NamedData { name: name.into(), version: 1, bytes: 1, before: None };
-            JobSpec { groups: vec![group], data: Some(data), ..JobSpec::default() }.check().is_ok()
+            JobSpec { steps: vec![step], data: Some(data), ..JobSpec::default() }.check().is_ok()
         };
         assert!(job("words", "words", &["?words"]) && job("words", "words/", &["?words/"]));
         assert!(!job("words", "words", &["?words", "?.profile"]));

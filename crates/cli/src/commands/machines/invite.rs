@@ -258,10 +258,10 @@ fn serve(
 
 /// Connections that have not proved the secret yet.
 #[derive(Default)]
-struct Strangers(Mutex<Open>);
+struct Strangers(Mutex<Invitation>);
 
 #[derive(Default)]
-struct Open {
+struct Invitation {
     /// Number of the last connection.
     last: u64,
     /// Those that are open, by number: the oldest first.
@@ -269,14 +269,14 @@ struct Open {
 }
 
 impl Strangers {
-    fn lock(&self) -> MutexGuard<'_, Open> {
+    fn lock(&self) -> MutexGuard<'_, Invitation> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
     /// Adds a connection and returns its number. If there are many, closes the oldest one of the machine that has most.
     fn add(&self, stream: &TcpStream, from: IpAddr) -> std::io::Result<u64> {
         stream.set_nonblocking(false)?;
         let mut all = self.lock();
-        let Open { last, open } = &mut *all;
+        let Invitation { last, open } = &mut *all;
         let of = |ip| open.values().filter(|(other, _)| *other == ip).count();
         let most = open.iter().max_by_key(|(number, (ip, _))| (of(*ip), Reverse(**number)));
         if let Some(oldest) = most.map(|(number, _)| *number).filter(|_| open.len() >= STRANGERS) {

@@ -59,17 +59,17 @@ impl Job {
         let (me, draining) = (cx.me, cx.is_draining());
         let Some(l) = cx.slots.get_mut(&launch) else { return };
         let (tag, Some(task)) = (l.tag(), l.division_mut()) else { return };
-        let group = self.manifest.spec.locate(task.root()).and_then(|(_, g, _)| g.reduce());
-        let counts = group.map_or(0, <[_]>::len);
+        let step = self.manifest.spec.locate(task.root()).and_then(|(_, g, _)| g.reduce());
+        let counts = step.map_or(0, <[_]>::len);
         if counts != tally.len() {
             let text = format!("a tally of {} numbers where the job expects {counts}", tally.len());
-            return self.on_division_failed(launch, Cause::Handler(text.clone()), text, cx);
+            return self.on_division_failed(launch, Cause::Function(text.clone()), text, cx);
         }
         let holder = if draining { NOBODY } else { me };
         let (result, rest) = task.result(tag.attempt, wall_us, tally, rest, holder);
         if !result.is_valid() {
             let text = "a part larger than 1 MiB, or more of them than one result names".to_owned();
-            return self.on_division_failed(launch, Cause::Handler(text.clone()), text, cx);
+            return self.on_division_failed(launch, Cause::Function(text.clone()), text, cx);
         }
         cx.counters.finished += 1;
         match result.task {

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use filch_types::manifest::Group;
+use filch_types::manifest::Step;
 use filch_types::ranges::RangeSet;
 use filch_types::resources::has;
 use filch_types::time::Span;
@@ -24,23 +24,21 @@ pub(crate) fn is_able(capabilities: &[String], needs: &[String]) -> bool {
 
 /// Returns the abilities that a node must offer to run any task of a job.
 pub(crate) fn needs(spec: &JobSpec) -> Vec<String> {
-    let mut out: BTreeSet<String> = spec.groups.iter().map(|g| g.program.capability()).collect();
-    // Labels that only some groups want are looked at for each of them.
-    let all = |on: &&String| spec.groups.iter().all(|g| g.nodes.on.contains(on));
-    out.extend(
-        spec.groups.first().into_iter().flat_map(|g| g.nodes.on.iter().filter(all).cloned()),
-    );
+    let mut out: BTreeSet<String> = spec.steps.iter().map(|g| g.program.capability()).collect();
+    // Labels that only some steps want are looked at for each of them.
+    let all = |on: &&String| spec.steps.iter().all(|g| g.nodes.on.contains(on));
+    out.extend(spec.steps.first().into_iter().flat_map(|g| g.nodes.on.iter().filter(all).cloned()));
     out.into_iter().collect()
 }
 
 impl Cx {
-    /// Returns whether a node may run tasks of a group, and has what one of them needs when it does nothing else.
-    pub fn suits(&self, node: NodeId, group: &Group) -> bool {
-        if !group.is_choosy() {
+    /// Returns whether a node may run tasks of a step, and has what one of them needs when it does nothing else.
+    pub fn suits(&self, node: NodeId, step: &Step) -> bool {
+        if !step.is_choosy() {
             return true;
         }
         let suits = |capabilities: &[String], has: &Resources| {
-            group.nodes.allow(capabilities) && group.resources.short_of(has).is_none()
+            step.nodes.allow(capabilities) && step.resources.short_of(has).is_none()
         };
         if node == self.me {
             return suits(&self.cfg.capabilities, self.slots.has());
@@ -55,25 +53,25 @@ impl Job {
         let spec = &self.manifest.spec;
         let steward = self.stewardship.steward.as_ref().filter(|s| !s.exclusions.is_empty());
         let (mut kept, on_trial) = steward.map_or_else(Default::default, |s| {
-            s.exclusions.kept_from(to, spec, cx.now, |group| self.others_could(s, to, group, cx))
+            s.exclusions.kept_from(to, spec, cx.now, |step| self.others_could(s, to, step, cx))
         });
-        for (n, _) in spec.groups.iter().enumerate().filter(|(_, g)| !cx.suits(to, g)) {
-            kept.insert(spec.group_range(n));
+        for (n, _) in spec.steps.iter().enumerate().filter(|(_, g)| !cx.suits(to, g)) {
+            kept.insert(spec.step_range(n));
         }
         (kept, on_trial)
     }
 
-    /// Returns whether `w` is excluded from some group, and so gets no tasks from other workers.
+    /// Returns whether `w` is excluded from some step, and so gets no tasks from other workers.
     pub fn only_fails(&self, w: NodeId) -> bool {
         let steward = self.stewardship.steward.as_ref();
         steward.is_some_and(|s| s.exclusions.is_excluded_at_all(&w))
     }
 
-    /// Returns whether a node other than `w` could run the group and is not excluded from it.
-    pub(super) fn others_could(&self, s: &Steward, w: NodeId, group: u16, cx: &Cx) -> bool {
-        let tasks = self.manifest.spec.groups.get(usize::from(group));
+    /// Returns whether a node other than `w` could run the step and is not excluded from it.
+    pub(super) fn others_could(&self, s: &Steward, w: NodeId, step: u16, cx: &Cx) -> bool {
+        let tasks = self.manifest.spec.steps.get(usize::from(step));
         let suits = |n: &NodeId| tasks.is_some_and(|tasks| cx.suits(*n, tasks));
-        self.another_runs(|n| *n != w && !s.exclusions.is_excluded(n, group) && suits(n), cx)
+        self.another_runs(|n| *n != w && !s.exclusions.is_excluded(n, step) && suits(n), cx)
     }
 
     /// Returns whether a `fit` node offers what the job needs. Nodes that left recently count.

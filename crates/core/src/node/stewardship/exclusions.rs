@@ -1,10 +1,10 @@
 //! Decides, for the steward of a job, whether a failure is the fault of the task or of the node.
 //!
 //! A node that lacks a program, a module or a mount fails at once, takes the next task, and would go
-//! through a whole job in this way. Therefore the failures of a worker on which no task of the group
-//! has succeeded lately are not results yet. If other nodes can run the group, they get the tasks,
+//! through a whole job in this way. Therefore the failures of a worker on which no task of the step
+//! has succeeded lately are not results yet. If other nodes can run the step, they get the tasks,
 //! and the worker pauses, longer each time. If no node can, the failures are results, and so are all
-//! later ones of the group until a task succeeds. This is soft state: a new steward learns it again
+//! later ones of the step until a task succeeds. This is soft state: a new steward learns it again
 //! from heartbeats.
 
 use std::collections::BTreeMap;
@@ -20,13 +20,13 @@ const PAUSE: Span = Span::secs(2);
 const LONGER: u64 = 3;
 /// Longest pause.
 const LONGEST: Span = Span::secs(600);
-/// How long to wait for nodes that have not tried the group, because they may be busy for hours.
+/// How long to wait for nodes that have not tried the step, because they may be busy for hours.
 const PATIENCE: Span = Span::secs(5);
 /// How long few failures of a worker wait for another task to end, there or elsewhere.
 const SOON: Span = Span::secs(2);
 /// The same time if the program is missing. Another node may well have it.
 const PATIENCE_WITHOUT: Span = Span::secs(600);
-/// Number of nodes that have to fail before a group without tasks to grant fails everywhere.
+/// Number of nodes that have to fail before a step without tasks to grant fails everywhere.
 const ENOUGH: usize = 2;
 /// The same number if the program is missing. Another node may have it, and asking costs little.
 const ENOUGH_WITHOUT: usize = 16;
@@ -35,29 +35,29 @@ const AVOID: Span = Span::secs(2);
 /// Limit on the ranges that are kept from nodes.
 const MAX_AVOIDED: usize = 1024;
 
-/// State of a group that does not come from reports of failures.
+/// State of a step that does not come from reports of failures.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Around {
-    /// A task of the group has succeeded on some node.
+    /// A task of the step has succeeded on some node.
     pub succeeded: bool,
-    /// Tasks of the group can be granted.
+    /// Tasks of the step can be granted.
     pub pool: bool,
-    /// Another node that is not excluded holds tasks of the group.
+    /// Another node that is not excluded holds tasks of the step.
     pub tried: bool,
-    /// Another node that is not excluded could run the group.
+    /// Another node that is not excluded could run the step.
     pub others: bool,
     /// Such a node has a free slot.
     pub idle: bool,
-    /// No other node could run the group, whether excluded or not.
+    /// No other node could run the step, whether excluded or not.
     pub alone: bool,
 }
 
 /// Decision on the failures of a worker.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Verdict {
-    /// The decision must wait: other tasks of the group are under way or about to start.
+    /// The decision must wait: other tasks of the step are under way or about to start.
     Wait,
-    /// The group fails everywhere, so the failures are results.
+    /// The step fails everywhere, so the failures are results.
     Charged,
     /// These failures are results. Later ones of the worker may not be.
     Counts,
@@ -65,10 +65,10 @@ pub(crate) enum Verdict {
     Elsewhere(usize),
 }
 
-/// A worker with failures of a group since the last success there.
+/// A worker with failures of a step since the last success there.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Failing {
-    /// The worker has no other task of the group to try, or has stopped trying.
+    /// The worker has no other task of the step to try, or has stopped trying.
     excluded: bool,
     /// The worker failed several times in a row or lacks the program, so this is not chance.
     sure: bool,
@@ -92,18 +92,18 @@ pub(crate) struct Failing {
 }
 
 #[derive(Clone, Debug)]
-struct GroupHealth {
+struct StepHealth {
     /// Time of the first report.
     since: Timestamp,
-    /// The group fails everywhere.
+    /// The step fails everywhere.
     charged: bool,
     failing: BTreeMap<NodeId, Failing>,
 }
 
-/// Exclusions of the workers for the groups of one job.
+/// Exclusions of the workers for the steps of one job.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Exclusions {
-    groups: BTreeMap<u16, GroupHealth>,
+    steps: BTreeMap<u16, StepHealth>,
     /// For failed tasks, the node where they failed last and until when they are kept from it.
     avoided: RangeMap<(NodeId, Timestamp)>,
 }
@@ -111,15 +111,15 @@ pub(crate) struct Exclusions {
 impl Exclusions {
     /// Returns whether no failures are known.
     pub fn is_empty(&self) -> bool {
-        self.groups.is_empty() && self.avoided.is_empty()
+        self.steps.is_empty() && self.avoided.is_empty()
     }
 
     /// Returns the number of entries, for metrics.
     pub fn len(&self) -> usize {
-        self.groups.values().map(|g| g.failing.len()).sum()
+        self.steps.values().map(|g| g.failing.len()).sum()
     }
 
-    /// Decides on the failures that `w` reports for one group.
+    /// Decides on the failures that `w` reports for one step.
     pub fn judge(
         &mut self,
         w: NodeId,
@@ -127,9 +127,9 @@ impl Exclusions {
         around: Around,
         now: Timestamp,
     ) -> Verdict {
-        let new = || GroupHealth { since: now, charged: false, failing: BTreeMap::new() };
-        let group = self.groups.entry(report.group).or_insert_with(new);
-        let f = group.failing.entry(w).or_default();
+        let new = || StepHealth { since: now, charged: false, failing: BTreeMap::new() };
+        let step = self.steps.entry(report.step).or_insert_with(new);
+        let f = step.failing.entry(w).or_default();
         if !std::mem::replace(&mut f.asks, true) {
             f.since = now;
         }
@@ -138,8 +138,8 @@ impl Exclusions {
         f.why.truncate(f.why.floor_char_boundary(limits::MAX_REASON));
         // If its next task succeeds, the failures before it were the fault of their tasks.
         f.excluded = report.stopped || !(report.busy || around.pool);
-        if group.charged || around.alone {
-            group.charged = true;
+        if step.charged || around.alone {
+            step.charged = true;
             return Verdict::Charged;
         }
         // Tasks may last for hours, and whoever waits for the job wants to hear of a failure. A worker on which everything fails
@@ -160,29 +160,29 @@ impl Exclusions {
         if around.others && around.tried && !(waited && around.idle) {
             return Verdict::Wait;
         }
-        let excluded = || group.failing.values().filter(|f| f.excluded);
+        let excluded = || step.failing.values().filter(|f| f.excluded);
         let lacks = excluded().all(|f| f.lacks);
         let enough = if lacks { ENOUGH_WITHOUT } else { ENOUGH };
         let patience = if lacks { PATIENCE_WITHOUT } else { PATIENCE };
-        let late = now.since(group.since) >= patience;
+        let late = now.since(step.since) >= patience;
         if !around.others || late || (!around.pool && excluded().count() >= enough) {
-            group.charged = true;
+            step.charged = true;
             return Verdict::Charged;
         }
         if around.pool {
             return Verdict::Wait;
         }
-        // No other node has a task of the group to try, so one of these goes there.
-        if let Some(f) = group.failing.get_mut(&w) {
+        // No other node has a task of the step to try, so one of these goes there.
+        if let Some(f) = step.failing.get_mut(&w) {
             f.sit_out(now);
         }
         Verdict::Elsewhere(1)
     }
 
-    /// Keeps `w` from the group for the longest pause, because what it returned cannot be used.
-    pub fn refuse(&mut self, w: NodeId, group: u16, why: &str, now: Timestamp) {
-        let new = || GroupHealth { since: now, charged: false, failing: BTreeMap::new() };
-        let f = self.groups.entry(group).or_insert_with(new).failing.entry(w).or_default();
+    /// Keeps `w` from the step for the longest pause, because what it returned cannot be used.
+    pub fn refuse(&mut self, w: NodeId, step: u16, why: &str, now: Timestamp) {
+        let new = || StepHealth { since: now, charged: false, failing: BTreeMap::new() };
+        let f = self.steps.entry(step).or_insert_with(new).failing.entry(w).or_default();
         (f.excluded, f.sure, f.refused, f.asks) = (true, true, true, false);
         why.clone_into(&mut f.why);
         f.why.truncate(f.why.floor_char_boundary(limits::MAX_REASON));
@@ -190,68 +190,68 @@ impl Exclusions {
     }
 
     /// Notes a success of `w`. Returns whether another worker waits for an answer.
-    pub fn succeeded(&mut self, w: NodeId, group: u16) -> bool {
-        let Some(g) = self.groups.get_mut(&group) else { return false };
+    pub fn succeeded(&mut self, w: NodeId, step: u16) -> bool {
+        let Some(g) = self.steps.get_mut(&step) else { return false };
         g.charged = false;
         if g.failing.get(&w).is_some_and(|f| !f.refused) {
             g.failing.remove(&w);
         }
         let waits = g.failing.values().any(|f| f.asks);
         if g.failing.is_empty() {
-            self.groups.remove(&group);
+            self.steps.remove(&step);
         }
         waits
     }
 
     /// Notes that `w` waits for an answer on these failures and no others.
     pub fn heard(&mut self, w: NodeId, reports: &[FailureReport]) {
-        for (n, g) in &mut self.groups {
+        for (n, g) in &mut self.steps {
             if let Some(f) = g.failing.get_mut(&w).filter(|f| f.asks) {
-                f.asks = reports.iter().any(|r| r.group == *n);
+                f.asks = reports.iter().any(|r| r.step == *n);
             }
         }
     }
 
     /// Forgets `w` after a restart, because it may have now what it lacked.
     pub fn restarted(&mut self, w: NodeId) {
-        self.groups.values_mut().for_each(|g| drop(g.failing.remove(&w)));
-        self.groups.retain(|_, g| !g.failing.is_empty());
+        self.steps.values_mut().for_each(|g| drop(g.failing.remove(&w)));
+        self.steps.retain(|_, g| !g.failing.is_empty());
     }
 
-    /// Returns the groups that fail everywhere.
+    /// Returns the steps that fail everywhere.
     pub fn charged(&self) -> Vec<u16> {
-        self.groups.iter().filter(|(_, g)| g.charged).map(|(n, _)| *n).collect()
+        self.steps.iter().filter(|(_, g)| g.charged).map(|(n, _)| *n).collect()
     }
 
-    /// Returns whether `w` is excluded from the group while other nodes may not be.
-    pub fn is_excluded(&self, w: &NodeId, group: u16) -> bool {
-        let group = self.groups.get(&group).filter(|g| !g.charged);
-        group.and_then(|g| g.failing.get(w)).is_some_and(|f| f.excluded)
+    /// Returns whether `w` is excluded from the step while other nodes may not be.
+    pub fn is_excluded(&self, w: &NodeId, step: u16) -> bool {
+        let step = self.steps.get(&step).filter(|g| !g.charged);
+        step.and_then(|g| g.failing.get(w)).is_some_and(|f| f.excluded)
     }
 
-    /// Returns whether `w` is excluded from any group.
+    /// Returns whether `w` is excluded from any step.
     pub fn is_excluded_at_all(&self, w: &NodeId) -> bool {
-        self.groups.keys().any(|n| self.is_excluded(w, *n))
+        self.steps.keys().any(|n| self.is_excluded(w, *n))
     }
 
-    /// Returns the workers that are surely excluded from some group, each once.
+    /// Returns the workers that are surely excluded from some step, each once.
     pub fn excluded(&self) -> BTreeMap<NodeId, &Failing> {
-        let groups = self.groups.values().filter(|g| !g.charged);
-        let excluded = groups.flat_map(|g| &g.failing).filter(|(_, f)| f.excluded && f.sure);
+        let steps = self.steps.values().filter(|g| !g.charged);
+        let excluded = steps.flat_map(|g| &g.failing).filter(|(_, f)| f.excluded && f.sure);
         excluded.map(|(n, f)| (*n, f)).collect()
     }
 
     /// Returns the workers that wait for an answer.
     pub fn waiting(&self) -> impl Iterator<Item = NodeId> + '_ {
-        let all = self.groups.values().flat_map(|g| &g.failing);
+        let all = self.steps.values().flat_map(|g| &g.failing);
         all.filter(|(_, f)| f.asks).map(|(n, _)| *n)
     }
 
     /// Notes that `w` was granted a single task after its pause. It gets the next one when that has
     /// succeeded, or after another pause.
     pub fn tries(&mut self, w: NodeId, now: Timestamp) {
-        let groups = self.groups.values_mut().filter(|g| !g.charged);
-        let excluded = groups.filter_map(|g| g.failing.get_mut(&w)).filter(|f| f.excluded);
+        let steps = self.steps.values_mut().filter(|g| !g.charged);
+        let excluded = steps.filter_map(|g| g.failing.get_mut(&w)).filter(|f| f.excluded);
         for f in excluded.filter(|f| now >= f.until) {
             f.until = now + f.pause.max(PAUSE);
             f.on_trial = true;
@@ -278,7 +278,7 @@ impl Exclusions {
     }
 
     /// Returns the tasks that must not be granted to `w` now, and whether `w` gets only a single
-    /// task. `others` says which groups another fit node could run.
+    /// task. `others` says which steps another fit node could run.
     pub fn kept_from(
         &self,
         w: NodeId,
@@ -287,10 +287,10 @@ impl Exclusions {
         others: impl Fn(u16) -> bool,
     ) -> (RangeSet, bool) {
         let (mut kept, mut on_trial) = (RangeSet::default(), false);
-        for (n, g) in self.groups.iter().filter(|(_, g)| !g.charged) {
+        for (n, g) in self.steps.iter().filter(|(_, g)| !g.charged) {
             let Some(f) = g.failing.get(&w).filter(|f| f.excluded) else { continue };
             if f.asks || (now < f.until && (f.refused || others(*n))) {
-                kept.insert(spec.group_range(usize::from(*n)));
+                kept.insert(spec.step_range(usize::from(*n)));
             } else {
                 on_trial = true;
             }
@@ -322,7 +322,7 @@ mod tests {
     use super::*;
 
     const NOW: Timestamp = Timestamp(1_000_000);
-    /// Another node has not tried the group yet, and there are tasks for it.
+    /// Another node has not tried the step yet, and there are tasks for it.
     const FRESH: Around = Around {
         succeeded: false,
         pool: true,
@@ -338,7 +338,7 @@ mod tests {
 
     fn stopped() -> FailureReport {
         FailureReport {
-            group: 0,
+            step: 0,
             tasks: vec![Range::new(0, 3)],
             stopped: true,
             busy: false,

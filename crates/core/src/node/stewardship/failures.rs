@@ -14,24 +14,24 @@ use crate::node::Timer;
 use crate::node::cx::Cx;
 use crate::node::job::{Job, Tag, lease_run};
 
-/// Limit on the leases that are searched for other nodes with tasks of a group.
+/// Limit on the leases that are searched for other nodes with tasks of a step.
 const LOOKED_AT: usize = 256;
 
 impl Job {
-    /// Returns what else the steward knows of a group, or `None` if it cannot decide now.
-    fn around(&self, w: NodeId, group: u16, cx: &Cx) -> Option<Around> {
+    /// Returns what else the steward knows of a step, or `None` if it cannot decide now.
+    fn around(&self, w: NodeId, step: u16, cx: &Cx) -> Option<Around> {
         let active = self.state == JobState::Active;
         let s = self.stewardship.steward.as_ref().filter(|s| active && s.granting())?;
-        self.manifest.spec.groups.get(usize::from(group))?;
-        let tasks = self.manifest.spec.group_range(usize::from(group));
+        self.manifest.spec.steps.get(usize::from(step))?;
+        let tasks = self.manifest.spec.step_range(usize::from(step));
         let tries =
-            |(_, (n, _)): (Range, &(NodeId, Tag))| *n != w && !s.exclusions.is_excluded(n, group);
-        let others = self.others_could(s, w, group, cx);
+            |(_, (n, _)): (Range, &(NodeId, Tag))| *n != w && !s.exclusions.is_excluded(n, step);
+        let others = self.others_could(s, w, step, cx);
         let free = |n: &NodeId| match cx.peers.get(n) {
             Some(peer) => peer.is_usable() && peer.idle() > 0,
             None => cx.slots.idle() > 0,
         };
-        let idle = |n: &NodeId| *n != w && !s.exclusions.is_excluded(n, group) && free(n);
+        let idle = |n: &NodeId| *n != w && !s.exclusions.is_excluded(n, step) && free(n);
         Some(Around {
             succeeded: self.facts.fold().succeeded_in(tasks),
             // With `-j`, a failed task that waits for this decision takes the place of the next one.
@@ -43,7 +43,7 @@ impl Job {
         })
     }
 
-    /// Decides on failures that `w` reports. Returns the tasks that `w` has to give up, and the groups
+    /// Decides on failures that `w` reports. Returns the tasks that `w` has to give up, and the steps
     /// whose failures there are results.
     pub fn judge_failures(
         &mut self,
@@ -54,8 +54,8 @@ impl Job {
         let (mut back, mut counts) = (Vec::new(), Vec::new());
         let Some(s) = self.stewardship.steward.as_mut() else { return (back, counts) };
         s.exclusions.heard(w, &reports);
-        for report in reports.into_iter().take(limits::MAX_GROUPS) {
-            let Some(around) = self.around(w, report.group, cx) else { continue };
+        for report in reports.into_iter().take(limits::MAX_STEPS) {
+            let Some(around) = self.around(w, report.step, cx) else { continue };
             let Some(s) = self.stewardship.steward.as_mut() else { break };
             let before = s.exclusions.charged();
             let verdict = s.exclusions.judge(w, &report, around, cx.now);
@@ -65,7 +65,7 @@ impl Job {
             }
             match verdict {
                 Verdict::Elsewhere(most) => back.extend(self.run_elsewhere(w, report, most, cx)),
-                Verdict::Counts => counts.push(report.group),
+                Verdict::Counts => counts.push(report.step),
                 Verdict::Charged | Verdict::Wait => {}
             }
         }
@@ -121,8 +121,8 @@ impl Job {
                 match &run.outcome {
                     Outcome::Success(_) if s.exclusions.is_empty() => {}
                     Outcome::Success(_) => {
-                        let group = self.manifest.spec.locate(run.lo).map_or(0, |(n, ..)| n as u16);
-                        awaited |= s.exclusions.succeeded(fact.by, group);
+                        let step = self.manifest.spec.locate(run.lo).map_or(0, |(n, ..)| n as u16);
+                        awaited |= s.exclusions.succeeded(fact.by, step);
                     }
                     Outcome::Failed(Cause::NodeLost | Cause::Cancelled, _) => {}
                     Outcome::Failed(..) => {

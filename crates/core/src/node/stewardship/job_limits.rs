@@ -39,7 +39,7 @@ pub(crate) struct RateLimit {
     halted: bool,
     /// True if the steward has cancelled the job.
     cancelled: bool,
-    /// Tasks of each group, in the order of their priority; empty if all have the same.
+    /// Tasks of each step, in the order of their priority; empty if all have the same.
     order: Vec<Range>,
 }
 
@@ -51,12 +51,12 @@ impl RateLimit {
         Self {
             most: spec.is_one_by_one().then(|| limits.at_once.unwrap_or(u32::MAX)),
             delay: Span::millis(limits.delay_ms.into()),
-            order: order.into_iter().map(|g| spec.group_range(g)).collect(),
+            order: order.into_iter().map(|g| spec.step_range(g)).collect(),
             ..Self::default()
         }
     }
 
-    /// Returns the tasks of each group, in the order of their priority; nothing if all have the same.
+    /// Returns the tasks of each step, in the order of their priority; nothing if all have the same.
     pub fn order(&self) -> &[Range] {
         &self.order
     }

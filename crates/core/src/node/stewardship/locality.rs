@@ -10,7 +10,7 @@ use super::Steward;
 /// See the module. Soft state: a new steward begins anew.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Locality {
-    /// For each file the tasks of its group, and those of them that read it.
+    /// For each file the tasks of its step, and those of them that read it.
     files: Vec<(Range, Vec<Range>)>,
     /// Files, by their index in `files`, that nodes got with their tasks.
     given: BTreeSet<(usize, NodeId)>,
@@ -19,11 +19,11 @@ pub(crate) struct Locality {
 impl Locality {
     pub fn new(spec: &JobSpec) -> Self {
         let mut files = Vec::new();
-        for (n, group) in spec.groups.iter().enumerate() {
-            let (tasks, before) = (spec.group_range(n), files.len());
+        for (n, step) in spec.steps.iter().enumerate() {
+            let (tasks, before) = (spec.step_range(n), files.len());
             let mut at = tasks.lo;
-            for run in &group.shared_inputs {
-                let file = before + (run.file as usize).min(group.shared_inputs.len());
+            for run in &step.shared_inputs {
+                let file = before + (run.file as usize).min(step.shared_inputs.len());
                 files.resize(files.len().max(file + 1), (tasks, Vec::new()));
                 let end = at.saturating_add(run.tasks);
                 files[file].1.push(Range::new(at, end).intersect(tasks));
@@ -40,7 +40,7 @@ impl Locality {
 }
 
 impl Steward {
-    /// Returns the next tasks for `to` that are not `kept` from it, of the group whose turn it is: of a file that it has, else of one that
+    /// Returns the next tasks for `to` that are not `kept` from it, of the step whose turn it is: of a file that it has, else of one that
     /// nobody has, else of the one with most tasks left.
     pub fn next_open(&mut self, to: NodeId, kept: &RangeSet) -> Option<Range> {
         let first = self.first_open(kept)?;
@@ -77,7 +77,7 @@ mod tests {
         let mut spec = spec(24);
         // Tasks 0 and 1 read the first file, 2 and 3 the second; so do 12 and 13, 14 and 15.
         let runs = (0..12).map(|run| SharedInput { tasks: 2, file: run % 6 });
-        spec.groups[0].shared_inputs = runs.collect();
+        spec.steps[0].shared_inputs = runs.collect();
         let mut s = Steward::new(Epoch::FIRST, Epoch::FIRST);
         s.locality = Locality::new(&spec);
         s.repool(&Fold::new(&spec), Range::new(0, 24));
@@ -101,9 +101,9 @@ mod tests {
     #[test]
     fn steps_keep_their_order() {
         let mut spec = spec(2);
-        spec.groups[0].shared_inputs =
+        spec.steps[0].shared_inputs =
             vec![SharedInput { tasks: 1, file: 0 }, SharedInput { tasks: 1, file: 1 }];
-        spec.groups.push(spec.groups[0].clone());
+        spec.steps.push(spec.steps[0].clone());
         let mut s = Steward::new(Epoch::FIRST, Epoch::FIRST);
         s.locality = Locality::new(&spec);
         s.repool(&Fold::new(&spec), Range::new(0, 4));

@@ -30,7 +30,7 @@ use job_limits::RateLimit;
 pub(crate) use job_limits::SharedLimits;
 use leases::Leases;
 use locality::Locality;
-use speculation::{Pace, Speculation};
+use speculation::{Speculation, TaskTimes};
 use steward::WorkerLease;
 use suspects::Suspects;
 
@@ -54,7 +54,7 @@ pub(crate) struct Stewardship {
     /// Tasks that nobody held when the steward of this epoch left.
     handed: Option<(Epoch, RangeSet)>,
     /// How long tasks of the job take.
-    pace: Pace,
+    pace: TaskTimes,
 }
 
 /// The job as its steward sees it. Any replica can rebuild this state (P7).
@@ -107,7 +107,7 @@ impl Stewardship {
             round: 0,
             steward: None,
             handed: None,
-            pace: Pace::default(),
+            pace: TaskTimes::default(),
         }
     }
     /// Returns the node that is believed to be the steward.
@@ -162,9 +162,9 @@ impl Stewardship {
     pub fn learn_pace(&mut self, spec: &JobSpec, runs: &[ResultRun]) {
         self.pace.learn(spec, runs);
     }
-    /// Returns the microseconds that half of a group's tasks stayed under, if some have ended.
-    pub fn median_us(&self, group: usize) -> Option<u64> {
-        self.pace.median(group)
+    /// Returns the microseconds that half of a step's tasks stayed under, if some have ended.
+    pub fn median_us(&self, step: usize) -> Option<u64> {
+        self.pace.median(step)
     }
     /// Removes everything that could be granted, because the job has ended. Returns whether this node is the steward.
     pub fn job_ended(&mut self) -> bool {

@@ -1,4 +1,4 @@
-//! Attempts whose results are refused. The node that made them gets no tasks of the group for ten minutes.
+//! Attempts whose results are refused. The node that made them gets no tasks of the step for ten minutes.
 
 use filch_types::fact::FactBody;
 use filch_types::ranges::Range;
@@ -26,8 +26,8 @@ impl Job {
                 continue;
             }
             next = tasks.hi;
-            for (group, ..) in spec.by_group(tasks) {
-                s.exclusions.refuse(by, group as u16, why, now);
+            for (step, ..) in spec.by_step(tasks) {
+                s.exclusions.refuse(by, step as u16, why, now);
             }
             for open in fold.done().gaps(tasks) {
                 let held = s.parts_of(open).into_iter();

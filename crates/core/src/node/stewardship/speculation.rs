@@ -21,31 +21,31 @@ use crate::node::cx::Cx;
 use crate::node::facts::Fold;
 use crate::node::job::{Job, Tag, lease_run};
 
-/// An attempt straggles once it takes so many times as long as 95 of 100 of its group did.
+/// An attempt straggles once it takes so many times as long as 95 of 100 of its step did.
 const FACTOR: u64 = 3;
 /// And so many heartbeats at least: what is over in a moment needs no second attempt, and heartbeats tell no finer.
 const FLOOR_BEATS: u64 = 2;
-/// Results of a group before anything is said about how long its tasks take.
+/// Results of a step before anything is said about how long its tasks take.
 const ENOUGH: u64 = 10;
 /// The same for the median.
 const SOME: u64 = 3;
 /// The oldest attempts that a claim looks at.
 const LOOKED_AT: usize = 64;
 
-/// How long tasks take, by group, in steps of a quarter octave: what results said, in bounded memory.
+/// How long tasks take, by step, in buckets of a quarter octave: what results said, in bounded memory.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Pace {
-    groups: BTreeMap<usize, Steps>,
+pub(crate) struct TaskTimes {
+    steps: BTreeMap<usize, Buckets>,
 }
 
 #[derive(Clone, Debug, Default)]
-struct Steps {
+struct Buckets {
     counts: BTreeMap<u8, u64>,
     total: u64,
 }
 
-/// Returns the step that a duration falls in, and where that step ends.
-fn step(us: u64) -> (u8, u64) {
+/// Returns the bucket that a duration falls in, and where that bucket ends.
+fn bucket(us: u64) -> (u8, u64) {
     if us < 4 {
         return (us as u8, us + 1);
     }
@@ -64,33 +64,35 @@ fn end_of(step_number: u8) -> u64 {
     }
 }
 
-impl Pace {
+impl TaskTimes {
     /// Learns from successes; how long a failure took says little.
     pub fn learn(&mut self, spec: &JobSpec, runs: &[ResultRun]) {
         for run in runs.iter().filter(|r| r.count > 0 && r.outcome.is_success()) {
-            let Some((group, ..)) = spec.locate(run.lo) else { continue };
-            let steps = self.groups.entry(group).or_default();
-            *steps.counts.entry(step(run.used.wall_us / u64::from(run.count)).0).or_default() +=
-                u64::from(run.count);
-            steps.total += u64::from(run.count);
+            let Some((step, ..)) = spec.locate(run.lo) else { continue };
+            let buckets = self.steps.entry(step).or_default();
+            *buckets
+                .counts
+                .entry(bucket(run.used.wall_us / u64::from(run.count)).0)
+                .or_default() += u64::from(run.count);
+            buckets.total += u64::from(run.count);
         }
     }
-    /// Returns the microseconds that 95 of 100 tasks of the group stayed under, if enough have ended.
-    fn most(&self, group: usize) -> Option<u64> {
-        self.share(group, 95, ENOUGH)
+    /// Returns the microseconds that 95 of 100 tasks of the step stayed under, if enough have ended.
+    fn most(&self, step: usize) -> Option<u64> {
+        self.share(step, 95, ENOUGH)
     }
-    /// Returns the microseconds that half of the group's tasks stayed under, if some have ended.
-    pub fn median(&self, group: usize) -> Option<u64> {
-        self.share(group, 50, SOME)
+    /// Returns the microseconds that half of the step's tasks stayed under, if some have ended.
+    pub fn median(&self, step: usize) -> Option<u64> {
+        self.share(step, 50, SOME)
     }
-    fn share(&self, group: usize, percent: u64, enough: u64) -> Option<u64> {
-        let steps = self.groups.get(&group).filter(|s| s.total >= enough)?;
+    fn share(&self, step: usize, percent: u64, enough: u64) -> Option<u64> {
+        let buckets = self.steps.get(&step).filter(|s| s.total >= enough)?;
         let mut below = 0;
-        let at = steps.counts.iter().find(|(_, n)| {
+        let at = buckets.counts.iter().find(|(_, n)| {
             below += **n;
-            below * 100 >= steps.total * percent
+            below * 100 >= buckets.total * percent
         });
-        at.map(|(step, _)| end_of(*step))
+        at.map(|(bucket, _)| end_of(*bucket))
     }
 }
 
@@ -190,10 +192,10 @@ impl Speculation {
             if age < FLOOR_BEATS * beat.0 {
                 return None;
             }
-            // Nearly all are no older than others of their group got: that shows before anything is looked up.
-            let Some((group, ..)) = job.spec.locate(*lo) else { continue };
-            if pace.0 != group {
-                pace = (group, job.pace.most(group));
+            // Nearly all are no older than others of their step got: that shows before anything is looked up.
+            let Some((step, ..)) = job.spec.locate(*lo) else { continue };
+            if pace.0 != step {
+                pace = (step, job.pace.most(step));
             }
             if pace.1.is_none_or(|most| age < most.saturating_mul(FACTOR)) {
                 continue;
@@ -214,17 +216,17 @@ impl Speculation {
 struct JobProgress<'a> {
     spec: &'a JobSpec,
     fold: &'a Fold,
-    pace: &'a Pace,
+    pace: &'a TaskTimes,
     leased: &'a Leases,
 }
 
 impl JobProgress<'_> {
     fn straggles(&self, begun: &Begun, w: NodeId, age_us: u64) -> bool {
         let tasks = begun.tasks;
-        let Some((n, group, _)) = self.spec.locate(tasks.lo) else { return false };
+        let Some((n, step, _)) = self.spec.locate(tasks.lo) else { return false };
         // What took a node down is not tried on two at once.
-        let may = group.limits.speculate
-            && group.reduce().is_none()
+        let may = step.limits.speculate
+            && step.reduce().is_none()
             && self.fold.first_lost(tasks).is_none();
         let long = |most: u64| {
             age_us >= most.saturating_mul(FACTOR).saturating_mul(u64::from(tasks.len()))
@@ -381,7 +383,7 @@ mod tests {
     #[test]
     fn steps_are_a_quarter_octave() {
         for us in [0, 1, 3, 4, 5, 7, 8, 9, 100, 1_000, 12_345, 1_000_000, u64::MAX / 3, u64::MAX] {
-            let (n, end) = step(us);
+            let (n, end) = bucket(us);
             assert_eq!(end_of(n), end, "{us}");
             assert!(end > us || end == u64::MAX, "{us} ends at {end}");
             assert!(end - us <= us / 4 + 1, "{us} ends at {end}");

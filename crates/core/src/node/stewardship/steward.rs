@@ -96,12 +96,12 @@ impl Steward {
 
     /// Returns the first tasks that may be granted now and are not `kept` from the claimer.
     pub(super) fn first_open(&self, kept: &RangeSet) -> Option<Range> {
-        let group = |group: &Range| {
-            let parts = self.open().map(|r| r.intersect(*group)).filter(|r| !r.is_empty());
+        let step = |step: &Range| {
+            let parts = self.open().map(|r| r.intersect(*step)).filter(|r| !r.is_empty());
             parts.flat_map(|r| kept.gaps(r)).next()
         };
         if !self.rate_limit.order().is_empty() {
-            return self.rate_limit.order().iter().find_map(group);
+            return self.rate_limit.order().iter().find_map(step);
         }
         if kept.is_empty() {
             return self.open().next();
@@ -414,7 +414,7 @@ impl Job {
             }
         }
         let spec = &self.manifest.spec;
-        if ready && (!spec.after.is_empty() || spec.groups.iter().any(|g| !g.needs.is_empty())) {
+        if ready && (!spec.after.is_empty() || spec.steps.iter().any(|g| !g.needs.is_empty())) {
             s.repool(self.facts.fold(), Range::new(0, self.facts.fold().total()));
             again = true;
         }

@@ -137,8 +137,8 @@ impl Job {
         let Some(s) = self.stewardship.steward.as_mut() else { return };
         let Some(last) = s.before.take().filter(|n| !cx.alive(*n)) else { return };
         let mut pool = s.pool.clone();
-        let group = pool.iter().next().and_then(|r| self.manifest.spec.locate(r.lo));
-        let median = group.and_then(|(n, ..)| self.stewardship.pace.median(n)).unwrap_or(u64::MAX);
+        let step = pool.iter().next().and_then(|r| self.manifest.spec.locate(r.lo));
+        let median = step.and_then(|(n, ..)| self.stewardship.pace.median(n)).unwrap_or(u64::MAX);
         let ahead = (cx.cfg.timing.ahead.0 / median.max(1)).max(1);
         let mut left = (cx.slots_of(last) as u64).saturating_mul(ahead).min(pool.len()) as u32;
         while let Some(r) = pool.take_front(left) {

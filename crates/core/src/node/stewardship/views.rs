@@ -1,6 +1,6 @@
 //! Read-only views of a steward: API, metrics, oracles.
 
-use filch_types::manifest::Group;
+use filch_types::manifest::Step;
 use filch_types::{NodeId, Timestamp};
 
 use super::Steward;
@@ -17,7 +17,7 @@ impl Steward {
     pub fn running(&self) -> u64 {
         self.leased.running()
     }
-    /// Returns the number of workers on which tasks fail, by group.
+    /// Returns the number of workers on which tasks fail, by step.
     pub fn failing(&self) -> usize {
         self.exclusions.len()
     }
@@ -47,7 +47,7 @@ impl Job {
             self.suspects_kept_from(*n, u16::MAX, cx).into_iter().for_each(|r| kept.insert(r));
             !kept.is_empty() && s.pool.iter().all(|r| kept.gaps(r).is_empty())
         };
-        let choosy = self.manifest.spec.groups.iter().any(Group::is_choosy);
+        let choosy = self.manifest.spec.steps.iter().any(Step::is_choosy);
         let some = choosy || !s.suspects.is_empty();
         let all = cx.peers.iter().map(|(n, _)| *n).chain([cx.me]).filter(|_| some);
         let kept_out = s.exclusions.excluded().into_keys().chain(all).filter(nothing).collect();

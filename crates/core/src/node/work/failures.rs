@@ -20,7 +20,7 @@ impl Job {
         self.report(cx);
     }
 
-    /// Gives back queued tasks of groups that this worker does not start.
+    /// Gives back queued tasks of steps that this worker does not start.
     pub fn give_back_declined(&mut self, cx: &mut Cx) {
         let mut back = 0;
         for r in self.work.failures.declined(&self.manifest.spec, false) {
@@ -70,7 +70,7 @@ impl Job {
     /// Returns whether this worker asks for no tasks of the job until its failures are decided.
     pub fn waits_for_a_word(&self) -> bool {
         let (failures, spec) = (&self.work.failures, &self.manifest.spec);
-        !failures.is_empty() && failures.declined(spec, false).len() == spec.groups.len()
+        !failures.is_empty() && failures.declined(spec, false).len() == spec.steps.len()
     }
 
     /// Returns the open failures as a heartbeat lists them.
@@ -84,7 +84,7 @@ impl Job {
         w.failures.report(&self.manifest.spec, busy)
     }
 
-    /// Handles the steward's list of groups that fail everywhere: their open failures are results.
+    /// Handles the steward's list of steps that fail everywhere: their open failures are results.
     pub fn hear_charged(&mut self, charged: &[u16], cx: &mut Cx) {
         self.work.failures.hear(&self.manifest.spec, charged);
         let clear = self.work.failures.take_clear();

@@ -28,7 +28,7 @@ pub const BEGUN: Span = Span(100);
 
 /// Room that tasks leave for the first one in line that found none.
 #[derive(Default)]
-pub struct Kept {
+pub struct KeptRoom {
     /// A task that comes before the others has found no room.
     somebody_waits: bool,
     /// The room that others leave, if that is due.
@@ -76,8 +76,8 @@ impl Job {
         all.filled += here;
     }
 
-    /// Launches queued tasks of one group, if there is room. Returns whether it did.
-    pub fn launch_next(&mut self, kept: &mut Kept, cx: &mut Cx) -> bool {
+    /// Launches queued tasks of one step, if there is room. Returns whether it did.
+    pub fn launch_next(&mut self, kept: &mut KeptRoom, cx: &mut Cx) -> bool {
         if self.state != JobState::Active || cx.now >= self.work.lease_until {
             return false;
         }
@@ -90,15 +90,15 @@ impl Job {
         let manifest = self.manifest.clone();
         let mut from = 0;
         while let Some((first, tag)) = self.work.next_queued(from) {
-            let Some((n, group, _)) = manifest.spec.locate(first.lo) else { return false };
-            let all = manifest.spec.group_range(n);
+            let Some((n, step, _)) = manifest.spec.locate(first.lo) else { return false };
+            let all = manifest.spec.step_range(n);
             let (batch, short) = self.batch(first.lo, tag, cx);
             let depth = if short { SLOT_DEPTH } else { 1 };
-            if cx.is_busier_than(group.resources.busy) {
+            if cx.is_busier_than(step.resources.busy) {
                 from = all.hi;
                 continue;
             }
-            let (needs, others) = (self.needs_of(n, group, cx), cx.memory_of_others());
+            let (needs, others) = (self.needs_of(n, step, cx), cx.memory_of_others());
             if let Some(place) = cx.slots.find(&needs, depth, others, kept.room.as_ref()) {
                 self.launch(place, first.intersect(all), tag, batch, short, cx);
                 return true;
@@ -133,8 +133,8 @@ impl Job {
 
     /// Sets whether tasks of the job may use the slots of this node.
     pub fn set_runnable(&mut self, on: bool, cx: &mut Cx) {
-        let groups = self.manifest.spec.groups.iter().filter(|g| cx.suits(cx.me, g));
-        let at_once = groups.map(|g| g.resources.times_in(cx.slots.has())).max().unwrap_or(0);
+        let steps = self.manifest.spec.steps.iter().filter(|g| cx.suits(cx.me, g));
+        let at_once = steps.map(|g| g.resources.times_in(cx.slots.has())).max().unwrap_or(0);
         self.work.at_once = at_once;
         let able = at_once > 0 && is_able(&cx.cfg.capabilities, &self.work.needs);
         if on && able && self.state == JobState::Active && !cx.is_draining() {

@@ -4,14 +4,14 @@
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 
-use filch_types::manifest::Group;
+use filch_types::manifest::Step;
 use filch_types::{Resources, ResultRun};
 
 use super::faults::fault;
 use crate::node::cx::Cx;
 use crate::node::job::Job;
 
-/// What is known of the tasks of a group.
+/// What is known of the tasks of a step.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Takes {
     /// No task that ended had more bytes.
@@ -20,7 +20,7 @@ pub(crate) enum Takes {
     TooMuch,
 }
 
-/// Groups of a job whose tasks need so much memory that it matters.
+/// Steps of a job whose tasks need so much memory that it matters.
 pub(crate) type Memory = BTreeMap<usize, Takes>;
 
 impl Job {
@@ -37,9 +37,9 @@ impl Job {
         }
     }
 
-    /// Returns what a task of a group needs here, as it says or as others showed.
-    pub fn needs_of<'a>(&self, n: usize, group: &'a Group, cx: &Cx) -> Cow<'a, Resources> {
-        let said = &group.resources;
+    /// Returns what a task of a step needs here, as it says or as others showed.
+    pub fn needs_of<'a>(&self, n: usize, step: &'a Step, cx: &Cx) -> Cow<'a, Resources> {
+        let said = &step.resources;
         let more = match self.work.memory.get(&n).filter(|_| said.memory == 0) {
             Some(Takes::TooMuch) => Resources { cpus: cx.slots.has().cpus, ..said.clone() },
             Some(Takes::AtMost(bytes)) if is_much(*bytes, cx) => {
@@ -52,7 +52,7 @@ impl Job {
     }
 }
 
-/// Returns what the end of a task shows of its group, if it shows anything. `ended` says whether it was a fault of the node, and whether it was a
+/// Returns what the end of a task shows of its step, if it shows anything. `ended` says whether it was a fault of the node, and whether it was a
 /// success: what failed early says little, and a small task was not ended for its size.
 fn learn(known: Option<&Takes>, bytes: u64, much: bool, ended: (bool, bool)) -> Option<Takes> {
     match (known, ended) {

@@ -27,7 +27,7 @@ use crate::io::LaunchId;
 use crate::node::cx::Cx;
 use crate::node::job::{Tag, lease_run};
 use crate::node::stewardship::needs;
-pub(crate) use launch::{BEGUN, Begin, Kept, SLOT_DEPTH};
+pub(crate) use launch::{BEGUN, Begin, KeptRoom, SLOT_DEPTH};
 use lifelines::Lifelines;
 pub(crate) use lifelines::RETRY;
 use memory::Memory;

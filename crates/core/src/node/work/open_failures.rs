@@ -1,6 +1,6 @@
 //! Keeps failures of a worker that may be the node's fault until it is clear that they are not.
 //!
-//! Failures become results when another task of the same group succeeds on this node, or when the
+//! Failures become results when another task of the same step succeeds on this node, or when the
 //! steward says so (`exclusions.rs`). Until then the worker holds the tasks under its lease. After a
 //! restart they are forgotten, and the tasks run again.
 
@@ -13,30 +13,30 @@ use filch_types::{Epoch, JobSpec, ResultRun, limits};
 
 use super::faults::fault;
 
-/// Failures in a row after which a worker starts no more tasks of a group without an answer.
+/// Failures in a row after which a worker starts no more tasks of a step without an answer.
 const FEW: u32 = 3;
-/// Failures in a row that are no reason for doubt where tasks of the group have succeeded.
+/// Failures in a row that are no reason for doubt where tasks of the step have succeeded.
 const USUAL: u32 = 8;
 
-/// Record of one group on this worker.
+/// Record of one step on this worker.
 #[derive(Clone, Debug, Default)]
-struct GroupRecord {
+struct StepRecord {
     /// Number of failures since the last success.
     row: u32,
-    /// A task of the group has succeeded here.
+    /// A task of the step has succeeded here.
     able: bool,
-    /// The steward says that the group fails everywhere.
+    /// The steward says that the step fails everywhere.
     charged: bool,
     /// Failures that are not results yet.
     open: Vec<ResultRun>,
 }
 
-impl GroupRecord {
+impl StepRecord {
     /// Returns whether failures are the fault of their tasks.
     fn trusted(&self) -> bool {
         self.charged || (self.able && self.row <= USUAL)
     }
-    /// Returns whether this worker should start no more tasks of the group.
+    /// Returns whether this worker should start no more tasks of the step.
     fn stopped(&self) -> bool {
         let usual = if self.able { USUAL } else { 0 };
         !self.charged && self.row >= usual + FEW
@@ -46,7 +46,7 @@ impl GroupRecord {
 /// Open failures of one job on this worker.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct OpenFailures {
-    groups: BTreeMap<u16, GroupRecord>,
+    steps: BTreeMap<u16, StepRecord>,
     /// Number of failures that are not results yet.
     count: usize,
 }
@@ -55,8 +55,8 @@ impl OpenFailures {
     /// Takes the result of a task and returns it, unless it is a failure that has to wait.
     pub fn ended(&mut self, spec: &JobSpec, run: ResultRun) -> Option<ResultRun> {
         let located = spec.locate(run.lo).filter(|_| fault(&run).is_none());
-        let Some((n, group, _)) = located else { return Some(run) };
-        let g = self.groups.entry(n as u16).or_default();
+        let Some((n, step, _)) = located else { return Some(run) };
+        let g = self.steps.entry(n as u16).or_default();
         if run.outcome.is_success() {
             (g.row, g.able) = (0, true);
             return Some(run);
@@ -68,11 +68,11 @@ impl OpenFailures {
         }
         g.row = g.row.saturating_add(run.count);
         // A task that failed before needs no second opinion, and one with retries gets it by them.
-        if (again || group.retries > 0) && !g.stopped() && !lacks(&run.outcome) {
+        if (again || step.retries > 0) && !g.stopped() && !lacks(&run.outcome) {
             return Some(run);
         }
         // The exit code of a single task is an answer, whatever it is. A missing program gives none.
-        let only = group.tasks.count() == 1 && !lacks(&run.outcome);
+        let only = step.tasks.count() == 1 && !lacks(&run.outcome);
         if only || g.trusted() || self.count >= limits::MAX_OPEN_FAILURES {
             return Some(run);
         }
@@ -86,18 +86,18 @@ impl OpenFailures {
         if self.count == 0 {
             return Vec::new();
         }
-        let clear = self.groups.values_mut().filter(|g| g.trusted());
+        let clear = self.steps.values_mut().filter(|g| g.trusted());
         let clear: Vec<ResultRun> = clear.flat_map(|g| std::mem::take(&mut g.open)).collect();
         self.count -= clear.len();
         clear
     }
 
-    /// Notes which groups fail everywhere, as the steward says.
+    /// Notes which steps fail everywhere, as the steward says.
     pub fn hear(&mut self, spec: &JobSpec, charged: &[u16]) {
-        for n in charged.iter().filter(|n| usize::from(**n) < spec.groups.len()) {
-            self.groups.entry(*n).or_default();
+        for n in charged.iter().filter(|n| usize::from(**n) < spec.steps.len()) {
+            self.steps.entry(*n).or_default();
         }
-        for (n, g) in &mut self.groups {
+        for (n, g) in &mut self.steps {
             g.charged = charged.contains(n);
         }
     }
@@ -108,8 +108,8 @@ impl OpenFailures {
             return;
         }
         let other = |r: &ResultRun| r.range().intersect(tasks).is_empty() || r.attempt > attempt;
-        self.groups.values_mut().for_each(|g| g.open.retain(other));
-        self.count = self.groups.values().map(|g| g.open.len()).sum();
+        self.steps.values_mut().for_each(|g| g.open.retain(other));
+        self.count = self.steps.values().map(|g| g.open.len()).sum();
     }
 
     /// Returns whether no failure waits.
@@ -117,32 +117,32 @@ impl OpenFailures {
         self.count == 0
     }
 
-    /// Returns whether this worker should start no more tasks of some group.
+    /// Returns whether this worker should start no more tasks of some step.
     pub fn stopped(&self) -> bool {
-        self.groups.values().any(GroupRecord::stopped)
+        self.steps.values().any(StepRecord::stopped)
     }
 
-    /// Returns the task ranges of groups that this worker does not start. While it waits for an
+    /// Returns the task ranges of steps that this worker does not start. While it waits for an
     /// answer, it starts nothing of them. Afterwards it starts what the steward grants, but nothing
     /// that was `given` by another worker.
     pub fn declined(&self, spec: &JobSpec, given: bool) -> Vec<Range> {
-        let stopped = self.groups.iter().filter(|(_, g)| g.stopped());
+        let stopped = self.steps.iter().filter(|(_, g)| g.stopped());
         let declined = stopped.filter(|(_, g)| given || !g.open.is_empty());
-        declined.map(|(n, _)| spec.group_range(usize::from(*n))).collect()
+        declined.map(|(n, _)| spec.step_range(usize::from(*n))).collect()
     }
 
     /// Returns the reports for the steward. `busy` says whether tasks of a range are queued or
     /// running here.
     pub fn report(&self, spec: &JobSpec, busy: impl Fn(Range) -> bool) -> Vec<FailureReport> {
         let mut out = Vec::new();
-        for (n, g) in &self.groups {
+        for (n, g) in &self.steps {
             let Some(last) = g.open.last() else { continue };
             let tasks: RangeSet = g.open.iter().map(ResultRun::range).collect();
             out.push(FailureReport {
-                group: *n,
+                step: *n,
                 tasks: tasks.iter().collect(),
                 stopped: g.stopped(),
-                busy: busy(spec.group_range(usize::from(*n))),
+                busy: busy(spec.step_range(usize::from(*n))),
                 lacks: g.open.iter().all(|r| lacks(&r.outcome)),
                 why: reason(&last.outcome),
             });
@@ -155,7 +155,7 @@ impl OpenFailures {
 /// (`docs/workers.md`).
 fn lacks(outcome: &Outcome) -> bool {
     match outcome {
-        Outcome::Failed(Cause::Handler(why), _) => why.ends_with("(missing on this node)"),
+        Outcome::Failed(Cause::Function(why), _) => why.ends_with("(missing on this node)"),
         _ => matches!(outcome, Outcome::Failed(Cause::Exit(126 | 127), _)),
     }
 }
@@ -176,7 +176,7 @@ fn reason(outcome: &Outcome) -> String {
         Cause::TimedOut => "its time limit passed".to_owned(),
         Cause::OutputMissing(path) => format!("its output {path} is missing"),
         Cause::OutputUnusable(why) => format!("its output {why}"),
-        Cause::Handler(text) => text.clone(),
+        Cause::Function(text) => text.clone(),
         Cause::NodeLost => "its node was lost".to_owned(),
         Cause::Fault(text) => text.clone(),
         Cause::Cancelled => "cancelled".to_owned(),

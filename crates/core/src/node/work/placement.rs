@@ -84,7 +84,7 @@ impl Job {
                 let hi = lo
                     .saturating_add(batch.max(1))
                     .min(run.hi)
-                    .min(self.manifest.spec.group_range(n).hi);
+                    .min(self.manifest.spec.step_range(n).hi);
                 let tasks = Range::new(lo, hi);
                 let new = supply.asked.overlapping(tasks).next().is_none();
                 if new

@@ -111,9 +111,9 @@ impl Reader {
                     let (Outcome::Success(output) | Outcome::Failed(_, output)) = &mut run.outcome;
                     output.files.clear();
                 }
-                for piece in by_group(&self.manifest, run) {
-                    let (group, number) = place(&self.manifest, piece.lo);
-                    let mut result = TaskResult::of(&piece, group, number, Some(node.clone()));
+                for piece in by_step(&self.manifest, run) {
+                    let (step, number) = place(&self.manifest, piece.lo);
+                    let mut result = TaskResult::of(&piece, step, number, Some(node.clone()));
                     result.is_final = w.is_final;
                     result.cursor = self.cursor(piece.range().hi);
                     lines.line(&ResultLine::Result(result)).await?;
@@ -206,9 +206,9 @@ impl Reader {
                 used: Usage::default(),
                 outcome: Outcome::Success(TaskOutput::default()),
             };
-            for piece in by_group(&self.manifest, run) {
-                let (group, number) = place(&self.manifest, piece.lo);
-                let mut result = TaskResult::of(&piece, group, number, None);
+            for piece in by_step(&self.manifest, run) {
+                let (step, number) = place(&self.manifest, piece.lo);
+                let mut result = TaskResult::of(&piece, step, number, None);
                 (result.state, result.cause) = (state, cause.clone());
                 result.cursor = self.cursor(piece.range().hi);
                 lines.line(&ResultLine::Result(result)).await?;
@@ -218,12 +218,12 @@ impl Reader {
     }
 }
 
-/// Returns the group of a task and its number within the group.
+/// Returns the step of a task and its number within the step.
 pub fn place(manifest: &Manifest, task: u32) -> (u32, u32) {
     manifest.spec.locate(task).map_or((0, task), |(g, _, n)| (u32::try_from(g).unwrap_or(0), n))
 }
 
-/// Cuts a run where groups begin.
-pub fn by_group(manifest: &Manifest, run: ResultRun) -> Vec<ResultRun> {
-    manifest.spec.by_group(run.range()).filter_map(|(.., part)| run.part(part)).collect()
+/// Cuts a run where steps begin.
+pub fn by_step(manifest: &Manifest, run: ResultRun) -> Vec<ResultRun> {
+    manifest.spec.by_step(run.range()).filter_map(|(.., part)| run.part(part)).collect()
 }

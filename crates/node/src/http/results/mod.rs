@@ -20,7 +20,7 @@ use super::jobs::{counts, delayed, excluded};
 use super::losses::Losses;
 use super::ndjson::{self, Gone, Lines, Stop};
 use super::problem::Fail;
-use super::{SharedApp, input, relay, trouble};
+use super::{SharedApp, fault, input, relay};
 use crate::events::Happening;
 
 /// Time between two lines about progress.
@@ -238,7 +238,7 @@ impl Reader {
             state: view.state,
             delivery,
             delay,
-            trouble: trouble::trouble(&self.app, view).await,
+            fault: fault::fault(&self.app, view).await,
             excluded: excluded(&self.app, view).await,
         }
     }

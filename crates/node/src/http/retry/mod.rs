@@ -73,8 +73,7 @@ pub async fn retry(
             }
         };
         let mut notes = vec![note.to_owned()];
-        if view.owner != app.net.id() && manifest.spec.groups.iter().any(|g| !g.outputs.is_empty())
-        {
+        if view.owner != app.net.id() && manifest.spec.steps.iter().any(|g| !g.outputs.is_empty()) {
             notes.push(format!(
                 "its files go to another machine; `filch fetch {}` writes them here",
                 job.short()
@@ -269,7 +268,7 @@ impl Old {
             format!("`{gone}` is not in this directory: the tasks get what was there then")
         }));
         // Only steps of a job file have names.
-        notes.extend(self.manifest.spec.step(0).map(|_| {
+        notes.extend(self.manifest.spec.step_name(0).map(|_| {
             "the job file is not read again, and tasks that have succeeded keep their results: `filch submit` runs all anew".into()
         }));
         Ok(changed)
@@ -316,7 +315,7 @@ impl Old {
         let put = tokio::task::spawn_blocking(put).await.map_err(internal)?;
         put.map_err(|e| Fail(files::put_problem(&e, None)))?;
         let (mut deliver_to, mut umask) = (None, request.umask.unwrap_or(Mode::from(0o022)));
-        if spec.groups.iter().any(|g| !g.outputs.is_empty()) {
+        if spec.steps.iter().any(|g| !g.outputs.is_empty()) {
             // The old job has the files of the other tasks.
             spec.limits.get_or_insert_default().with.get_or_insert(self.view.job);
             if let Some(to) = app.deliveries.destination(self.view.job) {

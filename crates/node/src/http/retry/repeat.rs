@@ -5,11 +5,11 @@ use std::collections::BTreeMap;
 
 use filch_types::codec::CodecError;
 use filch_types::items::{Reader, Writer};
-use filch_types::manifest::{Edge, EdgeKind, Generator, Group, InFile};
+use filch_types::manifest::{Edge, EdgeKind, Generator, InFile, Step};
 use filch_types::ranges::{Range, RangeSet};
 use filch_types::{BlobId, JobId, JobSpec, Nonce};
 
-/// Maximum number of old files that are inputs of a whole group. More of them go into an item list.
+/// Maximum number of old files that are inputs of a whole step. More of them go into an item list.
 const SHARED: usize = 256;
 
 /// Job that repeats some tasks of another one, with its item lists.
@@ -42,12 +42,12 @@ fn is_each(edge: &Edge) -> bool {
     edge.kind == EdgeKind::Elementwise
 }
 
-/// Returns the tasks of each group, by their indices in the job.
+/// Returns the tasks of each step, by their indices in the job.
 fn ranges(job: &JobSpec) -> Vec<Range> {
-    (0..job.groups.len()).map(|group| job.group_range(group)).collect()
+    (0..job.steps.len()).map(|step| job.step_range(step)).collect()
 }
 
-/// Returns the tasks for which a task of `group` waits, as far as they are in `set`.
+/// Returns the tasks for which a task of `step` waits, as far as they are in `set`.
 fn shifted(set: &RangeSet, from: Range, to: Range) -> RangeSet {
     let shift = |r: Range| Range::new(r.lo - from.lo + to.lo, r.hi - from.lo + to.lo);
     set.overlapping(from).map(shift).collect()
@@ -57,9 +57,9 @@ fn shifted(set: &RangeSet, from: Range, to: Range) -> RangeSet {
 pub fn with_dependents(job: &JobSpec, tasks: &RangeSet) -> RangeSet {
     let ranges = ranges(job);
     let mut all = tasks.clone();
-    for (group, range) in job.groups.iter().zip(&ranges) {
-        for edge in &group.needs {
-            let Some(source) = ranges.get(usize::from(edge.group)) else { continue };
+    for (step, range) in job.steps.iter().zip(&ranges) {
+        for edge in &step.needs {
+            let Some(source) = ranges.get(usize::from(edge.step)) else { continue };
             if is_each(edge) {
                 shifted(&all, *source, *range).iter().for_each(|r| all.insert(r));
             } else if all.overlapping(*source).next().is_some() {
@@ -74,9 +74,9 @@ pub fn with_dependents(job: &JobSpec, tasks: &RangeSet) -> RangeSet {
 pub fn sources(job: &JobSpec, tasks: &RangeSet) -> RangeSet {
     let ranges = ranges(job);
     let mut all = RangeSet::default();
-    for (group, range) in job.groups.iter().zip(&ranges) {
-        for edge in group.needs.iter().filter(|edge| edge.files) {
-            let Some(source) = ranges.get(usize::from(edge.group)) else { continue };
+    for (step, range) in job.steps.iter().zip(&ranges) {
+        for edge in step.needs.iter().filter(|edge| edge.files) {
+            let Some(source) = ranges.get(usize::from(edge.step)) else { continue };
             if is_each(edge) {
                 shifted(tasks, *range, *source).iter().for_each(|r| all.insert(r));
             } else if tasks.overlapping(*range).next().is_some() {
@@ -89,7 +89,7 @@ pub fn sources(job: &JobSpec, tasks: &RangeSet) -> RangeSet {
 }
 
 /// Makes a job that repeats `tasks`, which must include all that wait for one of them. `lists` are the old
-/// item lists, in the order of the groups that have one, and `left` the output files of the tasks that
+/// item lists, in the order of the steps that have one, and `left` the output files of the tasks that
 /// [`sources`] names.
 pub fn retry(
     old: &JobSpec,
@@ -100,19 +100,19 @@ pub fn retry(
 ) -> Result<Retry, CodecError> {
     let mut out = Retry {
         // Items may have inputs now: without a count of the blobs, nodes look at all of them.
-        spec: JobSpec { groups: Vec::new(), after: Vec::new(), closure_blobs: 0, ..old.clone() },
+        spec: JobSpec { steps: Vec::new(), after: Vec::new(), closure_blobs: 0, ..old.clone() },
         lists: Vec::new(),
     };
     let ranges = ranges(old);
     let mut lists = lists.iter();
-    // For each old group, the new groups with their tasks.
+    // For each old step, the new steps with their tasks.
     let mut went: Vec<Vec<(u16, RangeSet)>> = Vec::new();
-    for (group, range) in old.groups.iter().zip(&ranges) {
-        let list = group.tasks.list().and_then(|_| lists.next()).map(Reader::new).transpose()?;
+    for (step, range) in old.steps.iter().zip(&ranges) {
+        let list = step.tasks.list().and_then(|_| lists.next()).map(Reader::new).transpose()?;
         let mut new = Vec::new();
-        for (each, chosen) in parts(group, *range, tasks, &ranges, &went) {
-            let part = RepeatedGroup { group, range: *range, list: &list, each, chosen: &chosen };
-            let index = u16::try_from(out.spec.groups.len()).unwrap_or(u16::MAX);
+        for (each, chosen) in parts(step, *range, tasks, &ranges, &went) {
+            let part = RepeatedStep { step, range: *range, list: &list, each, chosen: &chosen };
+            let index = u16::try_from(out.spec.steps.len()).unwrap_or(u16::MAX);
             part.add(&mut out, &ranges, &went, left, look)?;
             new.push((index, chosen));
         }
@@ -126,10 +126,10 @@ pub fn retry(
     Ok(out)
 }
 
-/// Divides the repeated tasks of a group: those that follow tasks of a new group one by one, with
-/// that group, and the others.
+/// Divides the repeated tasks of a step: those that follow tasks of a new step one by one, with
+/// that step, and the others.
 fn parts(
-    group: &Group,
+    step: &Step,
     range: Range,
     tasks: &RangeSet,
     ranges: &[Range],
@@ -137,9 +137,9 @@ fn parts(
 ) -> Vec<(Option<u16>, RangeSet)> {
     let mut rest: RangeSet = tasks.overlapping(range).collect();
     let mut parts = Vec::new();
-    if let Some(edge) = group.needs.iter().find(|edge| is_each(edge)) {
-        let source = ranges.get(usize::from(edge.group)).copied().unwrap_or(range);
-        for (index, of) in went.get(usize::from(edge.group)).into_iter().flatten() {
+    if let Some(edge) = step.needs.iter().find(|edge| is_each(edge)) {
+        let source = ranges.get(usize::from(edge.step)).copied().unwrap_or(range);
+        for (index, of) in went.get(usize::from(edge.step)).into_iter().flatten() {
             let same = shifted(of, source, range);
             same.iter().for_each(|r| rest.remove(r));
             parts.push((Some(*index), same));
@@ -150,17 +150,17 @@ fn parts(
     parts
 }
 
-/// Repeated tasks of one old group that become one new group.
-struct RepeatedGroup<'a> {
-    group: &'a Group,
+/// Repeated tasks of one old step that become one new step.
+struct RepeatedStep<'a> {
+    step: &'a Step,
     range: Range,
     list: &'a Option<Reader<&'a Vec<u8>>>,
-    /// New group that the tasks follow one by one.
+    /// New step that the tasks follow one by one.
     each: Option<u16>,
     chosen: &'a RangeSet,
 }
 
-impl RepeatedGroup<'_> {
+impl RepeatedStep<'_> {
     fn add(
         &self,
         out: &mut Retry,
@@ -170,15 +170,15 @@ impl RepeatedGroup<'_> {
         look: &mut InputVisitor<'_>,
     ) -> Result<(), CodecError> {
         let (mut needs, mut shared, mut own) = (Vec::new(), Vec::new(), None);
-        for edge in &self.group.needs {
-            let source = usize::from(edge.group);
+        for edge in &self.step.needs {
+            let source = usize::from(edge.step);
             let range = ranges.get(source).copied().unwrap_or(self.range);
             match (is_each(edge), self.each) {
-                (true, Some(group)) => needs.push(Edge { group, ..*edge }),
+                (true, Some(step)) => needs.push(Edge { step, ..*edge }),
                 (true, None) => own = edge.files.then_some(range).or(own),
                 (false, _) => {
                     let new = went.get(source).into_iter().flatten();
-                    needs.extend(new.map(|(group, _)| Edge { group: *group, ..*edge }));
+                    needs.extend(new.map(|(step, _)| Edge { step: *step, ..*edge }));
                     if edge.files {
                         let old = left.range(range.lo..range.hi);
                         shared.extend(old.flat_map(|(_, files)| files.iter().cloned()));
@@ -188,24 +188,24 @@ impl RepeatedGroup<'_> {
         }
         let first = self.list.as_ref().and_then(|list| list.get(0).ok());
         let in_items = first.is_some_and(|item| !item.inputs.is_empty()) || shared.len() > SHARED;
-        let mut group = Group { needs, ..self.group.clone() };
-        group.inputs.iter_mut().for_each(&mut *look);
+        let mut step = Step { needs, ..self.step.clone() };
+        step.inputs.iter_mut().for_each(&mut *look);
         if !in_items {
-            group.inputs.append(&mut shared);
+            step.inputs.append(&mut shared);
         }
         let extra = |index: u32| {
             let same = own.map(|source| index - self.range.lo + source.lo);
             let own = same.and_then(|same| left.get(&same)).into_iter().flatten();
             own.chain(&shared).cloned().collect::<Vec<InFile>>()
         };
-        group.tasks = match (&self.group.tasks, own.is_some() || !shared.is_empty()) {
+        step.tasks = match (&self.step.tasks, own.is_some() || !shared.is_empty()) {
             (Generator::Once, false) => Generator::Once,
             (all @ Generator::Array { .. }, false) if self.chosen.iter().eq([self.range]) => {
                 all.clone()
             }
             _ => self.items(out, &extra, look)?,
         };
-        out.spec.groups.push(group);
+        out.spec.steps.push(step);
         Ok(())
     }
 
@@ -222,7 +222,7 @@ impl RepeatedGroup<'_> {
         }
         for index in self.chosen.iter().flat_map(|r| r.lo..r.hi) {
             let number = index - self.range.lo;
-            let mut item = self.group.tasks.item(self.list.as_ref(), number)?;
+            let mut item = self.step.tasks.item(self.list.as_ref(), number)?;
             item.number.get_or_insert(number);
             item.inputs.iter_mut().for_each(&mut *look);
             item.inputs.extend(extra(index));
@@ -243,10 +243,10 @@ mod tests {
     use filch_types::Mode;
 
     /// Four tasks, one after each of them with its files, and one after all.
-    const JOB: &str = r#"{"groups":[
+    const JOB: &str = r#"{"steps":[
         {"name":"make","tasks":{"array":{"first":0,"step":10,"count":4}},"program":{"command":{"argv":["x"]}}},
-        {"name":"sort","tasks":{"array":{"first":0,"step":10,"count":4}},"program":{"command":{"argv":["x"]}},"needs":[{"group":0,"kind":"elementwise","files":true}]},
-        {"name":"join","program":{"command":{"argv":["x"]}},"needs":[{"group":1,"files":true}]}]}"#;
+        {"name":"sort","tasks":{"array":{"first":0,"step":10,"count":4}},"program":{"command":{"argv":["x"]}},"needs":[{"step":0,"kind":"elementwise","files":true}]},
+        {"name":"join","program":{"command":{"argv":["x"]}},"needs":[{"step":1,"files":true}]}]}"#;
 
     fn set(tasks: &[u32]) -> RangeSet {
         tasks.iter().map(|t| Range::new(*t, t + 1)).collect()
@@ -255,7 +255,7 @@ mod tests {
     #[test]
     fn files_of_old_tasks_and_of_new_ones_come_together() {
         let job: JobSpec = serde_json::from_str(JOB).unwrap();
-        // Task 1 of the first group failed, and task 3 of the second.
+        // Task 1 of the first step failed, and task 3 of the second.
         let tasks = with_dependents(&job, &set(&[1, 7]));
         assert_eq!(tasks, set(&[1, 5, 7, 8]));
         let sources = sources(&job, &tasks);
@@ -269,15 +269,15 @@ mod tests {
         };
         let left = sources.iter().flat_map(|r| r.lo..r.hi).map(|n| (n, vec![file(n)])).collect();
         let new = retry(&job, &[], &tasks, &left, &mut |_| ()).unwrap();
-        let names: Vec<&str> = new.spec.groups.iter().map(|g| g.name.as_str()).collect();
+        let names: Vec<&str> = new.spec.steps.iter().map(|g| g.name.as_str()).collect();
         assert_eq!(names, ["make", "sort", "sort", "join"]);
-        let [make, follows, alone, join] = new.spec.groups.as_slice() else { panic!() };
+        let [make, follows, alone, join] = new.spec.steps.as_slice() else { panic!() };
         assert_eq!(make.tasks.count(), 1);
-        assert_eq!(follows.needs, [Edge { group: 0, kind: EdgeKind::Elementwise, files: true }]);
+        assert_eq!(follows.needs, [Edge { step: 0, kind: EdgeKind::Elementwise, files: true }]);
         assert!(alone.needs.is_empty());
         let item = Reader::new(&new.lists[2]).unwrap().get(0).unwrap();
         assert_eq!((item.values, item.inputs), (vec!["30".to_owned()], vec![file(3)]));
-        assert_eq!(join.needs.iter().map(|e| e.group).collect::<Vec<_>>(), [1, 2]);
+        assert_eq!(join.needs.iter().map(|e| e.step).collect::<Vec<_>>(), [1, 2]);
         assert_eq!(join.inputs.iter().map(|f| f.path.as_str()).collect::<Vec<_>>(), ["f4", "f6"]);
         new.spec.check().unwrap();
     }
@@ -297,8 +297,8 @@ mod tests {
         }
         let list = list.finish();
         let job = format!(
-            r#"{{"groups":[{{"tasks":{{"array":{{"first":10,"step":5,"count":4}}}},"program":{{"handler":{{"name":"x"}}}}}},
-            {{"tasks":{{"items":{{"list":"{}","len":{},"count":3}}}},"program":{{"handler":{{"name":"x"}}}}}}]}}"#,
+            r#"{{"steps":[{{"tasks":{{"array":{{"first":10,"step":5,"count":4}}}},"program":{{"function":{{"name":"x"}}}}}},
+            {{"tasks":{{"items":{{"list":"{}","len":{},"count":3}}}},"program":{{"function":{{"name":"x"}}}}}}]}}"#,
             BlobId::of(&list),
             list.len()
         );

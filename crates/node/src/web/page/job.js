@@ -18,9 +18,9 @@ export function facts(el, rows) {
   list(el, rows.filter(([, value]) => value != null && value !== "").flatMap(([name, value]) => [["dt", name], ["dd", value, name]]), ([tag, a, b]) => tag + (b ?? a), ([tag]) => h(tag), (item, [, text]) => say(item, text));
 }
 
-// Returns the program of the first group, as it was given.
+// Returns the program of the first step, as it was given.
 function command(spec) {
-  const program = spec?.groups[0]?.program;
+  const program = spec?.steps[0]?.program;
   const line = program?.shell?.line ?? (program?.command ?? program?.worker)?.argv.join(" ");
   return line?.replaceAll("{{", "{") ?? (program && JSON.stringify(program));
 }

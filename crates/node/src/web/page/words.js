@@ -55,7 +55,7 @@ export function waitsFor(reason) {
     case "slot": return `for a free slot${r.ahead ? ` (${count(r.ahead, "job")} ahead)` : ""}`;
     case "delay": return `for their turn, one every ${span(r.ms)}`;
     case "other_node": return "for a free slot of another machine";
-    case "group": return `for “${r.name}” (${percent(r.done, r.total)} done)`;
+    case "step": return `for “${r.name}” (${percent(r.done, r.total)} done)`;
     case "job": return `for job ${short(r.job)} to succeed`;
     case "limit": return `for others to end, as at most ${number(r.at_once)} run at once`;
     case "room": return "for room on a machine, as each needs much";

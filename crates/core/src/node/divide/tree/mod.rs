@@ -104,7 +104,7 @@ impl Grown {
 /// All divided tasks of a job, with their parts. See the module.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Tree {
-    groups: Vec<(Range, Vec<Reduce>)>,
+    steps: Vec<(Range, Vec<Reduce>)>,
     entries: BTreeMap<TaskRef, Entry>,
     open: BTreeSet<PartId>,
     /// Indices that need not be begun (again): a result of theirs is followed.
@@ -115,22 +115,21 @@ pub(crate) struct Tree {
 
 impl Tree {
     pub fn new(spec: &JobSpec) -> Self {
-        let groups = spec.groups.iter().enumerate();
-        let divisible =
-            groups.filter_map(|(n, g)| Some((spec.group_range(n), g.reduce()?.to_vec())));
-        Self { groups: divisible.collect(), ..Self::default() }
+        let steps = spec.steps.iter().enumerate();
+        let divisible = steps.filter_map(|(n, g)| Some((spec.step_range(n), g.reduce()?.to_vec())));
+        Self { steps: divisible.collect(), ..Self::default() }
     }
 
     /// Returns whether the job has divisible tasks at all.
     pub fn any(&self) -> bool {
-        !self.groups.is_empty()
+        !self.steps.is_empty()
     }
     /// Returns whether the task with this index is divisible.
     pub fn divisible(&self, index: u32) -> bool {
         self.reduce(index).is_some()
     }
     fn reduce(&self, index: u32) -> Option<&[Reduce]> {
-        self.groups
+        self.steps
             .iter()
             .find(|(r, _)| r.lo <= index && index < r.hi)
             .map(|(_, reduce)| reduce.as_slice())

@@ -90,7 +90,7 @@ fn a_failed_attempt_is_begun_again() {
     let a = id(ROOT, 1, 0, 7);
     add(&mut t, 1, &ended(ROOT, 1, 10, &[7]));
     let failed = PartResult {
-        outcome: PartOutcome::Failed(Cause::Handler("no".into()), "no".into()),
+        outcome: PartOutcome::Failed(Cause::Function("no".into()), "no".into()),
         ..ended(TaskRef::Part(a), 1, 0, &[])
     };
     assert_eq!(add(&mut t, 2, &failed).failed, [a]);

@@ -111,17 +111,17 @@ pub(crate) struct Change {
 
 impl Fold {
     pub fn new(spec: &JobSpec) -> Self {
-        let range = |g: usize| spec.group_range(g);
+        let range = |g: usize| spec.step_range(g);
         let mut fold = Self {
             total: spec.total(),
-            retries: spec.groups.iter().enumerate().map(|(n, g)| (range(n), g.retries)).collect(),
+            retries: spec.steps.iter().enumerate().map(|(n, g)| (range(n), g.retries)).collect(),
             edges: spec
-                .groups
+                .steps
                 .iter()
                 .enumerate()
                 .filter(|(_, g)| !g.needs.is_empty())
                 .map(|(n, g)| {
-                    (range(n), g.needs.iter().map(|e| (range(e.group.into()), e.kind)).collect())
+                    (range(n), g.needs.iter().map(|e| (range(e.step.into()), e.kind)).collect())
                 })
                 .collect(),
             ids: FactSet::default(),

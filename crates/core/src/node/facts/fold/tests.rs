@@ -2,15 +2,15 @@ use filch_types::fact::PinRun;
 
 use super::*;
 use crate::node::testing;
-use filch_types::manifest::{Edge, Group};
+use filch_types::manifest::{Edge, Step};
 use filch_types::{JobId, TaskOutput, Usage};
 use proptest::prelude::*;
 
-/// Returns a job of two groups of six tasks. Each task of the second waits for one of the first.
+/// Returns a job of two steps of six tasks. Each task of the second waits for one of the first.
 fn spec() -> JobSpec {
     let mut spec = testing::spec(6);
-    let needs = vec![Edge { group: 0, kind: EdgeKind::Elementwise, files: false }];
-    spec.groups.push(Group { name: "second".into(), retries: 1, needs, ..spec.groups[0].clone() });
+    let needs = vec![Edge { step: 0, kind: EdgeKind::Elementwise, files: false }];
+    spec.steps.push(Step { name: "second".into(), retries: 1, needs, ..spec.steps[0].clone() });
     spec
 }
 

@@ -1,4 +1,4 @@
-//! Divisible handlers, whose work splits while it runs: the traits, and the handlers that come with
+//! Divisible functions, whose work splits while it runs: the traits, and the functions that come with
 //! filch.
 //!
 //! A divisible task runs as one or more *parts*. A part processes a bounded number of units at a

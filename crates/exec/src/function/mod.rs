@@ -1,4 +1,4 @@
-//! Handlers: Rust functions that are registered by name in the node. This module has the registry
+//! Functions: Rust functions that are registered by name in the node. This module has the registry
 //! of all of them and runs the ordinary ones; `divisible` runs those whose work is split.
 
 mod builtin;
@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 
-use filch_handlers::{DivisibleKind, Kinds};
+use filch_functions::{DivisibleKind, Kinds};
 use filch_types::manifest::Program;
 use filch_types::{Outcome, TaskOutput};
 
@@ -19,34 +19,34 @@ use crate::outputs;
 use crate::stage_inputs;
 use crate::stop::Stop;
 
-pub use cx::HandlerCx;
+pub use cx::FunctionCx;
 
-/// Maximum length of a handler's return value.
+/// Maximum length of a function's return value.
 const MAX_VALUE: usize = 64 * 1024 * 1024;
 
-/// A handler. Its return value becomes the task's stdout; an error fails the task.
-pub type Handler = Arc<dyn Fn(&HandlerCx<'_>) -> Result<Vec<u8>, String> + Send + Sync>;
+/// A function. Its return value becomes the task's stdout; an error fails the task.
+pub type Function = Arc<dyn Fn(&FunctionCx<'_>) -> Result<Vec<u8>, String> + Send + Sync>;
 
-/// The registry of handlers: ordinary functions, and divisible ones whose work can be split while
-/// it runs. Each name belongs to one handler.
+/// The registry of functions: ordinary functions, and divisible ones whose work can be split while
+/// it runs. Each name belongs to one function.
 #[derive(Clone, Default)]
-pub struct Handlers {
-    plain: BTreeMap<String, Handler>,
+pub struct Functions {
+    plain: BTreeMap<String, Function>,
     kinds: Kinds,
     executors: Vec<Arc<dyn Executor>>,
 }
 
-impl std::fmt::Debug for Handlers {
+impl std::fmt::Debug for Functions {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_list().entries(self.names()).finish()
     }
 }
 
-impl Handlers {
+impl Functions {
     pub fn empty() -> Self {
         Self::default()
     }
-    /// Creates a registry with the built-in handlers.
+    /// Creates a registry with the built-in functions.
     ///
     /// - `noop`: does nothing.
     /// - `sleep DURATION`: waits (`20ms`, `1.5s`, `2m`; a bare number is seconds).
@@ -54,7 +54,7 @@ impl Handlers {
     /// - `fail [MESSAGE [SHARE]]`: fails; with a share from 0 to 1, only that share of the attempts
     ///   fails.
     /// - `hash`: returns the BLAKE3 hash of each input file, one line each: hex, two spaces, path.
-    /// - the divisible handlers of [`Kinds::builtin`].
+    /// - the divisible functions of [`Kinds::builtin`].
     pub fn builtin() -> Self {
         let mut h = Self { kinds: Kinds::builtin(), ..Self::empty() };
         h.register("noop", |_| Ok(Vec::new()));
@@ -64,17 +64,17 @@ impl Handlers {
         h.register("hash", builtin::hash);
         h
     }
-    /// Adds a handler, replacing any other of the same name.
-    pub fn register<F>(&mut self, name: impl Into<String>, handler: F) -> &mut Self
+    /// Adds a function, replacing any other of the same name.
+    pub fn register<F>(&mut self, name: impl Into<String>, function: F) -> &mut Self
     where
-        F: Fn(&HandlerCx<'_>) -> Result<Vec<u8>, String> + Send + Sync + 'static,
+        F: Fn(&FunctionCx<'_>) -> Result<Vec<u8>, String> + Send + Sync + 'static,
     {
         let name = name.into();
         self.kinds.remove(&name);
-        self.plain.insert(name, Arc::new(handler));
+        self.plain.insert(name, Arc::new(function));
         self
     }
-    /// Adds a divisible handler, replacing any other of the same name.
+    /// Adds a divisible function, replacing any other of the same name.
     pub fn divisible(&mut self, kind: impl DivisibleKind + 'static) -> &mut Self {
         self.plain.remove(kind.name());
         self.kinds.register(kind);
@@ -89,17 +89,17 @@ impl Handlers {
     pub(crate) fn executors(&self) -> &[Arc<dyn Executor>] {
         &self.executors
     }
-    /// Returns the divisible handlers.
+    /// Returns the divisible functions.
     pub fn kinds(&self) -> &Kinds {
         &self.kinds
     }
-    /// Keeps only the handlers of these names.
+    /// Keeps only the functions of these names.
     pub fn only(mut self, names: &[String]) -> Self {
         self.plain.retain(|name, _| names.contains(name));
         self.kinds = self.kinds.only(names);
         self
     }
-    /// Returns the names in order, those of divisible handlers last.
+    /// Returns the names in order, those of divisible functions last.
     pub fn names(&self) -> impl Iterator<Item = &str> {
         self.plain_names().chain(self.kinds.names())
     }
@@ -108,48 +108,48 @@ impl Handlers {
     }
 }
 
-pub(crate) struct HandlerExecutor {
-    handlers: Handlers,
+pub(crate) struct FunctionExecutor {
+    functions: Functions,
 }
 
-impl HandlerExecutor {
-    pub(crate) fn new(handlers: Handlers) -> Self {
-        Self { handlers }
+impl FunctionExecutor {
+    pub(crate) fn new(functions: Functions) -> Self {
+        Self { functions }
     }
 }
 
-impl Executor for HandlerExecutor {
+impl Executor for FunctionExecutor {
     fn capabilities(&self) -> Vec<String> {
-        self.handlers.plain_names().map(|n| format!("handler:{n}")).collect()
+        self.functions.plain_names().map(|n| format!("handler:{n}")).collect()
     }
     fn takes(&self, program: &Program) -> bool {
-        matches!(program, Program::Handler { name, .. } if self.handlers.plain.contains_key(name))
+        matches!(program, Program::Function { name, .. } if self.functions.plain.contains_key(name))
     }
     fn runner(&self, slot: &SlotInfo) -> Box<dyn Runner> {
-        Box::new(HandlerRunner { handlers: self.handlers.clone(), info: slot.clone() })
+        Box::new(FunctionRunner { functions: self.functions.clone(), info: slot.clone() })
     }
 }
 
-struct HandlerRunner {
-    handlers: Handlers,
+struct FunctionRunner {
+    functions: Functions,
     info: SlotInfo,
 }
 
-impl Runner for HandlerRunner {
+impl Runner for FunctionRunner {
     fn run(&mut self, attempt: &mut Attempt<'_>) -> Verdict {
         let outcome = self.attempt(attempt);
         attempt.workspace.clean();
-        outcome.map_or_else(|stop| stop.verdict(&attempt.task.group.program), Verdict::Done)
+        outcome.map_or_else(|stop| stop.verdict(&attempt.task.step.program), Verdict::Done)
     }
 }
 
-impl HandlerRunner {
+impl FunctionRunner {
     fn attempt(&self, attempt: &mut Attempt<'_>) -> Result<Outcome, Stop> {
-        let Program::Handler { name, args } = &attempt.task.group.program else {
-            return Err(Fault::once("not a handler").into());
+        let Program::Function { name, args } = &attempt.task.step.program else {
+            return Err(Fault::once("not a function").into());
         };
-        let Some(handler) = self.handlers.plain.get(name) else {
-            return Err(Fault::passing(format!("this node has no handler `{name}`")).into());
+        let Some(function) = self.functions.plain.get(name) else {
+            return Err(Fault::passing(format!("this node has no function `{name}`")).into());
         };
         let paths = attempt.task.paths()?;
         let args = attempt.task.expand(args, &paths)?;
@@ -169,14 +169,14 @@ impl HandlerRunner {
             )?;
             dir = Some(made);
         }
-        let value = call(handler, &HandlerCx::new(attempt, &args, &paths, dir.as_deref()));
+        let value = call(function, &FunctionCx::new(attempt, &args, &paths, dir.as_deref()));
         if attempt.control.is_late() {
             return Err(Stop::late());
         }
-        let value = value.map_err(Stop::Handler)?;
+        let value = value.map_err(Stop::Function)?;
         if value.len() > MAX_VALUE {
             let why = format!("returned {} bytes; at most {MAX_VALUE} are kept", value.len());
-            return Err(Stop::Handler(why));
+            return Err(Stop::Function(why));
         }
         let mut output = TaskOutput::default();
         output.stdout = CapturedOutput::Bytes(value).keep(host, &output)?;
@@ -184,8 +184,8 @@ impl HandlerRunner {
     }
 }
 
-fn call(handler: &Handler, cx: &HandlerCx<'_>) -> Result<Vec<u8>, String> {
-    catch_unwind(AssertUnwindSafe(|| handler(cx)))
+fn call(function: &Function, cx: &FunctionCx<'_>) -> Result<Vec<u8>, String> {
+    catch_unwind(AssertUnwindSafe(|| function(cx)))
         .unwrap_or_else(|p| Err(format!("panicked: {}", panic_text(&*p))))
 }
 

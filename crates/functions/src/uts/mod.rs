@@ -14,7 +14,7 @@ use crate::{Divisible, DivisibleKind, Reduce};
 use frontier::Frontier;
 pub use tree::{Tree, TreeError};
 
-/// The handler `uts`. Its argument is the tree, its tally is nodes, leaves and depth, and a unit is
+/// The function `uts`. Its argument is the tree, its tally is nodes, leaves and depth, and a unit is
 /// one node.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Uts;

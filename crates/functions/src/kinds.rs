@@ -1,11 +1,11 @@
-//! The registry of divisible handlers.
+//! The registry of divisible functions.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use crate::{DivisibleKind, Uts};
 
-/// Divisible handlers by name.
+/// Divisible functions by name.
 #[derive(Clone, Default)]
 pub struct Kinds(BTreeMap<String, Arc<dyn DivisibleKind>>);
 
@@ -14,7 +14,7 @@ impl Kinds {
     pub fn empty() -> Self {
         Self::default()
     }
-    /// Creates a registry with the handlers that come with filch.
+    /// Creates a registry with the functions that come with filch.
     ///
     /// - `uts TREE`: counts an unbalanced tree ([`Uts`]): `T1 T3 T1L T3L T1XL`, `geo:B0,DEPTH,SEED`
     ///   or `bin:B0,Q,M,SEED`.
@@ -23,21 +23,21 @@ impl Kinds {
         kinds.register(Uts);
         kinds
     }
-    /// Adds a handler, replacing any other of the same name.
+    /// Adds a function, replacing any other of the same name.
     pub fn register(&mut self, kind: impl DivisibleKind + 'static) -> &mut Self {
         self.0.insert(kind.name().to_owned(), Arc::new(kind));
         self
     }
-    /// Removes a handler. Returns whether there was one of this name.
+    /// Removes a function. Returns whether there was one of this name.
     pub fn remove(&mut self, name: &str) -> bool {
         self.0.remove(name).is_some()
     }
-    /// Keeps only the handlers of these names.
+    /// Keeps only the functions of these names.
     pub fn only(mut self, names: &[String]) -> Self {
         self.0.retain(|name, _| names.contains(name));
         self
     }
-    /// Returns the handler of this name.
+    /// Returns the function of this name.
     pub fn get(&self, name: &str) -> Option<&Arc<dyn DivisibleKind>> {
         self.0.get(name)
     }

@@ -1,4 +1,4 @@
-//! The context of a handler call.
+//! The context of a function call.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -9,8 +9,8 @@ use crate::control::Control;
 use crate::executor::Attempt;
 use crate::task::{Paths, Task};
 
-/// One call of a handler.
-pub struct HandlerCx<'a> {
+/// One call of a function.
+pub struct FunctionCx<'a> {
     job: JobId,
     attempt: u64,
     task: &'a Task<'a>,
@@ -20,7 +20,7 @@ pub struct HandlerCx<'a> {
     dir: Option<&'a Path>,
 }
 
-impl<'a> HandlerCx<'a> {
+impl<'a> FunctionCx<'a> {
     pub(crate) fn new(
         attempt: &'a Attempt<'_>,
         args: &'a [String],
@@ -45,7 +45,7 @@ impl<'a> HandlerCx<'a> {
     pub fn index(&self) -> u32 {
         self.task.index
     }
-    /// Returns the number of the task in its group, from 0.
+    /// Returns the number of the task in its step, from 0.
     pub fn number(&self) -> u32 {
         self.task.number
     }
@@ -57,7 +57,7 @@ impl<'a> HandlerCx<'a> {
     pub fn slot(&self) -> u16 {
         self.task.slot
     }
-    /// Returns the handler's arguments after expansion.
+    /// Returns the function's arguments after expansion.
     pub fn args(&self) -> &[String] {
         self.args
     }
@@ -78,12 +78,12 @@ impl<'a> HandlerCx<'a> {
     pub fn outputs(&self) -> impl Iterator<Item = (&str, PathBuf)> {
         self.paths.outputs.iter().map(|p| (p.as_str(), self.dir.unwrap_or(Path::new("")).join(p)))
     }
-    /// Returns whether the handler should return now, because it was stopped or its time limit has
-    /// passed. Long-running handlers should check this every few milliseconds.
+    /// Returns whether the function should return now, because it was stopped or its time limit has
+    /// passed. Long-running functions should check this every few milliseconds.
     pub fn is_cancelled(&self) -> bool {
         self.control.slot.is_stopped() || self.control.is_late()
     }
-    /// Sleeps for a time. Returns an error as soon as the handler is cancelled.
+    /// Sleeps for a time. Returns an error as soon as the function is cancelled.
     pub fn sleep(&self, time: Duration) -> Result<(), String> {
         if self.control.sleep(time) { Ok(()) } else { Err("cancelled".to_owned()) }
     }

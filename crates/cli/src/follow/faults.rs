@@ -14,19 +14,19 @@ const TOLD: usize = 5;
 
 /// Problems that were reported already.
 #[derive(Debug, Default)]
-pub(crate) struct Troubles {
+pub(crate) struct Faults {
     reasons: Vec<String>,
     /// Nodes that get no tasks of the job for now.
     excluded: BTreeSet<NodeId>,
 }
 
-impl Troubles {
+impl Faults {
     /// Returns what an update says about nodes, if that is new.
     pub(crate) fn news(&mut self, cx: &Context, update: &Update) -> Vec<String> {
         match update {
-            Update::Progress { trouble, excluded, .. } => {
+            Update::Progress { fault, excluded, .. } => {
                 let excluded = excluded.iter().filter_map(|u| self.excluded(u)).collect::<Vec<_>>();
-                excluded.into_iter().chain(self.trouble(trouble.as_ref())).collect()
+                excluded.into_iter().chain(self.fault(fault.as_ref())).collect()
             }
             Update::Nodes { gone, tasks, back } => {
                 vec![format!("filch: {}", words::nodes(gone, *tasks, back))]
@@ -37,10 +37,10 @@ impl Troubles {
         }
     }
 
-    fn trouble(&mut self, trouble: Option<&NodeFault>) -> Option<String> {
-        let t = trouble.filter(|t| self.reasons.len() < TOLD && !self.reasons.contains(&t.why))?;
+    fn fault(&mut self, fault: Option<&NodeFault>) -> Option<String> {
+        let t = fault.filter(|t| self.reasons.len() < TOLD && !self.reasons.contains(&t.why))?;
         self.reasons.push(t.why.clone());
-        Some(format!("filch: {}", words::trouble(t)))
+        Some(format!("filch: {}", words::fault(t)))
     }
 
     fn excluded(&mut self, u: &ExcludedNode) -> Option<String> {
@@ -58,14 +58,14 @@ mod tests {
     fn each_reason_is_told_once() {
         let node = serde_json::json!({"id": "ab".repeat(32), "name": "attic"});
         let full = serde_json::json!({"task": 3, "node": node, "why": "the disk is full", "tries": 1, "limit": 5});
-        let mut trouble: NodeFault = serde_json::from_value(full).unwrap();
-        let mut all = Troubles::default();
+        let mut fault: NodeFault = serde_json::from_value(full).unwrap();
+        let mut all = Faults::default();
         let text = "filch: task 3 came back from attic (try 1 of 5): the disk is full";
-        assert_eq!(all.trouble(Some(&trouble)).as_deref(), Some(text));
-        trouble.tries = 2;
-        assert_eq!(all.trouble(Some(&trouble)), None);
-        (trouble.task, trouble.why) = (None, "input unavailable: x".into());
+        assert_eq!(all.fault(Some(&fault)).as_deref(), Some(text));
+        fault.tries = 2;
+        assert_eq!(all.fault(Some(&fault)), None);
+        (fault.task, fault.why) = (None, "input unavailable: x".into());
         let text = "filch: tasks wait on attic: input unavailable: x";
-        assert_eq!(all.trouble(Some(&trouble)).as_deref(), Some(text));
+        assert_eq!(all.fault(Some(&fault)).as_deref(), Some(text));
     }
 }

@@ -1,6 +1,6 @@
 //! Tests that UTS counts are exact however a tree is split, and that invalid parts are refused.
 
-use filch_handlers::{Divisible, DivisibleKind, Progress, Uts};
+use filch_functions::{Divisible, DivisibleKind, Progress, Uts};
 use filch_types::limits;
 use proptest::prelude::*;
 

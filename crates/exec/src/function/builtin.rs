@@ -1,18 +1,18 @@
-//! The built-in handlers, documented at `Handlers::builtin`.
+//! The built-in functions, documented at `Functions::builtin`.
 
 use std::fs::File;
 use std::time::{Duration, Instant};
 
-use super::HandlerCx;
+use super::FunctionCx;
 
 /// The longest duration that an argument may give.
 const MAX_SECONDS: f64 = 366.0 * 86400.0;
 
-pub(super) fn sleep(cx: &HandlerCx<'_>) -> Result<Vec<u8>, String> {
+pub(super) fn sleep(cx: &FunctionCx<'_>) -> Result<Vec<u8>, String> {
     cx.sleep(duration(cx, "sleep")?).map(|()| Vec::new())
 }
 
-pub(super) fn spin(cx: &HandlerCx<'_>) -> Result<Vec<u8>, String> {
+pub(super) fn spin(cx: &FunctionCx<'_>) -> Result<Vec<u8>, String> {
     let (time, began) = (duration(cx, "spin")?, Instant::now());
     while began.elapsed() < time {
         if cx.is_cancelled() {
@@ -25,7 +25,7 @@ pub(super) fn spin(cx: &HandlerCx<'_>) -> Result<Vec<u8>, String> {
     Ok(Vec::new())
 }
 
-pub(super) fn fail(cx: &HandlerCx<'_>) -> Result<Vec<u8>, String> {
+pub(super) fn fail(cx: &FunctionCx<'_>) -> Result<Vec<u8>, String> {
     let message = cx.args().first().map_or("failed, as it was asked to", String::as_str);
     if let Some(share) = cx.args().get(1) {
         let share: f64 =
@@ -38,7 +38,7 @@ pub(super) fn fail(cx: &HandlerCx<'_>) -> Result<Vec<u8>, String> {
 }
 
 /// Returns a number in [0, 1) that depends only on the attempt.
-fn draw(cx: &HandlerCx<'_>) -> f64 {
+fn draw(cx: &FunctionCx<'_>) -> f64 {
     let mut hasher = blake3::Hasher::new();
     hasher
         .update(cx.job().as_bytes())
@@ -48,7 +48,7 @@ fn draw(cx: &HandlerCx<'_>) -> f64 {
     f64::from(head) / (f64::from(u32::MAX) + 1.0)
 }
 
-pub(super) fn hash(cx: &HandlerCx<'_>) -> Result<Vec<u8>, String> {
+pub(super) fn hash(cx: &FunctionCx<'_>) -> Result<Vec<u8>, String> {
     let mut lines = String::new();
     for (name, path) in cx.inputs() {
         let mut hasher = blake3::Hasher::new();
@@ -62,7 +62,7 @@ pub(super) fn hash(cx: &HandlerCx<'_>) -> Result<Vec<u8>, String> {
     Ok(lines.into_bytes())
 }
 
-fn duration(cx: &HandlerCx<'_>, name: &str) -> Result<Duration, String> {
+fn duration(cx: &FunctionCx<'_>, name: &str) -> Result<Duration, String> {
     let text = cx.args().first().ok_or_else(|| format!("{name}: give a duration, e.g. 20ms"))?;
     parse(text).ok_or_else(|| format!("{name}: `{text}` is not a duration; try 20ms, 1.5s or 2m"))
 }

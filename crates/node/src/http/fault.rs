@@ -8,7 +8,7 @@ use filch_types::{Cause, JobId, NodeId, Outcome, limits};
 use super::{App, find, full, input};
 
 /// Returns the reason why nodes tried tasks of a job in vain, if they did.
-pub async fn trouble(app: &App, view: &JobView) -> Option<NodeFault> {
+pub async fn fault(app: &App, view: &JobView) -> Option<NodeFault> {
     if view.state != JobState::Active {
         return None;
     }
