@@ -140,7 +140,7 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     let client = Client::new(socket);
     let shout = JobBuilder::function("shout", ["hello", "cluster"]).submit(&client).await?;
     println!("shout: {}", String::from_utf8(shout.result().await?)?);
-    let queens = JobBuilder::divisible("queens", ["10"]).submit(&client).await?;
+    let queens = JobBuilder::function("queens", ["10"]).submit(&client).await?;
     let tally = queens.tally().await?;
     println!(
         "10 queens on a board of 10 x 10: {} ways, {} positions looked at",

@@ -434,17 +434,17 @@ fn a_retry_is_one_job_whoever_asks_for_it_and_where() {
     let (n, again, go) = (&c.nodes[0], c.path("again"), c.path("go"));
     let steps = format!(
         r#"
-[task.make]
+[step.make]
 array = "1-3"
 run = "echo {{}} > {{out}}"
 output = "n/{{}}"
 
-[task.copy]
+[step.copy]
 over = "make"
 run = "test {{}} != 2 || {{ test -e {again} && until test -e {go}; do sleep 0.1; done; }} && cp {{in}} {{out}}"
 output = "copy/{{}}"
 
-[task.join]
+[step.join]
 needs = "copy"
 run = "cat copy/* > joined"
 output = "joined"

@@ -242,7 +242,7 @@ fn values_have_the_names_of_their_columns() {
     std::fs::write(n.work().join("runs.csv"), "seed,lr\n7,0.1\n").unwrap();
     let map = n.filch(["map", "--csv", "runs.csv", "test {} = 8"]).run().expect(1);
     map.tells(&["task 0 (seed=7 lr=0.1) failed"]);
-    let sweep = "[task.train]\nvalues = { seed = [1, 2], lr = [0.1] }\nrun = 'echo {}; exit 3'";
+    let sweep = "[step.train]\nvalues = { seed = [1, 2], lr = [0.1] }\nrun = 'echo {}; exit 3'";
     std::fs::write(n.work().join("sweep.toml"), sweep).unwrap();
     let job = n.filch(["submit", "-q", "sweep.toml"]).run().ok().text();
     let done = n.filch(["wait", "-k", job.trim()]).run().expect(1);

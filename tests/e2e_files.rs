@@ -267,22 +267,22 @@ fn files_of_one_step_are_there_in_the_next() {
     std::fs::write(
         n.work().join("steps.toml"),
         r#"
-[task.seed]
+[step.seed]
 run = "echo 100 > seed; mkdir d; head -c 100000 /dev/zero > d/big"
 output = ["seed", "d"]
 
-[task.make]
+[step.make]
 array = "1-40"
 needs = "seed"
 run = "test $(stat -c %s d/big) = 100000 && echo $(( {} + $(cat seed) )) > {out}; echo {} > all/{}"
 output = ["n/{}", "all/"]
 
-[task.double]
+[step.double]
 over = "make"
 run = "echo $(( $(cat {in}) * 2 )) > {out}"
 output = "twice/{}"
 
-[task.sum]
+[step.sum]
 needs = ["double", "make"]
 run = "cat twice/* | awk '{ s += $1 } END { print s }' > sum; ls all | wc -l >> sum"
 output = "sum"
@@ -304,8 +304,8 @@ fn old_files_do_not_lie_beside_new_results() {
     let c = Cluster::start(1);
     let n = &c.nodes[0];
     let conv =
-        r#"[task.conv]\nglob = "in/*"\ninput = "{}"\nrun = "cp {} {out}"\noutput = "res-{/}"\n"#;
-    let sum = r#"[task.sum]\nneeds = "conv"\nrun = "cat res-* > sum"\noutput = "sum"\n"#;
+        r#"[step.conv]\nglob = "in/*"\ninput = "{}"\nrun = "cp {} {out}"\noutput = "res-{/}"\n"#;
+    let sum = r#"[step.sum]\nneeds = "conv"\nrun = "cat res-* > sum"\noutput = "sum"\n"#;
     let run = "filch wait $(filch submit p.toml)";
     n.shell(&format!("mkdir in; echo v1 > in/a; printf '{conv}' > p.toml; {run}")).run().ok();
     let renewed = n.shell(&format!("echo v2 > in/a; printf '{sum}' >> p.toml; {run}")).run().ok();
@@ -333,11 +333,11 @@ fn steps_use_files_from_here_and_new_ones_of_each_other() {
         echo 2 > reads/._2.fq; echo old > 3.count";
     n.shell(setup).run().ok();
     let named = r#"
-[task.a]
+[step.a]
 run = "echo a > a.txt; mkdir parts; echo b > parts/b"
 output = ["a.txt", "parts"]
 
-[task.b]
+[step.b]
 needs = "a"
 run = "cat black.txt a.txt parts/* > final"
 output = "final"
@@ -347,17 +347,17 @@ output = "final"
     let over = r#"
 output-dir = "new"
 
-[task.align]
+[step.align]
 glob = "reads/*.fq"
 run = "cat {} > {out}"
 output = "{/.}.bam"
 
-[task.call]
+[step.call]
 over = "align"
 run = "sh scripts/call.sh ref/g.fa {in} > {out}"
 output = "{/.}.count"
 
-[task.all]
+[step.all]
 needs = "call"
 run = "cat *.count > all"
 output = "all"
@@ -366,12 +366,12 @@ output = "all"
     assert_eq!(std::fs::read_to_string(n.work().join("new/all")).unwrap(), "G\n1\nG\n2\n");
     // Files of one name from several tasks would hide each other.
     let clash = r#"
-[task.qc]
+[step.qc]
 values = [1, 2, 3]
 run = "echo {} > qc/Log.final.out; echo same > qc/same"
 output = "qc/"
 
-[task.sum]
+[step.sum]
 needs = "qc"
 run = "cat qc/*"
 "#;
@@ -385,7 +385,7 @@ run = "cat qc/*"
     assert!(fetched.err.contains("filch fetch --all"), "{fetched:?}");
     // What the tasks make beside their inputs is no input of the next run.
     let beside =
-        "[task.x]\nglob = \"reads/*.fq\"\nrun = \"cat {} > {out}\"\noutput = \"{.}-x.fq\"\n";
+        "[step.x]\nglob = \"reads/*.fq\"\nrun = \"cat {} > {out}\"\noutput = \"{.}-x.fq\"\n";
     run("beside.toml", beside).ok();
     run("beside.toml", beside).ok();
     assert_eq!(n.shell("ls reads").run().ok().text(), "1-x.fq\n1.fq\n2-x.fq\n2.fq\n");
@@ -405,18 +405,18 @@ fn a_retry_goes_on_where_a_step_failed() {
     std::fs::write(
         n.work().join("steps.toml"),
         r#"
-[task.make]
+[step.make]
 array = "1-3"
 run = "echo {} > {out}"
 output = "n/{}"
 
-[task.copy]
+[step.copy]
 over = "make"
 input = "fix"
 run = "test {} != 2 || . ./fix; cp {in} {out}"
 output = "copy/{}"
 
-[task.join]
+[step.join]
 needs = "copy"
 run = "cat copy/* > joined"
 output = "joined"
@@ -610,18 +610,18 @@ fn a_file_between_steps_that_every_disk_has_lost_fails_the_tasks_that_need_it() 
     let n = &c.nodes[0];
     let go = n.work().join("go");
     let steps = format!(
-        r#"[task.make]
+        r#"[step.make]
         values = ["3000000", "100000"]
         run = "head -c {{}} /dev/urandom > {{}}.bin"
         output = "{{}}.bin"
-        [task.gate]
+        [step.gate]
         after = "make"
         run = "until [ -e {} ]; do sleep 0.1; done"
-        [task.each]
+        [step.each]
         over = "make"
         after = "gate"
         run = "wc -c < {{in}}"
-        [task.all]
+        [step.all]
         needs = "make"
         after = "gate"
         run = "cat *.bin | wc -c"

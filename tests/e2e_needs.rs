@@ -16,13 +16,13 @@ fn a_job_file_says_what_its_tasks_need() {
     std::fs::write(
         n.work().join("steps.toml"),
         r#"
-[task.one]
+[step.one]
 array = "1-4"
 cpus = 2
 on = ["ssd", "n0,n1"]
 run = "echo {} $FILCH_NODE $OMP_NUM_THREADS"
 
-[task.two]
+[step.two]
 resource = { licence = 1 }
 not-on = "ssd"
 run = "echo $FILCH_NODE"

@@ -99,19 +99,19 @@ fn steps(dice: &mut Dice) -> Line {
     let tasks = dice.between(1, 20);
     let file = format!(
         r#"
-[task.make]
+[step.make]
 array = "1-{tasks}"
 retries = 50
 run = "echo {{}} > {{out}}"
 output = "n/{{}}"
 
-[task.double]
+[step.double]
 over = "make"
 retries = 50
 run = "echo $(( 2 * $(cat {{in}}) )) > {{out}}"
 output = "twice/{{}}"
 
-[task.sum]
+[step.sum]
 needs = "double"
 retries = 50
 run = "cat twice/* | awk '{{ s += $1 }} END {{ print s }}' > sum"

@@ -104,7 +104,7 @@ const LINES: &[(&str, &str)] = &[
     (
         "job=$(filch submit --umask 077 --nice 5 -o '{}.u' 'echo {} > {}.u' ::: a); filch wait $job; stat -c %a a.u
         filch show $job | grep -E '^(program|option)' | tr -s ' '
-        printf '[defaults]\numask = \"077\"\n[task.b]\nrun = \"echo > {out}\"\noutput = \"b.u\"\n' > umask.toml
+        printf '[defaults]\numask = \"077\"\n[step.b]\nrun = \"echo > {out}\"\noutput = \"b.u\"\n' > umask.toml
         filch wait $(filch submit umask.toml); stat -c %a b.u",
         "600\nprogram echo {} > {}.u\noption nice 5\noption umask 0077\n600\n",
     ),
@@ -320,23 +320,23 @@ printf '#!/bin/sh\necho $*\n' > train
 printf '#!/bin/sh\necho $(($1 * $1)) > result-$1\n' > simulate
 chmod +x train simulate
 cat > pipeline.toml <<EOF
-[task.index]
+[step.index]
 array = "1-10"
 run = "test {} -le 8 || until test -e $PWD/go; do sleep 0.1; done; echo {} > {out}"
 output = "index/{}"
 
-[task.count]
+[step.count]
 glob = "*.log"
 run = "wc -l < {} > {out}"
 output = "{.}.lines"
 
-[task.align]
+[step.align]
 csv = "runs.csv"
 needs = "index"
 run = "cat index/* | wc -l > {out}; echo {lr} >> {out}"
 output = "{seed}.sam"
 
-[task.report]
+[step.report]
 needs = "align"
 run = "cat *.sam > report.txt"
 output = "report.txt"

@@ -56,7 +56,7 @@ async fn tree(
         }
         let before = launched(rig).await?;
         let started = Instant::now();
-        let job = JobBuilder::divisible("uts", [name]).submit(rig.client()?).await?;
+        let job = JobBuilder::function("uts", [name]).submit(rig.client()?).await?;
         let tally = job.tally().await?;
         cluster.add_seconds(started.elapsed());
         if tally != counts {

@@ -1,5 +1,5 @@
 //! The command line. The options of a command are in its file; those that `run`, `map` and `submit`
-//! share are in `commands/task_args.rs` and `commands/job_args.rs`.
+//! share are in `options/`, `commands/task_args.rs` and `commands/job_args.rs`.
 
 use std::path::PathBuf;
 

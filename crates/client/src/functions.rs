@@ -278,7 +278,7 @@ impl Sender {
             closure.1 += u32::try_from(call.files.len()).unwrap_or(u32::MAX);
             let values = Some(call.made).filter(|made| !made.is_empty()).into_iter().collect();
             let item = Item { values, inputs: call.files, data: call.data, ..Item::default() };
-            list.push(&item).map_err(|e| JobError::List(e.to_string()))?;
+            list.push(&item).map_err(JobError::from)?;
         }
         let count = list.count();
         let list = Bytes::from(list.finish());

@@ -55,8 +55,8 @@ pub use filch_api::ResultLine as Update;
 pub use filch_types as types;
 pub use functions::{Call, Calls, Ending, Function, Leaves, News, follow_task, value_left};
 pub use job::{
-    JobBuilder, JobError, JobHandle, Need, Plan, PlannedTask, Prepared, Rows, Stdin, Step,
-    StepsError, StepsPlan,
+    JobBuilder, JobError, JobErrorKind, JobHandle, Plan, PlannedTask, Prepared, Rows, Stdin,
+    StepsPlan, find,
 };
 pub use lines::Lines;
 pub use routes::{Chunks, Ingest, Submission};
@@ -125,7 +125,9 @@ pub fn patience() -> Result<Duration, String> {
 
 /// Returns the working directory of this process.
 pub fn working_dir() -> Result<PathBuf, JobError> {
-    std::env::current_dir().map_err(|_| JobError::NoWorkingDir)
+    std::env::current_dir().map_err(|_| {
+        JobErrorKind::Directory.error("", "the working directory does not exist any more")
+    })
 }
 
 /// Returns the time in milliseconds since 1970, for

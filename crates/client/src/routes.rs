@@ -439,7 +439,7 @@ impl Client {
         force: bool,
     ) -> Result<Lines<FetchLine>, ClientError> {
         self.check_directories([dir]).await?;
-        let dir = dir.to_str().ok_or_else(|| crate::JobError::NotUtf8(dir.to_owned()))?;
+        let dir = crate::job::utf8(dir)?;
         let (dir, umask) = (dir.to_owned(), crate::umask());
         let body = Body::json(&FetchRequest { dir, umask, now, all, force })?;
         Ok(Lines::new(

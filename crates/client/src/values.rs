@@ -5,8 +5,9 @@ use std::sync::{Mutex, PoisonError};
 use bytes::Bytes;
 use filch_types::codec::CodecError;
 use filch_types::items::{BLOCK, Item, Reader};
-use filch_types::manifest::{Generator, InFile};
-use filch_types::{JobId, JobSpec};
+use filch_types::manifest::{Generator, InFile, Step};
+use filch_types::template::Context;
+use filch_types::{JobId, JobSpec, Output, paths, shell};
 
 use crate::{Client, ClientError};
 
@@ -24,14 +25,12 @@ pub struct Values {
 struct StepValues {
     /// Name of the step. Empty if the job has no steps with names.
     name: String,
-    tasks: Generator,
+    step: Step,
     list: Option<Reader<Bytes>>,
     /// Block of the list that was read last, with its number: most look at one task after the other.
     last: Mutex<Option<(u32, Vec<Item>)>>,
     /// Names of the values, if they have any.
     columns: Vec<String>,
-    /// True if the step waits for others.
-    waits: bool,
 }
 
 impl Values {
@@ -50,9 +49,14 @@ impl Values {
                 None => None,
             };
             let columns = list.as_ref().map_or(Ok(Vec::new()), Reader::names).map_err(damaged)?;
-            let (tasks, waits) = (step.tasks.clone(), !step.needs.is_empty());
             let name = spec.step_name(n).unwrap_or_default().to_owned();
-            steps.push(StepValues { name, tasks, list, last: Mutex::default(), columns, waits });
+            steps.push(StepValues {
+                name,
+                step: step.clone(),
+                list,
+                last: Mutex::default(),
+                columns,
+            });
         }
         Ok(Self { steps })
     }
@@ -63,17 +67,19 @@ impl Values {
     /// Returns the step of a task, and the number of the task in it, from 0.
     fn find(&self, task: u32) -> Option<(&StepValues, u32)> {
         let mut number = task;
-        for step in &self.steps {
-            if number < step.tasks.count() {
-                return Some((step, number));
+        for values in &self.steps {
+            if number < values.step.tasks.count() {
+                return Some((values, number));
             }
-            number -= step.tasks.count();
+            number -= values.step.tasks.count();
         }
         None
     }
     fn item(&self, task: u32) -> Option<Item> {
         let (step, number) = self.find(task)?;
-        let Some(list) = &step.list else { return step.tasks.item::<Bytes>(None, number).ok() };
+        let Some(list) = &step.list else {
+            return step.step.tasks.item::<Bytes>(None, number).ok();
+        };
         let (block, place) = (number / BLOCK, (number % BLOCK) as usize);
         let mut last = step.last.lock().unwrap_or_else(PoisonError::into_inner);
         if last.as_ref().is_none_or(|(known, _)| *known != block) {
@@ -89,6 +95,19 @@ impl Values {
     /// Returns the values of a task by its index in the job. Empty if the task has none.
     pub fn of(&self, task: u32) -> Vec<String> {
         self.item(task).map(|item| item.values).unwrap_or_default()
+    }
+    /// Returns the command of a task as a line of shell, by its index in the job.
+    pub fn line(&self, task: u32) -> String {
+        let Some((StepValues { step, .. }, number)) = self.find(task) else { return String::new() };
+        let item = self.item(task).unwrap_or_default();
+        let place = |file: &InFile| file.path.trim_end_matches('/').to_owned();
+        let inputs: Vec<String> = step.inputs.iter().chain(&item.inputs).map(place).collect();
+        let index = item.number.unwrap_or(number);
+        let cx = Context { values: &item.values, inputs: &inputs, index, ..Context::default() };
+        let path =
+            |output: &Output| paths::normalise(&output.path.expand_path(&cx)).unwrap_or_default();
+        let outputs: Vec<String> = step.outputs.iter().map(path).collect();
+        shell::expand(&step.program.line(), &Context { outputs: &outputs, ..cx })
     }
     /// Returns the input files that only this task has, by its index in the job.
     pub fn files(&self, task: u32) -> Vec<InFile> {
@@ -126,7 +145,7 @@ impl Values {
     }
     /// Returns true if tasks wait for other tasks of the job.
     pub fn has_order(&self) -> bool {
-        self.steps.iter().any(|step| step.waits)
+        self.steps.iter().any(|values| !values.step.needs.is_empty())
     }
 }
 

@@ -231,7 +231,11 @@ impl Program {
             Program::Shell { line, .. } => std::slice::from_mut(line),
         }
     }
-    /// Returns what a node must offer to run it.
+    /// Returns true for a command or a line of shell, which start anew for each task.
+    pub fn is_command(&self) -> bool {
+        matches!(self, Program::Command { .. } | Program::Shell { .. })
+    }
+    /// Returns the capability that a node needs to run it.
     pub fn capability(&self) -> String {
         match self {
             Program::Command { .. } | Program::Shell { .. } | Program::Worker { .. } => {

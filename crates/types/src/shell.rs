@@ -1,4 +1,9 @@
-//! Lines of shell with placeholders: puts the values of a task into them, and finds their words.
+//! Lines of shell with placeholders: puts the values of a task into them, and finds their words. Nothing outside of
+//! this module knows what a character means to a shell.
+
+mod scan;
+
+pub use scan::{is_line, joined, may_have_pipe, pieces, quote, variables};
 
 use crate::paths;
 use crate::template::{Context, Part, Template, is_wild, push_quoted};
@@ -77,6 +82,8 @@ pub struct Word {
     pub in_home: bool,
     /// True if output goes there: `> word`.
     pub is_written: bool,
+    /// True if it is the program of a command.
+    pub is_program: bool,
 }
 
 /// Returns the words of a line, also those of commands within words, but not those that depend on more than the
@@ -312,8 +319,7 @@ impl Reader {
         }
         let in_braces = rest.strip_prefix('{');
         let text = in_braces.unwrap_or(rest);
-        let end = text.find(|c: char| !c.is_ascii_alphanumeric() && c != '_');
-        let (name, after) = text.split_at(end.unwrap_or(text.len()));
+        let (name, after) = name(text);
         let is_plain = in_braces.is_none() || after.starts_with('}');
         if !is_plain || name.is_empty() || name.starts_with(|c: char| c.is_ascii_digit()) {
             // As far as the closing brace, quotes belong to the expression.
@@ -392,6 +398,11 @@ impl Reader {
     }
 }
 
+/// Cuts a text behind the name of a variable at its beginning.
+fn name(text: &str) -> (&str, &str) {
+    text.split_at(text.find(|c: char| !c.is_ascii_alphanumeric() && c != '_').unwrap_or(text.len()))
+}
+
 fn is_plain(c: char) -> bool {
     c.is_alphanumeric() || "_-./:,".contains(c)
 }
@@ -438,6 +449,8 @@ struct Words {
     /// Number of words that the present command has so far, and true if it begins with `for` or `case`.
     count: usize,
     takes_in: bool,
+    /// True if the present command has its program, behind words such as `NAME=VALUE`.
+    has_program: bool,
     /// True if the next word is written to.
     writes: bool,
 }
@@ -481,14 +494,16 @@ impl Words {
         }
         // `for x in` is the language of the shell.
         let is_language = self.takes_in && self.count == 3 && text.is_text("in");
+        let sets = matches!(text.0.first(), Some(Part::Text(text)) if text.contains('='));
+        let is_program = !sets && !std::mem::replace(&mut self.has_program, true);
         if !is_unknown && !is_language && !text.0.is_empty() {
-            self.found.push(Word { text, is_pattern: is_wild, in_home, is_written });
+            self.found.push(Word { text, is_pattern: is_wild, in_home, is_written, is_program });
         }
     }
 
     fn end_command(&mut self) {
         self.end();
-        (self.count, self.writes) = (0, false);
+        (self.count, self.writes, self.has_program) = (0, false, false);
     }
 }
 
@@ -500,11 +515,7 @@ pub fn line(argv: &[Template]) -> Template {
             parts.push(Part::Text(" ".to_owned()));
         }
         parts.extend(word.0.iter().map(|part| match part {
-            Part::Text(text) => {
-                let mut quoted = String::new();
-                push_quoted(&mut quoted, text);
-                Part::Text(quoted)
-            }
+            Part::Text(text) => Part::Text(quote(text)),
             other => other.clone(),
         }));
     }
@@ -615,6 +626,13 @@ mod tests {
             format!("{written}{}{home}{text}", if word.is_pattern { "*:" } else { "" })
         };
         words(&Template::parse(line).unwrap(), &variable).into_iter().map(show).collect()
+    }
+
+    #[test]
+    fn programs_of_a_line() {
+        let all = words(&Template::literal("LC_ALL=C sort 'a|b' | uniq -c; ./x & (wc)"), &|_| None);
+        let programs = all.iter().filter(|word| word.is_program).map(|word| word.text.to_string());
+        assert_eq!(programs.collect::<Vec<_>>(), ["sort", "uniq", "./x", "wc"]);
     }
 
     #[test]

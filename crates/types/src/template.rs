@@ -239,6 +239,11 @@ impl Template {
         Self(vec![Part::Text(text.into())])
     }
 
+    /// Returns whether the template contains any placeholder.
+    pub fn varies(&self) -> bool {
+        self.0.iter().any(|part| !matches!(part, Part::Text(_)))
+    }
+
     /// Returns whether the template contains the number of the task.
     pub fn is_numbered(&self) -> bool {
         self.0.contains(&Part::Number)

@@ -4,12 +4,15 @@
 use std::path::{Path, PathBuf};
 
 use clap::Args;
-use filch_client::JobBuilder;
+use filch_client::{JobBuilder, Plan};
 use filch_types::template::Template;
 use filch_types::text;
 
+use super::shell_context;
 use crate::context::Context;
 use crate::error::Error;
+use crate::options::TaskOptions;
+use crate::plan::Names;
 use crate::render::words;
 
 /// Size of the files that go along without being asked for.
@@ -48,21 +51,13 @@ pub(crate) struct FileArgs {
 }
 
 impl FileArgs {
-    /// Returns the inputs that these options add.
-    pub(crate) fn inputs(&self) -> Vec<String> {
+    /// Adds the inputs and outputs that these options name.
+    pub(crate) fn add_to(&self, mut options: TaskOptions) -> TaskOptions {
         let value = (self.transfer || !self.trc.is_empty()).then(|| "{}".to_owned());
-        self.transferfile.iter().cloned().chain(value).collect()
-    }
-
-    /// Returns the outputs that these options add.
-    pub(crate) fn outputs(&self) -> Vec<String> {
+        options.inputs.extend(self.transferfile.iter().cloned().chain(value));
         let all = self.collect.then(|| "+".to_owned());
-        self.returned.iter().chain(&self.trc).cloned().chain(all).collect()
-    }
-
-    /// Returns true if files that the command names go along.
-    pub(crate) fn go_along(&self) -> bool {
-        !self.no_files && self.is_apart()
+        options.outputs.extend(self.returned.iter().chain(&self.trc).cloned().chain(all));
+        options
     }
 
     /// Returns true if each task has a directory of its own.
@@ -70,28 +65,33 @@ impl FileArgs {
         !self.here && self.workdir.as_deref().is_none_or(|dir| dir == "...")
     }
 
-    /// Lets the tasks start in their directory, unless that is their own.
-    pub(crate) fn enter(&self, job: JobBuilder) -> Result<JobBuilder, Error> {
+    /// Lets the tasks start in their directory, or lets files go along to their own one.
+    pub(crate) fn write(
+        &self,
+        job: JobBuilder,
+        names: Option<&Names>,
+    ) -> Result<JobBuilder, Error> {
         if self.here {
             let dir = std::env::current_dir()?;
             let token = token(&dir)?;
             let [dir, token] = [&dir, &token].map(|path| text::from_path(path).into_owned());
-            return Ok(job.each(|step| {
+            return Ok(shell_context::set(job, shell_context::environment(true)).each(|step| {
                 step.launch.workdir = vec![Template::literal(dir)];
                 step.launch.shared_by = Some(token);
             }));
         }
-        let dir = self.workdir.iter().filter(|_| !self.is_apart());
-        Ok(dir.fold(job, JobBuilder::workdir))
+        Ok(match self.workdir.as_ref().filter(|_| !self.is_apart()) {
+            Some(dir) => job.workdir(names.map_or(Ok(dir.clone()), |names| names.resolve(dir))?),
+            None if self.no_files => job,
+            None => job.named_files(),
+        })
     }
 
     /// Says how many files go along, and what is too large for that. Refuses too many that nobody asked for.
-    pub(crate) fn check<'a>(
-        &self,
-        cx: &Context,
-        (files, bytes): (u64, u64),
-        too_large: impl Iterator<Item = &'a str>,
-    ) -> Result<(), Error> {
+    pub(crate) fn check(&self, cx: &Context, steps: &[Plan]) -> Result<(), Error> {
+        let sum = |(files, bytes), (f, b)| (files + f, bytes + b);
+        let (files, bytes) = steps.iter().map(Plan::named_files).fold((0, 0), sum);
+        let too_large = steps.iter().flat_map(Plan::too_large);
         let too_large: Vec<String> = too_large.take(4).map(|dir| format!("`{dir}`")).collect();
         if !too_large.is_empty() {
             cx.warn(format_args!(

@@ -11,10 +11,11 @@ use tokio::sync::mpsc::{Receiver, Sender, channel};
 
 use super::job_args::JobArgs;
 use super::output_args::OutputArgs;
+use super::planner::Planner;
 use crate::context::Context;
 use crate::error::Error;
-use crate::follow::{Advice, Keep, Options, Turns, code, follow};
-use crate::plan::{Done, Names, PlanError};
+use crate::follow::{Advice, Options, Turns, code, follow};
+use crate::plan::{Names, preview};
 use crate::submit::{Submitted, submit};
 
 /// Run a command for every value, distributed over the cluster
@@ -56,126 +57,85 @@ pub(crate) struct MapArgs {
     output: OutputArgs,
 }
 
-pub(crate) async fn run(mut args: MapArgs, cx: &mut Context) -> Result<u8, Error> {
-    if args.detach && !args.job.dry_run {
-        return super::submit::detached(&mut args.job, false, cx).await;
+pub(crate) async fn run(
+    MapArgs { detach, mut job, output }: MapArgs,
+    cx: &mut Context,
+) -> Result<u8, Error> {
+    if detach && !job.dry_run {
+        return super::submit::detached(job, false, cx).await;
     }
-    let commands = args.output.retry(&mut args.job)?;
+    let commands = output.retry(&mut job)?;
     if let Some(file) = &commands
         && file.as_file().metadata()?.len() == 0
     {
         cx.say("no task has failed according to --joblog: nothing is left to do");
         return Ok(0);
     }
-    let before = args.output.take_over(cx, &args.job).await?;
+    let before = output.take_over(cx, &job).await?;
     if !code::ENDED.contains(&before) {
         return Ok(before);
     }
-    let done = args.output.done(cx)?;
-    let planned = args.job.planned(cx, done.clone(), true, false).await?;
-    let output = args.output.clone();
-    if args.job.dry_run {
-        return match planned {
-            Ok((plan, names)) => output.tag(&names).and_then(|_| args.job.preview(cx, &plan)),
-            Err(nothing) => {
-                cx.say(nothing);
-                Ok(0)
-            }
-        };
-    }
-    output.other_task(&args.job, &done).iter().for_each(|text| cx.warn(text));
-    let (plan, names) = match planned {
-        Ok(planned) => planned,
-        // Further values may still come.
-        Err(nothing) => match more(&mut args.job, cx, (&output, &done), 0).await? {
-            Some(planned) => planned,
-            None => {
-                let all = done.last();
-                cx.say(if all > 0 { PlanError::Done(all) } else { nothing });
-                return Ok(output.end(cx, &done, before).await);
-            }
-        },
+    let mut planner = Planner::new(job, true, false)?.start(cx).await?;
+    planner.numbering = output.numbering(cx)?;
+    let Some((plan, names)) = output.next(cx, &mut planner).await? else {
+        cx.say(planner.why_nothing());
+        return Ok(output.end(cx, &planner, before).await);
     };
     output.tag(&names)?;
-    let after = args.job.check(cx, &plan, true).await?;
-    cx.advice = Advice::of(&plan, &args.job.task);
+    if planner.args.dry_run {
+        return preview(cx, &plan.into(), false);
+    }
+    let after = planner.args.after(cx).await?;
+    planner.args.task.check(cx, &plan, true).await?;
+    cx.advice = Advice::of(&plan, &planner.args.task);
     let (to, from) = channel(WAITING);
-    let mut send = pin!(send(args, cx, (plan, names), (after, done.clone()), to));
-    let mut show = pin!(show(cx, from));
-    let mut sent = None;
-    loop {
-        tokio::select! {
-            result = &mut send, if sent.is_none() => sent = Some(result),
-            code = &mut show => {
-                if sent.is_none() && matches!(code, Ok(code::DETACHED | code::TERMINATED)) {
-                    cx.warn("filch: the rest of the input was not submitted; with --joblog, --resume goes on with it");
-                }
-                sent.unwrap_or(Ok(()))?;
-                return Ok(output.end(cx, &done, code?.max(before)).await);
+    let (code, sent) = {
+        let mut send = pin!(send(cx, &mut planner, &output, (plan, names), after, to));
+        let (mut show, mut sent) = (pin!(show(cx, from)), None);
+        loop {
+            tokio::select! {
+                result = &mut send, if sent.is_none() => sent = Some(result),
+                code = &mut show => break (code, sent),
             }
         }
+    };
+    if sent.is_none() && matches!(code, Ok(code::DETACHED | code::TERMINATED)) {
+        cx.warn("filch: the rest of the input was not submitted; with --joblog, --resume goes on with it");
     }
+    sent.unwrap_or(Ok(()))?;
+    Ok(output.end(cx, &planner, code?.max(before)).await)
 }
 
 /// Number of jobs that may wait until their results are printed. Then nothing more is read.
 const WAITING: usize = 64;
 
 /// Job whose results are to be printed.
-struct Sent {
-    submitted: Submitted,
-    options: Options,
-    keep: Keep,
-    /// Plan of the job, if `keep` needs it.
-    plan: Option<Plan>,
-}
+type Sent = (Submitted, Options);
 
 /// Submits a job, and further ones as long as values arrive on stdin.
 async fn send(
-    args: MapArgs,
     cx: &Context,
+    planner: &mut Planner,
+    output: &OutputArgs,
     first: (Plan, Names),
-    (after, done): (Vec<JobId>, Done),
+    after: Vec<JobId>,
     to: Sender<Sent>,
 ) -> Result<(), Error> {
-    let MapArgs { mut job, output, .. } = args;
-    let command = job.command()?;
-    let mut next = Some(first);
-    let mut continued = false;
-    while let Some((plan, names)) = next.take() {
-        let keep = output.keep(&names, continued, &command)?;
-        let kept = keep.needs_plan().then(|| plan.clone());
-        let (keep_order, tag) = (output.keep_order, output.tag(&names)?);
+    let (mut next, command) = (Some(first), planner.args.command());
+    while let Some((plan, names)) = next {
+        let continued = planner.args.task.limited_with.is_some();
+        let options = Options { continued, ..output.options(&names, continued, &command)? };
         let submitted = submit(cx, plan, after.clone()).await?;
         let id = submitted.pending.submission.job;
-        keep.joblog.iter().try_for_each(|log| log.note(id))?;
+        options.keep.joblog.iter().try_for_each(|log| log.note(id))?;
         cx.signals.watch(id, true)?;
-        job.task.limited_with.get_or_insert(id);
-        let flow = output.flow();
-        let options = Options { keep_order, tag, flow, continued, ..Options::default() };
-        if to.send(Sent { submitted, options, keep, plan: kept }).await.is_err() {
+        planner.args.task.limited_with.get_or_insert(id);
+        if to.send((submitted, options)).await.is_err() {
             break;
         }
-        continued = true;
-        next = more(&mut job, cx, (&output, &done), names.last).await?;
+        next = output.next(cx, planner).await?;
     }
     Ok(())
-}
-
-/// Returns the plan of what still arrives on stdin, after `last` tasks that ran.
-async fn more(
-    job: &mut JobArgs,
-    cx: &Context,
-    (output, done): (&OutputArgs, &Done),
-    last: u32,
-) -> Result<Option<(Plan, Names)>, Error> {
-    // Tasks that were left out have numbers, too.
-    while let Some(planned) = job.next(last.max(done.last())).await? {
-        output.other_task(job, done).iter().for_each(|text| cx.warn(text));
-        if let Ok(planned) = planned {
-            return Ok(Some(planned));
-        }
-    }
-    Ok(None)
 }
 
 /// Prints the results of all jobs, in order or as they come. Returns the worst exit code.
@@ -193,12 +153,10 @@ async fn show(cx: &Context, mut from: Receiver<Sent>) -> Result<u8, Error> {
                 }
             }
             sent = from.recv(), if next => match sent {
-                Some(Sent { submitted, options, keep, plan }) => {
+                Some((Submitted { pending, values }, options)) => {
                     ordered = options.keep_order;
-                    let Submitted { pending, values } = submitted;
-                    let (job, kept) = (pending.submission.job, Some((keep, plan)));
-                    let options = Options { turn: turns.join(), ..options };
-                    shown.push(follow(cx, job, Some(pending), Some(values), options, kept));
+                    let (job, options) = (pending.submission.job, Options { turn: turns.join(), ..options });
+                    shown.push(follow(cx, job, Some(pending), Some(values), options));
                 }
                 None => more = false,
             },

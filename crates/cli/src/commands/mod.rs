@@ -1,7 +1,6 @@
 //! The commands, one file for each.
 
 mod as_root;
-pub(crate) mod at_once;
 pub(crate) mod cancel;
 pub(crate) mod completions;
 pub(crate) mod data;
@@ -27,6 +26,7 @@ pub(crate) mod nodes;
 mod output_args;
 pub(crate) mod pause;
 mod pipe_args;
+pub(crate) mod planner;
 pub(crate) mod prune;
 mod resume;
 pub(crate) mod retry;

@@ -9,7 +9,7 @@ use clap::Args;
 use filch_types::template::Template;
 
 use crate::error::Error;
-use crate::follow::{Flow, Joblog, Keep, ResultsDir, whole};
+use crate::follow::{Flow, Joblog, Keep, Options, ResultsDir, whole};
 use crate::plan::Names;
 
 /// Group of the options that come first in the help.
@@ -44,10 +44,10 @@ pub(crate) struct OutputArgs {
     #[arg(long, value_name = "FILE")]
     pub(super) joblog: Option<LogFile>,
     /// Leave out the tasks that --joblog lists already
-    #[arg(long, requires = "joblog")]
+    #[arg(long, requires = "joblog", conflicts_with = "shuf")]
     pub(super) resume: bool,
     /// Leave out the tasks that have succeeded according to --joblog
-    #[arg(long, requires = "joblog")]
+    #[arg(long, requires = "joblog", conflicts_with = "shuf")]
     pub(super) resume_failed: bool,
     /// Run the commands again that have failed according to --joblog, whatever is given as the command
     #[arg(long, requires = "joblog", conflicts_with_all = ["resume", "resume_failed"])]
@@ -107,24 +107,21 @@ impl OutputArgs {
         }
     }
 
-    /// Opens the places where results are kept. `continued` is true for a further job of the same
-    /// command, which has this digest.
-    pub(crate) fn keep(
+    /// Returns how the results of a job are shown, and opens the places where they are kept. `continued` is true for a
+    /// further job of the same command, which has this digest.
+    pub(crate) fn options(
         &self,
         names: &Names,
         continued: bool,
         command: &str,
-    ) -> Result<Keep, Error> {
+    ) -> Result<Options, Error> {
         let again = self.resume || self.resume_failed || self.retry_failed || continued;
         let joblog = self.joblog.as_ref();
         let joblog = joblog.map(|log| Joblog::open(log, again || log.adds, command));
         let joblog = joblog.transpose()?;
         let results = self.results.as_deref().map(|dir| ResultsDir::new(dir, names)).transpose()?;
-        Ok(Keep { joblog, results, commands: self.prints_commands() })
-    }
-
-    /// Returns whether commands are printed: to stdout, to stderr.
-    pub(super) fn prints_commands(&self) -> [bool; 2] {
-        [self.commands, self.verbose]
+        let keep = Keep { joblog, results, commands: [self.commands, self.verbose] };
+        let (keep_order, tag, flow) = (self.keep_order, self.tag(names)?, self.flow());
+        Ok(Options { keep_order, tag, flow, keep, ..Options::default() })
     }
 }

@@ -9,12 +9,12 @@ use filch_client::api::StoredBlob;
 use filch_client::{Client, ClientError};
 use futures::StreamExt;
 use tokio::sync::mpsc::{Receiver, Sender, channel};
-use tokio::time::{Instant, timeout_at};
 
+use super::source_args::SourceArgs;
 use super::stream_upload::{Piece, Spool, is_full};
 use crate::context::Context;
 use crate::error::Error;
-use crate::plan::{Cut, Input, Pieces, PlanError};
+use crate::plan::{Cut, Input, Pieces, PlanError, Portions};
 
 /// Size of a piece, unless --block is given.
 const BLOCK: usize = 1 << 20;
@@ -24,11 +24,8 @@ const AT_ONCE: usize = 4;
 const AHEAD: usize = 4;
 /// Number of pieces that wait in the store of the node until they become a job.
 const WAITING: usize = 16;
-/// Time in which pieces are collected for the first job, and for the last of many. Each is longer
-/// than the one before by this factor.
+/// Time in which pieces are collected for the first job.
 const MOMENT: Duration = Duration::from_millis(20);
-const LONGEST: Duration = Duration::from_secs(10);
-const LONGER: f32 = 1.25;
 
 #[derive(Clone, Debug, Default, Args)]
 #[command(next_help_heading = "One stream for many tasks")]
@@ -48,68 +45,34 @@ pub(crate) struct PipeArgs {
     recend: Option<std::vec::Vec<u8>>,
 }
 
-/// Files, or stdin, in pieces that go into the store of the node.
-#[derive(Debug)]
-pub(crate) struct PieceSource {
-    /// Pieces that the node has stored, in order.
-    stored: Receiver<Result<StoredBlob, Error>>,
-    /// Time in which the pieces of one portion are collected; `None` for all of them.
-    moment: Option<Duration>,
-}
-
 impl PipeArgs {
-    /// Begins to read. `files` are read instead of stdin. With `portions`, the pieces of each moment
-    /// can become a job while others still come.
+    /// Begins to put the files of `source`, or stdin, into the store of the node in pieces. With `portions`, those
+    /// of each moment can become a job while others still come.
     pub(crate) async fn stream(
         &self,
         cx: &Context,
-        files: &[PathBuf],
-        (records, lines): (Option<usize>, usize),
-        header: bool,
+        source: &SourceArgs,
         portions: bool,
-    ) -> Result<PieceSource, Error> {
+    ) -> Result<Portions<StoredBlob>, Error> {
+        let files = source.files.as_slice();
         let start = self.recstart.clone().unwrap_or_default();
         let end = if start.is_empty() { b"\n".to_vec() } else { Vec::new() };
         let how = Cut {
             block: self.block.unwrap_or(BLOCK),
-            records,
-            lines,
+            records: source.max_args,
+            lines: source.max_lines.unwrap_or(1),
             start,
             end: self.recend.clone().unwrap_or(end),
-            header,
+            header: source.header.is_some(),
             beyond: !files.is_empty(),
         };
         let stdin = [PathBuf::from("-")];
         let files = if files.is_empty() { &stdin } else { files };
         let spool = Spool::find(&cx.client, portions).await;
         let pieces = read(files.to_vec(), how, spool.clone())?;
-        let (to, stored) = channel(WAITING);
+        let (to, from) = channel(WAITING);
         tokio::spawn(store(cx.client.clone(), spool, pieces, to));
-        Ok(PieceSource { stored, moment: portions.then_some(MOMENT) })
-    }
-}
-
-impl PieceSource {
-    /// Returns the next pieces as the node has stored them, or none at the end.
-    pub(crate) async fn portion(&mut self) -> Result<Vec<StoredBlob>, Error> {
-        let mut all = Vec::new();
-        let mut until = None;
-        while let Some(piece) = self.piece(until).await {
-            all.push(piece?);
-            until = until.or_else(|| self.moment.map(|moment| Instant::now() + moment));
-        }
-        // Hours of input make fewer jobs.
-        self.moment = self.moment.map(|moment| LONGEST.min(moment.mul_f32(LONGER)));
-        Ok(all)
-    }
-
-    /// Returns the next piece, unless none comes until then.
-    async fn piece(&mut self, until: Option<Instant>) -> Option<Result<StoredBlob, Error>> {
-        match until {
-            Some(until) if Instant::now() >= until => None,
-            Some(until) => timeout_at(until, self.stored.recv()).await.ok()?,
-            None => self.stored.recv().await,
-        }
+        Ok(Portions { from, moment: portions.then_some(MOMENT), longer: 1.25, size: |_| 0 })
     }
 }
 

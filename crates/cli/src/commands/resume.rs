@@ -6,7 +6,7 @@ use std::io::Write;
 use std::path::Path;
 
 use filch_api::{Delivery, JobDetail, JobState};
-use filch_client::{ClientError, PlannedTask, Rows, Values};
+use filch_client::{ClientError, Plan, PlannedTask, Rows, Values};
 use filch_types::manifest::InFile;
 use filch_types::ranges::Range;
 use filch_types::template::Template;
@@ -16,10 +16,11 @@ use tempfile::NamedTempFile;
 use super::fetch::written;
 use super::job_args::JobArgs;
 use super::output_args::OutputArgs;
+use super::planner::Planner;
 use crate::context::Context;
 use crate::error::Error;
 use crate::follow::{Joblog, Logged, Options, code, follow, hangup, not_written};
-use crate::plan::{Done, Names, PlanError};
+use crate::plan::{Names, Numbering};
 use crate::render::words;
 use crate::submit::{delivery_dir, utf8, working_dir};
 
@@ -59,8 +60,8 @@ impl OutputArgs {
     }
 
     /// Returns the tasks that need not run again according to the log.
-    pub(crate) fn done(&self, cx: &Context) -> Result<Done, Error> {
-        let Some(path) = self.continued() else { return Ok(Done::default()) };
+    pub(crate) fn numbering(&self, cx: &Context) -> Result<Numbering, Error> {
+        let Some(path) = self.continued() else { return Ok(Numbering::default()) };
         let logged = self.logged(path)?;
         if logged.damaged > 0 {
             let (lines, path) = (words::count(logged.damaged, "incomplete line"), path.display());
@@ -68,14 +69,15 @@ impl OutputArgs {
                 "filch: {path} has {lines}; a task that is in no other line runs again"
             ));
         }
-        Ok(Done::new(logged.tasks))
+        let left = (!self.retry_failed).then(Rows::default);
+        Ok(Numbering { logged: logged.tasks, left, ..Numbering::default() })
     }
 
     /// Follows the jobs that the same command has left, as it would have done itself, but without the tasks
     /// that it has logged. Returns the exit code.
     pub(crate) async fn take_over(&self, cx: &Context, args: &JobArgs) -> Result<u8, Error> {
         let Some(path) = self.continued().filter(|_| !args.dry_run) else { return Ok(0) };
-        let (command, mut worst) = (args.command()?, 0);
+        let (command, mut worst) = (args.command(), 0);
         for (job, of) in Joblog::jobs(path) {
             let short = job.short();
             if of != command {
@@ -133,28 +135,14 @@ impl OutputArgs {
                 "filch: job {short} of this log still runs; `filch cancel {short}` ends it"
             ));
         }
-        let mut rows = Rows::ragged();
-        for task in 0..spec.total() {
-            rows.push_as(values.number(task), &values.of(task)).map_err(PlanError::from)?;
-        }
-        let names = Names {
-            columns: values.columns().to_vec(),
-            width: rows.width(),
-            ragged: rows.differ(),
-            replace: args.source.replaces(),
-            ..Names::default()
-        };
-        let lines = args.lines(rows, values.columns(), spec.total())?;
+        let widths = || (0..spec.total()).map(|task| values.of(task).len());
+        let (columns, width) = (values.columns().to_vec(), widths().max().unwrap_or(0));
+        let (ragged, replace) = (widths().any(|other| other != width), args.source.replaces());
+        let names = Names { columns, width, ragged, tasks: spec.total(), replace };
         let known = (0..spec.total()).filter(|task| !open.contains(task));
-        let options = Options {
-            keep_order: self.keep_order,
-            tag: self.tag(&names)?,
-            flow: self.flow(),
-            known: known.map(|task| Range::new(task, task + 1)).collect(),
-            ..Options::default()
-        };
-        let keep = Some((self.keep(&names, true, &args.command()?)?, Some(lines)));
-        Ok(match follow(cx, job, None, Some(values), options, keep).await? {
+        let known = known.map(|task| Range::new(task, task + 1)).collect();
+        let options = Options { known, ..self.options(&names, true, &args.command())? };
+        Ok(match follow(cx, job, None, Some(values), options).await? {
             // What was cancelled before runs anew, and so does what has failed if that is wanted.
             code::CANCELLED if state.is_over() => code,
             code::FAILED if !self.resume => code,
@@ -184,37 +172,42 @@ impl OutputArgs {
         Ok(0)
     }
 
-    /// Returns a warning if a task was left out that had another command or other values in the log.
-    pub(crate) fn other_task(&self, job: &JobArgs, done: &Done) -> Option<String> {
-        let path = self.joblog.as_deref().filter(|_| !self.retry_failed)?;
-        let left = done.take()?;
-        // The number of tasks for `{##}` is unknown.
-        if job.words.iter().any(|word| word.contains("{##}")) {
-            return None;
-        }
-        let (commands, mut other) = (Joblog::commands(path), None);
-        let lines = job.lines(left, &done.columns(), 0).ok()?;
-        let is_same = &mut |task: PlannedTask| {
-            let number = lines.number(task.number).saturating_add(1);
-            let is_same = commands.get(&number) == Some(&Joblog::digest(&task.line));
-            other = (!is_same).then_some((number, task.line));
-            is_same
+    /// Returns the next plan. Warns once if a task was left out that had another command or other values in the log.
+    pub(crate) async fn next(
+        &self,
+        cx: &Context,
+        planner: &mut Planner,
+    ) -> Result<Option<(Plan, Names)>, Error> {
+        let next = planner.next().await?;
+        let Some((path, left)) = self.joblog.as_deref().zip(planner.left_out()) else {
+            return Ok(next);
         };
-        lines.each(is_same).ok()?;
-        let (number, new) = other?;
-        let old = Joblog::command_of(path, number)?;
-        let path = path.display();
-        done.is_news().then(|| format!(
-            "filch: task {number} was `{old}` according to {path}, and is `{new}` now. --resume leaves out what has the number of a logged task; without {path} all tasks run"
-        ))
+        let (commands, mut other) = (Joblog::commands(path), None);
+        let _ = left.each(&mut |PlannedTask { number, line, .. }| {
+            let is_same = commands.get(&(number + 1)) == Some(&Joblog::digest(&line));
+            other = (!is_same).then_some((number + 1, line));
+            is_same
+        });
+        if let Some((number, new)) = other
+            && let Some(old) = Joblog::command_of(path, number)
+        {
+            let path = path.display();
+            cx.warn(format_args!(
+                "filch: task {number} was `{old}` according to {path}, and is `{new}` now. --resume leaves out what has the number of a logged task; without {path} all tasks run"
+            ));
+            planner.numbering.left = None;
+        }
+        Ok(next)
     }
 
     /// Ends a command with this exit code: tells about failures in its log that it left out, and forgets
     /// the jobs of the log. Those stay whose files can still be written. Returns the exit code.
-    pub(crate) async fn end(&self, cx: &Context, done: &Done, code: u8) -> u8 {
-        let Some(path) = &self.joblog else { return code };
-        if done.failed() > 0 {
-            let tasks = words::count(done.failed().into(), "task");
+    pub(crate) async fn end(&self, cx: &Context, planner: &Planner, code: u8) -> u8 {
+        let Some(path) = self.joblog.as_ref().filter(|_| !planner.args.dry_run) else {
+            return code;
+        };
+        if planner.numbering.failed > 0 {
+            let tasks = words::count(planner.numbering.failed.into(), "task");
             let path = path.display();
             cx.say(format_args!(
                 "filch: left out {tasks} that had failed according to {path}; --resume-failed runs such tasks again"
@@ -286,10 +279,11 @@ impl JobArgs {
     /// Returns a variable that has another value here than tasks got. If they get the whole environment, only
     /// those count that the command names: others differ from one terminal to the next.
     fn other_variable(&self, env: &[(String, Template)]) -> Option<String> {
-        let whole = self.task.files.here || self.task.env.iter().any(|variable| variable == "_");
+        let whole =
+            self.task.files.here || self.task.options.env.iter().any(|variable| variable == "_");
         let differs = |(name, was): &&(String, Template)| {
             let given = |text: &String| text.split_once('=').is_some_and(|(n, _)| n == name);
-            !self.task.env.iter().any(given)
+            !self.task.options.env.iter().any(given)
                 && std::env::var(name).is_ok_and(|now| !was.is_text(&now))
                 && (!whole || self.words.iter().any(|word| word.contains(name.as_str())))
         };

@@ -64,5 +64,5 @@ pub(crate) async fn run(args: RetryArgs, cx: &mut Context) -> Result<u8, Error> 
         of_program: super::is_call(&cx.client, &args.job).await,
         ..Options::default()
     };
-    follow(cx, job, (!known).then_some(pending), None, options, None).await
+    follow(cx, job, (!known).then_some(pending), None, options).await
 }

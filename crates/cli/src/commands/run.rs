@@ -63,24 +63,17 @@ pub(crate) async fn run(args: RunArgs, cx: &mut Context) -> Result<u8, Error> {
 
 /// Returns the job with its stdin, once it is known that some node can run it.
 async fn plan(
-    words: Vec<String>,
-    task: &TaskArgs,
-    stdin: StdinArgs,
+    RunArgs { words, task, stdin, .. }: &mut RunArgs,
     cx: &Context,
 ) -> Result<(Plan, Stdin), Error> {
-    if words.is_empty() && task.function.is_none() && task.worker.is_none() {
+    if words.is_empty() && task.options.is_command() {
         return Err(Error::usage("no command", "say what to run, as in `filch run -- uname -a`"));
     }
-    let mut task = task.clone().with_all_files();
     task.ask(cx).await?;
-    let mut plan = task.plan(task.job(words)?)?;
-    task.check(cx, &plan).await?;
-    capabilities::check(cx, task.function.as_deref(), true).await?;
-    task.make_output_dir()?;
-    let stdin = match task.function.as_ref().or(task.worker.as_ref()) {
-        Some(_) => Stdin::Empty,
-        None => stdin::pass_on(cx, stdin).await?,
-    };
+    let mut plan = task.plan(task.job(words.clone(), None)?)?;
+    task.check(cx, &plan, true).await?;
+    let stdin =
+        if task.options.is_command() { stdin::pass_on(cx, *stdin).await? } else { Stdin::Empty };
     plan.stdin(stdin);
     Ok((plan, stdin))
 }
@@ -94,7 +87,7 @@ async fn results(cx: &Context, pending: &Pending, files: bool) -> Result<Updates
 }
 
 async fn one(mut args: RunArgs, cx: &mut Context) -> Result<u8, Error> {
-    let (plan, stdin) = plan(std::mem::take(&mut args.words), &args.task, args.stdin, cx).await?;
+    let (plan, stdin) = plan(&mut args, cx).await?;
     cx.advice = Advice::of(&plan, &args.task);
     let Submitted { mut pending, values } = submit(cx, plan, Vec::new()).await?;
     let ended = to_its_end(&args, stdin, &mut pending, values, cx).await;
@@ -120,7 +113,7 @@ async fn to_its_end(
     let mut look = std::pin::pin!(tokio::time::sleep(capabilities::LOOK));
     let mut looked = cx.quiet;
     // Functions, and results as JSON, have their output only at the end.
-    let program = args.task.function.is_none() && !cx.json;
+    let program = args.task.options.function.is_none() && !cx.json;
     let wanted = [program && (args.live || std::io::stdout().is_terminal()), program];
     let mut live = Running::alone(&cx.client, job, wanted);
     let mut unread = std::pin::pin!(hangup::reader_gone());

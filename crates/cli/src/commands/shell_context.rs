@@ -1,12 +1,13 @@
 //! Context that tasks take from the shell in which a command was typed.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::ffi::{OsStr, OsString};
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 
-use filch_client::Plan;
-use filch_types::text;
+use filch_client::{JobBuilder, Plan};
+use filch_types::template::Template;
+use filch_types::{shell, text};
 
 use crate::context::Context;
 use crate::error::Error;
@@ -51,17 +52,15 @@ fn shell_of(path: &OsStr) -> &'static str {
 }
 
 /// Returns the variables that these words name, as `$REF` or `${REF}`, and that are set here.
-pub(crate) fn variables<'a>(words: impl Iterator<Item = &'a str>) -> Vec<(&'a str, String)> {
-    let mut found: Vec<(&str, String)> = Vec::new();
-    for name in words.flat_map(|word| word.split('$').skip(1)).filter_map(name) {
-        if OWN.contains(&name) || found.iter().any(|(known, _)| *known == name) {
-            continue;
-        }
-        if let Ok(value) = std::env::var(name) {
-            found.push((name, value));
-        }
-    }
-    found
+pub(crate) fn variables<'a>(words: impl Iterator<Item = &'a String>) -> Vec<(String, String)> {
+    let names: BTreeSet<&str> = words.flat_map(|word| shell::variables(word)).collect();
+    let names = names.into_iter().filter(|name| !OWN.contains(name) && !name.starts_with("FILCH_"));
+    names.filter_map(|name| Some((name.to_owned(), std::env::var(name).ok()?))).collect()
+}
+
+/// Gives the tasks of a job these variables.
+pub(crate) fn set(job: JobBuilder, variables: Vec<(String, String)>) -> JobBuilder {
+    variables.into_iter().fold(job, |job, (name, value)| job.env(name, value))
 }
 
 /// Returns the name of the variable in which bash exports a function.
@@ -92,9 +91,9 @@ fn functions_of(
     let mut texts: Vec<String> =
         words.iter().take(if of_shell { words.len() } else { 1 }).chain(named).cloned().collect();
     while let Some(text) = texts.pop() {
-        for name in text.split(|c: char| c.is_whitespace() || "\"'`;|&<>(){}$=\0".contains(c)) {
-            let variable = variable_of(name);
-            let known = name.is_empty() || found.iter().any(|(known, _)| *known == variable);
+        for name in shell::pieces(&Template::literal(text)) {
+            let variable = variable_of(&name.to_string());
+            let known = found.iter().any(|(known, _)| *known == variable);
             if let Some(body) = (!known).then(|| exported(&variable)).flatten() {
                 texts.push(body.clone());
                 found.push((variable, body));
@@ -102,16 +101,6 @@ fn functions_of(
         }
     }
     found
-}
-
-/// Returns the name of the variable that follows a `$`.
-fn name(text: &str) -> Option<&str> {
-    let text = text.strip_prefix('{').unwrap_or(text);
-    let text = text.strip_prefix('#').unwrap_or(text);
-    let is_name = |c: char| c.is_ascii_alphanumeric() || c == '_';
-    let name = &text[..text.find(|c| !is_name(c)).unwrap_or(text.len())];
-    let begins = name.starts_with(|c: char| !c.is_ascii_digit());
-    (begins && !name.starts_with("FILCH_")).then_some(name)
 }
 
 /// Returns the exported variables, with those that only make sense in this shell if `all` of them
@@ -187,21 +176,17 @@ pub(crate) async fn other_program(cx: &Context, plan: &Plan) -> Result<Option<St
         let found = which(program, &path)?;
         (!SYSTEM.iter().any(|dir| found.parent() == Some(Path::new(dir)))).then_some(found)
     };
-    let own = programs(&task.line).find_map(|name| Some((name.to_owned(), own(name)?)));
+    let words = shell::words(&Template::literal(task.line), &|_| None);
+    let programs = words.iter().filter(|word| word.is_program).map(|word| word.text.to_string());
+    let own = programs
+        .filter(|name| !name.contains('/'))
+        .find_map(|name| own(&name).map(|own| (name, own)));
     let Some((name, own)) = own else { return Ok(None) };
     let of_tasks = which(&name, OsStr::new(&cx.client.node().await?.path));
     Ok(of_tasks.filter(|other| *other != own).map(|other| {
         let (other, own) = (other.display(), own.display());
         format!("filch: tasks run {other}, not {own}; --env PATH gives them your PATH")
     }))
-}
-
-/// Returns the programs that a line of shell starts.
-fn programs(line: &str) -> impl Iterator<Item = &str> {
-    let commands = line.split(['|', ';', '&', '(', ')', '\n']);
-    let first =
-        commands.filter_map(|command| command.split_whitespace().find(|word| !word.contains('=')));
-    first.filter(|word| !word.contains(['/', '$', '\'', '"']))
 }
 
 #[cfg(test)]
@@ -249,18 +234,8 @@ mod tests {
     }
 
     #[test]
-    fn programs_of_a_line() {
-        let of = |line| programs(line).collect::<Vec<_>>();
-        assert_eq!(of("LC_ALL=C sort a | uniq -c; ./x & (wc)"), ["sort", "uniq", "wc"]);
-    }
-
-    #[test]
     fn variables_that_a_line_names() {
-        let names =
-            |text: &'static str| text.split('$').skip(1).filter_map(name).collect::<Vec<_>>();
-        assert_eq!(names("a $REF ${X_1:-y} ${#N} $$ $1 $(pwd) $FILCH_TASK $"), ["REF", "X_1", "N"]);
-        let found =
-            variables(["$CARGO_PKG_NAME $CARGO_PKG_NAME", "$HOME $NOT_SET_HERE"].into_iter());
-        assert_eq!(found, [("CARGO_PKG_NAME", "filch".to_owned())]);
+        let words = ["$CARGO_PKG_NAME $CARGO_PKG_NAME", "$HOME $NOT_SET_HERE"].map(str::to_owned);
+        assert_eq!(variables(words.iter()), [("CARGO_PKG_NAME".into(), "filch".into())]);
     }
 }

@@ -9,12 +9,13 @@ use filch_types::JobId;
 use serde_json::json;
 
 use super::job_args::JobArgs;
+use super::planner::Planner;
 use crate::context::Context;
 use crate::error::Error;
 use crate::follow::Progress;
 use crate::follow::capabilities;
 use crate::job_file;
-use crate::plan::Done;
+use crate::plan::preview;
 use crate::render::words;
 use crate::submit::{Pending, delivery_dir, submit};
 
@@ -23,7 +24,7 @@ use crate::submit::{Pending, delivery_dir, submit};
 /// Takes the same options as `filch map`. Without values, the command is a single task. After
 /// `accepted`, this machine can be switched off.
 ///
-/// With the name of a job file, submits that: several tasks in TOML or JSON that wait for each other
+/// With the name of a job file, submits that: several steps in TOML or JSON that wait for each other
 /// and use each other's files. See docs/job-files.md.
 #[derive(Debug, Args)]
 #[command(after_help = "\
@@ -39,18 +40,15 @@ pub(crate) struct SubmitArgs {
     job: JobArgs,
 }
 
-pub(crate) async fn run(mut args: SubmitArgs, cx: &mut Context) -> Result<u8, Error> {
+pub(crate) async fn run(args: SubmitArgs, cx: &mut Context) -> Result<u8, Error> {
     if job_file::is_one(&args.job.words) {
-        return file(&mut args.job, cx).await;
+        return file(args.job, cx).await;
     }
-    detached(&mut args.job, true, cx).await
+    detached(args.job, true, cx).await
 }
 
 /// Submits a job file.
-async fn file(args: &mut JobArgs, cx: &mut Context) -> Result<u8, Error> {
-    if !args.dry_run {
-        args.task.ask(cx).await?;
-    }
+async fn file(mut args: JobArgs, cx: &mut Context) -> Result<u8, Error> {
     let path = args.words.first().map(Path::new).unwrap_or(Path::new(""));
     if !args.only_whole_job() {
         return Err(Error::usage(
@@ -58,22 +56,20 @@ async fn file(args: &mut JobArgs, cx: &mut Context) -> Result<u8, Error> {
             "beside a job file only these options count: --name --priority --jobs --halt --delay --copies --output-dir --after --dry-run; put the others into the file",
         ));
     }
+    if !args.dry_run {
+        args.task.slots = cx.slots().await?;
+        args.task.ask(cx).await?;
+    }
     let plan = job_file::load(path, &args.task)?;
-    for (step, path) in plan.renewed() {
+    for (step, path) in &plan.renewed {
         cx.say(format_args!(
             "filch: `{path}` is here from an earlier run, so the files of {step} come back, too"
         ));
     }
     if args.dry_run {
-        let mut out = std::io::BufWriter::new(std::io::stdout().lock());
-        crate::render::stdout(job_file::preview(&plan, &mut out, cx.json)?)?;
-        crate::render::stdout(std::io::Write::flush(&mut out))?;
-        let (tasks, steps) = (u64::from(plan.count()), plan.steps().count() as u64);
-        let tasks = words::count(tasks, "task");
-        cx.say(format_args!("{tasks} in {}; nothing was sent", words::count(steps, "step")));
-        return Ok(0);
+        return preview(cx, &plan, true);
     }
-    args.task.files.check(cx, plan.named_files(), plan.too_large())?;
+    args.task.files.check(cx, plan.steps())?;
     let after = args.after(cx).await?;
     delivery_dir(plan.output_dir())?;
     let pending = submit(cx, plan, after).await?.pending;
@@ -81,23 +77,17 @@ async fn file(args: &mut JobArgs, cx: &mut Context) -> Result<u8, Error> {
 }
 
 /// Submits and waits for the copies only.
-pub(crate) async fn detached(
-    args: &mut JobArgs,
-    once: bool,
-    cx: &mut Context,
-) -> Result<u8, Error> {
-    let planned = args.planned(cx, Done::default(), false, once).await?;
-    let plan = match planned {
-        Ok((plan, _)) => plan,
-        Err(nothing) => {
-            cx.say(nothing);
-            return Ok(0);
-        }
+pub(crate) async fn detached(args: JobArgs, once: bool, cx: &mut Context) -> Result<u8, Error> {
+    let mut planner = Planner::new(args, false, once)?.start(cx).await?;
+    let Some((plan, _)) = planner.next().await? else {
+        cx.say(planner.why_nothing());
+        return Ok(0);
     };
-    if args.dry_run {
-        return args.preview(cx, &plan);
+    if planner.args.dry_run {
+        return preview(cx, &plan.into(), false);
     }
-    let after = args.check(cx, &plan, false).await?;
+    let after = planner.args.after(cx).await?;
+    planner.args.task.check(cx, &plan, false).await?;
     let pending = submit(cx, plan, after).await?.pending;
     accepted(pending, cx).await
 }

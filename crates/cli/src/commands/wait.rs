@@ -67,7 +67,7 @@ pub(crate) async fn run(args: WaitArgs, cx: &mut Context) -> Result<u8, Error> {
                 of_program,
                 ..Options::default()
             };
-            worst = worst.max(follow(cx, job, None, None, options, None).await?);
+            worst = worst.max(follow(cx, job, None, None, options).await?);
             if cx.signals.is_ending() {
                 return Ok(worst);
             }

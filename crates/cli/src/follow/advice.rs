@@ -6,12 +6,12 @@ use std::path::{Path, PathBuf};
 use filch_api::{TaskCause, TaskResult};
 use filch_client::Plan;
 use filch_types::paths::normalise;
+use filch_types::shell::quote;
 use filch_types::{Change, Unclaimed};
 
 use super::INSTALL;
 use crate::commands::shell_context;
 use crate::commands::task_args::TaskArgs;
-use crate::plan::quote;
 
 /// Number of values that are shown of a long command line.
 const VALUES: usize = 3;
@@ -55,7 +55,7 @@ impl Advice {
             format!("{}{end}", path.trim_end_matches('/').trim_start_matches("./"))
         };
         let sent = first.iter().flat_map(|task| &task.inputs).map(path);
-        let all = task.clone().with_all_files();
+        let all = task.all_options();
         Self {
             apart: task.files.is_apart(),
             may_be_here: all.inputs.is_empty() && all.outputs.is_empty(),

@@ -6,7 +6,7 @@ use std::io::Write;
 use std::path::{Path, PathBuf};
 
 use filch_api::{Stream, TaskResult, TaskState};
-use filch_client::Plan;
+use filch_client::Values;
 use filch_types::template::{Context as Placeholders, Part, Template};
 use filch_types::{JobId, text};
 use rustix::fs::{Mode, OFlags, mkdirat, open, openat};
@@ -15,7 +15,7 @@ use rustix::io::Errno;
 use super::joblog::{Joblog, digest};
 use crate::context::Context;
 use crate::error::Error;
-use crate::plan::{Names, PlanError};
+use crate::plan::Names;
 
 /// Places where the results of a job are kept.
 #[derive(Debug, Default)]
@@ -27,7 +27,7 @@ pub(crate) struct Keep {
 }
 
 impl Keep {
-    pub(crate) fn needs_plan(&self) -> bool {
+    pub(crate) fn is_any(&self) -> bool {
         self.joblog.is_some() || self.results.is_some() || self.commands.contains(&true)
     }
 
@@ -36,7 +36,7 @@ impl Keep {
         &mut self,
         cx: &Context,
         job: JobId,
-        plan: &Plan,
+        values: &Values,
         r: &TaskResult,
     ) -> Result<(), Error> {
         if r.state == TaskState::Cancelled {
@@ -44,13 +44,12 @@ impl Keep {
             return Ok(());
         }
         for task in r.task..r.task.saturating_add(r.count) {
-            let planned = plan.task(task).map_err(PlanError::from)?;
-            let seq = plan.number(task).saturating_add(1);
+            let seq = values.number(task).saturating_add(1);
             if let Some(dir) = &mut self.results {
-                dir.write(cx, job, (seq, &planned.values), r).await?;
+                dir.write(cx, job, (seq, &values.of(task)), r).await?;
             }
             if let Some(log) = &mut self.joblog {
-                log.line(seq, r, &planned.line);
+                log.line(seq, r, &values.line(task));
             }
         }
         Ok(())

@@ -19,7 +19,7 @@ use std::pin::Pin;
 use std::time::Duration;
 
 use filch_api::{Counts, Data, Delivery, JobDetail, JobState, SubmitLine};
-use filch_client::{ClientError, Follow, Plan, Update, Updates, Values};
+use filch_client::{ClientError, Follow, Update, Updates, Values};
 use filch_types::JobId;
 use filch_types::halt::Counted;
 use filch_types::ranges::RangeSet;
@@ -28,7 +28,6 @@ use tokio::time::{Instant, sleep_until};
 
 use crate::context::Context;
 use crate::error::Error;
-use crate::plan::PlanError;
 use crate::render::words;
 use crate::submit::Pending;
 
@@ -60,6 +59,8 @@ pub(crate) struct Options {
     pub(crate) of_program: bool,
     /// Place among the jobs of the command that are followed at the same time.
     pub(crate) turn: Turn,
+    /// Places where results are kept.
+    pub(crate) keep: Keep,
 }
 
 /// Returns the text of `--tag`: the values of the task.
@@ -124,8 +125,7 @@ struct Following<'a> {
     look: Option<Instant>,
     /// Completes when nobody reads the results any more.
     unread: Pin<Box<dyn Future<Output = ()>>>,
-    /// Places where results are kept, with the plan of the job.
-    keep: Option<(Keep, Option<Plan>)>,
+    keep: Keep,
     /// True for a further job of the same command.
     continued: bool,
     of_program: bool,
@@ -140,7 +140,6 @@ pub(crate) async fn follow(
     pending: Option<Pending>,
     values: Option<Values>,
     options: Options,
-    keep: Option<(Keep, Option<Plan>)>,
 ) -> Result<u8, Error> {
     let submit = pending.as_ref().and_then(|pending| pending.request.clone());
     let files = submit.as_ref().is_some_and(|submit| submit.request.deliver_to.is_some());
@@ -165,8 +164,7 @@ pub(crate) async fn follow(
             .is_some_and(|spec| spec.steps.iter().any(|step| !step.needs.is_empty())),
     };
     let mut updates = cx.client.results(job, &how).await?;
-    let in_files = keep.as_ref().is_some_and(|(keep, _)| keep.results.is_some());
-    let flow = options.flow.filter(|_| !cx.json && !in_files);
+    let flow = options.flow.filter(|_| !cx.json && options.keep.results.is_none());
     let mut f = Following {
         cx,
         job,
@@ -180,7 +178,7 @@ pub(crate) async fn follow(
         deadline: options.timeout.and_then(|t| Instant::now().checked_add(t)),
         look: (!cx.quiet).then(|| Instant::now() + capabilities::LOOK),
         unread: Box::pin(hangup::reader_gone()),
-        keep,
+        keep: options.keep,
         continued: options.continued,
         of_program: options.of_program && !cx.json,
         turn: options.turn,
@@ -277,7 +275,7 @@ impl Following<'_> {
     }
 
     fn log(&mut self) -> Option<&mut Joblog> {
-        self.keep.as_mut().and_then(|(keep, _)| keep.joblog.as_mut())
+        self.keep.joblog.as_mut()
     }
 
     async fn step(&mut self, updates: &mut Updates) -> Result<Event, Error> {
@@ -320,15 +318,17 @@ impl Following<'_> {
         }
         match update {
             Update::Result(mut result) => {
-                if let Some((keep, Some(plan))) = &mut self.keep {
-                    keep.result(self.cx, self.job, plan, &result).await?;
-                    let end = result.task.saturating_add(result.count);
-                    for task in (result.task..end).filter(|_| keep.commands.contains(&true)) {
-                        let line = plan.task(task).map_err(PlanError::from)?.line;
-                        self.printer.command(&line, keep.commands)?;
+                if self.keep.is_any() {
+                    self.keep
+                        .result(self.cx, self.job, self.printer.values().await?, &result)
+                        .await?;
+                    let (end, to) = (result.task.saturating_add(result.count), self.keep.commands);
+                    for task in (result.task..end).filter(|_| to.contains(&true)) {
+                        let line = self.printer.values().await?.line(task);
+                        self.printer.command(&line, to)?;
                     }
                 }
-                if self.keep.as_ref().is_some_and(|(keep, _)| keep.results.is_some()) {
+                if self.keep.results.is_some() {
                     // The output is in its files.
                     (result.stdout, result.stderr) = Default::default();
                 }
@@ -376,7 +376,7 @@ impl Following<'_> {
                     code = code.max(code::INFRASTRUCTURE);
                 }
                 // The next command of a script may remove the files that the tasks were for.
-                let kept = self.keep.as_ref().is_some_and(|(keep, _)| keep.results.is_some());
+                let kept = self.keep.results.is_some();
                 let in_vain = code == 0 && !kept && self.printer.was_in_vain();
                 Ok(Some(if in_vain { code::INFRASTRUCTURE } else { code }))
             }

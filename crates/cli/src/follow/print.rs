@@ -375,7 +375,7 @@ impl<'a> Printer<'a> {
 
     /// Returns the values of all tasks. Asks the node for them once if this process did not submit the
     /// job.
-    async fn values(&mut self) -> Result<&Values, Error> {
+    pub(crate) async fn values(&mut self) -> Result<&Values, Error> {
         let values = match self.values.take() {
             Some(values) => values,
             None => match self.cx.client.job(&self.job.to_string()).await?.spec {

@@ -1,33 +1,28 @@
-//! Job files: a whole job of several tasks in TOML or JSON. Everything is checked before anything is
+//! Job files: a whole job of several steps in TOML or JSON. Everything is checked before anything is
 //! sent, and each error names its line.
 
-mod build;
-mod format;
 mod json;
-mod links;
-mod options;
-mod preview;
+mod keys;
 mod sources;
+mod steps;
+mod table;
 #[cfg(test)]
 mod tests;
 
-use std::collections::BTreeMap;
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 
 use filch_client::StepsPlan;
 use filch_sim::scenario::Invalid;
-use serde::Deserialize;
+use filch_types::shell::quote;
 use toml::Spanned;
 use toml::de::{DeTable, DeValue};
 
 use crate::commands::task_args::TaskArgs;
 use crate::error::Error;
-use crate::plan::quote;
-use format::File;
-pub(crate) use format::schema;
-use options::TableOptions;
-pub(crate) use preview::preview;
+use keys::FileKeys;
+pub(crate) use keys::schema;
+use table::KeyTable;
 
 /// Maximum size of a job file.
 const MAX_BYTES: u64 = 16 * 1024 * 1024;
@@ -79,44 +74,20 @@ pub(crate) fn load(path: &Path, args: &TaskArgs) -> Result<StepsPlan, Error> {
     let source = std::fs::read_to_string(path).map_err(read)?;
     let json = path.extension().is_some_and(|e| e == "json");
     let name = path.file_stem().map(|s| s.to_string_lossy().into_owned()).unwrap_or_default();
-    parse(&source, json)
-        .and_then(|parsed| build::plan(parsed, &name, args))
-        .map_err(|e| error(path, e))
+    plan(&source, json, &name, args).map_err(|e| error(path, e))
 }
 
-/// A job file, and the source that the places in it refer to.
-struct Parsed {
-    source: String,
-    file: File,
-    /// Options of all tasks, and those of each task by its name.
-    defaults: TableOptions,
-    options: BTreeMap<String, TableOptions>,
-}
-
-fn parse(source: &str, json: bool) -> Result<Parsed, Invalid> {
-    let source = if json { json::to_toml(source)? } else { source.to_owned() };
-    let wrong = |e: toml::de::Error| Invalid::of_toml(&source, &e);
-    let mut document = DeTable::parse(&source).map_err(wrong)?;
-    if json
-        && let Some(DeValue::Table(file)) = document.get_mut().get_mut("file").map(Spanned::get_mut)
-    {
-        *document.get_mut() = std::mem::take(file);
-    }
-    let (mut defaults, mut options) = (TableOptions::new(), BTreeMap::new());
-    if let Some(DeValue::Table(all)) = document.get_mut().get_mut("defaults").map(Spanned::get_mut)
-    {
-        defaults = options::take(all);
-    }
-    if let Some(DeValue::Table(all)) = document.get_mut().get_mut("task").map(Spanned::get_mut) {
-        for (name, task) in all {
-            if let DeValue::Table(task) = task.get_mut() {
-                options.insert(name.get_ref().to_string(), options::take(task));
-            }
-        }
-    }
-    let file = File::deserialize(toml::de::Deserializer::from(document))
-        .map_err(|e| options::advise(wrong(e)))?;
-    Ok(Parsed { source: source.clone(), file, defaults, options })
+fn plan(source: &str, json: bool, name: &str, args: &TaskArgs) -> Result<StepsPlan, Invalid> {
+    let source = if json { &json::to_toml(source)? } else { source };
+    let document = DeTable::parse(source).map_err(|e| Invalid::of_toml(source, &e))?;
+    let document = Spanned::new(0..0, DeValue::Table(document.into_inner()));
+    let file = KeyTable::of(source, "", &document)?;
+    let file = if json { file.inner(json::KEY)? } else { file };
+    let own = file.parse::<FileKeys>()?.job;
+    steps::plan(&file, &|job| {
+        let job = job.name(name).deliver_to(".").whole(|spec| spec.attended = false);
+        args.whole.write(own.write(job, args.slots), args.slots)
+    })
 }
 
 fn error(path: &Path, e: Invalid) -> Error {

@@ -1,18 +1,50 @@
 //! How each task runs.
 
 use clap::Args;
-use filch_client::needs;
+use filch_client::{JobBuilder, needs};
 use filch_types::limits::MAX_RETRIES;
 use filch_types::manifest::{Step, Timeout};
 use filch_types::resources::Nodes;
 use filch_types::{Mode, Resources};
 
+use super::SELDOM;
+use crate::commands::shell_context;
+use crate::plan::{Names, PlanError};
+
 const NEEDS: &str = "What a task needs";
-const SELDOM: &str = "Seldom needed";
 
 /// Options of each task. In a job file, their long names are keys.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Args)]
 pub(crate) struct TaskOptions {
+    /// Input file or directory, copied to the node that runs the task; {in} is its path there
+    /// [repeatable: {in2}, …]. PATH=NAME gives it another name there; patterns as in 'logs/*.log'; with ?
+    /// in front, as in '?cache/', if it may be missing
+    #[arg(short, long = "input", value_name = "PATH")]
+    pub(crate) inputs: Vec<String>,
+    /// Output file or directory, copied back from that node; {out} is its path there [repeatable:
+    /// {out2}, …]. `results/` if several tasks add to it; patterns as in 'plots/*.png'; with ? in
+    /// front, as in '?log.txt', if it may be missing
+    #[arg(short, long = "output", value_name = "PATH")]
+    pub(crate) outputs: Vec<String>,
+    /// Set a variable in the task's environment, to a text that may have placeholders; NAME alone passes on
+    /// the one that is set here [repeatable], and `_` all that are exported. Those that the command or its script names, as in
+    /// $REF, are passed on without it
+    #[arg(long, value_name = "NAME[=VALUE]")]
+    pub(crate) env: Vec<String>,
+    /// Run a Rust function that the nodes have under this name, with the words as arguments: noop,
+    /// sleep, spin, fail, hash, or uts, which counts a tree and is split between nodes while it
+    /// runs
+    #[arg(long, alias = "handler", value_name = "NAME", help_heading = SELDOM)]
+    pub(crate) function: Option<String>,
+    /// Start this program once in each slot, and give it one task after another, with the words as
+    /// their arguments: for programs that take long to start. See docs/workers.md for the protocol
+    #[arg(
+        long,
+        value_name = "COMMAND",
+        conflicts_with = "function",
+        help_heading = SELDOM
+    )]
+    pub(crate) worker: Option<String>,
     /// Repeat a failed task up to this many times
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(..=i64::from(MAX_RETRIES)))]
     pub(crate) retries: Option<u16>,
@@ -57,8 +89,46 @@ pub(crate) struct TaskOptions {
 }
 
 impl TaskOptions {
-    /// Writes the options into the description of the tasks.
-    pub(crate) fn write(&self, step: &mut Step) {
+    /// Returns the job that gives these words to a function or a worker, unless they are a command.
+    pub(crate) fn program(&self, words: &[String]) -> Option<JobBuilder> {
+        let function = self.function.as_ref().map(|name| JobBuilder::function(name, words));
+        function.or(self.worker.as_ref().map(|line| JobBuilder::worker(line, words)))
+    }
+
+    /// Returns true if the words are a command.
+    pub(crate) fn is_command(&self) -> bool {
+        self.function.is_none() && self.worker.is_none()
+    }
+
+    /// Adds the options to a job. `names` are what placeholders can name, unless it is a single command.
+    pub(crate) fn write(
+        &self,
+        mut job: JobBuilder,
+        names: Option<&Names>,
+    ) -> Result<JobBuilder, PlanError> {
+        let file = |path: &String| names.map_or(Ok(path.clone()), |names| names.resolve_file(path));
+        job =
+            self.inputs.iter().try_fold(job, |job, path| file(path).map(|path| job.input(path)))?;
+        job = self
+            .outputs
+            .iter()
+            .try_fold(job, |job, path| file(path).map(|path| job.output(path)))?;
+        for variable in &self.env {
+            job = match (variable.split_once('='), names) {
+                (Some((name, value)), Some(names)) => job.variable(name, names.resolve(value)?),
+                (Some((name, value)), None) => job.variable(name, value),
+                _ if variable == "_" => shell_context::set(job, shell_context::environment(false)),
+                _ if shell_context::is_function(variable) => job,
+                _ => job.env(
+                    variable,
+                    std::env::var(variable).map_err(|_| PlanError::Env(variable.clone()))?,
+                ),
+            };
+        }
+        Ok(job.each(|step| self.set(step)))
+    }
+
+    fn set(&self, step: &mut Step) {
         step.retries = self.retries.unwrap_or(0);
         step.limits.timeout = self.timeout;
         step.limits.speculate = !self.no_speculation;

@@ -40,12 +40,10 @@ impl Array {
         let count = (i128::from(last) - i128::from(first)) / i128::from(step) + 1;
         match u32::try_from(count) {
             Ok(count) if count <= limits::MAX_TASKS => Ok(Self { first, step, count }),
-            _ => Err(JobError::TooMany(u64::try_from(count).unwrap_or(u64::MAX)).into()),
+            _ => Err(JobError::too_many(u64::try_from(count).unwrap_or(u64::MAX)).into()),
         }
     }
-}
 
-impl Array {
     pub(crate) fn values(self) -> impl Iterator<Item = String> {
         let value = move |n| self.first.saturating_add(self.step.saturating_mul(i64::from(n)));
         (0..self.count).map(move |n| value(n).to_string())
@@ -56,7 +54,7 @@ impl Array {
 pub(crate) fn arrays(text: &str) -> Result<Vec<Array>, PlanError> {
     let all: Vec<Array> = text.split(',').map(Array::parse).collect::<Result<_, _>>()?;
     match all.iter().map(|a| u64::from(a.count)).sum() {
-        got if got > u64::from(limits::MAX_TASKS) => Err(JobError::TooMany(got).into()),
+        got if got > u64::from(limits::MAX_TASKS) => Err(JobError::too_many(got).into()),
         _ => Ok(all),
     }
 }
@@ -98,7 +96,10 @@ mod tests {
         }
         for many in ["1-10000001", "-9223372036854775808-9223372036854775807"] {
             let error = Array::parse(many).unwrap_err();
-            assert!(matches!(error, PlanError::Job(JobError::TooMany(10_000_001..))));
+            assert!(matches!(
+                error,
+                PlanError::Job(JobError { kind: filch_client::JobErrorKind::TooManyTasks, .. })
+            ));
         }
     }
 

@@ -9,8 +9,9 @@ use std::path::Path;
 use rustix::io::retry_on_intr;
 use rustix::pipe::{SpliceFlags, fcntl_setpipe_size, pipe, splice};
 
+use super::PlanError;
 use super::pieces::ToFile;
-use super::{PlanError, open_file};
+use super::read::open_file;
 
 /// Bytes that a pipe may hold. With more than usual, both sides wait less often.
 const HELD: usize = 1 << 20;

@@ -1,16 +1,14 @@
 //! From a command line to a job: where its tasks come from. What the job is, `filch_client::JobBuilder` checks.
 
 mod array;
-mod completed;
-mod find;
 mod hints;
 mod input;
 mod names;
 mod pieces;
-mod preview;
+mod portions;
+pub(crate) mod preview;
 mod read;
 mod sources;
-mod stdin_batches;
 mod table;
 mod tables;
 #[cfg(test)]
@@ -20,18 +18,16 @@ use std::path::PathBuf;
 
 use filch_client::JobError;
 
-pub(crate) use array::{Array, arrays};
-pub(crate) use completed::Done;
-pub(crate) use find::find;
+pub(crate) use array::arrays;
 pub(crate) use hints::hint;
 pub(crate) use input::{FileSpan, Input};
 pub(crate) use names::Names;
 pub(crate) use pieces::{Begun, Cut, Piece, Pieces, size};
-pub(crate) use preview::{preview, quote};
-pub(crate) use read::{Reading, boundary, delimiter, open_file};
-pub(crate) use sources::{Kind, Source, split, unmade};
-pub(crate) use stdin_batches::Portions;
-pub(crate) use table::{Chunk, Order, Table, table};
+pub(crate) use portions::Portions;
+pub(crate) use preview::preview;
+pub(crate) use read::{Reading, boundary, delimiter};
+pub(crate) use sources::{Kind, Source, matches, split};
+pub(crate) use table::{Chunk, Numbering, Table};
 
 /// Reason why a command line gives no tasks.
 #[derive(Debug, thiserror::Error)]
@@ -42,10 +38,6 @@ pub(crate) enum PlanError {
         "nothing to map over: give values (`::: a b c`), a file of values (`:::: FILE`), or `--array 1-100`"
     )]
     NoSource,
-    #[error("{0} has no values: no tasks")]
-    Empty(String),
-    #[error("{0} of {0} tasks are in the log: nothing is left to do")]
-    Done(u32),
     #[error("--array `{text}`: {why}; write it as `1-1000`, `0-99:2` or `1,3,5-9`")]
     Array { text: String, why: &'static str },
     #[error("more than {} sources", sources::MAX_SOURCES)]
@@ -73,11 +65,6 @@ pub(crate) enum PlanError {
 }
 
 impl PlanError {
-    /// Returns true if there is no task, and that is no mistake.
-    pub(crate) fn is_nothing(&self) -> bool {
-        matches!(self, Self::Empty(_) | Self::Done(_))
-    }
-
     /// Returns advice for the user, if there is any.
     pub(crate) fn hint(&self) -> Option<String> {
         Some(match self {

@@ -16,8 +16,6 @@ pub(crate) struct Names {
     /// True if tasks differ in their number of values.
     pub(crate) ragged: bool,
     pub(crate) tasks: u32,
-    /// Number of the last task that was read, from 1.
-    pub(crate) last: u32,
     /// Text that stands for the value in place of `{}`, as `-I` sets it.
     pub(crate) replace: Option<String>,
 }
@@ -72,12 +70,8 @@ impl Names {
     pub(crate) fn template(&self, text: &str) -> Result<Template, PlanError> {
         let template = Template::parse(&self.resolve(text)?).map_err(JobError::from)?;
         if template.0.contains(&Part::Slot) {
-            return Err(PlanError::from(JobError::Misplaced {
-                placeholder: "{%}",
-                place: "an option for results",
-                text: text.to_owned(),
-                why: "only the node of a task knows its slot; use {#}",
-            }));
+            let why = "only the node of a task knows its slot; use {#}";
+            return Err(JobError::misplaced("{%}", "an option for results", text, why).into());
         }
         template.check(self.width, 0, 0).map_err(JobError::from)?;
         Ok(template)
@@ -163,7 +157,7 @@ mod tests {
 
     fn names(columns: &[&str]) -> Names {
         let columns: Vec<String> = columns.iter().map(|c| (*c).to_owned()).collect();
-        Names { width: columns.len().max(2), columns, tasks: 9, last: 9, ..Names::default() }
+        Names { width: columns.len().max(2), columns, tasks: 9, ..Names::default() }
     }
 
     #[test]

@@ -4,12 +4,12 @@ use std::fs::File;
 use std::io::{BufRead, BufReader, Read};
 use std::path::Path;
 
+use bytes::Bytes;
 use filch_types::{limits, text};
 use regex::Regex;
 
 use super::PlanError;
-use super::sources::Take;
-use super::stdin_batches::Portions;
+use super::sources::{Kind, Source, Take};
 
 /// The way in which values are read.
 #[derive(Clone, Debug)]
@@ -26,8 +26,10 @@ pub(crate) struct Reading {
     pub(crate) skip_empty: bool,
     /// True if all sources are linked, and shorter ones begin again.
     pub(crate) link: bool,
-    /// Stdin, if it is read in portions.
-    pub(crate) stdin: Option<Portions>,
+    /// True if the tasks come in a random order.
+    pub(crate) shuffle: bool,
+    /// The present portion of stdin, if that is read in portions.
+    pub(crate) stdin: Option<Bytes>,
 }
 
 impl Default for Reading {
@@ -39,12 +41,21 @@ impl Default for Reading {
             trim: [false; 2],
             skip_empty: false,
             link: false,
+            shuffle: false,
             stdin: None,
         }
     }
 }
 
 impl Reading {
+    /// Returns the byte at the end of a value if stdin gives the first values, and tasks need none that come later.
+    pub(crate) fn streams(&self, sources: &[Source]) -> Option<u8> {
+        let is_alone = !self.link && sources.get(1).is_none_or(|next| !next.linked);
+        let is_first = sources.first()?.kind == Kind::Lines("-".into());
+        let [end] = *self.delimiter else { return None };
+        (is_first && is_alone && !self.shuffle).then_some(end)
+    }
+
     /// Returns what cuts values into columns and calls `take` with them.
     pub(super) fn columns<'a>(&'a self, take: &'a mut Take<'a>) -> Columns<'a> {
         Columns { how: self, take, names: None, record: Vec::new(), width: 1 }
@@ -111,7 +122,7 @@ pub(super) fn lines(
     take: &mut dyn FnMut(&str) -> Result<(), PlanError>,
 ) -> Result<(), PlanError> {
     let from: Box<dyn Read> = match &how.stdin {
-        Some(portions) if path == Path::new("-") => Box::new(portions.clone()),
+        Some(portion) if path == Path::new("-") => Box::new(&portion[..]),
         _ => open(path)?,
     };
     let mut reader = BufReader::with_capacity(64 * 1024, from);

@@ -4,14 +4,13 @@
 use std::collections::HashSet;
 use std::path::{Path, PathBuf};
 
-use filch_client::JobError;
+use filch_client::{JobError, find};
 use filch_types::paths::normalise;
 use filch_types::template::Context;
 use filch_types::{Output, limits, text};
 
 use super::PlanError;
 use super::array::Array;
-use super::find::find;
 use super::read::{Reading, lines};
 use super::tables;
 
@@ -32,8 +31,6 @@ pub(crate) enum Kind {
     Values(Vec<String>),
     /// Lines of the file in `:::: FILE`; `-` is stdin.
     Lines(PathBuf),
-    /// Names of files that match a pattern.
-    Glob(String),
     /// Rows of a CSV file, whose first line names the columns.
     Csv(PathBuf),
     /// JSON objects, one a line.
@@ -56,7 +53,7 @@ pub(crate) type Record = Vec<String>;
 pub(super) type Take<'a> = dyn FnMut(&[String]) -> Result<(), PlanError> + 'a;
 
 /// Splits a command line into the command and its sources of values.
-pub(crate) fn split(words: Vec<String>) -> Result<(Vec<String>, Vec<Source>), PlanError> {
+pub(crate) fn split(words: Vec<String>) -> (Vec<String>, Vec<Source>) {
     let mut command = Vec::new();
     let mut sources: Vec<Source> = Vec::new();
     // Whether files follow, and whether they are linked.
@@ -77,10 +74,7 @@ pub(crate) fn split(words: Vec<String>) -> Result<(Vec<String>, Vec<Source>), Pl
             },
         }
     }
-    if sources.iter().any(|s| s.kind == Kind::Values(Vec::new())) {
-        return Err(PlanError::Empty("`:::`".into()));
-    }
-    Ok((command, sources))
+    (command, sources)
 }
 
 /// Calls `task` for every combination. The first source changes most slowly and is read as a
@@ -94,15 +88,11 @@ pub(super) fn product(
     if sources.len() > MAX_SOURCES {
         return Err(PlanError::Sources);
     }
-    let mut groups: Vec<&[Source]> = Vec::new();
-    let mut rest = sources;
-    while let Some((_, behind)) = rest.split_first() {
-        let linked = behind.iter().take_while(|s| s.linked || how.link).count();
-        let (group, later) = rest.split_at(1 + linked);
-        groups.push(group);
-        rest = later;
+    if sources.iter().any(|source| source.kind == Kind::Values(Vec::new())) {
+        return Ok(Vec::new());
     }
-    let Some((outer, inner)) = groups.split_first() else { return Err(PlanError::NoSource) };
+    let mut inner = sources.chunk_by(|_, next| next.linked || how.link);
+    let outer = inner.next().ok_or(PlanError::NoSource)?;
     let mut later = Vec::new();
     let mut inner_names = Vec::new();
     for group in inner {
@@ -112,7 +102,7 @@ pub(super) fn product(
     }
     let factor = later.iter().fold(1u64, |n, records| n.saturating_mul(records.len() as u64));
     let count = |n: usize| match factor.saturating_mul(n as u64) {
-        got if got > u64::from(limits::MAX_TASKS) => Err(JobError::TooMany(got)),
+        got if got > u64::from(limits::MAX_TASKS) => Err(JobError::too_many(got)),
         _ => Ok(()),
     };
     let mut row = Vec::new();
@@ -170,7 +160,7 @@ fn zipped(group: &[Source], how: &Reading) -> Result<(Vec<String>, Vec<Record>),
         let mut records: Vec<Record> = Vec::new();
         names.extend(source.each(how, &mut |record| {
             if records.len() >= limits::MAX_TASKS as usize {
-                return Err(JobError::TooMany(records.len() as u64 + 1).into());
+                return Err(JobError::too_many(records.len() as u64 + 1).into());
             }
             records.push(record.to_vec());
             Ok(())
@@ -190,34 +180,25 @@ fn zipped(group: &[Source], how: &Reading) -> Result<(Vec<String>, Vec<Record>),
 
 impl Source {
     /// Calls `take` for every record. Returns the names of its columns, if it has names.
-    fn each(&self, how: &Reading, take: &mut Take<'_>) -> Result<Vec<String>, PlanError> {
-        match &self.kind {
-            Kind::Values(_) | Kind::Lines(_) => {}
-            Kind::Glob(pattern) => {
-                let mut found = files(pattern)?.into_iter();
-                found.try_for_each(|path| take(&[path]))?;
-                return Ok(vec![String::new()]);
-            }
+    fn each<'a>(&self, how: &'a Reading, take: &'a mut Take<'a>) -> Result<Vec<String>, PlanError> {
+        let mut columns = match &self.kind {
+            Kind::Values(_) | Kind::Lines(_) => how.columns(take),
             Kind::Numbers(arrays) => {
-                let mut numbers = arrays.iter().flat_map(|array| array.values());
-                numbers.try_for_each(|n| take(&[n]))?;
+                arrays.iter().flat_map(|array| array.values()).try_for_each(|n| take(&[n]))?;
                 return Ok(vec![String::new()]);
             }
             Kind::Table(names, rows) => {
-                rows.iter().try_for_each(|row| take(row))?;
-                return Ok(names.clone());
+                return rows.iter().try_for_each(|row| take(row)).map(|()| names.clone());
             }
             Kind::Csv(path) => return tables::csv(path, how.colsep.as_ref(), take),
             Kind::Json(path) => return tables::json(path, take),
-        }
-        let mut columns = how.columns(take);
+        };
         match &self.kind {
             Kind::Lines(path) => lines(path, how, &mut |line| columns.value(line))?,
             Kind::Values(values) => values.iter().try_for_each(|v| columns.value(v))?,
             _ => {}
         }
-        let (names, width) = (columns.names.take(), columns.width);
-        Ok(names.unwrap_or_else(|| vec![String::new(); width]))
+        Ok(columns.names.unwrap_or_else(|| vec![String::new(); columns.width]))
     }
 
     /// Returns the name of the source for messages.
@@ -229,35 +210,42 @@ impl Source {
             }
             Kind::Lines(path) | Kind::Csv(path) | Kind::Json(path) => path.display().to_string(),
             Kind::Numbers(_) => "--array".into(),
-            Kind::Glob(pattern) => format!("`{pattern}`"),
         }
     }
 }
 
-/// Returns the files that match a pattern, without those that a task writes for another one: they are
-/// from an earlier run.
-pub(crate) fn unmade(pattern: &str, outputs: &[String]) -> Result<Source, PlanError> {
-    let mut found = files(pattern)?;
-    let mut made = HashSet::new();
+/// Returns the files that match any of the patterns, with `dirs` also directories. Those are left out that one of
+/// these outputs names for another one: they are from an earlier run.
+pub(crate) fn matches(
+    patterns: &[String],
+    dirs: bool,
+    outputs: &[String],
+) -> Result<Kind, PlanError> {
+    let (mut found, mut made) = (Vec::new(), HashSet::new());
+    for pattern in patterns {
+        found.extend(
+            find(pattern).map_err(|e| PlanError::Glob { pattern: pattern.clone(), why: e.msg })?,
+        );
+    }
+    let dirs = dirs || patterns.iter().all(|pattern| pattern.ends_with('/'));
+    found.retain(|path| dirs || text::to_path(path).is_file());
     for output in outputs.iter().filter_map(|text| Output::parse(text).ok()) {
-        for path in &found {
-            let one = std::slice::from_ref(path);
-            let cx = Context { values: one, inputs: one, ..Context::default() };
-            let name = output.path.expand_path(&cx);
-            made.extend(normalise(&name).ok().filter(|made| normalise(path).as_ref() != Ok(made)));
+        for one in found.chunks(1) {
+            let name = output.path.expand_path(&Context {
+                values: one,
+                inputs: one,
+                ..Context::default()
+            });
+            let is_own =
+                |made: &String| output.path.varies() && normalise(&one[0]).as_ref() == Ok(made);
+            made.extend(normalise(&name).ok().filter(|made| !is_own(made)));
         }
     }
     found.retain(|path| normalise(path).map_or(true, |path| !made.contains(&path)));
-    let rows = found.into_iter().map(|path| vec![path]).collect();
-    Ok(Kind::Table(vec![String::new()], rows).into())
-}
-
-/// Returns the files that match a pattern, in the order of their names.
-fn files(pattern: &str) -> Result<Vec<String>, PlanError> {
-    let bad = |e: glob::PatternError| PlanError::Glob { pattern: pattern.to_owned(), why: e.msg };
-    let mut all = find(pattern).map_err(bad)?;
-    all.retain(|path| text::to_path(path).is_file());
-    if all.is_empty() { Err(PlanError::NoMatch(pattern.to_owned())) } else { Ok(all) }
+    if found.is_empty() {
+        return Err(PlanError::NoMatch(patterns.join("` or `")));
+    }
+    Ok(Kind::Table(vec![String::new()], found.into_iter().map(|path| vec![path]).collect()))
 }
 
 #[cfg(test)]
@@ -282,7 +270,7 @@ mod tests {
 
     #[test]
     fn separators_as_in_gnu_parallel() {
-        let (command, sources) = split(words("echo x ::: a b :::+ 1 2 :::: f g ::::+ h")).unwrap();
+        let (command, sources) = split(words("echo x ::: a b :::+ 1 2 :::: f g ::::+ h"));
         assert_eq!(command, ["echo", "x"]);
         let source = |kind, linked| Source { kind, linked };
         let want = [
@@ -293,19 +281,18 @@ mod tests {
             source(Kind::Lines("h".into()), true),
         ];
         assert_eq!(sources, want);
-        assert!(matches!(split(words("echo ::: ::: a")), Err(PlanError::Empty(_))));
-        assert!(matches!(split(words("echo :::")), Err(PlanError::Empty(_))));
-        assert_eq!(split(words("echo a")).unwrap().1, []);
+        assert!(all(&split(words("echo ::: ::: a")).1).unwrap().is_empty());
+        assert_eq!(split(words("echo a")).1, []);
     }
 
     #[test]
     fn products_and_links() {
-        let of = |line: &str| all(&split(words(line)).unwrap().1).unwrap();
+        let of = |line: &str| all(&split(words(line)).1).unwrap();
         assert_eq!(of("::: a b ::: 1 2"), ["a 1", "a 2", "b 1", "b 2"]);
         assert_eq!(of("::: a b c :::+ 1 2"), ["a 1", "b 2"]);
         assert_eq!(of("::: x ::: a b :::+ 1 2"), ["x a 1", "x b 2"]);
         let link = Reading { link: true, ..Reading::default() };
-        let sources = split(words("::: a b c ::: 1 2")).unwrap().1;
+        let sources = split(words("::: a b c ::: 1 2")).1;
         assert_eq!(read(&sources, &link).unwrap(), ["a 1", "b 2", "c 1"]);
     }
 
@@ -313,7 +300,7 @@ mod tests {
     fn too_many_are_noticed_before_they_are_made() {
         let values = || Kind::Values((0..400).map(|n| n.to_string()).collect()).into();
         let error = all(&[values(), values(), values()]).unwrap_err();
-        assert!(matches!(error, PlanError::Job(JobError::TooMany(64_000_000))));
+        assert!(matches!(error, PlanError::Job(e) if e.to_string().starts_with("64000000 tasks")));
     }
 
     #[test]
@@ -322,7 +309,9 @@ mod tests {
         for name in ["b.txt", "a.txt", "c.csv"] {
             std::fs::write(dir.path().join(name), "").unwrap();
         }
-        let glob = |end: &str| all(&[Kind::Glob(format!("{}/{end}", dir.path().display())).into()]);
+        let glob = |end: &str| {
+            all(&[matches(&[format!("{}/{end}", dir.path().display())], false, &[])?.into()])
+        };
         let found = glob("*.txt").unwrap();
         assert!(found[0].ends_with("/a.txt") && found[1].ends_with("/b.txt") && found.len() == 2);
         assert!(matches!(glob("*.png"), Err(PlanError::NoMatch(_))));

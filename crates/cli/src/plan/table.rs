@@ -1,12 +1,14 @@
 //! The values of all tasks, from their sources.
 
-use filch_client::Rows;
+use std::collections::BTreeMap;
 
-use super::completed::Done;
+use filch_client::{JobBuilder, Rows};
+
+use super::PlanError;
+use super::array::Array;
 use super::names::Names;
 use super::read::Reading;
-use super::sources::{Source, product};
-use super::{PlanError, sources::Record};
+use super::sources::{Kind, Record, Source, product};
 
 /// Number of values that each task gets from one source.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -24,126 +26,129 @@ pub(crate) enum Chunk {
 /// Maximum number of bytes of values in one command line. A shell takes lines of 128 KiB.
 const LINE: usize = 100_000;
 
-#[derive(Debug)]
+/// Numbers of the tasks of a command, from 1, and the tasks that need not run because a log lists them.
+#[derive(Debug, Default)]
+pub(crate) struct Numbering {
+    /// Tasks that the log lists, with whether they succeeded.
+    pub(crate) logged: BTreeMap<u32, bool>,
+    /// Number of the last task that was read, whether or not it was left out.
+    pub(crate) last: u32,
+    /// Number of tasks that were left out although they had failed.
+    pub(crate) failed: u32,
+    /// Tasks that were left out, as long as somebody looks at them.
+    pub(crate) left: Option<Rows>,
+}
+
+impl Numbering {
+    /// Adds the next task to the rows, unless it is left out.
+    fn push(&mut self, rows: &mut Rows, values: &[String]) -> Result<(), PlanError> {
+        self.last = self.last.saturating_add(1);
+        let logged = self.logged.get(&self.last);
+        self.failed += u32::from(logged == Some(&false));
+        let rows = if logged.is_some() { self.left.as_mut() } else { Some(rows) };
+        Ok(rows.map_or(Ok(()), |rows| rows.push_as(self.last - 1, values))?)
+    }
+}
+
+/// The tasks of a job or a step, and what their placeholders can name.
+#[derive(Clone, Debug)]
 pub(crate) struct Table {
     pub(crate) rows: Rows,
+    /// The numbers, if they are all that there is. There are no rows then.
+    array: Option<Array>,
     pub(crate) names: Names,
 }
 
-/// The tasks that are made of the rows, and their order.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct Order<'a> {
-    pub(crate) shuffle: bool,
-    /// Tasks to leave out.
-    pub(crate) done: &'a Done,
-    /// Number of tasks before these.
-    pub(crate) before: u32,
-}
-
-impl Order<'_> {
-    /// Returns true if all tasks run in the order of their values.
-    pub(crate) fn is_plain(&self) -> bool {
-        !self.shuffle && self.done.is_empty()
-    }
-}
-
-/// Rows with their numbers, without those that are left out.
-struct Numbered<'a> {
-    rows: Rows,
-    next: u32,
-    done: &'a Done,
-}
-
-impl Numbered<'_> {
-    fn push(&mut self, values: &[String]) -> Result<(), PlanError> {
-        self.next = self.next.saturating_add(1);
-        if !self.done.has(self.next, values) {
-            self.rows.push_as(self.next - 1, values)?;
+impl Table {
+    /// Reads the next tasks.
+    pub(crate) fn read(
+        sources: &[Source],
+        how: &Reading,
+        chunk: Chunk,
+        numbering: &mut Numbering,
+    ) -> Result<Self, PlanError> {
+        if let [Source { kind: Kind::Numbers(numbers), .. }] = sources
+            && let [array] = **numbers
+            && chunk == Chunk::One
+            && !how.shuffle
+            && numbering.logged.is_empty()
+        {
+            let names = Names { width: 1, tasks: array.count, ..Names::default() };
+            return Ok(Self { rows: Rows::default(), array: Some(array), names });
         }
-        Ok(())
-    }
-}
-
-pub(crate) fn table(
-    sources: &[Source],
-    how: &Reading,
-    chunk: Chunk,
-    Order { shuffle, done, before }: Order<'_>,
-) -> Result<Table, PlanError> {
-    let mut rows = Numbered { rows: Rows::ragged(), next: before, done };
-    let mut columns = Vec::new();
-    if let (Chunk::One, false) = (chunk, shuffle) {
-        columns = product(sources, how, &mut |values| rows.push(values))?;
-    } else {
-        let mut all: Vec<Record> = Vec::new();
-        let mut held: Record = Vec::new();
-        let mut many = 0;
-        let named = product(sources, how, &mut |values| {
+        let (mut rows, mut held) = (Rows::default(), Vec::<Record>::new());
+        let mut columns = product(sources, how, &mut |values| {
             match chunk {
-                Chunk::Count(0) => rows.push(values)?,
-                Chunk::Count(n) if !shuffle => {
-                    held.extend_from_slice(values);
-                    many += 1;
-                    if many == n {
-                        rows.push(&held)?;
-                        held.clear();
-                        many = 0;
-                    }
-                }
-                _ => all.push(values.to_vec()),
+                Chunk::One if !how.shuffle => return numbering.push(&mut rows, values),
+                Chunk::Count(0) => return numbering.push(&mut rows, values),
+                _ => held.push(values.to_vec()),
+            }
+            if chunk == Chunk::Count(held.len()) && !how.shuffle {
+                numbering.push(&mut rows, &std::mem::take(&mut held).concat())?;
             }
             Ok(())
         })?;
-        if !held.is_empty() {
-            rows.push(&held)?;
+        if how.shuffle {
+            shuffled(&mut held);
         }
-        if shuffle {
-            shuffled(&mut all);
+        chunks(&held, chunk).try_for_each(|now| numbering.push(&mut rows, &now.concat()))?;
+        columns.retain(|_| chunk == Chunk::One);
+        Self::of(rows, columns, sources, chunk)
+    }
+
+    /// Returns so many next tasks without values.
+    pub(crate) fn of_pieces(count: usize, numbering: &mut Numbering) -> Result<Self, PlanError> {
+        let mut rows = Rows::default();
+        (0..count).try_for_each(|_| numbering.push(&mut rows, &[]))?;
+        Self::of(rows, Vec::new(), &[], Chunk::One)
+    }
+
+    /// Returns the table of rows from these sources. A command gets numbers only where it names them.
+    pub(crate) fn of(
+        mut rows: Rows,
+        columns: Vec<String>,
+        sources: &[Source],
+        chunk: Chunk,
+    ) -> Result<Self, PlanError> {
+        rows.only_named =
+            chunk == Chunk::Count(0) || sources.iter().all(|s| matches!(s.kind, Kind::Numbers(_)));
+        rows.name(&columns)?;
+        let names = Names {
+            columns,
+            width: rows.width,
+            ragged: rows.ragged,
+            tasks: rows.count(),
+            replace: None,
+        };
+        Ok(Self { rows, array: None, names })
+    }
+
+    /// Gives a job these tasks.
+    pub(crate) fn add_to(self, job: JobBuilder) -> JobBuilder {
+        match self.array {
+            Some(Array { first, step, count }) => job.array(first, step, count),
+            None => job.rows(self.rows),
         }
-        chunked(&all, chunk, &mut rows)?;
-        if chunk == Chunk::One {
-            columns = named;
-        }
     }
-    let Numbered { mut rows, next, .. } = rows;
-    done.note(&columns, next);
-    if rows.count() == 0 && next > before {
-        return Err(PlanError::Done(next));
-    }
-    if rows.count() == 0 {
-        let names: Vec<String> = sources.iter().map(Source::name).collect();
-        return Err(PlanError::Empty(names.join(" ")));
-    }
-    if chunk == Chunk::Count(0) {
-        rows = rows.only_named();
-    }
-    rows.name(&columns)?;
-    let (width, ragged, tasks) = (rows.width(), rows.differ(), rows.count());
-    let names = Names { columns, width, ragged, tasks, last: next, replace: None };
-    Ok(Table { rows, names })
 }
 
-/// Adds records to the rows, several in each.
-fn chunked(all: &[Record], chunk: Chunk, rows: &mut Numbered<'_>) -> Result<(), PlanError> {
-    let most = match chunk {
-        Chunk::One => 1,
-        Chunk::Count(n) => n.max(1),
-        Chunk::Spread(slots) => all.len().div_ceil(slots.max(1)),
-        Chunk::Full => usize::MAX,
+/// Returns the records of one task after another.
+fn chunks(mut rest: &[Record], chunk: Chunk) -> impl Iterator<Item = &[Record]> {
+    let (most, line) = match chunk {
+        Chunk::One => (1, LINE),
+        Chunk::Count(n) => (n, usize::MAX),
+        Chunk::Spread(slots) => (rest.len().div_ceil(slots.max(1)), LINE),
+        Chunk::Full => (usize::MAX, LINE),
     };
-    let mut rest = all;
-    while !rest.is_empty() {
+    std::iter::from_fn(move || {
         let mut bytes = 0;
         let fit = rest.iter().take(most).take_while(|record| {
             // Quotes and spaces count, too.
             bytes += record.iter().map(|value| value.len() + 3).sum::<usize>();
-            bytes <= LINE
+            bytes <= line
         });
-        let (now, later) = rest.split_at(fit.count().max(1));
-        rows.push(&now.concat())?;
-        rest = later;
-    }
-    Ok(())
+        rest.split_off(..fit.count().max(1))
+    })
 }
 
 /// Puts records into a random order.
@@ -159,13 +164,11 @@ fn shuffled(all: &mut [Record]) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::plan::sources::Kind;
 
     fn widths(count: usize, chunk: Chunk, shuffle: bool) -> (u32, usize) {
-        let values = (0..count).map(|n| n.to_string()).collect();
-        let order = Order { shuffle, done: &Done::default(), before: 0 };
-        let table =
-            table(&[Kind::Values(values).into()], &Reading::default(), chunk, order).unwrap();
+        let values = Kind::Values((0..count).map(|n| n.to_string()).collect());
+        let how = Reading { shuffle, ..Reading::default() };
+        let table = Table::read(&[values.into()], &how, chunk, &mut Numbering::default()).unwrap();
         (table.rows.count(), table.names.width)
     }
 
@@ -178,13 +181,16 @@ mod tests {
             assert_eq!(widths(7, Chunk::Full, shuffle), (1, 7));
         }
         assert_eq!(widths(50_000, Chunk::Full, false).0, 4);
-        let of = |values: Vec<String>, done: &[u32]| {
-            let done = &Done::new(done.iter().map(|n| (*n, true)).collect());
-            let order = Order { shuffle: false, done, before: 0 };
-            table(&[Kind::Values(values).into()], &Reading::default(), Chunk::One, order)
-        };
-        assert!(matches!(of(vec![], &[]), Err(PlanError::Empty(_))));
-        assert!(matches!(of(vec!["a".into()], &[1]), Err(PlanError::Done(1))));
-        assert_eq!(of(vec!["a".into(), "b".into()], &[1]).unwrap().rows.count(), 1);
+    }
+
+    #[test]
+    fn logged_tasks_are_left_out_and_keep_their_numbers() {
+        let logged = [(1, true), (3, false)].into();
+        let mut numbering =
+            Numbering { logged, left: Some(Rows::default()), ..Numbering::default() };
+        let counts =
+            [1, 3].map(|count| Table::of_pieces(count, &mut numbering).unwrap().names.tasks);
+        assert_eq!((counts, numbering.last, numbering.failed), ([0, 2], 4, 1));
+        assert_eq!(numbering.left.unwrap().count(), 2);
     }
 }

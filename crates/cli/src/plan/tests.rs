@@ -4,21 +4,22 @@ use clap::Parser;
 
 use super::*;
 use crate::args::{Cli, Command};
-use crate::commands::map::MapArgs;
+use crate::commands::planner::Planner;
 use crate::commands::shell_context;
+use crate::error::Error;
 
-fn map(line: &[&str]) -> MapArgs {
+fn map(line: &[&str]) -> Result<filch_client::Plan, Error> {
     let cli = Cli::try_parse_from(["filch", "map"].iter().chain(line)).unwrap();
     let Command::Map(args) = cli.command else { panic!("{line:?}") };
-    args
+    Ok(Planner::new(args.job, true, false)?.plan(Vec::new())?.unwrap().0)
 }
 
 #[test]
 fn a_dry_run_shows_what_a_shell_would_read() {
     let lines = |line: &[&str], as_json| {
         let mut out = Vec::new();
-        let plan = map(line).job.plan(true, false).unwrap().0;
-        preview(&plan, &mut out, as_json).unwrap().unwrap();
+        let plan = map(line).unwrap();
+        preview::write(&plan.into(), false, as_json, &mut out).unwrap().unwrap();
         String::from_utf8(out).unwrap()
     };
     let line = ["-o", "{#}.txt", "--", "echo", "{1}", "{2}", ":::", "a b", ":::", "1", "$x"];
@@ -32,7 +33,7 @@ fn a_dry_run_shows_what_a_shell_would_read() {
 /// As for GNU parallel: one word with spaces in it is a line for a shell.
 #[test]
 fn a_quoted_line_runs_in_a_shell() {
-    let argv = |line: &[&str]| map(line).job.plan(true, false).unwrap().0.task(0).unwrap().argv;
+    let argv = |line: &[&str]| map(line).unwrap().task(0).unwrap().argv;
     let line = "python resize.py {} | gzip > {/.}.gz";
     let shell = shell_context::shell();
     let quoted = "python resize.py 'a b.jpg' | gzip > 'a b'.gz";
@@ -43,7 +44,7 @@ fn a_quoted_line_runs_in_a_shell() {
 
 #[test]
 fn a_variable_has_a_name_and_a_value() {
-    let error = map(&["--env", "X_Y", "--", "x", ":::", "a"]).job.plan(true, false).unwrap_err();
+    let error = map(&["--env", "X_Y", "--", "x", ":::", "a"]).unwrap_err();
     assert!(
         error.to_string().starts_with("--env `X_Y`: there is no such variable here"),
         "{error}"
@@ -53,8 +54,8 @@ fn a_variable_has_a_name_and_a_value() {
 /// The command that the error message suggests must work.
 #[test]
 fn the_suggested_command_is_one() {
-    let said = hint(&JobError::NoCommand).unwrap();
+    let said = hint(&filch_client::JobErrorKind::NoCommand.error("", "")).unwrap();
     let line = said.split('`').nth(1).unwrap().replace("*.txt", "Cargo.toml src/lib.rs");
     let words: Vec<&str> = line.split(' ').skip(2).collect();
-    assert_eq!(map(&words).job.plan(true, false).unwrap().0.count(), 2);
+    assert_eq!(map(&words).unwrap().count(), 2);
 }

@@ -1,12 +1,11 @@
 //! Files of earlier steps that `{in}` can name. Their paths follow from the values of the task, so the
 //! command gets them as text.
 
-use filch_types::manifest::Program;
-use filch_types::template::{Context, Part, Template, push_quoted};
-use filch_types::{Output, OutputKind, paths};
+use filch_types::manifest::{Edge, EdgeKind, Program};
+use filch_types::template::{Part, Template};
+use filch_types::{Output, OutputKind, paths, shell};
 
 use super::plan::Plan;
-use super::{Need, Step};
 
 /// Files of earlier steps that each task of a step surely gets.
 #[derive(Clone, Debug, Default)]
@@ -16,22 +15,19 @@ pub(super) struct Earlier {
     /// Number of them that come before the inputs of the step itself: those of the task that each one
     /// follows.
     first: usize,
-    /// True for a step, false for a job of its own.
-    pub(super) is_step: bool,
 }
 
 impl Earlier {
     /// Returns the files of these steps up to the first whose path is not known.
-    pub(super) fn of(steps: &[(Step, Plan)], needs: &[Need]) -> Self {
-        let mut earlier = Self { is_step: true, ..Self::default() };
+    pub(super) fn of(steps: &[Plan], needs: &[Edge]) -> Self {
+        let mut earlier = Self::default();
         for need in needs.iter().filter(|need| need.files) {
-            let Some((_, plan)) = steps.get(need.step) else { break };
-            if !need.each && plan.count() > 1 {
-                break;
-            }
+            let (plan, each) =
+                (steps.get(usize::from(need.step)), need.kind == EdgeKind::Elementwise);
+            let Some(plan) = plan.filter(|plan| each || plan.count() == 1) else { break };
             let (all, before) = (plan.step.outputs.len(), earlier.paths.len());
-            earlier.paths.extend((0..all).map_while(|output| path(plan, output, need.each)));
-            if need.each {
+            earlier.paths.extend((0..all).map_while(|output| path(plan, output, each)));
+            if each {
                 earlier.first = earlier.paths.len();
             }
             if earlier.paths.len() < before + all {
@@ -83,11 +79,7 @@ impl Earlier {
             };
             for part in &path.0 {
                 match part {
-                    Part::Text(text) if quoted => {
-                        let mut word = String::new();
-                        push_quoted(&mut word, text);
-                        push(&mut parts, Part::Text(word));
-                    }
+                    Part::Text(text) if quoted => push(&mut parts, Part::Text(shell::quote(text))),
                     part => push(&mut parts, part.clone()),
                 }
             }
@@ -130,16 +122,12 @@ fn path(plan: &Plan, output: usize, each: bool) -> Option<Template> {
             part => push(&mut parts, part.clone()),
         }
     }
-    let mut path = Template(parts);
     let mut is_like_option = false;
-    let look = &mut |plan: &Plan, task, values: &[String]| {
-        let cx = Context { values, index: plan.number(task), ..Context::default() };
-        is_like_option = paths::is_like_option(&path.expand_path(&cx));
+    plan.walk(&mut |task| {
+        is_like_option = paths::is_like_option(&task.outputs[output]);
         Ok(!is_like_option)
-    };
-    plan.walk(look).ok()?;
-    if is_like_option {
-        path.0.insert(0, Part::Text("./".to_owned()));
-    }
-    Some(path)
+    })
+    .ok()?;
+    parts.splice(..0, is_like_option.then(|| Part::Text("./".to_owned())));
+    Some(Template(parts))
 }

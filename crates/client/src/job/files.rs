@@ -9,8 +9,6 @@ use filch_types::template::{Context, Template, TemplateError};
 use filch_types::text;
 use rustix::fs::Access;
 
-use super::command::varies;
-
 /// Maximum number and size of the files in a directory that goes along without being asked for.
 const MOST_FILES: u64 = 10_000;
 const MOST_BYTES: u64 = 1 << 30;
@@ -51,7 +49,7 @@ impl InputFile {
     }
     /// Returns true if it differs between tasks.
     pub(super) fn varies(&self) -> bool {
-        self.templates().any(varies)
+        self.templates().any(Template::varies)
     }
     /// Returns the input's path here, and its path in the task's directory or the reason why it has
     /// none.
@@ -80,19 +78,9 @@ pub(super) struct Files {
     paths: Vec<String>,
     /// Number and size of the files that were found by `find_along`.
     pub(super) along: (u64, u64),
-    /// Directories among them; they end with `/`.
-    pub(super) along_dirs: Vec<String>,
     /// Directories that were found there, but stay here: they have too many files or bytes, or something that
     /// cannot be sent.
     pub(super) too_large: BTreeSet<String>,
-}
-
-/// Result of `Files::there`: whether a path exists and is one of the job's inputs.
-pub(super) enum There {
-    Nothing,
-    /// Input with its number.
-    File(u32),
-    Other,
 }
 
 impl Files {
@@ -112,20 +100,27 @@ impl Files {
         Ok(n)
     }
     /// Returns true for a readable file or directory that a task names, and gives it a number, unless it is
-    /// too large to go along unasked.
-    pub(super) fn find_along(&mut self, path: &str) -> bool {
+    /// too large to go along unasked. `old` returns what is left out of a directory.
+    pub(super) fn find_along(
+        &mut self,
+        path: &str,
+        old: impl FnOnce() -> BTreeSet<PathBuf>,
+    ) -> bool {
         if self.known.contains_key(path) || self.too_large.contains(path) {
             return self.known.contains_key(path);
         }
-        let (before, mut sum) = (self.paths.len(), self.along);
-        if !measure(&text::to_path(path), self.along, &mut sum) {
-            self.too_large.insert(path.to_owned());
-            return false;
+        let Ok(meta) = std::fs::metadata(text::to_path(path)) else { return false };
+        let (before, mut size) = (self.paths.len(), (1, meta.len()));
+        if meta.is_dir() {
+            size = (0, 0);
+            if !measure(&whole(path), &old(), &mut size) {
+                self.too_large.insert(path.to_owned());
+                return false;
+            }
         }
         let found = self.find(path).is_ok();
-        if let Some(new) = self.paths.get(before) {
-            self.along_dirs.extend(Some(new).filter(|path| path.ends_with('/')).cloned());
-            self.along = sum;
+        if self.paths.len() > before {
+            self.along = (self.along.0 + size.0, self.along.1.saturating_add(size.1));
         }
         found
     }
@@ -138,13 +133,10 @@ impl Files {
         let found = self.get(path).and_then(|n| self.paths.get(n as usize));
         found.is_some_and(|path| path.ends_with('/'))
     }
-    /// Returns whether this path exists and is one of the job's inputs.
-    pub(super) fn there(&self, path: &Path) -> There {
-        match look(path) {
-            Ok((file, _)) => self.same.get(&file).map_or(There::Other, |n| There::File(*n)),
-            Err(_) if path.symlink_metadata().is_ok() => There::Other,
-            Err(_) => There::Nothing,
-        }
+    /// Returns true if nothing is at this path, or the input with this number.
+    pub(super) fn is_free_for(&self, path: &Path, number: u32) -> bool {
+        let is_it = |(file, _)| self.same.get(&file) == Some(&number);
+        path.symlink_metadata().is_err() || look(path).is_ok_and(is_it)
     }
     /// Returns the paths as first given, by number; directories end with `/`.
     pub(super) fn paths(&self) -> &[String] {
@@ -152,35 +144,25 @@ impl Files {
     }
 }
 
-/// Returns the number and size of the files at these paths.
-pub(super) fn size<'a>(paths: impl IntoIterator<Item = &'a PathBuf>) -> (u64, u64) {
-    let mut sum = (0, 0);
-    for path in paths {
-        measure(path, sum, &mut sum);
-    }
-    sum
+/// Returns the absolute path of a name, without `.` in it.
+pub(super) fn whole(name: &str) -> PathBuf {
+    crate::working_dir().unwrap_or_default().join(text::to_path(name)).components().collect()
 }
 
-/// Adds the number and size of the files at a path. Returns false if a directory has too many, or something that
-/// cannot be sent.
-fn measure(path: &Path, was: (u64, u64), sum: &mut (u64, u64)) -> bool {
-    let Ok(meta) = std::fs::metadata(path) else { return false };
-    if !meta.is_dir() {
-        *sum = (sum.0 + 1, sum.1.saturating_add(meta.len()));
-        return meta.is_file();
-    }
-    let entries = std::fs::read_dir(path).into_iter().flatten().flatten();
-    for entry in entries {
+/// Adds the number and size of the files in a directory, except `old` ones. Returns false if it has too many, or
+/// something that cannot be sent.
+fn measure(dir: &Path, old: &BTreeSet<PathBuf>, sum: &mut (u64, u64)) -> bool {
+    let entries = std::fs::read_dir(dir).into_iter().flatten().flatten();
+    entries.filter(|entry| !old.contains(&entry.path())).all(|entry| match entry.metadata() {
         // Links are followed only if they lead out of the directory, which is seldom.
-        let goes_on = match entry.file_type() {
-            Ok(kind) if kind.is_symlink() => entry.path().exists(),
-            _ => measure(&entry.path(), was, sum),
-        };
-        if !goes_on || sum.0 - was.0 > MOST_FILES || sum.1 - was.1 > MOST_BYTES {
-            return false;
+        Ok(meta) if meta.is_symlink() => entry.path().exists(),
+        Ok(meta) if meta.is_dir() => measure(&entry.path(), old, sum),
+        Ok(meta) if meta.is_file() => {
+            *sum = (sum.0 + 1, sum.1.saturating_add(meta.len()));
+            sum.0 <= MOST_FILES && sum.1 <= MOST_BYTES
         }
-    }
-    true
+        _ => false,
+    })
 }
 
 /// Returns the identity of a readable file or directory, and whether it is a directory.

@@ -2,75 +2,57 @@
 //! relative path of a file or directory here. So a command finds them by the names that it was given. What a
 //! task needs besides is declared as an input.
 
-use std::borrow::Cow;
-use std::collections::{BTreeSet, HashMap, HashSet};
+use std::collections::BTreeSet;
 use std::path::Path;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
-use filch_types::manifest::Program;
+use filch_types::manifest::{Generator, Program, Step};
 use filch_types::shell::{self, Word};
 use filch_types::template::{Context, Form, Part, Template, is_wild};
 use filch_types::{Output, OutputKind, paths, text};
-use glob::{MatchOptions, Pattern};
 
-use super::command::varies;
-use super::declared_outputs::Made;
-use super::files::Files;
+use super::pattern::Listings;
+use super::plan::Task;
 
 /// Maximum number of files that a pattern stands for. If more match, their directory goes along.
 const MATCHES: usize = 1000;
 /// Maximum size in bytes of a script that is searched for those that it reads into itself.
 const MAX_SCRIPT: u64 = 256 * 1024;
-
-/// As in a shell: `*` does not match a name that begins with a dot.
-const OPTIONS: MatchOptions = MatchOptions {
-    case_sensitive: true,
-    require_literal_separator: true,
-    require_literal_leading_dot: true,
-};
+/// Maximum number of tasks of an array whose files are looked for.
+const NAMED_BY_NUMBERS: u32 = 100_000;
 
 /// Files that tasks name.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Implicit {
-    /// Entries of the working directory. Most values name none of them, which is known at once.
-    here: HashSet<String>,
+    /// Sorted entries of the working directory. Most values name none of them, which is known at once.
+    here: Arc<Vec<String>>,
+    listings: Listings,
     /// The last components of the working directory, if tasks name something above it: tasks run in
     /// a directory of this path then.
     pub(super) base: Vec<String>,
     /// Files that the command itself names, for every task.
-    command: Vec<Name<'static>>,
+    command: Vec<Name>,
+    /// Relative paths that the command reads, whether or not they are here.
+    pub(super) reads: Vec<String>,
     /// Names that the command makes from values, such as `data/{}.csv`, and true for patterns, such as
     /// `reads/{}_*.gz`.
-    made: Vec<(Template, bool)>,
+    of_values: Vec<(Template, bool)>,
     /// Inputs that the job declares by a pattern, or that may be missing.
     declared: Vec<Output>,
-    /// Names of the entries of directories that patterns were compared with.
-    listed: Arc<Mutex<HashMap<String, Arc<Vec<String>>>>>,
     /// Paths in the home of the user that the command names.
     in_home: Vec<Template>,
     /// True if the values are commands themselves.
     lines: bool,
-    /// True if some task names a file of its own.
-    pub(super) varies: bool,
-    /// True if the command names a value itself.
-    whole: bool,
-    /// The job's steps, if there are several.
-    steps: Option<Steps>,
+    /// True if the values themselves go along.
+    values: bool,
 }
 
-/// A step among the others of its job.
-#[derive(Clone, Debug)]
-pub(super) struct Steps {
-    pub(super) made: Arc<Made>,
-    pub(super) number: usize,
-    /// True if its tasks get files of earlier ones. Their values then go along only if the command
-    /// names them: what is made from them is there already.
-    pub(super) is_fed: bool,
-}
-
+/// Relative path that may be that of a file or directory here.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Name<'a> {
-    pub(super) text: Cow<'a, str>,
+pub(super) struct Name {
+    pub(super) text: String,
+    /// The path in the directory of a task.
+    pub(super) place: String,
     /// True if it depends on the task.
     pub(super) varies: bool,
     /// True if a pattern has found it.
@@ -79,9 +61,10 @@ pub(super) struct Name<'a> {
     pub(super) is_declared: bool,
 }
 
-impl<'a> Name<'a> {
-    fn new(text: impl Into<Cow<'a, str>>, varies: bool, is_found: bool) -> Self {
-        Self { text: text.into(), varies, is_found, is_declared: false }
+impl Name {
+    fn exists(&self) -> bool {
+        std::fs::metadata(text::to_path(&self.text))
+            .is_ok_and(|meta| meta.is_file() || meta.is_dir())
     }
 }
 
@@ -95,253 +78,153 @@ fn words(line: &Template) -> Vec<Word> {
 }
 
 impl Implicit {
-    /// Returns only the inputs that the job declares by a pattern, or that may be missing.
-    pub(super) fn declared(declared: &[Output]) -> Self {
-        if declared.is_empty() {
-            return Self::default();
+    /// Finds the files that a step declares loosely, and with `named` those that its program names. `above` is how
+    /// many directories up the values lead, if files above this directory may go along.
+    pub(super) fn of(
+        step: &Step,
+        declared: Vec<Output>,
+        named: bool,
+        above: Option<usize>,
+    ) -> Self {
+        let named = named && step.program.is_command();
+        let mut all = Self { declared, ..Self::default() };
+        if named || !all.declared.is_empty() {
+            all.here = all.listings.entries("");
         }
-        let entries = std::fs::read_dir(".").into_iter().flatten().flatten();
-        let entries = entries.map(|e| text::from_path(e.file_name().as_ref()).into_owned());
-        Self { here: entries.collect(), declared: declared.to_vec(), ..Self::default() }
-    }
-
-    /// Finds the files that a program names. `above` is how many directories up the values lead, if files
-    /// above this directory may go along.
-    pub(super) fn of(program: &Program, declared: &[Output], above: Option<usize>) -> Self {
-        if !matches!(program, Program::Command { .. } | Program::Shell { .. }) {
-            return Self::declared(declared);
+        if !named {
+            return all;
         }
-        let entries = std::fs::read_dir(".").into_iter().flatten().flatten();
-        let entries = entries.map(|e| text::from_path(e.file_name().as_ref()).into_owned());
-        let line = program.line();
-        let mut all = Self {
-            here: entries.collect(),
-            lines: line.is_text(""),
-            declared: declared.to_vec(),
-            ..Self::default()
-        };
+        let line = step.program.line();
+        // What is made from the values of a step that gets files is there already.
+        (all.lines, all.values) = (line.is_text(""), !step.needs.iter().any(|need| need.files));
         let words = words(&line);
         if let Some(above) = above {
             all.base = base(words.iter().map(|word| up(&word.text)).fold(above, usize::max));
         }
         words.into_iter().for_each(|word| all.take(word));
-        all.follow_scripts();
-        all
-    }
-
-    /// Adds what shell scripts among the files read into themselves.
-    fn follow_scripts(&mut self) {
-        let mut next = 0;
-        while let Some(name) = self.command.get(next).filter(|_| next < MATCHES) {
-            next += 1;
-            sourced(&text::to_path(&name.text)).into_iter().for_each(|path| self.add(path, false));
+        // Shell scripts among the files may read others into themselves.
+        for next in 0..MATCHES {
+            let Some(name) = all.command.get(next) else { break };
+            sourced(&text::to_path(&name.text)).into_iter().for_each(|path| all.add(path, false));
         }
+        match step.tasks {
+            Generator::Items { .. } => {}
+            Generator::Array { count: ..=NAMED_BY_NUMBERS, .. } if !all.of_values.is_empty() => {}
+            _ => (all.lines, all.values, all.of_values) = Default::default(),
+        }
+        all
     }
 
     fn take(&mut self, word: Word) {
         if word.in_home {
             return self.in_home.push(word.text);
         }
-        if !word.is_written {
-            // In other words, a dot is part of a text.
-            let is_set = matches!(word.text.0.as_slice(), [Part::Text(text)]
-                if text.strip_suffix("=.").is_some_and(|name| !name.contains(|c: char| !c.is_alphanumeric() && c != '_')));
-            let pieces = pieces(&word.text).into_iter();
-            pieces
-                .filter(|piece| is_set || !piece.is_text("."))
-                .for_each(|piece| self.add(piece, false));
-            self.add(word.text, word.is_pattern);
+        if word.is_written {
+            return;
         }
+        let mut is_set = false;
+        if let [Part::Text(text)] = word.text.0.as_slice() {
+            self.reads.extend(paths::normalise(text).ok().filter(|_| !word.is_pattern));
+            // In other words than `NAME=.`, a dot is part of a text.
+            is_set = text
+                .strip_suffix("=.")
+                .is_some_and(|name| name.chars().all(|c| c.is_alphanumeric() || c == '_'));
+        }
+        let pieces = shell::pieces(&word.text);
+        for piece in
+            pieces.iter().filter(|piece| pieces.len() > 1 && (is_set || !piece.is_text(".")))
+        {
+            self.add(piece.clone(), false);
+        }
+        self.add(word.text, word.is_pattern);
     }
 
     fn add(&mut self, name: Template, is_pattern: bool) {
         match name.0.as_slice() {
             [] => {}
-            [Part::Text(text)] if is_pattern => {
-                let found = self.matching(text).into_iter();
-                self.command.extend(found.map(|name| Name::new(name, false, true)));
+            [Part::Text(_)] if is_pattern => {
+                self.command.extend(self.expand(&name, true, &Context::default()))
             }
-            [Part::Text(text)] => {
-                let name = Name::new(text.clone(), false, false);
-                let goes = self.goes(&name);
-                match self.command.iter_mut().find(|known| known.text == *text) {
-                    Some(known) => known.is_found = false,
-                    None if goes => self.command.push(name),
-                    None => {}
-                }
-            }
-            [Part::Value { form: Form::Whole, .. }] => self.whole = true,
+            [Part::Text(text)] => match self.command.iter_mut().find(|known| known.text == *text) {
+                Some(known) => known.is_found = false,
+                None => self.command.extend(self.name(text, false, false).filter(Name::exists)),
+            },
+            [Part::Value { form: Form::Whole, .. }] => self.values = true,
             parts if parts.iter().any(|p| matches!(p, Part::In(_) | Part::Out(_))) => {}
-            _ if self.made.iter().any(|(made, _)| *made == name) => {}
-            _ => self.made.push((name, is_pattern)),
+            _ if self.of_values.iter().any(|(known, _)| *known == name) => {}
+            _ => self.of_values.push((name, is_pattern)),
         }
     }
 
-    /// Returns true for the files of a step.
-    pub(super) fn is_step(&self) -> bool {
-        self.steps.is_some()
+    /// Returns true if tasks may name different files.
+    pub(super) fn differs(&self) -> bool {
+        let is_any = !self.here.is_empty() || !self.base.is_empty();
+        is_any && (self.values || !self.of_values.is_empty())
+            || self.declared.iter().any(|input| input.path.varies())
     }
 
-    /// Returns the same for a step of a job.
-    pub(super) fn among(mut self, steps: Steps) -> Self {
-        self.steps = Some(steps);
-        let command = std::mem::take(&mut self.command);
-        self.command = self.not_made(command);
-        self
-    }
-
-    /// Leaves out what the steps of the job make. Of a directory that they write into, the rest
-    /// remains.
-    fn not_made<'a>(&self, mut names: Vec<Name<'a>>) -> Vec<Name<'a>> {
-        let Some(Steps { made, number, .. }) = &self.steps else { return names };
-        let mut kept = Vec::with_capacity(names.len());
-        names.reverse();
-        while let Some(name) = names.pop() {
-            let Some(place) = self.place(&name.text) else { continue };
-            if made.has(&place, name.is_found, *number) {
-                continue;
-            }
-            let mut inner = Vec::new();
-            if made.is_above(&place) {
-                let entries = self.entries(&format!("{}/", name.text));
-                inner.extend(entries.iter().map(|entry| format!("{}/{entry}", name.text)));
-            }
-            let is_old = |path: &String| {
-                let place = self.place(path);
-                place.is_some_and(|at| made.has(&at, true, *number) || made.is_above(&at))
-            };
-            if inner.len() > MATCHES || !inner.iter().any(is_old) {
-                kept.push(name);
-                continue;
-            }
-            names.extend(inner.into_iter().rev().map(|path| Name::new(path, name.varies, true)));
-        }
-        kept
-    }
-
-    /// Returns true if no task can name a file.
-    pub(super) fn is_off(&self) -> bool {
-        self.here.is_empty() && self.base.is_empty()
-    }
-
-    /// Returns true if files may depend on the number of a task alone.
-    pub(super) fn makes_names(&self) -> bool {
-        !self.made.is_empty() || !self.declared.is_empty()
-    }
-
-    /// Returns the files of a task that are declared by a pattern or may be missing, or a pattern that must
-    /// match something and does not.
-    pub(super) fn of_patterns(
-        &self,
-        values: &[String],
-        index: u32,
-    ) -> Result<Vec<Name<'static>>, String> {
-        let (cx, mut all) = (Context { values, index, ..Context::default() }, Vec::new());
+    /// Returns the names in a task that may be files, or a declared pattern that must match something and does not.
+    pub(super) fn names(&self, cx: &Context<'_>) -> Result<Vec<Name>, String> {
+        let mut all = self.command.clone();
         for Output { path, kind, optional } in &self.declared {
-            let found = match kind {
-                OutputKind::Pattern => self.matching(&path.expand_pattern(&cx)),
-                _ => vec![path.expand_path(&cx)],
-            };
-            let found = found.into_iter().map(|name| Name {
-                is_declared: true,
-                ..Name::new(name, varies(path), *kind == OutputKind::Pattern)
-            });
-            let before = all.len();
-            all.extend(found.filter(|name| self.goes(name)));
+            let (found, before) = (self.expand(path, *kind == OutputKind::Pattern, cx), all.len());
+            all.extend(
+                found
+                    .into_iter()
+                    .filter(Name::exists)
+                    .map(|name| Name { is_declared: true, ..name }),
+            );
             if all.len() == before && !optional {
-                return Err(path.expand_path(&cx));
+                return Err(path.expand_path(cx));
             }
+        }
+        if self.lines {
+            let (here, listings) = (self.here.clone(), self.listings.clone());
+            let mut line = Self { here, listings, base: self.base.clone(), ..Self::default() };
+            words(&Template::literal(cx.values.join(" ")))
+                .into_iter()
+                .for_each(|word| line.take(word));
+            all.extend(line.command.into_iter().map(|name| Name { varies: true, ..name }));
+        } else if self.values {
+            all.extend(cx.values.iter().filter_map(|value| self.name(value, true, false)));
+        }
+        for (name, is_pattern) in &self.of_values {
+            // `{//}` of a plain name is no reason to send everything.
+            let names = self.expand(name, *is_pattern, cx).into_iter();
+            all.extend(names.filter(|name| *is_pattern || name.text != "."));
         }
         Ok(all)
     }
 
-    /// Returns the names in a task that may be files.
-    pub(super) fn names<'a>(&'a self, values: &'a [String], index: u32) -> Vec<Name<'a>> {
-        let mut all = self.command.clone();
-        all.extend(self.of_patterns(values, index).unwrap_or_default());
-        if values.is_empty() || self.is_off() {
-            return all;
+    /// Returns what a path or a pattern stands for in a task.
+    fn expand(&self, path: &Template, is_pattern: bool, cx: &Context<'_>) -> Vec<Name> {
+        let text = if is_pattern { path.expand_pattern(cx) } else { path.expand_path(cx) };
+        let mut all = match is_pattern {
+            // For the shell of a task, `**` is no more than `*`.
+            true => self.listings.find(&text.replace("**", "*"), MATCHES).unwrap_or_default(),
+            false => vec![text.clone()],
+        };
+        if all.len() > MATCHES {
+            let known = text.split(is_wild).next().unwrap_or_default();
+            all = vec![known.rsplit_once('/').map_or(".", |(dir, _)| dir).to_owned()];
         }
-        let mut names: Vec<Name<'a>> = Vec::new();
-        if self.lines {
-            let mut line = Self { here: self.here.clone(), ..Self::default() };
-            let template = Template::literal(values.join(" "));
-            words(&template).into_iter().for_each(|word| line.take(word));
-            names.extend(line.command.into_iter().map(|name| Name { varies: true, ..name }));
-        } else if self.whole || self.steps.as_ref().is_none_or(|steps| !steps.is_fed) {
-            names.extend(values.iter().map(|value| Name::new(value, true, false)));
-        }
-        let cx = Context { values, index, ..Context::default() };
-        for (name, is_pattern) in &self.made {
-            if *is_pattern {
-                let found = self.matching(&name.expand_pattern(&cx)).into_iter();
-                names.extend(found.map(|name| Name::new(name, true, true)));
-            } else {
-                let name = name.expand_path(&cx);
-                // `{//}` of a plain name is no reason to send everything.
-                names.extend((name != ".").then(|| Name::new(name, true, false)));
-            }
-        }
-        all.extend(self.not_made(names));
-        all
+        all.iter().filter_map(|text| self.name(text, path.varies(), is_pattern)).collect()
     }
 
-    /// Returns what a pattern matches here, sorted.
-    fn matching(&self, pattern: &str) -> Vec<String> {
-        let mut found = vec![String::new()];
-        for part in pattern.split('/') {
-            found = if part.contains(is_wild) {
-                let Ok(name) = Pattern::new(part) else { return Vec::new() };
-                let begin = &part[..part.find(is_wild).unwrap_or(0)];
-                let inner = |dir: &String| {
-                    let names = self.entries(dir);
-                    let from = names.partition_point(|name| name.as_str() < begin);
-                    let all = names.iter().skip(from).take_while(|name| name.starts_with(begin));
-                    let all = all.filter(|entry| name.matches_with(entry, OPTIONS));
-                    all.map(|name| format!("{dir}{name}/")).collect::<Vec<_>>()
-                };
-                let all: Vec<String> = found.iter().flat_map(inner).take(MATCHES + 1).collect();
-                if all.len() > MATCHES {
-                    let known = &pattern[..pattern.find(is_wild).unwrap_or(0)];
-                    return vec![known.rsplit_once('/').map_or(".", |(dir, _)| dir).to_owned()];
-                }
-                all
-            } else {
-                found.iter().map(|dir| format!("{dir}{part}/")).collect()
-            };
-        }
-        found.iter().filter_map(|path| path.strip_suffix('/').map(str::to_owned)).collect()
-    }
-
-    /// Returns the sorted names in a directory, which ends with `/` unless it is this one.
-    fn entries(&self, dir: &str) -> Arc<Vec<String>> {
-        let mut listed = self.listed.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Some(names) = listed.get(dir) {
-            return names.clone();
-        }
-        let path = if dir.is_empty() { Path::new(".").into() } else { text::to_path(dir) };
-        let entries = std::fs::read_dir(path).into_iter().flatten().flatten();
-        let names = entries.map(|e| text::from_path(e.file_name().as_ref()).into_owned());
-        let mut names: Vec<String> = names.collect();
-        names.sort_unstable();
-        let names = Arc::new(names);
-        listed.insert(dir.to_owned(), names.clone());
-        names
-    }
-
-    /// Returns true for a file or directory.
-    pub(super) fn goes(&self, name: &Name<'_>) -> bool {
-        let Some(place) = self.place(&name.text) else { return false };
+    /// Returns a name with its place, unless it is known at once that nothing here has it.
+    fn name(&self, text: &str, varies: bool, is_found: bool) -> Option<Name> {
+        let place = self.place(text)?;
         let first = place.split('/').next().unwrap_or_default();
-        if self.base.is_empty() && first != "." && !self.here.contains(first) {
-            return false;
-        }
-        let meta = std::fs::metadata(text::to_path(&name.text));
-        meta.is_ok_and(|meta| meta.is_file() || meta.is_dir())
+        let is_here = || self.here.binary_search_by(|name| name.as_str().cmp(first)).is_ok();
+        // A directory above this one does not go along unasked: it may be the home of the user.
+        let is_above =
+            || place != self.base.join("/") && is_covered(&self.base.join("/"), &[&place]);
+        let may_be = if self.base.is_empty() { first == "." || is_here() } else { !is_above() };
+        may_be.then(|| Name { text: text.to_owned(), place, varies, is_found, is_declared: false })
     }
 
     /// Returns the path of a name in the directory of a task.
-    pub(super) fn place(&self, name: &str) -> Option<String> {
+    fn place(&self, name: &str) -> Option<String> {
         if name.is_empty() || name.starts_with('/') || name.contains('\0') {
             return None;
         }
@@ -356,50 +239,17 @@ impl Implicit {
         Some(if path.is_empty() { ".".to_owned() } else { path.join("/") })
     }
 
-    /// Returns the files and directories of a task, whose declared inputs have these places. All are
-    /// known.
-    pub(super) fn files(
-        &self,
-        (values, index): (&[String], u32),
-        places: &[String],
-        known: &Files,
-    ) -> Vec<(String, String)> {
-        let mut found: Vec<(String, String)> = Vec::new();
-        let mut seen = HashSet::new();
-        for name in self.names(values, index) {
-            if known.get(&name.text).is_some()
-                && let Some(place) = self.place(&name.text)
-                && !is_covered(&place, places)
-                && seen.insert(place.clone())
-            {
-                found.push((name.text.into_owned(), place));
-            }
-        }
-        let directories: Vec<String> = found
-            .iter()
-            .filter(|(path, _)| known.is_directory(path))
-            .map(|(_, place)| place.clone())
-            .collect();
-        found.retain(|(_, place)| {
-            directories
-                .iter()
-                .all(|dir| dir == place || !is_covered(place, std::slice::from_ref(dir)))
-        });
-        found
-    }
-
-    /// Returns a path in the home of the user that the first task names and that is there, unless an
+    /// Returns a path in the home of the user that a task names and that is there, unless an
     /// input has its place.
-    pub(super) fn home(&self, values: &[String], places: &[String]) -> Option<String> {
+    pub(super) fn home(&self, task: &Task<'_>) -> Option<String> {
         let home = std::env::var_os("HOME")?;
-        let cx = Context { values, ..Context::default() };
-        let mut names = self.in_home.iter().map(|name| name.expand_path(&cx));
+        let mut names = self.in_home.iter().map(|name| name.expand_path(&task.cx));
         names.find(|name| {
             let known = name.split(is_wild).next().unwrap_or_default();
             let path = Path::new(&home).join(text::to_path(known));
             let parent = path.parent().filter(|parent| *parent != Path::new(&home));
             let exists = path.exists() || parent.is_some_and(Path::exists);
-            !is_covered(name, places) && exists
+            !is_covered(name, &task.places) && exists
         })
     }
 
@@ -414,22 +264,6 @@ impl Implicit {
             self.place(path).filter(|place| is_dir && place != ".")
         };
         words(&program.line()).into_iter().filter_map(directory).collect()
-    }
-}
-
-/// Returns the relative paths that a program reads, if they are the same for all tasks.
-pub(super) fn read_paths(program: &Program) -> Vec<String> {
-    let path = |word: Word| match word.text.0.as_slice() {
-        [Part::Text(path)] if !word.is_written && !word.in_home && !word.is_pattern => {
-            paths::normalise(path).ok()
-        }
-        _ => None,
-    };
-    match program {
-        Program::Command { .. } | Program::Shell { .. } => {
-            words(&program.line()).into_iter().filter_map(path).collect()
-        }
-        _ => Vec::new(),
     }
 }
 
@@ -454,14 +288,15 @@ fn sourced(path: &Path) -> Vec<Template> {
     pairs.map(|file| file.text.clone()).collect()
 }
 
-/// Returns how many directories up a path leads.
+/// Returns how many directories up a path leads to name something there. `..` alone names nothing, as in `cd ..`.
 pub(super) fn above(path: &str) -> usize {
-    path.split('/').take_while(|part| *part == "..").count()
+    let up = path.split('/').take_while(|part| *part == "..").count();
+    if up > 0 && path.split('/').all(|part| ["", ".", ".."].contains(&part)) { 0 } else { up }
 }
 
 fn up(word: &Template) -> usize {
     match word.0.first() {
-        Some(Part::Text(text)) => above(text),
+        Some(Part::Text(_)) => above(&word.to_string()),
         _ => 0,
     }
 }
@@ -479,34 +314,10 @@ fn base(above: usize) -> Vec<String> {
         .collect()
 }
 
-/// Returns true if a declared input is at this place, or may contain it.
-pub(super) fn is_covered(place: &str, places: &[String]) -> bool {
-    places.iter().any(|p| {
-        p == "."
-            || place.strip_prefix(p.as_str()).is_some_and(|r| r.is_empty() || r.starts_with('/'))
-    })
-}
-
-/// Returns the parts of a word that may be paths themselves, as in `--ref=genome.fa` or in a program in
-/// quotes.
-fn pieces(word: &Template) -> Vec<Template> {
-    let ends = |c: char| c.is_whitespace() || "'\"`;|&<>()${}=,".contains(c);
-    let mut all = vec![Vec::new()];
-    for part in &word.0 {
-        let Part::Text(text) = part else {
-            all.last_mut().into_iter().for_each(|piece| piece.push(part.clone()));
-            continue;
-        };
-        for (n, piece) in text.split(ends).enumerate() {
-            if n > 0 {
-                all.push(Vec::new());
-            }
-            if let (Some(last), false) = (all.last_mut(), piece.is_empty()) {
-                last.push(Part::Text(piece.to_owned()));
-            }
-        }
-    }
-    if all.len() == 1 { Vec::new() } else { all.into_iter().map(Template).collect() }
+/// Returns true if one of these places is this one, or a directory above it.
+pub(super) fn is_covered(place: &str, places: &[impl AsRef<str>]) -> bool {
+    let is_below = |rest: &str| rest.is_empty() || rest.starts_with('/');
+    places.iter().any(|p| p.as_ref() == "." || place.strip_prefix(p.as_ref()).is_some_and(is_below))
 }
 
 #[cfg(test)]
@@ -516,15 +327,19 @@ mod tests {
     fn named(line: &str) -> (Program, Implicit) {
         let line = Template::parse(line).unwrap();
         let program = Program::Shell { shell: "sh".into(), line };
-        let all = Implicit::of(&program, &[], Some(0));
+        let step = Step {
+            tasks: Generator::Items { list: Default::default(), len: 0, count: 1 },
+            ..Step::new(program.clone())
+        };
+        let all = Implicit::of(&step, Vec::new(), true, Some(0));
         (program, all)
     }
 
     /// Returns the places of what goes along with a task of this value.
     fn go(line: &str, value: &str) -> String {
         let ((_, all), values) = (named(line), [value.to_owned()]);
-        let names = all.names(&values, 0).into_iter().filter(|name| all.goes(name));
-        let places = names.filter_map(|name| all.place(&name.text));
+        let names = all.names(&Context { values: &values, ..Context::default() }).unwrap();
+        let places = names.into_iter().filter(Name::exists).map(|name| name.place);
         places.collect::<BTreeSet<_>>().into_iter().collect::<Vec<_>>().join(" ")
     }
 
@@ -539,6 +354,7 @@ mod tests {
             ("echo $((2 * {})); for src in {}; do x; done", "1", "src"),
             ("find . -name '{}'", "x", "."),
             ("PYTHONPATH=. x --to=. {}", "x", "."),
+            ("du */ **/li*.rs {}", "x", "src src/lib.rs src/lines.rs tests"),
             ("", "wc src/lib.rs < Cargo.toml", "Cargo.toml src/lib.rs"),
         ] {
             assert_eq!(go(line, value), want, "{line}");
@@ -552,6 +368,16 @@ mod tests {
         assert_eq!(all.place("../types/Cargo.toml").as_deref(), Some("types/Cargo.toml"));
         assert_eq!(all.place("src").as_deref(), Some("client/src"));
         assert_eq!((all.place("../.."), all.place("/etc/passwd")), (None, None));
+    }
+
+    #[test]
+    fn no_directory_above_goes_along() {
+        assert!(named("cd build; cmake ..; cd ../..; ls ../ {}").1.base.is_empty());
+        assert_eq!(
+            go("cd ..; ls ../ ../types/.. ../types/Cargo.toml {}", ".."),
+            "types/Cargo.toml"
+        );
+        assert_eq!(go("ls . ../{}", "types"), "client types");
     }
 
     #[test]

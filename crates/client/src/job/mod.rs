@@ -4,17 +4,16 @@
 //! parts of it, `{1}` is the value of the first source, `{#}` is the number of the task from 1,
 //! `{in}` and `{out}` are paths of declared files, and `{{` is a brace.
 
-mod check;
 mod command;
-mod declared_outputs;
 mod earlier;
 mod error;
 mod files;
 mod handle;
 mod implicit_inputs;
+mod inputs;
 mod old_outputs;
-mod output_dir;
 mod outputs;
+mod pattern;
 mod plan;
 mod rows;
 mod send;
@@ -24,91 +23,81 @@ mod steps;
 mod tests;
 
 use std::path::PathBuf;
-use std::time::Duration;
 
-use command::Words;
-use earlier::Earlier;
-pub use error::JobError;
+pub use error::{JobError, JobErrorKind};
 use filch_api::StoredBlob;
-use filch_types::manifest::{self, Generator, InFile, JobLimits, Program, Timeout};
+use filch_types::NodeId;
+use filch_types::manifest::{Edge, Generator, InFile, JobLimits, JobSpec, Program, Step, Timeout};
 use filch_types::template::Template;
-use filch_types::{Halt, JobId, NodeId};
 pub use handle::JobHandle;
+pub use pattern::find;
 pub use plan::{Plan, PlannedTask};
 pub use rows::Rows;
+pub(crate) use send::utf8;
 pub use send::{Prepared, Stdin};
-pub use steps::{Need, Step, StepsError, StepsPlan};
+pub use steps::StepsPlan;
 
 use crate::{Client, ClientError};
 
 /// Builder of a job that runs one command or function for every value.
 #[derive(Clone, Debug)]
 pub struct JobBuilder {
-    words: Words,
-    tasks: Tasks,
+    /// The step as far as it needs no check. Its program has the words as they were given.
+    step: Step,
+    rows: Option<Rows>,
     /// Local paths, and names in the task's directory.
     inputs: Vec<(String, Option<String>)>,
     outputs: Vec<String>,
     /// True if files that a task names go along.
     names_files: bool,
-    /// True if these files may be above the working directory.
-    above: bool,
     /// Variables whose values may have placeholders.
     variables: Vec<(String, String)>,
     workdir: Option<String>,
-    name: Option<String>,
-    priority: i16,
-    attended: bool,
-    /// How the tasks run. Its program, tasks and files come from the fields above.
-    step: manifest::Step,
-    deliver_to: Option<PathBuf>,
-    copies: Option<u8>,
-    limits: JobLimits,
-    stdin: Stdin,
-    /// Files of earlier steps that each task gets.
-    earlier: Earlier,
-    /// Standard input of each task, if they differ.
-    pieces: Vec<StoredBlob>,
-    /// Files that the cluster has, and nodes that keep them.
-    data: (Vec<InFile>, Vec<NodeId>),
+    settings: Settings,
     /// First error in what was added.
     wrong: Option<JobError>,
 }
 
-#[derive(Clone, Debug)]
-enum Tasks {
-    Plain(Generator),
-    Rows(Rows),
+/// What a plan takes over from its builder.
+#[derive(Clone, Debug, Default)]
+struct Settings {
+    /// The job without its steps.
+    spec: JobSpec,
+    deliver_to: Option<PathBuf>,
+    copies: Option<u8>,
+    stdin: Stdin,
+    /// Standard input of each task, if they differ.
+    pieces: Vec<StoredBlob>,
+    /// Files that the cluster has.
+    data: Vec<InFile>,
+    /// True for a step with a name; its priority, and whether its files come back if that was said.
+    is_step: bool,
+    priority: i16,
+    keep: Option<bool>,
+}
+
+fn literals<S: Into<String>>(words: impl IntoIterator<Item = S>) -> Vec<Template> {
+    words.into_iter().map(Template::literal).collect()
 }
 
 impl JobBuilder {
-    fn new(words: Words) -> Self {
+    fn new(program: Program) -> Self {
+        let spec = JobSpec { attended: true, ..JobSpec::default() };
         Self {
-            words,
-            tasks: Tasks::Plain(Generator::Once),
+            step: Step::new(program),
+            rows: None,
             inputs: Vec::new(),
             outputs: Vec::new(),
             names_files: false,
-            above: false,
             variables: Vec::new(),
             workdir: None,
-            name: None,
-            priority: 0,
-            attended: true,
-            step: manifest::Step::new(Program::Command { argv: Vec::new() }),
-            deliver_to: None,
-            copies: None,
-            limits: JobLimits::default(),
-            stdin: Stdin::default(),
-            earlier: Earlier::default(),
-            pieces: Vec::new(),
-            data: Default::default(),
+            settings: Settings { spec, ..Settings::default() },
             wrong: None,
         }
     }
     /// Creates a job that runs a program on the nodes, without a shell.
     pub fn command<S: Into<String>>(argv: impl IntoIterator<Item = S>) -> Self {
-        Self::new(Words::Command(argv.into_iter().map(Into::into).collect()))
+        Self::new(Program::Command { argv: literals(argv) })
     }
     /// Runs a line of shell. Each value is passed as it is, whatever characters it contains and
     /// however it is quoted.
@@ -118,73 +107,63 @@ impl JobBuilder {
     /// Runs a line of this shell, which the nodes must have. It has to understand `-c` and the quotes of `sh`.
     /// If the line is empty, the values of each task are its command.
     pub fn shell_of(shell: impl Into<String>, line: impl Into<String>) -> Self {
-        Self::new(Words::Shell(shell.into(), line.into()))
-    }
-    /// Changes how each task runs: its limits, retries, niceness.
-    pub fn each(mut self, set: impl FnOnce(&mut manifest::Step)) -> Self {
-        set(&mut self.step);
-        self
-    }
-    /// Starts the tasks in this directory of their nodes, which may have placeholders.
-    pub fn workdir(mut self, dir: impl Into<String>) -> Self {
-        self.workdir = Some(dir.into());
-        self
+        Self::new(Program::Shell { shell: shell.into(), line: Template::literal(line) })
     }
     /// Creates a job for a worker. A line of shell starts the worker once in each slot, and each
     /// task gets these arguments. See `docs/workers.md`.
-    pub fn worker<S: Into<String>>(
-        line: impl Into<String>,
-        args: impl IntoIterator<Item = S>,
-    ) -> Self {
-        Self::new(Words::Worker(line.into(), args.into_iter().map(Into::into).collect()))
+    pub fn worker<S: Into<String>>(line: &str, args: impl IntoIterator<Item = S>) -> Self {
+        let argv = ["sh", "-c", line].map(str::to_owned).into();
+        Self::new(Program::Worker { argv, args: literals(args) })
     }
-    /// Creates a job that calls a Rust function of the nodes.
-    pub fn function<S: Into<String>>(
-        name: impl Into<String>,
-        args: impl IntoIterator<Item = S>,
-    ) -> Self {
-        Self::new(Words::Function(name.into(), args.into_iter().map(Into::into).collect()))
+    /// Creates a job that calls a Rust function of the nodes. If its work can be split while it runs, the
+    /// node to which the job is submitted must have it, and [`JobHandle::tally`] returns the result.
+    pub fn function<S: Into<String>>(name: &str, args: impl IntoIterator<Item = S>) -> Self {
+        Self::new(Program::Function { name: name.to_owned(), args: literals(args) })
     }
-    /// Creates a job that calls a Rust function whose work can be split while it runs. The node to
-    /// which the job is submitted must have the function. [`JobHandle::tally`] returns the result.
-    pub fn divisible<S: Into<String>>(
-        name: impl Into<String>,
-        args: impl IntoIterator<Item = S>,
-    ) -> Self {
-        Self::function(name, args)
+    /// Changes how each task runs: its limits, retries, niceness.
+    pub fn each(mut self, set: impl FnOnce(&mut Step)) -> Self {
+        set(&mut self.step);
+        self
     }
-    /// Disables speculative second attempts of stragglers, for tasks that must not run twice at the
-    /// same time. A node that only seems dead may still run a task that was started again
-    /// elsewhere.
-    pub fn no_speculation(self) -> Self {
-        self.each(|step| step.limits.speculate = false)
+    /// Changes what concerns the whole job: its name, priority, and whether somebody waits for its results.
+    pub fn whole(mut self, set: impl FnOnce(&mut JobSpec)) -> Self {
+        set(&mut self.settings.spec);
+        self
+    }
+    /// Changes the limits on all tasks together: how many run at once, and when the job ends early.
+    pub fn limits(self, set: impl FnOnce(&mut JobLimits)) -> Self {
+        self.whole(|spec| set(spec.limits.get_or_insert_default()))
+    }
+    /// Makes this a step of a [`StepsPlan`] that waits for earlier ones. Tasks of steps with a higher priority
+    /// start first. Unless `keep` says whether its output files come back, they stay on the nodes if a later
+    /// step gets them and no earlier run has left one of them here.
+    pub fn step(mut self, name: &str, needs: Vec<Edge>, priority: i16, keep: Option<bool>) -> Self {
+        (self.step.name, self.step.needs) = (name.to_owned(), needs);
+        self.settings = Settings { is_step: true, priority, keep, ..self.settings };
+        self
+    }
+    /// Starts the tasks in this directory of their nodes, which may have placeholders.
+    pub fn workdir(self, dir: impl Into<String>) -> Self {
+        Self { workdir: Some(dir.into()), ..self }
     }
     /// Sets the name of the job.
-    pub fn name(mut self, name: impl Into<String>) -> Self {
-        self.name = Some(name.into());
-        self
+    pub fn name(self, name: impl Into<String>) -> Self {
+        self.whole(|spec| spec.name = name.into())
     }
     /// Adds `count` tasks. Task `i` has the value `first + i * step`.
-    pub fn array(mut self, first: i64, step: i64, count: u32) -> Self {
-        self.tasks = Tasks::Plain(Generator::Array { first, step, count });
-        self
+    pub fn array(self, first: i64, step: i64, count: u32) -> Self {
+        Self { rows: None, ..self }.each(|own| own.tasks = Generator::Array { first, step, count })
     }
     /// Adds a task for each value. A command that is the same for all tasks gets the value as its
     /// last argument.
     pub fn values<S: AsRef<str>>(mut self, values: impl IntoIterator<Item = S>) -> Self {
-        let mut rows = match self.tasks {
-            Tasks::Rows(rows) => rows,
-            _ => Rows::default(),
-        };
+        let rows = self.rows.get_or_insert_default();
         let added = values.into_iter().try_for_each(|value| rows.push(&[value]));
-        self.wrong = self.wrong.or(added.err());
-        self.tasks = Tasks::Rows(rows);
-        self
+        Self { wrong: self.wrong.or(added.err()), ..self }
     }
     /// Adds a task for each row, for tasks with several values.
-    pub fn rows(mut self, rows: Rows) -> Self {
-        self.tasks = Tasks::Rows(rows);
-        self
+    pub fn rows(self, rows: Rows) -> Self {
+        Self { rows: Some(rows), ..self }
     }
     /// Adds a local input file or directory, in its state at the submit, or all that match a pattern
     /// (`logs/*.log`). A `?` in front marks one that may be missing. A relative path is the
@@ -203,21 +182,14 @@ impl JobBuilder {
     }
     /// Adds a file that the cluster has already, and nodes that keep it.
     pub fn data(mut self, file: InFile, nodes: impl IntoIterator<Item = NodeId>) -> Self {
-        self.data.0.push(file);
-        self.data.1.extend(nodes);
-        self
+        self.settings.data.push(file);
+        self.whole(|spec| spec.sources.extend(nodes))
     }
-    /// Sends along the files and directories below the working directory that the command or a value
-    /// names, under the same name. In a line of shell, patterns count, too.
-    pub fn named_files(mut self) -> Self {
-        self.names_files = true;
-        self
-    }
-    /// Does the same for names that lead out of the working directory by `..`, unless the job declares
-    /// inputs or outputs by name. Changes that come back are written there, too.
-    pub fn named_files_above(mut self) -> Self {
-        (self.names_files, self.above) = (true, true);
-        self
+    /// Sends along the files and directories that the command or a value names by a relative path, under
+    /// the same name. In a line of shell, patterns count, too. Those above the working directory go along
+    /// unless this is a step, or the job declares inputs or outputs by name; changes come back there, too.
+    pub fn named_files(self) -> Self {
+        Self { names_files: true, ..self }
     }
     /// Adds an output of every task: a file or directory (`log.txt`), a directory that is there
     /// from the start and that several tasks may add to (`results/`), or everything that matches a
@@ -229,9 +201,8 @@ impl JobBuilder {
         self
     }
     /// Sets an environment variable of the tasks.
-    pub fn env(mut self, key: impl Into<String>, value: impl Into<String>) -> Self {
-        self.step.env.push((key.into(), Template::literal(value)));
-        self
+    pub fn env(self, key: impl Into<String>, value: impl Into<String>) -> Self {
+        self.each(|step| step.env.push((key.into(), Template::literal(value))))
     }
     /// Sets an environment variable whose value may have placeholders, such as `{%}`, the slot of the task.
     pub fn variable(mut self, key: impl Into<String>, value: impl Into<String>) -> Self {
@@ -247,83 +218,36 @@ impl JobBuilder {
     pub fn timeout(self, timeout: impl Into<Timeout>) -> Self {
         self.each(|step| step.limits.timeout = Some(timeout.into()))
     }
-    /// Sets the priority. Jobs with a higher priority run first.
-    pub fn priority(mut self, priority: i16) -> Self {
-        self.priority = priority;
-        self
-    }
-    /// Returns true if somebody waits for the results: they come in smaller result batches, sooner.
-    pub fn attended(mut self, attended: bool) -> Self {
-        self.attended = attended;
-        self
-    }
     /// Sets the directory for output files. It must exist when the job is submitted.
     pub fn deliver_to(mut self, dir: impl Into<PathBuf>) -> Self {
-        self.deliver_to = Some(dir.into());
+        self.settings.deliver_to = Some(dir.into());
         self
     }
     /// Sets the number of copies before the job counts as accepted.
     pub fn copies(mut self, copies: u8) -> Self {
-        self.copies = Some(copies);
+        self.settings.copies = Some(copies);
         self
     }
-    /// Sets the maximum number of tasks that run at once in the whole cluster.
-    pub fn at_once(mut self, tasks: u32) -> Self {
-        self.limits.at_once = Some(tasks);
-        self
-    }
-    /// Sets the minimum time between the starts of two tasks, in the whole cluster.
-    pub fn delay(mut self, delay: Duration) -> Self {
-        self.limits.delay_ms = u32::try_from(delay.as_millis()).unwrap_or(u32::MAX);
-        self
-    }
-    /// Lets the tasks of an earlier job count for `at_once` and `delay`, too.
-    pub fn limited_with(mut self, job: JobId) -> Self {
-        self.limits.with = Some(job);
-        self
-    }
-    /// Ends the job early, after some of its tasks.
-    pub fn halt(mut self, halt: Halt) -> Self {
-        self.limits.halt = Some(halt);
-        self
-    }
-    /// Sets the standard input of each task. Without this call it is empty.
-    pub fn stdin(mut self, stdin: Stdin) -> Self {
-        self.stdin = stdin;
-        self
-    }
-    /// Adds a task for each of these blobs in the node's store, which is its standard input. Each has
-    /// its number for `{#}`, from 0.
-    pub fn pieces(mut self, pieces: impl IntoIterator<Item = (u32, StoredBlob)>) -> Self {
-        let mut rows = Rows::default();
-        for (number, piece) in pieces {
-            self.wrong = self.wrong.or(rows.push_as(number, &[""; 0]).err());
-            self.pieces.push(piece);
-        }
-        self.tasks = Tasks::Rows(rows);
+    /// Gives each task one of these blobs in the node's store as its standard input, in their order.
+    pub fn pieces(mut self, pieces: Vec<StoredBlob>) -> Self {
+        self.settings.pieces = pieces;
         self
     }
 
     /// Checks placeholders, files of all tasks, and limits. Sends nothing.
-    pub fn plan(mut self) -> Result<Plan, JobError> {
-        match self.wrong.take() {
-            Some(wrong) => Err(wrong),
-            None => Plan::new(self),
-        }
+    pub fn plan(self) -> Result<Plan, JobError> {
+        Ok(StepsPlan::new(vec![self])?.steps.swap_remove(0))
     }
 
     /// Returns a plan that shows the commands of the tasks, without a look at their files. It cannot be sent.
-    pub fn command_lines(mut self) -> Result<Plan, JobError> {
-        match self.wrong.take() {
-            Some(wrong) => Err(wrong),
-            None => Plan::lines(self),
-        }
+    pub fn command_lines(self) -> Result<Plan, JobError> {
+        Plan::parse(Self { names_files: false, ..self }, &[])
     }
 
     /// Sends the job with its files and returns as soon as the job has an id. `JobHandle::accepted`
     /// waits until the job is accepted.
     pub async fn submit(self, client: &Client) -> Result<JobHandle, ClientError> {
-        let request = StepsPlan::from(self.plan()?).prepare(client, &mut |_| ()).await?.submit;
+        let request = StepsPlan::new(vec![self])?.prepare(client, &mut |_| ()).await?.submit;
         let submission = client.submit(&request).await?;
         Ok(JobHandle { client: client.clone(), job: submission.job, request: request.into() })
     }

@@ -1,66 +1,70 @@
-//! Results of an earlier run in the directories that go along. They stay out: a task must not take an old
-//! result for its own.
+//! Results of an earlier run that are here. They stay out of the directories that go along: a task must not take
+//! an old result for its own.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
-use filch_api::routes;
 use filch_types::{OutputKind, text};
 use glob::Pattern;
 
 use super::JobError;
-use super::implicit_inputs::is_covered;
+use super::files::whole;
+use super::outputs::Match;
 use super::plan::Plan;
 
 impl Plan {
-    /// Returns the files and directories that tasks are about to write inside of those `inputs` that are
-    /// directories, unless a task names them itself.
-    pub(super) fn stale(&self, inputs: &[String]) -> Result<BTreeSet<PathBuf>, JobError> {
-        let mut stale = BTreeSet::new();
-        let dirs = inputs.iter().filter(|path| path.ends_with('/'));
-        let (Some(to), true) = (&self.deliver_to, dirs.clone().next().is_some()) else {
-            return Ok(stale);
-        };
-        let here = &crate::working_dir()?;
-        let to = &here.join(to);
-        let dirs: Vec<PathBuf> = dirs.map(|dir| whole(here, dir)).collect();
-        let is_known = |kind| matches!(kind, OutputKind::Path | OutputKind::Directory);
-        if !self.step.outputs.iter().any(|output| is_known(output.kind)) {
-            return Ok(stale);
-        }
-        let mut bytes = 0;
-        self.walk(&mut |plan, task, values| {
-            let inputs = plan.places(task, values);
-            let paths = plan.output_paths(task, values, &inputs);
-            for (_, path) in plan.step.outputs.iter().zip(paths).filter(|(o, _)| is_known(o.kind)) {
-                let path = whole(to, &path);
-                let inside = dirs.iter().any(|dir| path != *dir && path.starts_with(dir));
-                if inside && path.symlink_metadata().is_ok() {
-                    bytes += path.as_os_str().len();
-                    stale.insert(path);
+    /// Returns the directory for output files.
+    fn target(&self) -> String {
+        let to = self.settings.deliver_to.as_deref();
+        to.map_or(".".into(), text::from_path).into_owned()
+    }
+
+    /// Returns what the job is about to write inside of a directory, by absolute paths.
+    pub(super) fn old_in(&self, dir: &str) -> BTreeSet<PathBuf> {
+        let (dir, mut old) = (whole(dir), BTreeSet::new());
+        // A step gets the files of others under the paths that they have here, wherever they come back to.
+        for top in
+            [whole(&self.target())].into_iter().chain(self.settings.is_step.then(|| whole(".")))
+        {
+            let inner =
+                dir.strip_prefix(&top).ok().or(top.starts_with(&dir).then_some(Path::new("")));
+            let mut open: Vec<PathBuf> = inner.map(Path::to_owned).into_iter().collect();
+            while let Some(dir) = open.pop() {
+                let entries =
+                    self.made.is_above(&text::from_path(&dir)).then(|| top.join(&dir).read_dir());
+                for path in entries
+                    .into_iter()
+                    .flatten()
+                    .flatten()
+                    .flatten()
+                    .map(|e| dir.join(e.file_name()))
+                {
+                    let makers = self.made.makers(&text::from_path(&path));
+                    match makers
+                        .iter()
+                        .any(|(step, how)| *step != self.index || *how <= Match::Directory)
+                    {
+                        true => drop(old.insert(top.join(path))),
+                        false => open.push(path),
+                    }
                 }
             }
-            Ok(bytes < routes::MAX_BODY / 4)
-        })?;
-        if stale.is_empty() {
-            return Ok(stale);
         }
-        let mut keep = |path: &str| {
-            for path in whole(here, path).ancestors() {
-                stale.remove(path);
+        old
+    }
+
+    /// Returns the old results in all directories that go along, except those that a task names itself.
+    pub(super) fn stale(&self) -> Result<BTreeSet<PathBuf>, JobError> {
+        let dirs = self.files.paths().iter().filter(|path| path.ends_with('/'));
+        let mut stale: BTreeSet<PathBuf> = dirs.flat_map(|dir| self.old_in(dir)).collect();
+        self.walk(&mut |task| {
+            let names = self.implicit.names(&task.cx).unwrap_or_default();
+            let names = names.iter().filter(|name| !name.is_found && !self.is_made(task, name));
+            for path in task.cx.values.iter().chain(&task.paths).chain(names.map(|name| &name.text))
+            {
+                whole(path).ancestors().for_each(|path| _ = stale.remove(path));
             }
-        };
-        self.walk(&mut |plan, task, values| {
-            values.iter().for_each(|value| keep(value));
-            plan.inputs_of(task, values).for_each(|(path, _)| keep(&path));
-            let written = plan.written(task, values, &plan.places(task, values), false);
-            for name in plan.implicit.names(values, plan.number(task)) {
-                let place = plan.implicit.place(&name.text);
-                if !name.is_found && place.is_some_and(|place| !is_covered(&place, &written)) {
-                    keep(&name.text);
-                }
-            }
-            Ok(true)
+            Ok(!stale.is_empty())
         })?;
         Ok(stale)
     }
@@ -68,41 +72,27 @@ impl Plan {
     /// Returns an output of an earlier run that is where a task would put its own, unless the task has
     /// it as an input.
     pub(super) fn old_output(&self) -> Result<Option<String>, JobError> {
-        let Some(to) = &self.deliver_to else { return Ok(None) };
-        let mut old = None;
-        self.walk(&mut |plan, task, values| {
-            let inputs = plan.places(task, values);
-            let paths = plan.output_paths(task, values, &inputs);
-            let mut outputs = plan.step.outputs.iter().zip(paths);
-            old = outputs
-                .find(|(output, path)| !inputs.contains(path) && is_there(to, output.kind, path))
-                .map(|(_, path)| path);
-            Ok(old.is_none() && !plan.step.outputs.is_empty())
+        let (to, mut old) = (self.target(), None);
+        self.walk(&mut |task| {
+            let mut all = self.step.outputs.iter().zip(&task.outputs);
+            let found = all.find(|(output, path)| {
+                !task.places.contains(path) && is_there(&to, output.kind, path)
+            });
+            old = found.map(|(_, path)| path.clone());
+            Ok(old.is_none() && !task.outputs.is_empty())
         })?;
         Ok(old)
-    }
-
-    /// Returns the places of the declared inputs in the directory of a task.
-    fn places(&self, task: u32, values: &[String]) -> Vec<String> {
-        self.inputs_of(task, values).map(|(_, place)| place.unwrap_or_default()).collect()
     }
 }
 
 /// Returns true if a directory has what an output of this kind would leave.
-fn is_there(dir: &Path, kind: OutputKind, path: &str) -> bool {
-    let at = dir.join(text::to_path(path));
+fn is_there(dir: &str, kind: OutputKind, path: &str) -> bool {
+    let at = text::to_path(dir).join(text::to_path(path));
     match kind {
         OutputKind::Path => at.symlink_metadata().is_ok(),
         OutputKind::Directory => at.read_dir().is_ok_and(|mut entries| entries.next().is_some()),
-        OutputKind::Pattern => {
-            let pattern = format!("{}/{path}", Pattern::escape(&dir.to_string_lossy()));
-            glob::glob(&pattern).is_ok_and(|mut found| found.next().is_some())
-        }
+        OutputKind::Pattern => super::find(&format!("{}/{path}", Pattern::escape(dir)))
+            .is_ok_and(|all| !all.is_empty()),
         OutputKind::Changed => false,
     }
-}
-
-/// Returns the whole path of a name in `dir`, without `.` in it.
-fn whole(dir: &Path, name: &str) -> PathBuf {
-    dir.join(text::to_path(name)).components().collect()
 }

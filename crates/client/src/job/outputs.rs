@@ -1,117 +1,201 @@
-//! Checks that no two tasks write the same file, and that no file has the name of a directory in
-//! the output of another task.
+//! The outputs of all tasks of a job: checks that they do not collide and that nothing here is in their way, and
+//! tells which step makes a file.
 //!
-//! Only 16 bytes of the hash of each path are kept, so a million outputs take 20 MB and one sort.
+//! Only 16 bytes of the hash of each path are kept, so a million outputs take 24 MB and one sort.
 
-use filch_types::BlobId;
+use std::collections::HashSet;
+use std::path::Path;
 
-pub(super) type Key = [u8; 16];
+use filch_types::template::{Part, is_wild};
+use filch_types::{BlobId, Output, OutputKind, limits, text};
+use glob::Pattern;
 
-pub(super) fn key(path: &str) -> Key {
+use super::plan::Plan;
+use super::{JobError, JobErrorKind};
+
+type Key = [u8; 16];
+
+fn key(path: &str) -> Key {
     let mut key = [0; 16];
     key.copy_from_slice(&BlobId::of(path.as_bytes()).0[..16]);
     key
 }
 
-/// Tasks whose outputs collide.
-#[derive(Debug, PartialEq, Eq)]
-pub(super) enum Collision {
-    /// Two tasks that write the same file, or twice the same task if it names a file twice.
-    Same(u32, u32),
-    /// Task whose output file is a directory of another output.
-    IsDir(u32),
+/// Returns the directories above a path, from the top, and the path itself.
+fn way(path: &str) -> impl Iterator<Item = &str> {
+    path.match_indices('/').map(|(at, _)| &path[..at]).chain([path])
 }
 
-/// All normalised output paths of a job.
+fn parent(path: &str) -> &str {
+    path.rsplit_once('/').map_or("", |(dir, _)| dir)
+}
+
+/// The way in which a path belongs to an output, the surest first.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Match {
+    /// A task declares it, or a directory above it.
+    File,
+    /// Tasks add files to this directory.
+    Directory,
+    /// The pattern of an output matches it.
+    Pattern,
+    /// It is in a directory to which tasks add files, or a task with other values would make it.
+    Perhaps,
+}
+
+/// Outputs of a job, by their normalised paths.
 #[derive(Debug, Default)]
 pub(super) struct Outputs {
-    files: Vec<(Key, u32)>,
-    dirs: Vec<Key>,
-    last_dir: String,
+    /// Declared files and directories, each with its step and task. Sorted by `check`.
+    files: Vec<(Key, u32, u32)>,
+    /// Directories that contain outputs, also further down.
+    dirs: HashSet<Key>,
+    /// What is known of each declared output beyond that.
+    forms: Vec<OutputForm>,
+}
+
+#[derive(Debug)]
+struct OutputForm {
+    step: usize,
+    kind: OutputKind,
+    /// Its path, with `*` for each placeholder.
+    pattern: Option<Pattern>,
+    /// Directories in which tasks put their files.
+    dirs: HashSet<Key>,
+}
+
+impl OutputForm {
+    fn new(step: usize, Output { path, kind, .. }: &Output) -> Self {
+        let text = |part: &Part| match part {
+            Part::Text(text) => text.clone(),
+            _ => "*".to_owned(),
+        };
+        let pattern =
+            path.0.iter().map(text).collect::<String>().replace("**/", "*").replace("**", "*");
+        let pattern = Pattern::new(pattern.trim_start_matches("./")).ok();
+        Self { step, kind: *kind, pattern, dirs: HashSet::new() }
+    }
+
+    fn matches(&self, place: &str) -> Option<Match> {
+        let has = |dir| self.dirs.contains(&key(dir));
+        let is_like = || self.pattern.as_ref().is_some_and(|pattern| pattern.matches(place));
+        match self.kind {
+            OutputKind::Directory if has(place) => Some(Match::Directory),
+            OutputKind::Directory => way(place).any(has).then_some(Match::Perhaps),
+            OutputKind::Path => (is_like() && has(parent(place))).then_some(Match::Perhaps),
+            OutputKind::Pattern if !is_like() => None,
+            OutputKind::Pattern => {
+                Some(if has(parent(place)) { Match::Pattern } else { Match::Perhaps })
+            }
+            OutputKind::Changed => None,
+        }
+    }
 }
 
 impl Outputs {
-    /// Notes that `task` writes `path`.
-    pub(super) fn add(&mut self, task: u32, path: &str) {
-        self.files.push((key(path), task));
-        self.add_directory(path.rsplit_once('/').map_or("", |(dir, _)| dir));
+    /// Adds the outputs of the next step. Fails if something here is in their way: output files never go through a
+    /// symbolic link, nor through a file. The node looks again when it writes them.
+    pub(super) fn add(&mut self, plan: &Plan) -> Result<(), JobError> {
+        let (outputs, to) = (&plan.step.outputs, plan.settings.deliver_to.as_deref());
+        let mut forms: Vec<_> = outputs.iter().map(|o| OutputForm::new(plan.index, o)).collect();
+        plan.walk(&mut |task| {
+            if task.outputs.iter().map(String::len).sum::<usize>() > limits::INLINE_RESULT {
+                let why = format!(
+                    "the paths of its outputs are longer than {} bytes in all",
+                    limits::INLINE_RESULT
+                );
+                return Err(plan.error(JobErrorKind::Rule, task.index, "", &why));
+            }
+            for (form, path) in forms.iter_mut().zip(&task.outputs) {
+                let dir = match form.kind {
+                    OutputKind::Path => parent(path),
+                    OutputKind::Directory => path,
+                    OutputKind::Pattern => parent(path.split(is_wild).next().unwrap_or_default()),
+                    OutputKind::Changed => continue,
+                };
+                let check = |part: &str, is_dir| match to
+                    .and_then(|to| Some((to, obstacle(to, part, is_dir)?)))
+                {
+                    Some((to, is)) => {
+                        let why = format!("output `{path}`: `{part}` is {is} in {}", to.display());
+                        Err(plan.error(JobErrorKind::OutputBlocked, task.index, "", &why))
+                    }
+                    None => Ok(()),
+                };
+                if form.dirs.insert(key(dir)) && !dir.is_empty() {
+                    way(dir)
+                        .filter(|dir| self.dirs.insert(key(dir)))
+                        .try_for_each(|dir| check(dir, true))?;
+                }
+                if form.kind == OutputKind::Path {
+                    check(path, false)?;
+                    self.files.push((key(path), plan.index as u32, task.index));
+                }
+            }
+            Ok(outputs.iter().any(|output| output.kind == OutputKind::Path || output.path.varies()))
+        })?;
+        self.forms.extend(forms);
+        Ok(())
     }
 
-    /// Notes that tasks write files into `dir`.
-    pub(super) fn add_directory(&mut self, dir: &str) {
-        // Consecutive tasks usually write into the same directory.
-        if dir == self.last_dir {
-            return;
-        }
-        let ends = dir.match_indices('/').map(|(at, _)| at).chain([dir.len()]);
-        for end in ends.filter(|end| *end > 0) {
-            self.dirs.push(key(&dir[..end]));
-        }
-        self.last_dir.clear();
-        self.last_dir.push_str(dir);
-    }
-
-    /// Returns the first conflict in the order of the tasks, if there is one.
-    pub(super) fn check(&mut self) -> Option<Collision> {
+    /// Checks that no two tasks of these steps write the same file, and that no file has the name of a directory of
+    /// outputs. Reports the first conflict in the order of the tasks.
+    pub(super) fn check(&mut self, steps: &[Plan]) -> Result<(), JobError> {
         self.files.sort_unstable();
-        self.dirs.sort_unstable();
-        self.dirs.dedup();
-        let same = self
-            .files
-            .windows(2)
-            .filter(|w| w[0].0 == w[1].0)
-            .map(|w| (w[1].1, Collision::Same(w[0].1, w[1].1)));
-        let dirs = &self.dirs;
-        let nested = self
-            .files
-            .iter()
-            .filter(|(key, _)| dirs.binary_search(key).is_ok())
-            .map(|(_, task)| (*task, Collision::IsDir(*task)));
-        same.chain(nested).min_by_key(|(task, _)| *task).map(|(_, collision)| collision)
+        let same = self.files.windows(2).filter(|w| w[0].0 == w[1].0).map(|w| (w[1], Some(w[0])));
+        let nested =
+            self.files.iter().filter(|file| self.dirs.contains(&file.0)).map(|file| (*file, None));
+        let first = same.chain(nested).min_by_key(|((_, step, task), _)| (*step, *task));
+        let Some(((wanted, step, b), other)) = first else { return Ok(()) };
+        let mut paths = steps[step as usize].task(b)?.outputs.into_iter();
+        let path = paths.find(|path| key(path) == wanted).unwrap_or_default();
+        let clash = |why| JobErrorKind::OutputClash.error("", why);
+        let error = match other {
+            None => clash(format!(
+                "task {b} would write the file `{path}`, which is a directory in the output of another one"
+            )),
+            Some((_, other, _)) if other != step => clash(format!(
+                "it would write `{path}`, as \"{}\" does",
+                steps[other as usize].step.name
+            )),
+            Some((.., a)) if a == b => {
+                clash(format!("two outputs of task {a} would both be `{path}`"))
+            }
+            Some((.., a)) => JobErrorKind::SameOutput
+                .error("", format!("tasks {a} and {b} would both write `{path}`")),
+        };
+        Err(error.of_step(step as usize))
     }
 
-    /// Returns true if a task writes a file below this path. Call `check` first.
-    pub(super) fn is_dir(&self, path: &str) -> bool {
-        self.dirs.binary_search(&key(path)).is_ok()
+    /// Returns the steps that make or may make a path, the surest first.
+    pub(super) fn makers(&self, place: &str) -> Vec<(usize, Match)> {
+        let place = place.trim_start_matches("./").trim_end_matches('/');
+        let file = |path| self.files.binary_search_by_key(&key(path), |file| file.0).ok();
+        let files = way(place).filter_map(file).map(|at| (self.files[at].1 as usize, Match::File));
+        let others = self.forms.iter().filter_map(|form| Some((form.step, form.matches(place)?)));
+        let mut all: Vec<_> = files.chain(others).collect();
+        all.sort_by_key(|(_, how)| *how);
+        all
+    }
+
+    /// Returns true if a path that a task of `step` names is that of an output. What a pattern has `found` need only
+    /// look like one of another step. A task may name what another one of its own step writes.
+    pub(super) fn has(&self, place: &str, found: bool, step: usize) -> bool {
+        self.makers(place).into_iter().any(|(maker, how)| match (maker == step, found) {
+            (true, _) => found && how == Match::File,
+            (false, _) => found || how <= Match::Directory,
+        })
+    }
+
+    /// Returns true if there are outputs below this directory; the empty path is the top.
+    pub(super) fn is_above(&self, dir: &str) -> bool {
+        if dir.is_empty() { !self.forms.is_empty() } else { self.dirs.contains(&key(dir)) }
     }
 }
 
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use proptest::prelude::*;
-
-    fn check(paths: &[&str]) -> Option<Collision> {
-        let mut outputs = Outputs::default();
-        for (task, path) in paths.iter().enumerate() {
-            outputs.add(task as u32, path);
-        }
-        outputs.check()
-    }
-
-    #[test]
-    fn collisions() {
-        assert_eq!(check(&["a", "b", "c/d", "c/e", "c/f/g"]), None);
-        assert_eq!(check(&["a", "b", "a"]), Some(Collision::Same(0, 2)));
-        assert_eq!(check(&["a/b/c", "x", "a"]), Some(Collision::IsDir(2)));
-        assert_eq!(check(&["a/b", "x", "a/b/c"]), Some(Collision::IsDir(0)));
-        assert_eq!(check(&["x/a", "y/a", "xy/a"]), None);
-        let mut shared = Outputs::default();
-        shared.add_directory("d/e");
-        shared.add(0, "d/e/f");
-        assert_eq!(shared.check(), None);
-        shared.add(1, "d/e");
-        assert_eq!(shared.check(), Some(Collision::IsDir(1)));
-    }
-
-    proptest! {
-        #[test]
-        fn finds_what_a_plain_search_finds(paths in prop::collection::vec("[ab](/[ab]){0,2}", 0..6)) {
-            let refs: Vec<&str> = paths.iter().map(String::as_str).collect();
-            let plain = refs.iter().enumerate().any(|(i, a)| {
-                refs.iter().enumerate().any(|(j, b)| i != j && (a == b || b.starts_with(&format!("{a}/"))))
-            });
-            prop_assert_eq!(check(&refs).is_some(), plain);
-        }
-    }
+/// Returns what is at a path below `to`, if no output can go there. A link would be replaced, and its owner would lose it.
+fn obstacle(to: &Path, path: &str, is_dir: bool) -> Option<&'static str> {
+    let meta = to.join(text::to_path(path)).symlink_metadata().ok()?;
+    let is_file = (is_dir && !meta.is_dir()).then_some("not a directory");
+    meta.is_symlink().then_some("a symbolic link").or(is_file)
 }

@@ -1,16 +1,19 @@
 //! Makes a job from a plan and the contents of its files.
 
 use std::path::{Path, PathBuf};
+use std::sync::atomic::Ordering::Relaxed;
 
 use bytes::Bytes;
-use filch_api::{IngestedFile, StoredBlob};
+use filch_api::{IngestedFile, StoredBlob, SubmitRequest, routes};
 use filch_types::items::{Item, Reader, Writer};
-use filch_types::manifest::{InFile, JobSpec, Program, Stdin as Read};
+use filch_types::manifest::{InFile, JobSpec, Stdin as Read};
 use filch_types::{Mode, paths, text};
 
-use super::JobError;
-use super::plan::{Plan, list_of};
+use super::files::whole;
+use super::plan::{Plan, Task, tasks_of};
 use super::sharing::Sharing;
+use super::steps::finish;
+use super::{JobError, JobErrorKind, StepsPlan};
 use crate::submit::{StoredInput, Submit};
 use crate::{Client, ClientError, Values};
 
@@ -35,167 +38,151 @@ pub struct Prepared {
     pub values: Values,
 }
 
-impl Plan {
-    /// Reads the input files into the store of the node, if that sees the same directories. Calls `read`
-    /// with the number of files so far.
-    pub(super) async fn read(
-        &self,
+impl StepsPlan {
+    /// Reads the input files into the store of the node, if that sees the same directories. Calls `read` with the
+    /// number of files so far.
+    pub async fn prepare(
+        self,
         client: &Client,
         read: &mut (dyn FnMut(u64) + Send),
-    ) -> Result<(Vec<IngestedFile>, StoredInput), ClientError> {
-        let files = self.files.paths();
+    ) -> Result<Prepared, ClientError> {
+        let first = self.steps.first().map(|plan| plan.settings.clone()).unwrap_or_default();
+        let mut spec = JobSpec { account: crate::account(false), ..first.spec };
+        let delivers =
+            self.steps.iter().any(|plan| !plan.step.internal && !plan.step.outputs.is_empty());
+        let absolute = |dir| {
+            let dir: PathBuf = crate::working_dir()?.join(dir).components().collect();
+            utf8(&dir).map(str::to_owned)
+        };
+        let deliver_to = first.deliver_to.filter(|_| delivers).map(absolute).transpose()?;
+        let priorities: Vec<i16> = self.steps.iter().map(|plan| plan.settings.priority).collect();
+        let (read_ms, absences) = (Some(crate::now_ms()), client.absences.load(Relaxed));
+        let (mut lists, mut given, mut done) = (Vec::new(), Vec::new(), 0);
+        for plan in self.steps {
+            let (paths, without) = plan.paths()?;
+            let dirs = paths.iter().filter_map(|path| Path::new(path).parent());
+            client.check_directories(deliver_to.iter().map(Path::new).chain(dirs)).await?;
+            let mut files = Vec::with_capacity(paths.len());
+            let mut stream = client.ingest(&paths).without(&without);
+            while let Some(file) = stream.next().await? {
+                files.push(file);
+                done += 1;
+                read(done);
+            }
+            given.push(StoredInput::Files { paths, without });
+            if let Some(list) = plan.add_to(&mut spec, &files)? {
+                client.put_blob(list.clone()).await?;
+                given.push(StoredInput::List(list.clone()));
+                lists.push(list);
+            }
+        }
+        if priorities.iter().any(|p| Some(p) != priorities.first()) {
+            spec.limits.get_or_insert_default().priorities = priorities;
+        }
+        finish(&mut spec)?;
+        let values = Values::new(&spec, lists)?;
+        let (nonce, umask, copies) = (crate::nonce()?, crate::umask(), first.copies);
+        let real = |dir: &str| std::fs::canonicalize(dir).ok();
+        let elsewhere = deliver_to.as_deref().is_some_and(|dir| real(dir) != real("."));
+        let request = SubmitRequest { nonce, spec, deliver_to, umask, read_ms, elsewhere, copies };
+        Ok(Prepared { submit: Submit { request, given, absences }, values })
+    }
+}
+
+impl Plan {
+    /// Returns the absolute paths of the input files, and of what is left out of the directories among them.
+    fn paths(&self) -> Result<(Vec<String>, Vec<String>), JobError> {
+        let (files, mut bytes) = (self.files.paths(), 0);
         let here = if files.is_empty() { PathBuf::new() } else { crate::working_dir()? };
-        let paths = files.iter().map(|p| here.join(text::to_path(p)));
-        let paths: Vec<String> = paths.map(|p| text::from_path(&p).into_owned()).collect();
-        let deliver_to = self.deliver_to()?;
-        let dirs = paths.iter().filter_map(|path| Path::new(path).parent());
-        client.check_directories(deliver_to.iter().map(Path::new).chain(dirs)).await?;
-        let stale = self.stale(self.files.paths())?;
-        let without: Vec<String> = stale.iter().map(|p| text::from_path(p).into_owned()).collect();
-        let mut files = Vec::with_capacity(paths.len());
-        let mut stream = client.ingest(&paths).without(&without);
-        while let Some(file) = stream.next().await? {
-            files.push(file);
-            read(files.len() as u64);
-        }
-        Ok((files, StoredInput::Files { paths, without }))
+        let text = |path: PathBuf| text::from_path(&path).into_owned();
+        let stale = self.stale()?.into_iter().map(text).take_while(|path| {
+            bytes += path.len();
+            bytes < routes::MAX_BODY / 4
+        });
+        Ok((
+            files.iter().map(|path| text(here.join(text::to_path(path)))).collect(),
+            stale.collect(),
+        ))
     }
 
-    /// Returns the absolute path of the directory for output files, if there are any.
-    pub(super) fn deliver_to(&self) -> Result<Option<String>, ClientError> {
-        Ok(match &self.deliver_to {
-            Some(dir) if !self.step.outputs.is_empty() => {
-                Some(utf8(crate::working_dir()?.join(dir).components().collect())?)
-            }
-            _ => None,
-        })
-    }
-
-    /// Adds the contents of the files, which are in the order of `self.files.paths()`. The list
-    /// must be uploaded before.
-    pub(super) fn spec(
+    /// Adds the step to a job, with the contents of its files, which are in the order of `self.files.paths()`. Returns
+    /// the list of its tasks, which must be uploaded before the job.
+    pub(super) fn add_to(
         mut self,
+        spec: &mut JobSpec,
         files: &[IngestedFile],
-    ) -> Result<(JobSpec, Option<Bytes>), JobError> {
-        let mut bytes = files.iter().fold(0u64, |n, f| n.saturating_add(f.len));
-        bytes = self.data.0.iter().fold(bytes, |n, file| n.saturating_add(file.len));
-        let mut blobs = u32::try_from(files.len() + self.data.0.len()).unwrap_or(u32::MAX);
-        if matches!(self.step.program, Program::Command { .. } | Program::Shell { .. }) {
-            let stdin = &mut self.step.launch.stdin;
-            *stdin = match self.stdin {
-                Stdin::Empty => Read::Empty,
-                Stdin::Unreadable => Read::Unreadable,
-                Stdin::Blob(blob) => {
-                    bytes = bytes.saturating_add(blob.len);
-                    blobs = blobs.saturating_add(1);
-                    Read::Input
-                }
-            };
-            if !self.pieces.is_empty() {
-                bytes = self.pieces.iter().fold(bytes, |n, piece| n.saturating_add(piece.len));
-                blobs = blobs.saturating_add(u32::try_from(self.pieces.len()).unwrap_or(u32::MAX));
-                *stdin = Read::Input;
+    ) -> Result<Option<Bytes>, JobError> {
+        let (mut writer, mut shared, mut inputs) =
+            (Writer::default(), Sharing::default(), Vec::new());
+        writer.name(&self.list.as_ref().map_or(Ok(Vec::new()), Reader::names)?)?;
+        self.walk(&mut |task| {
+            inputs = self.in_files(files, task)?;
+            if self.own_inputs {
+                shared.add(&inputs);
+                let (values, inputs) = (task.cx.values.to_vec(), std::mem::take(&mut inputs));
+                let number = Some(task.cx.index).filter(|n| *n != task.index);
+                writer.push(&Item { values, inputs, number, ..Item::default() })?;
             }
-        }
-        if !self.own_inputs() {
-            self.step.inputs = self.in_files(files, 0, &[])?;
-        }
-        if self.own_inputs() {
-            let list = self.pack(files)?;
-            (self.tasks, self.list) = (list_of(&list), Some(list));
-        }
-        if let Some(list) = &self.list {
-            bytes = bytes.saturating_add(list.bytes().len() as u64);
-            blobs = blobs.saturating_add(1);
-        }
-        self.step.tasks = self.tasks.clone();
-        let limits = self.limits();
-        let spec = JobSpec {
-            name: self.name,
-            account: crate::account(false),
-            program: String::new(),
-            priority: self.priority,
-            attended: self.attended,
-            steps: vec![self.step],
-            closure_bytes: bytes,
-            closure_blobs: blobs,
-            after: vec![],
-            after_any: false,
-            limits,
-            data: None,
-            sources: crate::data::sources(self.data.1),
-        };
-        spec.check()?;
-        Ok((spec, self.list.map(|list| list.bytes().clone())))
-    }
-
-    /// Returns the packed list of tasks that have inputs of their own, and notes which of them share large ones.
-    fn pack(&mut self, files: &[IngestedFile]) -> Result<Reader<Bytes>, JobError> {
-        let (mut writer, mut shared) = (Writer::default(), Sharing::default());
-        if let Some(list) = &self.list {
-            let named = list.names().and_then(|names| writer.name(&names));
-            named.map_err(|e| JobError::List(e.to_string()))?;
-        }
-        self.walk(&mut |plan, task, values| {
-            let inputs = plan.in_files(files, task, values)?;
-            shared.add(&inputs);
-            let number = Some(plan.number(task)).filter(|n| *n != task);
-            let item = Item { values: values.to_vec(), inputs, number, ..Item::default() };
-            writer.push(&item).map_err(|e| JobError::List(e.to_string()))?;
-            Ok(true)
+            Ok(self.own_inputs)
         })?;
-        self.step.shared_inputs = shared.end();
-        Reader::new(writer.finish().into()).map_err(|e| JobError::List(e.to_string()))
+        if self.own_inputs {
+            self.step.tasks = tasks_of(self.list.insert(Reader::new(writer.finish().into())?));
+        }
+        (self.step.inputs, self.step.shared_inputs) = (inputs, shared.end());
+        let stdin = self.stdin_blobs();
+        let read = match self.settings.stdin {
+            _ if !self.step.program.is_command() => Read::Empty,
+            _ if !stdin.is_empty() => Read::Input,
+            Stdin::Unreadable => Read::Unreadable,
+            _ => Read::Empty,
+        };
+        let list = self.list.as_ref().map(|list| list.bytes().clone());
+        let lengths =
+            files.iter().map(|file| file.len).chain(self.settings.data.iter().map(|file| file.len));
+        for len in lengths
+            .chain(stdin.iter().map(|blob| blob.len))
+            .chain(list.iter().map(|list| list.len() as u64))
+        {
+            spec.closure_bytes = spec.closure_bytes.saturating_add(len);
+            spec.closure_blobs = spec.closure_blobs.saturating_add(1);
+        }
+        self.step.launch.stdin = read;
+        spec.steps.push(self.step);
+        Ok(list)
     }
 
-    fn in_files(
-        &self,
-        files: &[IngestedFile],
-        task: u32,
-        values: &[String],
-    ) -> Result<Vec<InFile>, JobError> {
-        // The file for standard input comes last.
-        let shared = match self.stdin {
-            Stdin::Blob(blob) => Some(blob),
-            _ => None,
-        };
-        let stdin =
-            self.pieces.get(task as usize).copied().or(shared).map(|StoredBlob { blob, len }| {
-                Ok(InFile { path: "stdin".into(), blob, len, mode: Mode::PLAIN, moved: false })
-            });
-        let mut places: Vec<String> = Vec::new();
-        if !self.implicit.is_off() {
-            places.extend(self.inputs_of(task, values).filter_map(|(_, place)| place.ok()));
-            places.extend(self.written(task, values, &places, !self.own_inputs()));
+    /// Returns the standard input of each task, or one for all, or none.
+    fn stdin_blobs(&self) -> &[StoredBlob] {
+        match &self.settings.stdin {
+            Stdin::Blob(blob) => std::slice::from_ref(blob),
+            _ => &self.settings.pieces,
         }
-        let values_here = if self.implicit.varies { values } else { &[] };
-        let named = self.implicit.files((values_here, self.number(task)), &places, &self.files);
-        self.inputs_of(task, values)
-            .chain(named.into_iter().map(|(from, place)| (from, Ok(place))))
-            .map(|(from, place)| {
-                let bad = |why: &str| JobError::Input {
-                    task: Some(task),
-                    path: from.clone(),
-                    why: why.to_owned(),
-                };
-                let number = self.files.get(&from).ok_or_else(|| bad("was not read"))?;
-                let file = files.get(number as usize).ok_or_else(|| bad("was not read"))?;
-                let mut path = place.map_err(|why| bad(&why))?;
-                let same = |there: &str| there == path;
-                let from_here = |here: PathBuf| here.join(&path) == Path::new(&from);
-                let moved = !(same(from.trim_end_matches('/'))
-                    || paths::place(&from).is_ok_and(|(there, _)| same(&there))
-                    || from.starts_with('/') && crate::working_dir().is_ok_and(from_here));
-                path.push_str(if self.files.is_directory(&from) { "/" } else { "" });
-                Ok(InFile { path, blob: file.blob, len: file.len, mode: file.mode, moved })
-            })
-            .chain(self.data.0.iter().cloned().map(Ok))
-            .chain(stdin)
-            .collect()
+    }
+
+    /// Returns the files of a task. That for its standard input comes last.
+    fn in_files(&self, files: &[IngestedFile], task: &Task<'_>) -> Result<Vec<InFile>, JobError> {
+        let mut all = Vec::new();
+        for (from, path) in self.all_inputs(task) {
+            let file = self.files.get(&from).and_then(|number| files.get(number as usize));
+            let file = file.ok_or_else(|| self.bad_input(task.index, &from, "was not read"))?;
+            let place = path.trim_end_matches('/');
+            let moved = !(from.trim_end_matches('/') == place
+                || paths::place(&from).is_ok_and(|(there, _)| there == place)
+                || from.starts_with('/') && whole(place) == Path::new(&from));
+            all.push(InFile { path, blob: file.blob, len: file.len, mode: file.mode, moved });
+        }
+        all.extend_from_slice(&self.settings.data);
+        let stdin = self.stdin_blobs();
+        if let Some(&StoredBlob { blob, len }) = stdin.get(task.index as usize).or(stdin.first()) {
+            all.push(InFile { path: "stdin".into(), blob, len, mode: Mode::PLAIN, moved: false });
+        }
+        Ok(all)
     }
 }
 
 /// Returns a path as UTF-8, which JSON needs.
-fn utf8(path: PathBuf) -> Result<String, JobError> {
-    path.into_os_string().into_string().map_err(|p| JobError::NotUtf8(Path::new(&p).to_owned()))
+pub(crate) fn utf8(dir: &Path) -> Result<&str, JobError> {
+    let wrong =
+        || JobErrorKind::Directory.error("", format!("the path `{}` is not UTF-8", dir.display()));
+    dir.to_str().ok_or_else(wrong)
 }

@@ -3,7 +3,7 @@
 use filch_api::IngestedFile;
 use filch_types::BlobId;
 use filch_types::items::Reader;
-use filch_types::manifest::{Generator, Program};
+use filch_types::manifest::{EdgeKind, Generator, Program};
 use filch_types::template::Template;
 use proptest::prelude::*;
 
@@ -42,6 +42,14 @@ fn refused(job: JobBuilder) -> String {
 fn with(job: JobBuilder, inputs: &[&str], outputs: &[&str]) -> JobBuilder {
     let job = inputs.iter().fold(job, |job, path| job.input(*path));
     outputs.iter().fold(job, |job, path| job.output(*path))
+}
+
+impl Plan {
+    fn spec(self, files: &[IngestedFile]) -> Result<(JobSpec, Option<bytes::Bytes>), JobError> {
+        let mut spec = self.settings.spec.clone();
+        let list = self.add_to(&mut spec, files)?;
+        steps::finish(&mut spec).map(|()| (spec, list))
+    }
 }
 
 /// Returns the files as a node would report them.
@@ -86,11 +94,11 @@ fn variables_have_placeholders_if_they_were_given_as_text() {
         job.env("AS_IT_IS", "{}").variable("ONE", "1").variable("GPU", "{%}").variable("X", "x {}")
     };
     let plan = all(job(&["echo", ":::", "a b"])).plan().unwrap();
-    let env = plan.env().iter().map(|(name, value)| format!("{name}={value}"));
+    let env = plan.step.env.iter().map(|(name, value)| format!("{name}={value}"));
     assert_eq!(env.collect::<Vec<_>>(), ["AS_IT_IS={{}", "ONE=1", "GPU={%}", "X=x {}"]);
     // A single command has no values, but a slot.
     let plan = all(job(&["echo", "{}"])).plan().unwrap();
-    let env = plan.env().iter().map(|(name, value)| format!("{name}={value}"));
+    let env = plan.step.env.iter().map(|(name, value)| format!("{name}={value}"));
     assert_eq!(env.collect::<Vec<_>>(), ["AS_IT_IS={{}", "ONE=1", "GPU={%}", "X=x {{}"]);
 }
 
@@ -147,7 +155,7 @@ fn an_array_of_ten_million_is_a_few_bytes() {
 #[test]
 fn functions_get_the_values_as_arguments() {
     let hash = || JobBuilder::function("hash", [""; 0]).values(["a", "b"]);
-    assert_eq!(lines(hash()), ["handler:hash a", "handler:hash b"]);
+    assert_eq!(lines(hash()), ["function:hash a", "function:hash b"]);
     let (spec, list) = hash().plan().unwrap().spec(&[]).unwrap();
     let program =
         Program::Function { name: "hash".into(), args: vec![Template::parse("{1}").unwrap()] };
@@ -176,8 +184,6 @@ fn what_cannot_be_is_said_before_anything_is_sent() {
     };
     let two = &["x", "{}", ":::", "a", "b"];
     let many = |n: usize| vec!["Cargo.toml"; n];
-    let mut uneven = Rows::default();
-    uneven.push(&["a", "b"]).unwrap();
     insta::assert_snapshot!(
         [
             refuse(&[], &[], &["echo", "{nope}", ":::", "a"]),
@@ -211,12 +217,11 @@ fn what_cannot_be_is_said_before_anything_is_sent() {
             refused(job(two).retries(201)),
             refused(job(&["x"; 4097])),
             refused(job(two).name("x".repeat(201))),
-            refused(JobBuilder::function("x".repeat(201), [""; 0])),
+            refused(JobBuilder::function(&"x".repeat(201), [""; 0])),
             refused(JobBuilder::function("", [""; 0])),
             refuse(&many(4097), &[], &["x"]),
             refused((0..4097).fold(job(&["x"]), |job, n| job.output(n.to_string()))),
             refused(job(&["x", ":::", &"v".repeat(65_537)])),
-            uneven.push(&["c"]).unwrap_err().to_string(),
             refused(job(&["x"]).values([""; 0])),
         ]
         .join("\n")
@@ -321,12 +326,36 @@ fn an_array_with_files_of_its_own_becomes_a_list() {
     assert_eq!(list.get(2).unwrap().inputs[0].path, "p3");
 }
 
+/// Returns the places of what goes along with the first task, and with a `-` what is left out of its directories.
+fn sent(plan: &Plan) -> Vec<String> {
+    let places = plan.task(0).unwrap().inputs.into_iter().map(|(_, place)| place);
+    let left =
+        |path: PathBuf| format!("-{}", path.strip_prefix(files::whole(".")).unwrap().display());
+    places.chain(plan.stale().unwrap().into_iter().map(left)).collect()
+}
+
+#[test]
+fn outputs_go_neither_through_a_link_nor_through_a_file() {
+    let dir = tempfile::tempdir().unwrap();
+    std::fs::create_dir_all(dir.path().join("a/b")).unwrap();
+    std::fs::write(dir.path().join("a/file"), "").unwrap();
+    std::os::unix::fs::symlink("/tmp", dir.path().join("link")).unwrap();
+    let of = |path: &str| job(&["x"]).output(path).deliver_to(dir.path());
+    for good in ["new", "a/new", "a/file", "a/b/new", "x/y/z", "a/b"] {
+        of(good).plan().unwrap();
+    }
+    assert!(refused(of("a/file/x")).contains("`a/file` is not a directory"));
+    for path in ["link", "link/", "link/x/y", "link/*.png"] {
+        assert!(refused(of(path)).contains("`link` is a symbolic link"), "{path}");
+    }
+}
+
 /// Old files of names that steps make do not go along; others do, as for a job of one step.
 #[test]
 fn a_step_gets_what_it_names_unless_a_step_makes_it() {
-    let step = |needs: &[(usize, bool)]| Step {
-        needs: needs.iter().map(|&(step, each)| Need { step, each, files: true }).collect(),
-        ..Step::default()
+    let steps = |first: JobBuilder, second: JobBuilder, kind| {
+        let needs = vec![Edge { step: 0, kind, files: true }];
+        vec![first.step("a", Vec::new(), 0, None), second.step("b", needs, 0, None)]
     };
     let values = || ["Cargo.toml", "src/job/mod.rs"];
     for (output, line, want) in [
@@ -337,15 +366,15 @@ fn a_step_gets_what_it_names_unless_a_step_makes_it() {
         ("src/*.rs", "cat src/lib.rs src/l*.rs", "src/lib.rs"),
         ("src/l{}", "cat src/l*.rs src/lib.rs Cargo.toml", "Cargo.toml src/lib.rs"),
         ("tests/x", "ls tests", "tests/"),
-        ("tests/fake_node.rs", "ls tests", "tests/scripted/"),
+        ("tests/fake_node.rs", "ls tests", "-tests/fake_node.rs tests/"),
+        ("tests/*.rs", "ls tests", "-tests/fake_node.rs tests/"),
     ] {
         let first = JobBuilder::shell("x").values(["1", "2"]).output(output);
         let first =
             if output.contains('{') { first } else { JobBuilder::shell("x").output(output) };
         let second = JobBuilder::shell(line).named_files();
-        let plan = StepsPlan::new(vec![(step(&[]), first), (step(&[(0, false)]), second)]).unwrap();
-        let inputs = plan.steps().nth(1).unwrap().1.task(0).unwrap().inputs;
-        let mut inputs: Vec<String> = inputs.into_iter().map(|(_, place)| place).collect();
+        let plan = StepsPlan::new(steps(first, second, EdgeKind::All)).unwrap();
+        let mut inputs = sent(&plan.steps[1]);
         inputs.sort_unstable();
         assert_eq!(inputs.join(" "), want, "{output}: {line}");
     }
@@ -356,10 +385,10 @@ fn a_step_gets_what_it_names_unless_a_step_makes_it() {
         ("join {in} {}", "join n/mod src/job/mod.rs", 2),
     ] {
         let first = JobBuilder::shell("x {} > {out}").values(values()).output("n/{/.}");
-        let second = JobBuilder::shell(line).tasks_of(&first).named_files();
+        let second = JobBuilder::shell(line).values(values()).named_files();
         let second = second.input("src/lib.rs").output("{in}.x");
-        let plan = StepsPlan::new(vec![(step(&[]), first), (step(&[(0, true)]), second)]).unwrap();
-        let task = plan.steps().nth(1).unwrap().1.task(1).unwrap();
+        let plan = StepsPlan::new(steps(first, second, EdgeKind::Elementwise)).unwrap();
+        let task = plan.steps[1].task(1).unwrap();
         assert_eq!((task.line.as_str(), task.inputs.len()), (want, inputs));
         assert_eq!(task.outputs, ["n/mod.x"]);
     }
@@ -368,10 +397,7 @@ fn a_step_gets_what_it_names_unless_a_step_makes_it() {
 /// What a task declares as an output is not its input, unless it is named as one.
 #[test]
 fn old_outputs_do_not_go_along() {
-    let inputs = |job: JobBuilder| {
-        let task = job.named_files().plan().unwrap().task(0).unwrap();
-        task.inputs.into_iter().map(|(_, place)| place).collect::<Vec<_>>().join(" ")
-    };
+    let inputs = |job: JobBuilder| sent(&job.named_files().plan().unwrap()).join(" ");
     let line = || JobBuilder::shell("cat Cargo.toml src/lib.rs");
     assert_eq!(inputs(line().output("src/lib.rs")), "Cargo.toml");
     assert_eq!(inputs(line().output("src")), "Cargo.toml");
@@ -379,14 +405,24 @@ fn old_outputs_do_not_go_along() {
     assert_eq!(inputs(line().output("src/*.rs")), "Cargo.toml src/lib.rs");
     let list = |output: &str| inputs(JobBuilder::shell("ls src").output(output));
     assert_eq!(list("src.list"), "src/");
-    let others = list("src/lib.rs");
-    assert!(others.contains("src/job/") && !others.contains("lib.rs"), "{others}");
+    assert_eq!(list("src/lib.rs"), "src/ -src/lib.rs");
+    // What other tasks write may be what this one is to read, as when all files are edited in place.
+    let all = JobBuilder::shell("cat src/li*.rs").values(["a", "lib"]).output("src/{}.rs");
+    assert_eq!(inputs(all), "src/lib.rs src/lines.rs");
     let each = JobBuilder::shell("cat Cargo.toml {}").values(["src/lib.rs", "src/call.rs"]);
     assert_eq!(inputs(each.clone().output("{}")), "Cargo.toml");
     assert_eq!(inputs(each.output("{.}.o")), "Cargo.toml src/lib.rs");
 }
 
 proptest! {
+    #[test]
+    fn outputs_collide_where_a_plain_search_says_so(paths in prop::collection::vec("[ab](/[ab]){0,2}", 1..6)) {
+        let plain = paths.iter().enumerate().any(|(i, a)| {
+            paths.iter().enumerate().any(|(j, b)| i != j && (a == b || b.starts_with(&format!("{a}/"))))
+        });
+        prop_assert_eq!(job(&["x"]).values(&paths).output("{}").plan().is_err(), plain);
+    }
+
     #[test]
     fn any_words_make_a_plan_or_an_error(
         words in prop::collection::vec("[a{}/.#%0-9:-]{0,8}|:::", 0..8),
@@ -400,7 +436,7 @@ proptest! {
         let job = outputs.iter().fold(job, |job, path| job.output(path));
         if let Ok(plan) = job.plan() {
             // No files were read, so only plans without files are complete.
-            if plan.input_files() == 0 {
+            if plan.files.paths().is_empty() {
                 plan.spec(&[]).unwrap();
             }
         }

@@ -2,7 +2,7 @@
 //! succeed without its data.
 
 use filch_types::manifest::Program;
-use filch_types::template::Part;
+use filch_types::shell;
 
 /// Number of bytes of stderr that are looked through.
 pub(super) const READ: u64 = 64 << 10;
@@ -10,9 +10,8 @@ pub(super) const READ: u64 = 64 << 10;
 /// Returns true if a program is a line of shell with a pipe and no alternative (`||`) to a program that may be missing.
 pub(super) fn is_in(program: &Program) -> bool {
     let is_line = matches!(program, Program::Shell { .. });
-    let texts = || program.args().iter().flat_map(|word| &word.0);
-    let has = |what| texts().any(|part| matches!(part, Part::Text(text) if text.contains(what)));
-    (is_line || program.args().iter().any(|word| word.is_text("-c"))) && has("|") && !has("||")
+    (is_line || program.args().iter().any(|word| word.is_text("-c")))
+        && shell::may_have_pipe(program.args())
 }
 
 /// Returns true if the shell itself says that there is no such program, as in `bash: line 1: x: command not found`.

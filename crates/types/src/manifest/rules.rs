@@ -134,7 +134,7 @@ impl Step {
             Program::Worker { argv, args } => words(argv.len(), args.len())?,
             Program::Function { name, args } | Program::Divisible { name, args, .. } => {
                 let named = !name.is_empty() && name.len() <= limits::MAX_NAME;
-                rule(named, "a function needs a name")?;
+                rule(named, "a function needs a name of up to 200 bytes")?;
                 rule(args.len() <= limits::MAX_ARGV, "more than 4096 arguments")?;
             }
         }

@@ -13,26 +13,15 @@ pub(crate) enum AtOnce {
     AllBut(u32),
 }
 
-impl Default for AtOnce {
-    fn default() -> Self {
-        Self::Tasks(0)
-    }
-}
-
 impl AtOnce {
-    /// Returns the same as a number, in a cluster with so many slots.
-    pub(crate) fn of(self, slots: u32) -> u32 {
+    /// Returns the limit in a cluster with so many slots, if there is one.
+    pub(crate) fn of(self, slots: u32) -> Option<u32> {
         match self {
-            Self::Tasks(n) => n,
-            Self::Percent(n) if n >= 100 => 0,
-            Self::Percent(n) => (u64::from(slots) * u64::from(n) / 100).max(1) as u32,
-            Self::AllBut(n) => slots.saturating_sub(n).max(1),
+            Self::Tasks(0) | Self::Percent(100..) => None,
+            Self::Tasks(n) => Some(n),
+            Self::Percent(n) => Some((u64::from(slots) * u64::from(n) / 100).max(1) as u32),
+            Self::AllBut(n) => Some(slots.saturating_sub(n).max(1)),
         }
-    }
-
-    /// Returns the number; 0 if it depends on the cluster.
-    pub(crate) fn tasks(self) -> u32 {
-        if let Self::Tasks(n) = self { n } else { 0 }
     }
 }
 
@@ -70,7 +59,7 @@ mod tests {
             ("-1", 7),
             ("-9", 1),
         ] {
-            assert_eq!(text.parse::<AtOnce>().unwrap().of(8), want, "{text}");
+            assert_eq!(text.parse::<AtOnce>().unwrap().of(8).unwrap_or(0), want, "{text}");
         }
         for bad in ["", "x", "0%", "-", "1.5", "--1"] {
             assert!(bad.parse::<AtOnce>().is_err(), "{bad}");

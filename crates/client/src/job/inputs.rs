@@ -1,0 +1,139 @@
+//! Finds and checks the input files of every task.
+
+use std::collections::HashMap;
+use std::path::Path;
+
+use filch_types::OutputKind;
+
+use super::files::{Files, InputFile};
+use super::implicit_inputs::{Name, is_covered};
+use super::outputs::Match;
+use super::plan::{Plan, Task};
+use super::{JobError, JobErrorKind};
+
+impl Plan {
+    /// Finds the files of all tasks. `steps` are the names of all steps.
+    pub(super) fn find_inputs(&mut self, steps: &[String]) -> Result<(), JobError> {
+        self.check_reads(steps)?;
+        let (mut files, implicit) = (Files::default(), &self.implicit);
+        let mut own = !self.settings.pieces.is_empty() || self.inputs.iter().any(InputFile::varies);
+        let differ = own || implicit.differs() || !self.step.outputs.is_empty();
+        self.walk(&mut |task| {
+            self.check_declared(task, steps, &mut files)?;
+            let names = implicit.names(&task.cx).map_err(|path| {
+                let why = format!("the input `{path}` matches no file below this directory");
+                self.error(JobErrorKind::NoMatch, task.index, &path, &why)
+            })?;
+            for name in names.iter().filter(|name| !is_covered(&name.place, &task.places)) {
+                if self.is_made(task, name) {
+                    // Another task may read what this one writes.
+                    own |= !name.varies && self.count() > 1 && self.writes(task, &name.place);
+                } else if name.is_declared && files.find(&name.text).is_ok()
+                    || files.find_along(&name.text, || self.old_in(&name.text))
+                {
+                    own |= name.varies;
+                }
+            }
+            let has_home = || self.step.env.iter().any(|(name, _)| name == "HOME");
+            if let Some(path) =
+                (task.index == 0 && !has_home()).then(|| implicit.home(task)).flatten()
+            {
+                let why = format!("`~/{path}` is in your home, and tasks have one of their own");
+                return Err(JobErrorKind::Home.error(&path, why));
+            }
+            Ok(differ)
+        })?;
+        (self.files, self.own_inputs) = (files, own);
+        Ok(())
+    }
+
+    /// Returns all input files of a task: the local path, and that in its directory, which ends with `/` for a directory.
+    pub(super) fn all_inputs(&self, task: &Task<'_>) -> Vec<(String, String)> {
+        let mut named = self.implicit.names(&task.cx).unwrap_or_default();
+        named.retain(|name| self.files.get(&name.text).is_some() && !self.is_made(task, name));
+        let dirs = named.iter().filter(|name| self.files.is_directory(&name.text));
+        let dirs: Vec<&str> = dirs.map(|name| name.place.as_str()).collect();
+        let mut seen = std::collections::HashSet::new();
+        let named = named.iter().filter(|Name { place, .. }| {
+            let is_inside = |dir: &&str| dir != place && is_covered(place, &[dir]);
+            !is_covered(place, &task.places) && !dirs.iter().any(is_inside) && seen.insert(place)
+        });
+        let all =
+            task.paths.iter().zip(&task.places).chain(named.map(|name| (&name.text, &name.place)));
+        let end = |path| if self.files.is_directory(path) { "/" } else { "" };
+        all.map(|(path, place)| (path.clone(), format!("{place}{}", end(path)))).collect()
+    }
+
+    /// Returns true if the job makes what a task names, so that what is here is an old result.
+    pub(super) fn is_made(&self, task: &Task<'_>, name: &Name) -> bool {
+        let may_be = !name.is_declared && self.settings.is_step;
+        self.writes(task, &name.place)
+            || may_be && self.made.has(&name.place, name.is_found, self.index)
+    }
+
+    /// Returns true if a task declares this place as an output, or a directory above it.
+    fn writes(&self, task: &Task<'_>, place: &str) -> bool {
+        let mut all = self.step.outputs.iter().zip(&task.outputs);
+        all.any(|(output, path)| output.kind == OutputKind::Path && is_covered(place, &[path]))
+    }
+
+    /// Refuses a command that names a file of a step that it does not need.
+    fn check_reads(&self, steps: &[String]) -> Result<(), JobError> {
+        let gets = |(step, _): &(usize, Match)| {
+            *step == self.index
+                || self.step.needs.iter().any(|need| usize::from(need.step) == *step)
+        };
+        for path in self.implicit.reads.iter().filter(|_| steps.len() > 1) {
+            let makers = self.made.makers(path);
+            if let Some((maker, Match::File)) = makers.first().filter(|_| !makers.iter().any(gets))
+            {
+                let why = format!("it names `{path}`, which \"{}\" makes", steps[*maker]);
+                return Err(JobErrorKind::OfOtherStep.error(path, why));
+            }
+        }
+        Ok(())
+    }
+
+    /// Checks that the declared inputs of a task can be read, that no two have the same place, and that none is
+    /// below another. An input that is named twice counts once. Inputs may lie in a directory that is itself an input.
+    fn check_declared(
+        &self,
+        task: &Task<'_>,
+        steps: &[String],
+        files: &mut Files,
+    ) -> Result<(), JobError> {
+        let mut all = Vec::with_capacity(task.paths.len());
+        for (path, place) in task.paths.iter().zip(&task.places) {
+            let is_other =
+                |(step, how): &(usize, Match)| *step != self.index && *how <= Match::Pattern;
+            let makers = if steps.len() > 1 { self.made.makers(path) } else { Vec::new() };
+            if let Some((maker, _)) = makers.into_iter().find(is_other) {
+                let why = format!("the input `{path}` is made by \"{}\"", steps[maker]);
+                return Err(JobErrorKind::OfOtherStep.error(path, why));
+            }
+            let file = files.find(path).map_err(|why| self.bad_input(task.index, path, &why))?;
+            all.push((place != ".", place.as_str(), file, path));
+        }
+        all.sort_by_key(|&(inner, place, file, _)| (inner, place, file));
+        let mut seen: HashMap<&str, (u32, &String)> = HashMap::new();
+        for (_, place, file, path) in all {
+            let above = place.match_indices('/').map(|(at, _)| &place[..at]);
+            let clash = ["."].into_iter().chain(above).chain([place]).find_map(|at| {
+                let (other, dir) = *seen.get(at)?;
+                let inner = Path::new(place).strip_prefix(at).unwrap_or(Path::new(place));
+                let is_free = || {
+                    files.is_directory(dir) && files.is_free_for(&Path::new(dir).join(inner), file)
+                };
+                (if at == place { other != file } else { !is_free() }).then_some(dir)
+            });
+            if let Some(first) = clash {
+                let why = format!(
+                    "the inputs `{first}` and `{path}` would both be `{place}` in the task's directory"
+                );
+                return Err(self.error(JobErrorKind::InputPlace, task.index, path, &why));
+            }
+            seen.entry(place).or_insert((file, path));
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,124 @@
+//! Finds files by a pattern, as a shell does: `*` leaves out names that begin with a dot, and `**`
+//! stands for any number of directories. With a `/` at its end, it finds only directories. Names need not be UTF-8.
+
+use std::collections::HashMap;
+use std::sync::{Arc, Mutex, PoisonError};
+
+use filch_types::template::is_wild;
+use filch_types::text;
+use glob::{MatchOptions, Pattern, PatternError};
+
+const OPTIONS: MatchOptions = MatchOptions {
+    case_sensitive: true,
+    require_literal_separator: true,
+    require_literal_leading_dot: true,
+};
+
+/// Returns the files and directories that match a pattern, sorted by name within each directory.
+pub fn find(pattern: &str) -> Result<Vec<String>, PatternError> {
+    Listings::default().find(pattern, usize::MAX)
+}
+
+/// Names in the directories that were read. Each is read once, even if every task has a pattern for it.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Listings(Arc<Mutex<HashMap<String, Arc<Vec<String>>>>>);
+
+impl Listings {
+    /// Returns what matches a pattern. Gives up with more than `most` paths if a part of it matches so many.
+    pub(super) fn find(&self, pattern: &str, most: usize) -> Result<Vec<String>, PatternError> {
+        let mut found = vec![if pattern.starts_with('/') { "/" } else { "" }.to_owned()];
+        for part in pattern.split('/').filter(|part| !part.is_empty()) {
+            let mut inner = Vec::new();
+            for dir in &found {
+                self.add(dir, part, most, &mut inner)?;
+                if inner.len() > most {
+                    return Ok(inner);
+                }
+            }
+            found = inner;
+        }
+        let paths = found.iter().filter_map(|path| path.strip_suffix('/'));
+        let exists = |path: &&str| match pattern.ends_with('/') {
+            true => text::to_path(path).is_dir(),
+            false => text::to_path(path).symlink_metadata().is_ok(),
+        };
+        Ok(paths.filter(exists).map(str::to_owned).collect())
+    }
+
+    /// Adds what one part of a pattern matches in a directory, each with a `/` at its end. `**` follows no links.
+    fn add(
+        &self,
+        dir: &str,
+        part: &str,
+        most: usize,
+        to: &mut Vec<String>,
+    ) -> Result<(), PatternError> {
+        let Some(wild) = part.find(is_wild) else {
+            to.push(format!("{dir}{part}/"));
+            return Ok(());
+        };
+        let (names, begin, any_depth) = (self.entries(dir), &part[..wild], part == "**");
+        let pattern = Pattern::new(if any_depth { "*" } else { part })?;
+        to.extend(any_depth.then(|| dir.to_owned()));
+        let from = names.partition_point(|name| name.as_str() < begin);
+        let names = names[from..].iter().take_while(|name| name.starts_with(begin));
+        for name in names.filter(|name| pattern.matches_with(name, OPTIONS)) {
+            let path = format!("{dir}{name}");
+            if to.len() > most {
+                break;
+            } else if !any_depth {
+                to.push(path + "/");
+            } else if text::to_path(&path).symlink_metadata().is_ok_and(|meta| meta.is_dir()) {
+                self.add(&(path + "/"), part, most, to)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns the sorted names in a directory, which ends with `/` unless it is this one.
+    pub(super) fn entries(&self, dir: &str) -> Arc<Vec<String>> {
+        let read = || {
+            let path = text::to_path(if dir.is_empty() { "." } else { dir });
+            let entries = std::fs::read_dir(path).into_iter().flatten().flatten();
+            let names = entries.map(|e| text::from_path(e.file_name().as_ref()).into_owned());
+            let mut names: Vec<String> = names.collect();
+            names.sort_unstable();
+            Arc::new(names)
+        };
+        let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        all.entry(dir.to_owned()).or_insert_with(read).clone()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::os::unix::ffi::OsStringExt;
+
+    use super::*;
+
+    #[test]
+    fn the_same_files_as_in_a_shell() {
+        let dir = tempfile::tempdir().unwrap();
+        let odd = std::ffi::OsString::from_vec(b"d/\xe9.fq".to_vec());
+        std::fs::create_dir_all(dir.path().join("d/e")).unwrap();
+        std::fs::create_dir(dir.path().join("d/.h")).unwrap();
+        for name in ["b.fq", "a.fq", "._a.fq", "d/c.fq", "d/e/x.fq", "d/.h/y.fq"] {
+            std::fs::write(dir.path().join(name), "").unwrap();
+        }
+        std::fs::write(dir.path().join(&odd), "").unwrap();
+        let odd = text::from_path(odd.as_ref()).into_owned();
+        let root = format!("{}/", dir.path().display());
+        let found = |pattern: &str| -> Vec<String> {
+            let found = find(&format!("{root}{pattern}")).unwrap();
+            found.iter().map(|path| path.strip_prefix(&root).unwrap().to_owned()).collect()
+        };
+        assert_eq!(found("*.fq"), ["a.fq", "b.fq"]);
+        assert_eq!(found(".*.fq"), ["._a.fq"]);
+        assert_eq!(found("d/?.fq"), ["d/c.fq", &odd]);
+        assert_eq!(found("*"), ["a.fq", "b.fq", "d"]);
+        assert_eq!(found("**/*.fq"), ["a.fq", "b.fq", "d/c.fq", &odd, "d/e/x.fq"]);
+        assert_eq!(found("*/"), ["d"]);
+        assert_eq!(found("*/c.fq"), ["d/c.fq"]);
+        assert!(found("*/no").is_empty() && find("a[").is_err());
+    }
+}
