@@ -23,6 +23,13 @@ const LINES: &[(&str, &str)] = &[
         filch map --collect rm ::: d.txt; ls ?.txt c.err; rm -r c.err made",
         "600\nc\nmade\nd.txt\nc.err\n",
     ),
+    // So does a change that leaves the length and the time of a file, and what a link in a linked directory leads to.
+    (
+        "echo 1 > old; echo 2 > new; filch run --collect 'cp -p new old; rm new'; cat old
+        filch run --collect 'touch -r old $TMPDIR/t; sleep 0.1; echo 3 1<> old; touch -r $TMPDIR/t old'; cat old
+        filch run -o out 'mkdir out run store; echo 4 > store/f; ln -s ../store/f run/f; ln -s ../run out/last'; cat out/last/f",
+        "2\n3\n4\n",
+    ),
     // What was here stays, too, unless it went along or the command names it.
     (
         "echo old | tee kept.txt > made.txt
@@ -348,7 +355,7 @@ EOF
 fn pipeline(node: &Node, dir: &Path) {
     let wrong = "sed 's/needs = \"index\"/needs = \"indx\"/' pipeline.toml > wrong.toml; filch submit wrong.toml";
     let refused = bash(node, dir, wrong).expect(2);
-    let said = "wrong.toml: line 13: task \"align\" needs \"indx\"; did you mean \"index\"?";
+    let said = "wrong.toml: line 13: step \"align\" needs \"indx\"; did you mean \"index\"?";
     assert!(refused.err.contains(said), "{refused:?}");
     let job = bash(node, dir, "filch submit pipeline.toml").ok().text();
     until("the index is nearly there", LONG, || {

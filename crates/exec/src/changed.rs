@@ -23,12 +23,24 @@ const MAX_LOOKED_AT: usize = 20_000;
 struct Stamp {
     mode: u32,
     file: Option<(u64, u64, i64, i64)>,
+    /// Time of the last change that no program can set back. A further link to the file changes it, too.
+    touched: (i64, i64),
 }
 
 impl Stamp {
+    /// Returns true if a file is as it was.
+    fn is_still(&self, meta: &Metadata) -> bool {
+        let now = Self::of(meta);
+        *self == now || meta.nlink() > 1 && (self.mode, self.file) == (now.mode, now.file)
+    }
+
     fn of(meta: &Metadata) -> Self {
         let file = (meta.ino(), meta.len(), meta.mtime(), meta.mtime_nsec());
-        Self { mode: meta.mode(), file: (!meta.is_dir()).then_some(file) }
+        Self {
+            mode: meta.mode(),
+            file: (!meta.is_dir()).then_some(file),
+            touched: (meta.ctime(), meta.ctime_nsec()),
+        }
     }
 }
 
@@ -38,18 +50,19 @@ pub(crate) struct Before(HashMap<PathBuf, Stamp>);
 
 impl Before {
     /// Notes what is in the directory. Files get an earlier time, because a clock may stand still
-    /// between this and the task's first change.
+    /// between this and the task's first change. Those of one length get different times, because `cp -p` of one to
+    /// another would change nothing else.
     pub(crate) fn of(dir: &Path) -> io::Result<Self> {
         let earlier = SystemTime::now().checked_sub(Duration::from_secs(2));
         let earlier = earlier.and_then(|t| t.duration_since(UNIX_EPOCH).ok()).unwrap_or_default();
-        let times = Timestamps {
+        let times = |tv_nsec| Timestamps {
             last_access: Timespec { tv_sec: 0, tv_nsec: UTIME_OMIT },
             last_modification: Timespec {
                 tv_sec: earlier.as_secs().try_into().unwrap_or(0),
-                tv_nsec: 0,
+                tv_nsec,
             },
         };
-        let mut before = HashMap::new();
+        let (mut before, mut of_length) = (HashMap::new(), HashMap::new());
         let mut directories = vec![PathBuf::new()];
         while let Some(inner) = directories.pop() {
             for entry in fs::read_dir(dir.join(&inner))? {
@@ -59,7 +72,13 @@ impl Before {
                 if meta.is_dir() {
                     directories.push(name.clone());
                 } else {
-                    utimensat(CWD, &at, &times, AtFlags::SYMLINK_NOFOLLOW)?;
+                    let others = of_length.entry(meta.len()).and_modify(|n| *n += 100).or_insert(0);
+                    utimensat(
+                        CWD,
+                        &at,
+                        &times(*others % 1_000_000_000),
+                        AtFlags::SYMLINK_NOFOLLOW,
+                    )?;
                     meta = fs::symlink_metadata(&at)?;
                 }
                 before.insert(name, Stamp::of(&meta));
@@ -76,7 +95,7 @@ impl Before {
         let is_kept_out = own.parent() == Some(Path::new("")) && is_hidden(own);
         match self.0.get(path) {
             Some(old) if old.file.is_none() && meta.is_dir() => Pick::Enter,
-            Some(old) if *old == Stamp::of(&meta) => Pick::Skip,
+            Some(old) if old.is_still(&meta) => Pick::Skip,
             None if is_kept_out => Pick::Skip,
             None if meta.is_dir() => Pick::Open,
             _ if meta.is_dir() || meta.is_file() || meta.is_symlink() => Pick::Take,

@@ -113,6 +113,7 @@ pub(crate) fn pack_changes(
     out: impl Write,
 ) -> Result<usize, TreeError> {
     let mut packer = Packer {
+        top: dir,
         outside,
         selection,
         out: Builder::new(out),
@@ -134,6 +135,7 @@ pub(crate) fn pack_changes(
 }
 
 struct Packer<'a, W: Write> {
+    top: &'a Path,
     outside: Outside<'a>,
     selection: Selection<'a>,
     out: Builder<W>,
@@ -198,7 +200,12 @@ impl<W: Write> Packer<'_, W> {
         }
         if meta.is_symlink() {
             let target = fs::read_link(at).map_err(failed)?;
-            if leads_to(inner, &target).is_some_and(|to| (self.selection.may_lead)(&to)) {
+            // Behind a link that was followed, the same text may lead elsewhere.
+            let is_same =
+                |to: &Path| self.top.join(to).canonicalize().ok() == at.canonicalize().ok();
+            if leads_to(inner, &target)
+                .is_some_and(|to| (self.selection.may_lead)(&to) && is_same(&to))
+            {
                 return Ok(self.out.append_link(
                     &mut self.header(&meta, EntryType::Symlink),
                     inner,
