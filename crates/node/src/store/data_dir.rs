@@ -3,7 +3,7 @@
 
 use std::fs::{self, File, OpenOptions, TryLockError};
 use std::io::{self, Read, Seek, Write};
-use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt, PermissionsExt};
+use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 
 use filch_net::Members;
@@ -217,11 +217,16 @@ const EARLY: [&str; 6] =
 /// The directory has such files, or cannot be read and written.
 pub fn check_ours(path: &Path) -> Result<(), UpError> {
     crate::store::rights::check(path)?;
-    let owner = fs::symlink_metadata(path).map(|meta| std::os::unix::fs::MetadataExt::uid(&meta));
     let me = rustix::process::geteuid().as_raw();
-    if owner.is_ok_and(|owner| filch_api::paths::is_planted(path, owner, me)) {
-        let message =
-            format!("{} belongs to another user, who could read the keys", path.display());
+    // The owner of a directory above can put another one in its place. That of a working group is not open to all.
+    let is_planted = |dir: &&Path| {
+        fs::symlink_metadata(dir).is_ok_and(|meta| {
+            let is_open = meta.is_dir() && meta.mode() & 0o002 != 0;
+            (*dir == path || is_open) && filch_api::paths::is_planted(dir, meta.uid(), me)
+        })
+    };
+    if let Some(dir) = path.ancestors().find(is_planted) {
+        let message = format!("{} belongs to another user, who could read the keys", dir.display());
         return Err(UpError::usage(message, "give --data-dir a new directory, or one of your own"));
     }
     let entries = match fs::read_dir(path) {
