@@ -200,6 +200,15 @@ class Calls(unittest.TestCase):
             back = upper.delay(File(given)).get(timeout=60)
             self.assertEqual(back.save(directory).read_text(), "HELLO")
 
+    def test_files_travel_whose_names_are_not_utf8(self):
+        name = os.fsdecode(b"caf\xe9.txt")
+        read = app.task(lambda file, directory: (file.name, file.read_bytes(), os.listdir(directory), file))
+        with tempfile.TemporaryDirectory() as directory:
+            given = pathlib.Path(directory, name)
+            given.write_text("hello")
+            *seen, back = read.delay(File(given), File(directory)).get(timeout=60)
+        self.assertEqual((seen, back.name, back.read_bytes()), ([name, b"hello", [name]], name, b"hello"))
+
     def test_each_call_gets_a_large_file_as_it_is_then(self):
         first = app.task(lambda file: file.read_bytes()[:1])
         with tempfile.NamedTemporaryFile(dir="/var/tmp", buffering=0) as large:
@@ -265,6 +274,22 @@ class Calls(unittest.TestCase):
                 numpy.testing.assert_array_equal(new, old * 2)
                 new += 1
         self.assertEqual(given[2][7], 7, "the caller's own array stays as it is")
+
+    def test_read_only_arrays_can_be_changed_on_the_other_side(self):
+        import numpy
+
+        def make(count):
+            return numpy.frombuffer(bytes(count), numpy.uint8)
+
+        def change(array):
+            array += 1
+            return int(array.sum())
+
+        with Executor() as pool:
+            for count in 3, 100_000, 2_000_000:
+                self.assertEqual(pool.submit(change, make(count)).result(60), count)
+                self.assertEqual(change(pool.submit(make, count).result(60)), count)
+                self.assertEqual([*map(change, pool.map(make, [count] * 2, chunksize=2))], [count] * 2)
 
     @unittest.skipIf("FILCH_SOCKET" in os.environ, "only private nodes pass long values in memory")
     def test_long_values_leave_memory_with_their_call(self):

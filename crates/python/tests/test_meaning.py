@@ -86,13 +86,14 @@ class Meaning(unittest.TestCase):
     def test_programs_have_variables_of_their_own(self):
         socket = nodes.Node(self, "--slots", "1").socket
         text = """
+            import os
             from filch import Filch
-            seen = []
-            put = Filch().task(lambda x: (seen.append(x), len(seen))[1])
-            calls = [put.delay(n) for n in range(200)]
-            print(sorted(call.get() for call in calls) == list(range(1, 201)))
+            seen, own = set(), os.getpid()
+            put = Filch().task(lambda x: (seen.add(x), seen)[1])
+            calls = [put.delay(own) for _ in range(200)]
+            print(all(call.get() == {own} for call in calls))
         """
-        with futures.ThreadPoolExecutor() as threads:  # On one worker, at the same time.
+        with futures.ThreadPoolExecutor() as threads:  # In one slot, at the same time.
             done = list(threads.map(lambda _: self.run_program(text, socket=socket), range(3)))
         self.assertEqual([(one.stdout, one.returncode) for one in done], [("True\n", 0)] * 3, done[0].stderr)
 
@@ -109,6 +110,45 @@ class Meaning(unittest.TestCase):
                 prices.write_text(day)
                 done = subprocess.run([sys.executable, main, day], capture_output=True, text=True, timeout=120, env=env)
                 self.assertEqual(done.stdout, f"({day}.0, ['{day}'])\n", done.stderr)
+
+    def test_a_run_finds_nothing_that_an_earlier_one_has_left_in_a_library(self):
+        socket = nodes.Node(self, "--slots", "1").socket
+        text = """
+            import jobs
+            from filch import Executor
+            with Executor() as pool: print(pool.submit(jobs.handlers).result())
+        """
+        jobs = """
+            import logging
+            log = logging.getLogger("jobs")
+            log.addHandler(logging.NullHandler())
+            def handlers(): return len(log.handlers)
+        """
+        for _ in range(2):
+            self.check(text, "1\n", socket=socket, jobs=jobs)
+
+    def test_the_processes_of_a_program_share_a_worker_and_keep_their_settings(self):
+        self.check(
+            """
+            import multiprocessing, os
+            def serve(rate, answers):
+                import filch, settings  # Only now, as the processes of a web server do.
+                settings.rate = rate
+                answers.put(filch.Executor().submit(settings.read).result())
+            if __name__ == "__main__":
+                seen = []
+                for rate, how in enumerate(["fork", "fork", "spawn", "forkserver"]):
+                    context = multiprocessing.get_context(how)
+                    answers = context.Queue()
+                    context.Process(target=serve, args=(rate, answers)).start()
+                    seen.append(answers.get(timeout=60))
+                rates, workers = zip(*seen)
+                print(rates, len(set(workers)))
+            """,
+            "(0, 1, 2, 3) 1\n",
+            socket=nodes.Node(self, "--slots", "1").socket,
+            settings="import os\nrate = None\ndef read(): return rate, os.getpid()",
+        )
 
     def test_each_initializer_has_workers_of_its_own(self):
         self.check(
@@ -220,6 +260,43 @@ class Meaning(unittest.TestCase):
             print(f.delay().get()[0])
             """,
             "True\nTrue\nNone\n",
+        )
+
+    def test_variables_of_the_environment_that_have_not_travelled_are_named(self):
+        done = self.run_program(
+            """
+            import os, settings, shutil, sys
+            from filch import Executor
+            for name in "currency", "tax", "rate": os.environ["SHOP_" + name.upper()] = "secret"
+            os.environ["columns".upper()] = "7"
+            def tax(): return os.getenv("SHOP_" + "tax".upper())
+            def rate(): return float(settings.get("rate"))
+            def fine(): return settings.get("nothing"), shutil.get_terminal_size().columns
+            with Executor() as pool:
+                print(pool.submit(settings.get, "currency").result(), pool.submit(tax).result())
+                print(sys.version_info < (3, 11) or "$SHOP_" + "rate".upper() in str(pool.submit(rate).exception().__cause__))
+                pool.submit(fine).result()
+            """,
+            socket=nodes.Node(self, "--slots", "1").socket,
+            settings="import os\ndef get(name): return os.environ.get('SHOP_' + name.upper())",
+        )
+        self.assertEqual(done.stdout, "None None\nTrue\n", done.stderr)
+        said = [line.partition(",")[0] for line in done.stderr.splitlines()]
+        self.assertEqual(said, ["filch: get() has looked for $SHOP_CURRENCY", "filch: tax() has looked for $SHOP_TAX"])
+
+    def test_calls_come_from_threads_that_end(self):
+        self.check(
+            """
+            import threading
+            from filch import Executor, Filch
+            pool, task = Executor(), Filch().task(abs)
+            def call(n): print(pool.submit(abs, -n).result(), task.delay(-n).get())
+            for n in range(4):
+                thread = threading.Thread(target=call, args=(n,))
+                thread.start()
+                thread.join()
+            """,
+            "0 0\n1 1\n2 2\n3 3\n",
         )
 
     def test_tracebacks_show_the_functions_lines(self):
@@ -426,6 +503,32 @@ class Meaning(unittest.TestCase):
         said = [line.split(" has looked for ") for line in done.stderr.splitlines()]
         self.assertEqual([name for name, *_ in said], [f"filch: {name}()" for name in "some all exists walk listed is_dir found read far".split()])
         self.assertIn("'data/*.csv', which is not there: functions run in a directory of their own. Pass filch.File('data')", said[0][1])
+
+    @unittest.skipIf(sys.version_info < (3, 11), "exceptions have no notes")
+    def test_advice_names_no_path_of_a_worker(self):
+        self.check(
+            """
+            import job
+            from filch import Executor
+            print(Executor().submit(job.save).exception().__notes__[0].partition(":")[0])
+            """,
+            'workers have copies of your modules, without "out/new.txt"\n',
+            job="import pathlib\ndef save(): (pathlib.Path(__file__).parent / 'out/new.txt').write_text('x')",
+        )
+
+    def test_a_function_among_the_arguments_is_told_that_it_cannot_call_tasks(self):
+        self.check(
+            """
+            from filch import Filch
+            app = Filch()
+            mail, run = app.task(abs), app.task(lambda f: f())
+            def hook(): mail.delay(1)
+            app.task(hook).delay().get()
+            print(str(run.delay(hook).get(propagate=False)).partition(",")[0])
+            """,
+            "a task can call tasks that it names\n",
+            socket=nodes.Node(self, "--slots", "1").socket,
+        )
 
     def test_tasks_call_tasks(self):
         files = {

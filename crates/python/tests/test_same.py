@@ -203,6 +203,35 @@ PROGRAMS = {
         def third(): return str(decimal.Decimal(1) / 3)
         with Pool(1, initializer=begin) as pool: print(pool.submit(abs, 1).result(), pool.submit(third).result())
     """,
+    "what an initializer sets in a class stays": """
+        class Model:
+            scale = 1
+            def predict(self, x): return x * self.scale
+            class Part:
+                scale = 1
+        def load(): Model.scale = Model.Part.scale = 10
+        def plain(): return Model().predict(1)
+        def given(one): return one.scale
+        with Pool(1, initializer=load) as pool:
+            print(pool.submit(plain).result(), list(pool.map(Model().predict, [1, 2])))
+            print([pool.submit(given, one).result() for one in (Model(), Model.Part())], pool.submit(plain).result())
+        Model.Part.scale = 2
+        print(call(given, Model.Part()))
+    """,
+    "what an initializer seeds goes on from there": """
+        import random, numpy.random
+        own = random.Random()
+        def begin(): random.seed(5); numpy.random.seed(5); own.seed(6)
+        def draw(): return random.random(), numpy.random.rand(), own.random()
+        with Pool(1, initializer=begin) as pool: print(pool.submit(draw).result())
+        with Pool(1, initializer=random.seed, initargs=(7,)) as pool: print(pool.submit(draw).result()[0])
+    """,
+    "an exception with a name that is not UTF-8": """
+        import os
+        def check(name): raise ValueError(f"cannot read {name}")
+        try: call(check, os.fsdecode(b"caf\\xe9"))
+        except ValueError as error: print(ascii(error))
+    """,
     "a default that only marks what is missing": """
         MISSING = object()
         def first(default=MISSING): return default is MISSING
@@ -712,6 +741,14 @@ class Same(unittest.TestCase):
         """
         # Its processes may say that they end.
         self.assertIn("[0, 2, 4]", self.run_program(text, "filch").splitlines())
+
+    def test_an_initializer_that_only_draws_leaves_the_numbers_to_the_seed_of_the_program(self):
+        text = """
+            import random
+            random.seed(1)
+            with Pool(initializer=random.random) as pool: print(pool.submit(random.random).result())
+        """
+        self.prints(text, str(float(self.run_program(text, "filch"))) + "\n")
 
     def test_random_numbers_differ_between_calls_and_follow_from_the_seeds(self):
         text = """

@@ -10,6 +10,7 @@ import mmap
 import os
 import pathlib
 import pickle
+import re
 import shutil
 import sys
 import tempfile
@@ -71,6 +72,8 @@ travelling: contextvars.ContextVar[Luggage | None] = contextvars.ContextVar("tra
 MAX_FILES = 4000
 #: Most bytes of files that are copied for a call that has to wait.
 MAX_COPIED = 1 << 20
+#: What Python makes of bytes in a name that are not UTF-8.
+_NOT_UTF8 = re.compile("[\udc80-\udcff]")
 
 
 def remove_with(owner: Any, path: str) -> str:
@@ -139,10 +142,17 @@ class File(os.PathLike[str]):
         directories, parts = ([], [(".", str(self.path))]) if os.path.isfile(self.path) else _inside(self.path)
         luggage = travelling.get()
         if luggage is None:
-            return _returned, (self.name, directories, [(part, _contents(file, protocol), os.access(file, os.X_OK)) for part, file in parts])
+            return self._whole(directories, parts, protocol >= 5)
         place = f"filch-files/{len(luggage.files)}/{self.name}"
-        luggage.files += [(os.path.normpath(f"{place}/{part}"), os.path.realpath(file, strict=True)) for part, file in parts]
+        files = [(os.path.normpath(f"{place}/{part}"), os.path.realpath(file, strict=True)) for part, file in parts]
+        if any(_NOT_UTF8.search(there + here) for there, here in files):  # The node takes no such names.
+            return self._whole(directories, parts, False)
+        luggage.files += files
         return _arrived, (place, directories)
+
+    def _whole(self, directories: list[str], parts: list[tuple[str, str]], may_map: bool) -> tuple:
+        """Reduces it to its contents."""
+        return _returned, (self.name, directories, [(part, _contents(file, may_map), os.access(file, os.X_OK)) for part, file in parts])
 
 
 def _inside(path: pathlib.Path) -> tuple[list[str], list[tuple[str, str]]]:
@@ -196,10 +206,10 @@ def _copy(path: str | os.PathLike[str], to: str | os.PathLike[str]) -> None:
         _allow_to_run(to)
 
 
-def _contents(path: str, protocol: int) -> bytes | pickle.PickleBuffer:
+def _contents(path: str, may_map: bool) -> bytes | pickle.PickleBuffer:
     with open(path, "rb") as file:
         # Mapped, so that a large file does not need as much memory.
-        if protocol < 5 or not os.fstat(file.fileno()).st_size:
+        if not may_map or not os.fstat(file.fileno()).st_size:
             return file.read()
         return pickle.PickleBuffer(mmap.mmap(file.fileno(), 0, access=mmap.ACCESS_READ))
 

@@ -59,7 +59,8 @@ def _reduce_series(series: Any) -> tuple:
     plain = [getattr(polars, f"{kind}{bits}") for kind in ("Int", "UInt") for bits in (8, 16, 32, 64)] + [polars.Float32, polars.Float64]
     if series.dtype in plain and not series.null_count():
         try:
-            return numbers, (series.name, series.dtype, pickle.PickleBuffer(values := series.to_numpy()), values.dtype.char, series.flags)
+            values = series.to_numpy()  # Only its memory travels, so it may be read-only.
+            return numbers, (series.name, series.dtype, pickle.PickleBuffer(memoryview(values)), values.dtype.char, series.flags)
         except ImportError:
             pass
     return other, (pickle.PickleBuffer(series.__getstate__()),)

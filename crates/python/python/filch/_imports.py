@@ -16,7 +16,7 @@ import sys
 import sysconfig
 import types
 import weakref
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from importlib.machinery import PathFinder, SourceFileLoader
 from typing import Any, NamedTuple
 
@@ -52,11 +52,21 @@ class Variable(NamedTuple):
 _known: dict[str, dict[str, Variable]] = {}
 #: Their functions and classes as they were imported. A pickle only names these, so one that was replaced and is put back gets version 0 again.
 _code: dict[str, dict[str, Any]] = {}
-_versions = itertools.count(1)
+#: Versions of variables. Processes of a program share workers, so each counts from a number of its own.
+_versions: Iterator[int]
 #: The texts of the modules as they were imported, by their real paths.
 _texts: dict[str, bytes] = {}
 #: How often one was imported or reloaded.
 count = 0
+
+
+def _begin_versions() -> None:
+    global _versions
+    _versions = itertools.count(1 + int.from_bytes(os.urandom(8), "little"))
+
+
+_begin_versions()
+os.register_at_fork(after_in_child=_begin_versions)
 
 
 @functools.lru_cache(maxsize=1)

@@ -35,6 +35,13 @@ def contents(cell: Any) -> Any:
         return ...
 
 
+def _attributes(owner: Any) -> dict[str, Any]:
+    """Returns those of a class or a function, without the one that pickle adds to a class at its first instance: that is no change."""
+    found = vars(owner).copy()
+    found.pop("__slotnames__", None)
+    return found
+
+
 #: Most values in lists and the like that are remembered one by one.
 _FEW = 1000
 
@@ -98,7 +105,7 @@ class Inside:
                 return [value.__wrapped__] if isinstance(value, functools._lru_cache_wrapper) else []
             if isinstance(value, type) and not value.__flags__ & _MADE_AT_RUN_TIME or cloudpickle._should_pickle_by_reference(value):
                 return []
-            attributes = dict(vars(value))
+            attributes = _attributes(value)
             if attributes:
                 self.attributes.append((value, tuple(attributes), tuple(attributes.values())))
             if isinstance(value, type):
@@ -153,7 +160,7 @@ class Inside:
                 if contents(cell) is not value:
                     return False
             for owner, names, values in self.attributes:
-                now = vars(owner)
+                now = _attributes(owner)
                 if len(now) != len(names) or not all(map(operator.is_, now, names)) or not all(map(operator.is_, now.values(), values)):
                     return False
             for value, known, quick, most in self.data:

@@ -19,9 +19,9 @@ import weakref
 sys.modules.setdefault("filch_main", sys.modules[__name__])
 __name__ = "filch_main"
 
-#: Programs whose modules a worker keeps.
+#: Processes of the program whose variables a worker keeps.
 PROGRAMS = 32
-#: Module objects by the program and their name. The program that was used last is the last one.
+#: Module objects by the process and their name. The process that was served last is the last one.
 programs: dict = {}
 #: What the objects that are unpickled now bring along: (dictionary, versions, values).
 arrived: list = []
@@ -92,41 +92,16 @@ def take(variables: dict, versions: dict, values: dict) -> None:
             values[name] = variables[name]  # One copy is enough.
 
 
-#: The user's modules that other runs of programs have imported, with what those have changed in them, by the run.
-runs: dict = {}
-#: The run whose modules are there.
-run = None
-#: Variables of them that the program has changed: their versions, what brought them, and their values after the import, by module and name.
+#: Variables of the user's modules that the program has changed: their versions, what brought them, and their values after the import, by module and name.
 replaced: dict = {}
 #: Those that functions have named, changed or not.
 named: set = set()
 
 
-def enter(program: str) -> None:
-    """Makes the user's modules those that this run of a program has imported here. The first time there are none: what a module reads when it is
-    imported may have changed since another run."""
-    global run, replaced
-    if program == run:
-        return
-    place = os.path.join(os.path.dirname(__file__), "modules")
-    own = {}
-    for name, module in list(sys.modules.items()):
-        file = getattr(module, "__file__", None) or next(iter(getattr(module, "__path__", ())), "")
-        if file.startswith(place) and name.partition(".")[0] not in ("filch", "cloudpickle"):
-            own[name] = sys.modules.pop(name)
-    runs[run] = own, replaced
-    modules, replaced = runs.pop(program, ({}, {}))
-    sys.modules.update(modules)
-    run = program
-    if len(runs) > PROGRAMS:
-        del runs[next(iter(runs))]
-
-
-def restore(program: str, imported: dict) -> None:
+def restore(imported: dict) -> None:
     """Makes variables of imported modules what they were in the program when it made a call."""
     import importlib
 
-    enter(program)
     # All before the first change, for they import variables from each other.
     for place, variables in imported.items():
         if any(version for version, _ in variables.values()):
@@ -187,10 +162,10 @@ def forget() -> None:
                 left.append(vars(value))
 
 
-def numbered(number: int, program: str, imported: dict, settings: dict, environment: dict, seeds: dict) -> int:
+def numbered(number: int, imported: dict, settings: dict, environment: dict, seeds: dict) -> int:
     """Returns the number of a call, once the worker has what the code in its arguments needs."""
     if imported:
-        restore(program, imported)
+        restore(imported)
     sys.modules["filch_worker"].functions.add(settings, environment, seeds)
     return number
 
@@ -201,6 +176,10 @@ generators: dict = {}
 GENERATORS = 256
 #: Those that the function which runs uses, and modules that have one, with their numbers.
 drawing: list = []
+#: Modules that have a generator.
+RANDOM = ("random", "numpy.random", "torch")
+#: Generators and such modules that the initializer has seeded, by their `id`. They go on from there.
+seeded: dict = {}
 
 
 def generator(number: int, packed: bytes):
@@ -213,9 +192,23 @@ def generator(number: int, packed: bytes):
     return found
 
 
+def state(one):
+    """Returns what has the state of a generator, or of a module that has one."""
+    if isinstance(one, types.ModuleType):
+        return next(getattr(one, name)() for name in ("getstate", "get_state", "initial_seed") if hasattr(one, name))
+    return one
+
+
+def states() -> dict:
+    """Returns all generators with their pickled states, by their `id`."""
+    return {id(one): (one, pickle.dumps(state(one))) for one in (*generators.values(), *filter(None, map(sys.modules.get, RANDOM)))}
+
+
 def draw(call: int) -> None:
     """Seeds all generators for one call of the program, by its number: no two calls draw the same, and each draws the same on any worker."""
     for one, number in drawing:
+        if id(one) in seeded:
+            continue
         words = [number >> shift & 0xFFFFFFFF for shift in range(0, 128, 32)] + [call & 0xFFFFFFFF, call >> 32]
         if hasattr(one, "manual_seed"):  # PyTorch
             one.manual_seed((number ^ call * 0x9E3779B97F4A7C15) & 0x7FFFFFFFFFFFFFFF)
@@ -295,12 +288,13 @@ def settle_class(cls: type, state: tuple) -> None:
     from cloudpickle import cloudpickle
 
     unsettled.discard(cls)
-    state, variables, version = state
-    known, name = variables[STATE][1], cls.__name__
-    if known.get((name,)) != (version, cls):
+    state, variables, name, version = state
+    known, key = variables[STATE][1], (name,)
+    if known.get(key) != (version, cls):
         cloudpickle._class_setstate(cls, state)
-        known[name,] = version, cls
-    take(variables, {name: version}, {name: cls})
+        known[key] = version, cls
+    if "." not in name:
+        take(variables, {name: version}, {name: cls})
 
 
 def settle_returned(cls: type, state: tuple) -> None:
@@ -310,6 +304,23 @@ def settle_returned(cls: type, state: tuple) -> None:
     if cls in unsettled:
         unsettled.remove(cls)
         cloudpickle._class_setstate(cls, state)
+
+
+def is_read_only(value) -> bool:
+    """Whether a value is an array of NumPy that cannot be changed. With protocol 5 its copy could not be changed either."""
+    return type(value) is getattr(sys.modules.get("numpy"), "ndarray", None) and not value.flags.writeable
+
+
+def refuse_read_only(buffer: pickle.PickleBuffer) -> bool:
+    """A `buffer_callback` that leaves such arrays to the slower picklers, which use `writable`."""
+    if is_read_only(memoryview(buffer).obj):
+        raise pickle.PicklingError("a read-only array")
+    return True
+
+
+def writable(array) -> tuple:
+    """Reduces such an array to one that can be changed."""
+    return array.copy("A").__reduce_ex__(5)
 
 
 def dumps(value, protocol=None, buffer_callback=None) -> bytes:
@@ -323,7 +334,7 @@ def dumps(value, protocol=None, buffer_callback=None) -> bytes:
             dispatch_table = cloudpickle.Pickler.dispatch_table.new_child(reducers())
 
         def reducer_override(self, obj):
-            reduced = super().reducer_override(obj)
+            reduced = writable(obj) if is_read_only(obj) else super().reducer_override(obj)
             if isinstance(reduced, tuple) and reduced[-1] is cloudpickle._class_setstate:
                 return begun, beginning(obj, reduced), *reduced[2:-1], settle_returned
             return reduced
@@ -342,7 +353,7 @@ class Frozen:
     def __init__(self, value, is_argument: bool = False):
         self.beside: list = []
         try:
-            self.data = pickle.dumps(value, 5)
+            self.data = pickle.dumps(value, 5, buffer_callback=refuse_read_only)
             if b"_main__" not in self.data and not (is_argument and (b"filch" in self.data or b"object" in self.data)):
                 return
         except Exception:
@@ -367,6 +378,8 @@ def _freezer() -> type:
 
     class Freezer(cloudpickle.Pickler):
         def reducer_override(self, obj):
+            if is_read_only(obj):
+                return writable(obj)
             stays = isinstance(obj, (type, types.FunctionType, types.ModuleType, functools._lru_cache_wrapper)) or type(obj) is object
             if obj is beside or not (stays or self.is_argument and type(obj).__module__.startswith("filch.")):
                 return NotImplemented

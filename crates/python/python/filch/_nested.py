@@ -18,6 +18,7 @@ if TYPE_CHECKING:
 _CLIENT, _TASKS = "client.so", "tasks"
 #: Files that the node gives to every worker.
 _WORKER = ("filch_worker.py", "filch_main.py", "filch_results.py", "filch_sought.py", "filch_install.py", "modules.zip")
+_ONLY_NAMED = "a task can call tasks that it names, as in `f.delay(1)`. Let the program do everything else with its app"
 
 
 #: The module of the worker; `None` if this process is none.
@@ -55,8 +56,7 @@ def client() -> tuple[Any, str]:
         module = importlib.util.module_from_spec(spec)  # type: ignore[arg-type]
         spec.loader.exec_module(module)  # type: ignore[union-attr]
     except (ImportError, OSError) as error:
-        hint = "a task can call tasks that it names, as in `f.delay(1)`. Let the program do everything else with its app"
-        raise errors.NodeError(f"{hint} ({error})") from None
+        raise errors.NodeError(f"{_ONLY_NAMED} ({error})") from None
     return module, os.environ["FILCH_SOCKET"]
 
 
@@ -64,6 +64,8 @@ def passed_on(task: Task) -> tuple[list[tuple[str, bytes]], _pickler.Uses]:
     """On a worker: returns the files of a task as the program has sent them, and what it uses."""
     place, head = worker.running
     home, here = pathlib.Path(worker.__file__).parent, pathlib.Path(place)
+    if not (here / _TASKS).exists():  # The connection is that of an earlier function.
+        raise errors.NodeError(_ONLY_NAMED)
     setup = json.loads((home / "setup.json").read_text())
     setup["requirements"] = sorted(task.options["requirements"])
     function, uses = pickle.loads((here / _TASKS).read_bytes()).get(task.key), _pickler.Uses()

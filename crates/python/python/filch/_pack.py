@@ -65,7 +65,7 @@ class Number:
         self.number, self.uses = number, uses
 
     def __reduce__(self) -> tuple:
-        return _main.numbered, (self.number, _pickler.program(), *_needs(self.uses), self.uses.seeds())
+        return _main.numbered, (self.number, *_needs(self.uses), self.uses.seeds())
 
 
 def _needs(uses: _pickler.Uses) -> tuple[dict, dict, dict]:
@@ -282,10 +282,12 @@ def _words(text: str) -> frozenset[str]:
 
 def setup(packages: _environment.Packages, requirements: Iterable[str], wheels: str | None, unpack: bool, memory: str | None) -> bytes:
     """What a worker must know before it starts. It writes log messages of the same level as this program, if this one writes any. `memory` is
-    the directory for long results, if they need not go through the node. `wheels` is the job that keeps those of this program."""
+    the directory for long results, if they need not go through the node. `wheels` is the job that keeps those of this program.
+
+    It names the run, too. Nodes start another worker when these bytes differ, so nothing that a run has left in one reaches the next."""
     level = logging.root.level if logging.root.handlers else None
     known = {"packages": packages.exact, "requirements": sorted({*packages.wanted, *requirements}), "here": _environment.here()}
-    return json.dumps({**known, "wheels": wheels, "unpack": unpack, "log": level, "memory": memory}).encode()
+    return json.dumps({**known, "wheels": wheels, "unpack": unpack, "log": level, "memory": memory, "run": _surroundings.run()}).encode()
 
 
 class _Along(tuple):
@@ -314,9 +316,9 @@ def head(private: bool, env: Mapping[str, str], words: frozenset[str]) -> Callab
         named = None if private else uses.texts.union(words, *map(_words, uses.sources().values()))
         environment, zone = _surroundings.environment(named)
         return {
-            "program": _pickler.program(), "argv": sys.argv, "environment": {**environment, **env}, "zone": zone,
+            "argv": sys.argv, "environment": {**environment, **env}, "zone": zone,
             "near": _surroundings.near(), "umask": _surroundings.umask(), "settings": uses.settings, "versions": uses.versions(),
-            "loggers": _loggers(),
+            "loggers": _loggers(), "withheld": sorted(_surroundings.variables(os.environ).keys() - environment.keys() - env.keys()),
         }
 
     return head
@@ -338,7 +340,10 @@ def initializer(first: Callable[..., Any], args: tuple) -> bytes:
     """Packs what each worker calls before its first function. No two are equal."""
     uses = _pickler.Uses()
     packed = dumps((first, args), "the initializer", uses)
-    return pickle.dumps((os.urandom(8), _pickler.program(), *_needs(uses))) + packed
+    needs = _needs(uses)
+    # A worker sees that a generator has changed, but not whether it was seeded or only used.
+    may_seed = b"seed" in packed or any("seed" in name for name in uses.names)
+    return pickle.dumps((os.urandom(8), *needs, may_seed)) + packed
 
 
 @functools.lru_cache(maxsize=1)

@@ -83,6 +83,16 @@ class _Space:
     def __reduce__(self) -> tuple:
         return _main.space, self.place
 
+    def name_of(self, cls: type) -> str | None:
+        """Returns the name by which a class is found here, such as `Shop.Order`."""
+        if self.variables.get(cls.__name__) is cls:
+            return cls.__name__
+        first, *rest = cls.__qualname__.split(".")
+        found = self.variables.get(first)
+        for name in rest:
+            found = vars(found).get(name) if isinstance(found, type) else None
+        return cls.__qualname__ if found is cls else None
+
     def look(self, name: str) -> _Known:
         """Returns a variable as it is now. Its version is another one if it has changed."""
         value, known = self.variables.get(name), self.known.get(name)
@@ -309,7 +319,7 @@ class Uses:
 
     def seeds(self) -> dict[str, int]:
         """Returns a number for each module whose own generator of random numbers the functions may use."""
-        used = [name for name in ("random", "numpy.random", "torch") if name in sys.modules and self.words.issuperset(name.split("."))]
+        used = [name for name in _main.RANDOM if name in sys.modules and self.words.issuperset(name.split("."))]
         found = {name: seed(sys.modules[name]) for name in used}
         self.draws = self.draws or bool(found)
         return found
@@ -420,11 +430,7 @@ def seed(generator: Any) -> int:
     """Returns a long number for a generator of random numbers, or a module that has one. It follows from the state in which the program has
     brought it before the first call, so that a program with fixed seeds gets the same numbers each time."""
     if id(generator) not in _seeds:
-        if isinstance(generator, types.ModuleType):
-            state = next(getattr(generator, name)() for name in ("getstate", "get_state", "initial_seed") if hasattr(generator, name))
-        else:
-            state = generator
-        text = pickle.dumps((state, len(_seeds), _salt), 5)
+        text = pickle.dumps((_main.state(generator), len(_seeds), _salt), 5)
         _seeds[id(generator)] = generator, int.from_bytes(hashlib.blake2b(text, digest_size=16).digest(), "little")
     return _seeds[id(generator)][1]
 
@@ -435,7 +441,7 @@ _marks: dict[int, tuple[int, object]] = {}
 
 @functools.lru_cache(maxsize=1)
 def program() -> str:
-    """Names this process for workers, which keep the variables of programs apart."""
+    """Names this process for workers, which keep the variables of a program's processes apart."""
     return os.urandom(8).hex()
 
 
@@ -490,6 +496,7 @@ class Pickler(cloudpickle.Pickler):
             self.dispatch_table = cloudpickle.Pickler.dispatch_table.new_child(_frames.reducers())
         super().__init__(file, protocol=protocol, buffer_callback=buffer_callback)
         self.uses = uses or Uses()
+        self.is_of_call = buffer_callback is not None
         #: By their `id`: values of global variables.
         self.shared: set[int] = set()
 
@@ -514,6 +521,8 @@ class Pickler(cloudpickle.Pickler):
             return (getattr, home) if home else (_main.mark, (program(), _marks.setdefault(id(obj), (len(_marks), obj))[0]))
         if kind.__name__ == "memmap" and getattr(obj, "mode", None) in ("r+", "w+"):
             warnings.warn('a np.memmap travels as a copy, and what functions write into it is lost: return the values, or open it with mode="r"')
+        if self.is_of_call and _main.is_read_only(obj) and id(obj) not in self.shared:
+            return _main.writable(obj)
         if isinstance(obj, Future):
             raise TypeError("a future cannot travel. A result that is still to come can: pass what `f.delay(…)` returns, or wait with `.result()`")
         if (kind.__module__, kind.__name__) == ("filch._app", "Task"):
@@ -538,8 +547,10 @@ class Pickler(cloudpickle.Pickler):
             reduced = _main.begun, _main.beginning(obj, reduced), *reduced[2:]
             module = sys.modules.get(obj.__module__)
             space = _space(vars(module)) if module else None
-            if space and space.variables.get(obj.__name__) is obj:
-                return (*reduced[:2], (reduced[2], self._shared(space), self.uses.add(space, obj.__name__).version), None, None, _main.settle_class)
+            name = space and space.name_of(obj)
+            if space and name:
+                version = self.uses.add(space, name.partition(".")[0]).version  # A class inside of another one has the version of that.
+                return (*reduced[:2], (reduced[2], self._shared(space), name, version), None, None, _main.settle_class)
         return reduced
 
     def _shared(self, space: _Space) -> Any:

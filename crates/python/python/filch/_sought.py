@@ -1,4 +1,5 @@
-"""Notices what functions look for in vain on a worker, although their program has it in its directory. Often there is no error: `glob` finds nothing."""
+"""Notices what functions look for in vain on a worker, although their program has it in its directory or its environment. Often there is no error:
+`glob` finds nothing."""
 
 import contextlib
 import os
@@ -19,6 +20,9 @@ MODULES = os.path.join(os.path.dirname(worker.__file__), "modules")
 foreign: tuple = ()
 #: Files beside the user's modules that were opened for writing, and how they were then; `None` once the program has heard of one.
 copies: "dict | None" = {}
+#: Variables of the environment that the user's code has asked for in vain since the last call.
+unset: set = set()
+_variable = type(os.environ).__getitem__
 
 
 def stat(path, *, dir_fd=None, follow_symlinks=True):
@@ -28,6 +32,29 @@ def stat(path, *, dir_fd=None, follow_symlinks=True):
     except (FileNotFoundError, NotADirectoryError):
         add(path)
         raise
+
+
+def variable(environment, name):
+    """The method `os.environ.__getitem__`, which `os.getenv` and others use."""
+    try:
+        return _variable(environment, name)
+    except KeyError:
+        frame = sys._getframe(1)
+        while frame.f_back and frame.f_globals.get("__name__") in ("os", "collections.abc", "_collections_abc"):
+            frame = frame.f_back
+        if "__filch__" in frame.f_globals or frame.f_code.co_filename.startswith(MODULES) and frame.f_globals.get("__package__") != "filch":
+            unset.add(name)
+        raise
+
+
+def withheld() -> str:
+    """Says which variables of the environment were asked for in vain since the last call, if the program has them."""
+    names = sorted(unset.intersection(worker.running[1]["withheld"])) if worker.running else []
+    unset.clear()
+    if not names:
+        return ""
+    text = "has looked for $%s, which only your program has: add env={%r: os.environ[%r]} to the task or the Executor"
+    return text % (", $".join(names), names[0], names[0])
 
 
 def add(path) -> None:
@@ -97,6 +124,7 @@ def begin() -> None:
     for functions in os.supports_dir_fd, os.supports_fd, os.supports_follow_symlinks:
         functions.add(stat)  # type: ignore[arg-type]
     os.stat = stat  # type: ignore[assignment]
+    type(os.environ).__getitem__ = variable  # type: ignore[method-assign]
     sys.addaudithook(hear)
 
 

@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import contextlib
+import functools
+import hashlib
 import itertools
 import os
 import pathlib
@@ -18,6 +20,10 @@ _GENERAL = re.compile("HOME|TZ|LANG|LANGUAGE|LC_[A-Z]+")
 _NEAR = 1000
 #: Where the system keeps its time zones, and the file of its own.
 _ZONES, _HERE = "/usr/share/zoneinfo/", "/etc/localtime"
+#: Fields of `/proc/PID/stat`, counted from the one after the name.
+_PARENT, _FLAGS, _BEGAN, _STACK = 1, 6, 19, 25
+#: Flag of a process that was forked and has not started another program.
+_FORKED = 0x40
 
 
 def variables(names: Iterable[str]) -> dict[str, str]:
@@ -57,6 +63,25 @@ def program() -> str:
     if "ipykernel" in sys.modules:
         return "a notebook"
     return name if name and not name.startswith("-") else "Python"
+
+
+@functools.lru_cache(maxsize=1)
+def run() -> str:
+    """Names this run of the program. Processes that were forked or that multiprocessing has started belong to the run of their parent, also if that
+    has not imported filch: with workers of their own, the processes of a web server would replace each other's at each call."""
+    place = pathlib.Path("/proc", str(os.getpid()))
+    try:
+        while True:
+            fields = (place / "stat").read_bytes().rpartition(b")")[2].split()
+            parent = place.with_name(fields[_PARENT].decode())
+            is_part = int(fields[_FLAGS]) & _FORKED or b"from multiprocessing." in (place / "cmdline").read_bytes()
+            # The parent of an orphan is another program.
+            if not is_part or not os.path.exists(parent / "exe") or not os.path.samefile(parent / "exe", place / "exe"):
+                # After `exec` only the place of the stack is another one.
+                return hashlib.blake2b(b" ".join([bytes(place), fields[_BEGAN], fields[_STACK]]), digest_size=8).hexdigest()
+            place = parent
+    except OSError:
+        return os.urandom(8).hex()
 
 
 def path() -> str:

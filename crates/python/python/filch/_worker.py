@@ -208,14 +208,14 @@ class Functions:
                         found(name)
                     for one in head["loggers"]:
                         set_logger(*one)
-                    filch_main.restore(head["program"], head["imported"])
+                    filch_main.restore(head["imported"])
                     filch_main.arrived.clear()
                     filch_main.drawing.clear()
                     known = self.load(file), head, tuple(filch_main.arrived), tuple(filch_main.drawing)
                     self.versions = head["versions"]
             else:
                 self.prepare(known[1])
-                filch_main.restore(known[1]["program"], known[1]["imported"])
+                filch_main.restore(known[1]["imported"])
                 for variables in known[2]:
                     filch_main.take(*variables)
             head = known[1]
@@ -259,20 +259,22 @@ class Functions:
         """Makes the surroundings those of the caller, and calls the initializer before anything else."""
         import filch_main
 
-        filch_main.enter(head["program"])
         sys.argv = head["argv"]
         os.umask(head["umask"])
         self.set_environment(head, {})
         self.set(head["settings"])
         if self.initializer:
             with open(self.initializer, "rb") as file:
-                _, program, imported, settings, environment = pickle.load(file)
-                filch_main.restore(program, imported)
+                _, imported, settings, environment, may_seed = pickle.load(file)
+                filch_main.restore(imported)
                 self.set(settings)
                 self.set_environment(head, environment)
                 first, args = self.load(file)
             before = {name: read(sys.modules[name]) for name, (read, _) in SETTINGS.items() if name in sys.modules}
+            states = filch_main.states() if may_seed else None
             first(*args)
+            if may_seed:
+                filch_main.seeded = {key: now for key, now in filch_main.states().items() if states.get(key) != now}
             self.fixed = {name for name, value in before.items() if SETTINGS[name][0](sys.modules[name]) != value}
             self.initializer = None
 
@@ -303,11 +305,16 @@ def hinted(error: BaseException) -> BaseException:
     """Adds what to do to an error that functions have only on workers."""
     if isinstance(error, (FileNotFoundError, NotADirectoryError)) and isinstance(error.filename, str) and hasattr(error, "add_note"):
         hint = 'functions run in a directory of their own: pass filch.File("%s") as an argument to send the file along'
-        error.add_note(hint % error.filename)
+        top, _, name = error.filename.removeprefix(os.path.dirname(sought.MODULES) + os.sep).partition(os.sep)
+        if os.path.isabs(error.filename) and top in ("modules", "modules.zip"):
+            hint = 'workers have copies of your modules, without "%s": to read it, pass it as a filch.File; to write it, return one'
+        else:
+            name = error.filename
+        error.add_note(hint % name)
         sought.paths.clear()
-    missed = sought.paths and sought.missed()
-    if missed and hasattr(error, "add_note"):
-        error.add_note("the function %s" % missed)
+    for text in sought.paths and sought.missed(), sought.unset and sought.withheld():
+        if text and hasattr(error, "add_note"):
+            error.add_note("the function %s" % text)
     return error
 
 
@@ -356,17 +363,19 @@ def has_frames() -> bool:
 
 def pack(value, dumps) -> list:
     """Packs a value with `dumps` of pickle or cloudpickle. Returns the parts, of which all but the first are buffers of the value."""
-    buffers = []
+    buffers, is_plain = [], dumps is pickle.dumps
 
     def keep(buffer):
         """Returns whether the buffer goes into the pickle."""
+        if is_plain:
+            sys.modules["filch_main"].refuse_read_only(buffer)
         try:
             raw = buffer.raw()
         except BufferError:
             return True
         return raw.nbytes < LARGE or buffers.append(raw)
 
-    if dumps is pickle.dumps and has_frames():
+    if is_plain and has_frames():
         from filch._frames import dumps
     return [dumps(value, protocol=5, buffer_callback=keep), *buffers]
 
@@ -644,13 +653,13 @@ def written(directory: str) -> list:
 
 
 def look_around(directory: str, function, result: bytes) -> bool:
-    """Notes if a function has written files that nobody will see, or looked for files that have not travelled. Returns whether there is a note."""
+    """Notes if a function has written files that nobody will see, or looked for what has not travelled. Returns whether there is a note."""
     names, name = written(directory), getattr(function, "__qualname__", type(function).__name__)
     if names and b"filch._files" not in result:  # Else it returns some.
         text = "%s() has written %r into the directory of its call, which is removed now: return filch.File(%r) to get it"
         notes.append(text % (name, min(names), min(names)))
     missed = sought.paths and sought.missed(directory)
-    for text in missed, sought.copies and sought.lost():
+    for text in missed, sought.copies and sought.lost(), sought.unset and sought.withheld():
         if text:
             notes.append("%s() %s" % (name, text))
     return bool(notes)
@@ -728,7 +737,8 @@ def serve(tasks, answers, functions, dumps, draw, memory) -> None:
                 parts, kind = [error.packed], ""
             else:
                 parts, kind = [dumps(logged(described(hinted(error), dumps, function, *(given or ())[:2])))], type(error).__name__ + ": "
-            answer.update(ok=False, error=("%s%s" % (kind, error))[:400] + MISSING * isinstance(error, ModuleNotFoundError))
+            why = ("%s%s" % (kind, error))[:400].encode(errors="backslashreplace").decode()  # The node takes no surrogates.
+            answer.update(ok=False, error=why + MISSING * isinstance(error, ModuleNotFoundError))
         for stream in (sys.stdout, sys.stderr):
             try:
                 stream.flush()
