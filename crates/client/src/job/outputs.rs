@@ -62,6 +62,8 @@ struct OutputForm {
     pattern: Option<Pattern>,
     /// Directories in which tasks put their files.
     dirs: HashSet<Key>,
+    /// That of the last task, and whether it is here already. Most tasks have the one of the task before.
+    last: Option<(String, bool)>,
 }
 
 impl OutputForm {
@@ -73,7 +75,7 @@ impl OutputForm {
         let pattern =
             path.0.iter().map(text).collect::<String>().replace("**/", "*").replace("**", "*");
         let pattern = Pattern::new(pattern.trim_start_matches("./")).ok();
-        Self { step, kind: *kind, pattern, dirs: HashSet::new() }
+        Self { step, kind: *kind, pattern, dirs: HashSet::new(), last: None }
     }
 
     fn matches(&self, place: &str) -> Option<Match> {
@@ -122,13 +124,18 @@ impl Outputs {
                     }
                     None => Ok(()),
                 };
-                if form.dirs.insert(key(dir)) && !dir.is_empty() {
-                    way(dir)
-                        .filter(|dir| self.dirs.insert(key(dir)))
-                        .try_for_each(|dir| check(dir, true))?;
+                if form.last.as_ref().is_none_or(|(last, _)| last != dir) {
+                    form.dirs.insert(key(dir));
+                    let mut new =
+                        way(dir).filter(|dir| !dir.is_empty() && self.dirs.insert(key(dir)));
+                    new.try_for_each(|dir| check(dir, true))?;
+                    let is_here = to.is_some_and(|to| to.join(text::to_path(dir)).is_dir());
+                    form.last = Some((dir.to_owned(), is_here));
                 }
                 if form.kind == OutputKind::Path {
-                    check(path, false)?;
+                    if let Some((_, true)) = form.last {
+                        check(path, false)?;
+                    }
                     self.files.push((key(path), plan.index as u32, task.index));
                 }
             }
