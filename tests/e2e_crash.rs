@@ -158,6 +158,22 @@ fn a_task_that_kills_its_node_at_once_fails_after_four_nodes() {
 }
 
 #[test]
+fn a_node_goes_on_when_its_task_sends_sigterm_to_it() {
+    let c = Cluster::start(1);
+    let node = c.nodes[0].pid().as_raw_nonzero();
+    for signal in ["TERM", "INT", "HUP"] {
+        let line = format!("kill -{signal} {node} $PPID; echo sent");
+        assert_eq!(c.filch(["run", "--", "sh", "-c", &line]).run().ok().text(), "sent\n");
+    }
+    // As `pkill -u`: a program of its own, which ends the task's shell, too, and is gone at once.
+    let line = format!("sh -c \"kill {node} $PPID $$\"; sleep 60");
+    c.filch(["run", "--", "sh", "-c", &line]).run().expect(128 + 15);
+    assert_eq!(c.filch(["run", "echo", "there"]).run().ok().text(), "there\n");
+    assert!(!c.nodes[0].info().unwrap().draining);
+    c.down();
+}
+
+#[test]
 fn a_task_longer_than_many_leases_runs_once() {
     let options = NodeOptions { slots: Some(1), ..NodeOptions::default() };
     let c = Cluster::of(&[options.clone(), options.clone(), options]);

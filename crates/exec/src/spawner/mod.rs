@@ -129,6 +129,7 @@ fn serve() -> io::Result<()> {
         };
         // The node sets the limits of this process before it sends the first task.
         let before = inherited.map_or_else(Inherited::now, Ok)?;
+        crate::signals::next_task();
         match supervise::run(&run, &mut link, &mut state)? {
             Next::Go(FromSpawner::Done(done)) => {
                 let altered = before != Inherited::now()?;
@@ -161,6 +162,7 @@ fn settle() -> io::Result<()> {
         // SAFETY: the handler does nothing, so it may run at any time, also in a process that is being started.
         unsafe { libc::signal(signal, nothing as *const () as libc::sighandler_t) };
     }
+    crate::signals::outlive_tasks();
     // Neither this process nor its tasks may get file descriptors that the node inherited.
     let open: Vec<i32> = std::fs::read_dir("/proc/self/fd")?
         .filter_map(|fd| fd.ok()?.file_name().to_str()?.parse().ok())

@@ -1,5 +1,5 @@
 //! Makes a process and executes a program in it, with six system calls. `posix_spawn` of glibc, which the standard library
-//! uses, makes 140: it asks for the handler of each signal. The spawner's own handlers do nothing, so that is not needed.
+//! uses, makes 140: it asks for the handler of each signal. The spawner's own handlers may run in the new process, so that is not needed.
 
 use std::ffi::{CString, OsStr, c_char, c_int, c_void};
 use std::io;

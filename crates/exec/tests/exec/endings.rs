@@ -21,6 +21,7 @@ tests![
     a_stop_that_comes_with_its_task_is_heard,
     killed_spawner_costs_one_attempt,
     stopped_spawner_costs_one_attempt,
+    a_task_that_signals_its_spawner_without_end_loses_it,
     a_task_leaves_nothing_to_the_next_one,
     niceness_counts_against_other_sessions,
     a_slot_at_rest_has_no_spawner,
@@ -186,6 +187,12 @@ fn killed_spawner_costs_one_attempt() {
 
 fn stopped_spawner_costs_one_attempt() {
     lost_spawner_costs_one_attempt("STOP");
+}
+
+fn a_task_that_signals_its_spawner_without_end_loses_it() {
+    let mut w = World::new();
+    let all = w.run(&shell("while kill $PPID; do :; done; sleep 60").job());
+    assert!(matches!(&all[0], Ok(Outcome::Failed(Cause::Fault(_), _))), "{all:?}");
 }
 
 fn lost_spawner_costs_one_attempt(signal: &str) {

@@ -5,11 +5,13 @@ mod start;
 
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use filch_core::Input;
+use filch_exec::EndSignal;
 use filch_net::Command;
 use filch_types::NodeId;
+use tokio::io::AsyncReadExt;
 use tokio_util::sync::CancellationToken;
 
 use crate::config::Config;
@@ -81,41 +83,26 @@ pub fn up(config: Config, ready: impl FnOnce(&Ready)) -> Result<(), UpError> {
     result
 }
 
-/// Shuts the node down at SIGTERM, SIGINT, and SIGHUP, which comes when the terminal closes. Does
-/// not handle SIGHUP if it is ignored, as under `nohup`.
+/// Shuts the node down at SIGTERM, SIGINT, and SIGHUP, which comes when the terminal closes, unless one of its tasks has sent the signal.
 fn signals(down: Down) -> std::io::Result<()> {
-    use tokio::signal::unix::{SignalKind, signal};
-    let (mut term, mut int) = (signal(SignalKind::terminate())?, signal(SignalKind::interrupt())?);
-    let mut hangup = if ignores_hangup() { None } else { Some(signal(SignalKind::hangup())?) };
+    let mut caught = tokio::net::UnixStream::from_std(EndSignal::catch()?)?;
+    let mut warned: Option<Instant> = None;
     tokio::spawn(async move {
-        loop {
-            let hung_up = async {
-                match &mut hangup {
-                    Some(hangup) => hangup.recv().await,
-                    None => std::future::pending().await,
-                }
-            };
-            let name = tokio::select! {
-                Some(()) = term.recv() => "SIGTERM",
-                Some(()) = int.recv() => "SIGINT",
-                Some(()) = hung_up => "SIGHUP",
-                else => return,
-            };
-            // Before the log line: its reader may be gone.
-            down.ask(None);
-            tracing::info!(signal = name, "shutting down");
+        while let Some(signal) = caught.read_u8().await.ok().and_then(EndSignal::from_byte) {
+            if !signal.of_task {
+                // Before the log line: its reader may be gone.
+                down.ask(None);
+                tracing::info!(signal = signal.name, "shutting down");
+            } else if warned.is_none_or(|at| at.elapsed().as_secs() > 0) {
+                warned = Some(Instant::now());
+                tracing::warn!(
+                    "a task sent {} to this node, which goes on; `filch down` ends a node",
+                    signal.name
+                );
+            }
         }
     });
     Ok(())
-}
-
-/// Returns true if this process was started with SIGHUP ignored.
-fn ignores_hangup() -> bool {
-    let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
-    let mask = status.lines().find_map(|line| line.strip_prefix("SigIgn:"));
-    // Signal 1 is the lowest bit.
-    mask.and_then(|mask| u64::from_str_radix(mask.trim(), 16).ok())
-        .is_some_and(|mask| mask & 1 == 1)
 }
 
 /// Node that runs in this process.

@@ -1,0 +1,132 @@
+//! Signals that ask a process to end, and whether a task has sent them.
+//!
+//! A careless `pkill -u $USER` in a task reaches the task's node, too. If the node ended for it, it would hand the task back in an
+//! orderly way, and the task would go on to end every other node. So neither a node nor a spawner ends for a signal from a process
+//! that descends from it. A sender that is gone by the time the signal arrives counts as somebody else.
+
+use std::ffi::{CStr, c_int, c_void};
+use std::io::{self, Write};
+use std::os::unix::net::UnixStream;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU8, Ordering};
+use std::time::Duration;
+
+use rustix::fs::{Mode, OFlags};
+
+/// The signals, with their names.
+const ENDS: [(c_int, &str); 3] =
+    [(libc::SIGTERM, "SIGTERM"), (libc::SIGINT, "SIGINT"), (libc::SIGHUP, "SIGHUP")];
+/// Limit on the processes between a sender and this process.
+const DEPTH: usize = 256;
+/// Time for which a spawner reaps nothing after a signal of its task, so that the node still finds the sender.
+const HOLD: Duration = Duration::from_secs(1);
+/// Number of signals that a spawner takes from one task. More of them would keep it from ending the task, so it ends itself.
+const PATIENCE: u8 = 8;
+
+/// A signal that asks the node to end.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct EndSignal {
+    /// Its name, such as `SIGTERM`.
+    pub name: &'static str,
+    /// True if a task of this node has sent it.
+    pub of_task: bool,
+}
+
+impl EndSignal {
+    /// Catches SIGTERM, SIGINT, and SIGHUP unless that is ignored, as under `nohup`. Returns a socket that does not block and gets a byte
+    /// for each signal, which [`EndSignal::from_byte`] reads.
+    pub fn catch() -> io::Result<UnixStream> {
+        let (reader, writer) = UnixStream::pair()?;
+        reader.set_nonblocking(true)?;
+        writer.set_nonblocking(true)?;
+        let writer = Arc::new(writer);
+        for ((signal, _), n) in ENDS.into_iter().zip(0u8..) {
+            if signal == libc::SIGHUP && is_ignored(signal) {
+                continue;
+            }
+            let writer = writer.clone();
+            let tell = move |info: &libc::siginfo_t| {
+                let _ = (&*writer).write(&[n << 1 | u8::from(is_of_descendant(info))]);
+            };
+            // SAFETY: `tell` only makes system calls; it does not allocate, lock or panic.
+            unsafe { signal_hook_registry::register_sigaction(signal, tell) }?;
+        }
+        Ok(reader)
+    }
+
+    /// Returns the signal that a byte from the socket of [`EndSignal::catch`] stands for.
+    pub fn from_byte(byte: u8) -> Option<Self> {
+        let (_, name) = ENDS.get(usize::from(byte >> 1))?;
+        Some(Self { name, of_task: byte & 1 == 1 })
+    }
+}
+
+fn is_ignored(signal: c_int) -> bool {
+    // SAFETY: all zeros are a valid action, and the call only fills it in.
+    unsafe {
+        let mut now: libc::sigaction = std::mem::zeroed();
+        libc::sigaction(signal, std::ptr::null(), &mut now) == 0
+            && now.sa_sigaction == libc::SIG_IGN
+    }
+}
+
+/// Number of signals that the spawner has got from its current task.
+static TAKEN: AtomicU8 = AtomicU8::new(0);
+
+/// Has the spawner outlive the signals of its own task. Those of others end it at once, before it could take what they do to the task
+/// for the task's result.
+pub(crate) fn outlive_tasks() {
+    extern "C" fn handle(signal: c_int, info: *mut libc::siginfo_t, _: *mut c_void) {
+        // SAFETY: the system passes a valid description, and this thread has an `errno`.
+        let (info, errno) = unsafe { (&*info, &mut *libc::__errno_location()) };
+        let before = *errno;
+        match is_of_descendant(info).then(|| TAKEN.fetch_add(1, Ordering::Relaxed)) {
+            Some(0) => std::thread::sleep(HOLD),
+            Some(..PATIENCE) => {}
+            // SAFETY: both are plain system calls. The signal arrives again when this handler returns.
+            _ => unsafe {
+                libc::signal(signal, libc::SIG_DFL);
+                libc::kill(libc::getpid(), signal);
+            },
+        }
+        *errno = before;
+    }
+    for (signal, _) in ENDS {
+        // SAFETY: the handler does not allocate or lock, so it may run at any time, also in a process that is being started.
+        unsafe {
+            let mut action: libc::sigaction = std::mem::zeroed();
+            action.sa_sigaction = handle as *const () as libc::sighandler_t;
+            action.sa_flags = libc::SA_SIGINFO | libc::SA_RESTART;
+            libc::sigaction(signal, &action, std::ptr::null_mut());
+        }
+    }
+}
+
+/// Notes that the spawner begins another task.
+pub(crate) fn next_task() {
+    TAKEN.store(0, Ordering::Relaxed);
+}
+
+/// Returns whether the sender of a signal descends from this process. Runs in handlers of signals.
+fn is_of_descendant(info: &libc::siginfo_t) -> bool {
+    // Codes above zero are those of the kernel, as for Ctrl-C.
+    if info.si_code > 0 {
+        return false;
+    }
+    // SAFETY: a signal that a process has sent has the id of that process.
+    let sender = unsafe { info.si_pid() };
+    let me = rustix::process::getpid().as_raw_pid();
+    std::iter::successors(parent(sender), |pid| parent(*pid)).take(DEPTH).any(|pid| pid == me)
+}
+
+/// Returns the parent of a process, without allocating.
+fn parent(pid: i32) -> Option<i32> {
+    let (mut path, mut stat) = ([0; 32], [0; 128]);
+    write!(&mut path[..], "/proc/{pid}/stat").ok()?;
+    let path = CStr::from_bytes_until_nul(&path).ok()?;
+    let file = rustix::fs::open(path, OFlags::RDONLY | OFlags::CLOEXEC, Mode::empty()).ok()?;
+    let read = rustix::io::read(&file, &mut stat).ok()?;
+    // The name of the process may contain anything. The state and the parent follow its closing parenthesis.
+    let rest = stat.get(..read)?.rsplit(|b| *b == b')').next()?;
+    str::from_utf8(rest).ok()?.split_ascii_whitespace().nth(1)?.parse().ok()
+}
