@@ -2,9 +2,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr, SocketAddr, UdpSocket};
+use std::ops::Range;
+use std::sync::Arc;
+use std::time::Duration;
 
-use axum::extract::State;
+use axum::extract::{Request, State};
 use axum::http::{StatusCode, header};
+use axum::middleware::{self, Next};
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
 use axum::{Json, Router};
@@ -12,11 +16,16 @@ use filch_net::Net;
 use filch_types::{Load, NodeId};
 use serde::Serialize;
 use tokio::net::TcpListener;
+use tokio::sync::Mutex;
+use tokio::time::Instant;
 
 use crate::error::UpError;
 use crate::http::SharedApp;
 use crate::http::serve;
 use crate::process::rlimits;
+
+/// Shortest and longest rest after an answer. In between, it is four times as long as the answer took.
+const REST: Range<Duration> = Duration::from_millis(2)..Duration::from_millis(100);
 
 /// Returns the listener for the metrics, if there is an address for them.
 pub(crate) async fn bind(address: Option<SocketAddr>) -> Result<Option<TcpListener>, UpError> {
@@ -37,7 +46,28 @@ pub(crate) fn serve(app: SharedApp, listener: TcpListener) {
         .fallback(|| async { (StatusCode::NOT_FOUND, "this port has /metrics and /sd\n") })
         .with_state(app);
     // Anybody may ask, so nobody has a lasting claim to a place.
-    tokio::spawn(serve::serve(listener, rlimits::places(16), router, ending));
+    tokio::spawn(serve::serve(listener, rlimits::places(16), one_by_one(router), ending));
+}
+
+/// Has a router answer one request at a time, with a rest after each, so that nobody can keep the node from its work by asking.
+fn one_by_one(router: Router) -> Router {
+    router.layer(middleware::from_fn_with_state(Arc::new(Mutex::new(Instant::now())), in_turn))
+}
+
+/// Answers a request in its turn. `free` is the time at which the next one may begin.
+async fn in_turn(
+    State(free): State<Arc<Mutex<Instant>>>,
+    request: Request,
+    next: Next,
+) -> Response {
+    let mut free = free.lock().await;
+    tokio::time::sleep_until(*free).await;
+    let began = Instant::now();
+    // This holds also if the client leaves before the answer.
+    *free = began + REST.start;
+    let response = next.run(request).await;
+    *free = Instant::now() + (began.elapsed() * 4).clamp(REST.start, REST.end);
+    response
 }
 
 /// `GET /metrics`, here and on the local API.
@@ -116,6 +146,21 @@ fn routed() -> Option<IpAddr> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[tokio::test]
+    async fn requests_are_answered_one_at_a_time() {
+        let only = Arc::new(Mutex::new(()));
+        let router = one_by_one(Router::new().fallback(async move || {
+            let Ok(_alone) = only.try_lock() else { return StatusCode::CONFLICT };
+            tokio::task::yield_now().await;
+            StatusCode::OK
+        }));
+        let service = hyper_util::service::TowerToHyperService::new(router);
+        let ask =
+            |_| hyper::service::Service::call(&service, Request::<axum::body::Body>::default());
+        let all: tokio::task::JoinSet<_> = (0..20).map(ask).collect();
+        assert!(all.join_all().await.iter().flatten().all(|answer| answer.status().is_success()));
+    }
 
     #[test]
     fn tells_an_address_that_others_can_use() {
