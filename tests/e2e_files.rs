@@ -315,6 +315,26 @@ fn old_files_do_not_lie_beside_new_results() {
     n.shell(&format!("rm res-a; {run}; ! test -e res-a")).run().ok();
     let never = "sed -i 's/^glob/keep = false\\n&/' p.toml; echo mine > res-a";
     n.shell(&format!("{never}; {run}; test $(cat res-a) = mine")).run().ok();
+    // In a directory they stay, which is said.
+    let make =
+        |name| n.shell(&format!("filch run -o out 'mkdir out; touch out/{name}'")).run().ok();
+    assert!(!make("a").err.contains("here already"));
+    make("b").tells(&["`out` is here already"]);
+    // They are no values for the next run.
+    let copy = "filch map --glob 'in/**/*' --output-dir in/done -o '{/}.2' 'cp {} {out}'";
+    let twice = n.shell(&format!("{copy} && {copy} && ls in/done")).run().ok();
+    assert_eq!(twice.text(), "a.2\n");
+    c.down();
+}
+
+#[test]
+fn a_value_that_a_shell_would_run_is_named() {
+    let c = Cluster::start(1);
+    let warns = |line: &str| c.nodes[0].shell(line).run().ok().err.contains("\"a;true\" as code");
+    assert!(warns("filch map -- sh -c 'echo {}' ::: b 'a;true'"));
+    assert!(warns("filch map -- env bash -ec 'echo {}' ::: 'a;true'"));
+    assert!(!warns("filch map -- sh -c 'echo $1' _ {} ::: 'a;true'"));
+    assert!(!warns("filch map 'echo {}' ::: 'a;true'"));
     c.down();
 }
 

@@ -55,7 +55,7 @@ impl JobArgs {
         let task = TaskArgs { whole: self.task.whole.clone(), ..TaskArgs::default() };
         self.task == task
             && !self.pipe.pipe
-            && self.source.sources(&[]).is_ok_and(|all| all.is_empty())
+            && self.source.sources((&[], None)).is_ok_and(|all| all.is_empty())
     }
 
     /// Returns a digest of what the tasks do, whatever their values are.

@@ -48,7 +48,7 @@ impl Planner {
         if !args.pipe.pipe {
             let outputs =
                 if named.is_empty() { args.task.all_options().outputs } else { Vec::new() };
-            sources = args.source.sources(&outputs)?;
+            sources = args.source.sources((&outputs, args.task.whole.output_dir.as_deref()))?;
             sources.extend(named);
             sources.extend((sources.is_empty() && !once).then(SourceArgs::stdin).transpose()?);
         } else if !named.is_empty() {

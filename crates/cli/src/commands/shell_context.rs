@@ -5,7 +5,8 @@ use std::ffi::{OsStr, OsString};
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 
-use filch_client::{JobBuilder, Plan};
+use filch_client::{JobBuilder, Plan, PlannedTask};
+use filch_types::manifest::Program;
 use filch_types::template::Template;
 use filch_types::{shell, text};
 
@@ -49,6 +50,35 @@ fn shell_of(path: &OsStr) -> &'static str {
         Some("bash" | "zsh") => "bash",
         _ => "sh",
     }
+}
+
+/// Returns a warning if values go into the text of `sh -c` as they are, and one of them is more to that shell than a word.
+pub(crate) fn value_as_code(plan: &Plan) -> Option<String> {
+    let Program::Command { argv } = &plan.step().program else { return None };
+    let is_shell = |word: &Template| {
+        matches!(word.to_string().rsplit('/').next(), Some("sh" | "bash" | "dash" | "zsh"))
+    };
+    let is_c = |word: &Template| {
+        let option = word.to_string();
+        option.starts_with('-') && !option.starts_with("--") && option.ends_with('c')
+    };
+    let text =
+        argv.iter().skip_while(|word| !is_shell(word)).skip_while(|word| !is_c(word)).nth(1)?;
+    // A text that is only a placeholder is meant to be a command.
+    if text.0.len() == 1 || !text.varies() {
+        return None;
+    }
+    let mut found = None;
+    let look = &mut |task: PlannedTask| {
+        found = task.values.into_iter().find(|value| shell::is_line(value));
+        found.is_none()
+    };
+    plan.each(look).ok()?;
+    Some(format!(
+        "filch: the shell of `-c` reads the value {:?} as code; without `sh -c`, as in `filch map {}`, each value is one word",
+        found?,
+        shell::quote(&text.to_string())
+    ))
 }
 
 /// Returns the variables that these words name, as `$REF` or `${REF}`, and that are set here.

@@ -81,7 +81,10 @@ impl SourceArgs {
     }
 
     /// Returns the sources that options name. A pattern that is the only one leaves out old results of these outputs.
-    pub(crate) fn sources(&self, outputs: &[String]) -> Result<Vec<Source>, PlanError> {
+    pub(crate) fn sources(
+        &self,
+        outputs: (&[String], Option<&Path>),
+    ) -> Result<Vec<Source>, PlanError> {
         let files = |paths: &[PathBuf], kind: fn(PathBuf) -> Kind| {
             paths.iter().cloned().map(kind).map(Source::from).collect::<Vec<_>>()
         };
@@ -91,7 +94,7 @@ impl SourceArgs {
         }
         let is_alone = all.len() + self.glob.len() + self.csv.len() + self.from_json.len() == 1;
         for pattern in self.glob.chunks(1) {
-            all.push(matches(pattern, false, if is_alone { outputs } else { &[] })?.into());
+            all.push(matches(pattern, false, if is_alone { outputs } else { (&[], None) })?.into());
         }
         all.extend(files(&self.csv, Kind::Csv));
         all.extend(files(&self.from_json, Kind::Json));

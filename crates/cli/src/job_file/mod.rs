@@ -84,7 +84,8 @@ fn plan(source: &str, json: bool, name: &str, args: &TaskArgs) -> Result<StepsPl
     let file = KeyTable::of(source, "", &document)?;
     let file = if json { file.inner(json::KEY)? } else { file };
     let own = file.parse::<FileKeys>()?.job;
-    steps::plan(&file, &|job| {
+    let output_dir = args.whole.output_dir.as_deref().or(own.output_dir.as_deref());
+    steps::plan(&file, output_dir, &|job| {
         let job = job.name(name).deliver_to(".").whole(|spec| spec.attended = false);
         args.whole.write(own.write(job, args.slots), args.slots)
     })

@@ -12,7 +12,11 @@ use crate::plan::{Chunk, Kind, Numbering, Reading, Source, Table, arrays, matche
 
 /// Returns the tasks of a step among all, unless it has no source of its own. Several sources give all
 /// combinations, in the order in which the file names them.
-pub(super) fn tasks(step: &FileStep<'_>, all: &[FileStep<'_>]) -> Result<Option<Table>, Invalid> {
+pub(super) fn tasks(
+    step: &FileStep<'_>,
+    all: &[FileStep<'_>],
+    output_dir: Option<&Path>,
+) -> Result<Option<Table>, Invalid> {
     let (keys, mut sources, mut named) = (&step.keys, Vec::<Source>::new(), Vec::new());
     for &(key, value) in &step.table.keys {
         let wrong = |why: &dyn std::fmt::Display| {
@@ -35,7 +39,10 @@ pub(super) fn tasks(step: &FileStep<'_>, all: &[FileStep<'_>]) -> Result<Option<
         };
         let kinds = match key {
             "values" => columns(value.get_ref()).ok_or_else(|| wrong(&VALUES))?,
-            "glob" => vec![matches(&keys.glob, true, &outputs(step, all)).map_err(|e| wrong(&e))?],
+            "glob" => vec![
+                matches(&keys.glob, true, (&outputs(step, all), output_dir))
+                    .map_err(|e| wrong(&e))?,
+            ],
             "array" => vec![Kind::Numbers(
                 arrays(keys.array.as_deref().unwrap_or_default()).map_err(|e| wrong(&e))?,
             )],

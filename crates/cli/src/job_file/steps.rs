@@ -1,6 +1,7 @@
 //! Makes a job from the steps of a job file.
 
 use std::fmt::Display;
+use std::path::Path;
 
 use filch_client::{JobBuilder, JobError, JobErrorKind as Kind, StepsPlan};
 use filch_sim::scenario::{Invalid, nearest};
@@ -98,6 +99,7 @@ impl FileStep<'_> {
 /// Returns the plan of a file. `whole` sets what concerns the whole job.
 pub(super) fn plan(
     file: &KeyTable<'_>,
+    output_dir: Option<&Path>,
     whole: &dyn Fn(JobBuilder) -> JobBuilder,
 ) -> Result<StepsPlan, Invalid> {
     let (defaults, mut all, mut sorted) = (file.inner("defaults")?, Vec::new(), Vec::new());
@@ -121,7 +123,7 @@ pub(super) fn plan(
     all.iter().try_for_each(|step| sort(&all, &mut vec![step], &mut sorted))?;
     let (mut jobs, mut tasks) = (Vec::new(), Vec::<Option<Table>>::new());
     for step in &sorted {
-        let (own, edges) = (sources::tasks(step, &all)?, step.edges(&sorted));
+        let (own, edges) = (sources::tasks(step, &all, output_dir)?, step.edges(&sorted));
         let over = step.keys.over.as_ref().and(edges.first());
         tasks.push(over.map_or(own, |over| tasks[usize::from(over.step)].clone()));
         let job = whole(step.job(tasks[jobs.len()].as_ref())?);

@@ -215,12 +215,14 @@ impl Source {
 }
 
 /// Returns the files that match any of the patterns, with `dirs` also directories. Those are left out that one of
-/// these outputs names for another one: they are from an earlier run.
+/// these outputs names for another one, also below `output_dir`: they are from an earlier run.
 pub(crate) fn matches(
     patterns: &[String],
     dirs: bool,
-    outputs: &[String],
+    (outputs, output_dir): (&[String], Option<&Path>),
 ) -> Result<Kind, PlanError> {
+    let here = std::env::current_dir().unwrap_or_default();
+    let below = output_dir.map(|dir| text::from_path(dir.strip_prefix(&here).unwrap_or(dir)));
     let (mut found, mut made) = (Vec::new(), HashSet::new());
     for pattern in patterns {
         found.extend(
@@ -239,6 +241,8 @@ pub(crate) fn matches(
             let is_own =
                 |made: &String| output.path.varies() && normalise(&one[0]).as_ref() == Ok(made);
             made.extend(normalise(&name).ok().filter(|made| !is_own(made)));
+            let there = below.iter().filter_map(|dir| normalise(&format!("{dir}/{name}")).ok());
+            made.extend(there.filter(|made| !is_own(made)));
         }
     }
     found.retain(|path| normalise(path).map_or(true, |path| !made.contains(&path)));
@@ -309,9 +313,11 @@ mod tests {
         for name in ["b.txt", "a.txt", "c.csv"] {
             std::fs::write(dir.path().join(name), "").unwrap();
         }
-        let glob = |end: &str| {
-            all(&[matches(&[format!("{}/{end}", dir.path().display())], false, &[])?.into()])
-        };
+        let glob =
+            |end: &str| {
+                all(&[matches(&[format!("{}/{end}", dir.path().display())], false, (&[], None))?
+                    .into()])
+            };
         let found = glob("*.txt").unwrap();
         assert!(found[0].ends_with("/a.txt") && found[1].ends_with("/b.txt") && found.len() == 2);
         assert!(matches!(glob("*.png"), Err(PlanError::NoMatch(_))));

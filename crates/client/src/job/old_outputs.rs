@@ -69,6 +69,16 @@ impl Plan {
         Ok(stale)
     }
 
+    /// Returns a directory that the first task is to make, and that has files here already. Those that it does not make again stay.
+    pub fn old_directory(&self) -> Option<String> {
+        let (to, task) = (self.target(), self.task(0).ok()?);
+        let is_input =
+            |path: &String| task.inputs.iter().any(|(_, at)| at.trim_end_matches('/') == path);
+        let mut outputs =
+            task.outputs.iter().filter(|path| !path.ends_with('/') && !is_input(path));
+        outputs.find(|path| *path != "." && is_there(&to, OutputKind::Directory, path)).cloned()
+    }
+
     /// Returns an output of an earlier run that is where a task would put its own, unless the task has
     /// it as an input.
     pub(super) fn old_output(&self) -> Result<Option<String>, JobError> {

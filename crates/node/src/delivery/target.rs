@@ -326,6 +326,7 @@ impl Target {
         if self.changed(place, &stat) {
             return Some(match self.expected {
                 Expected::Addition => "was here, and the job neither got nor named it",
+                _ if self.read_ms == 0 => "was here already",
                 _ => "has changed here since the job was submitted",
             });
         }
