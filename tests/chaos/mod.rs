@@ -2,7 +2,7 @@
 //! killed, stopped and cut off, their disks are full, and stored files change. Every task ends with
 //! exactly one right result, every file is as expected, and nothing is left over.
 //!
-//! `FILCH_TEST_CHAOS` is the number of seconds, two minutes by default, and `FILCH_TEST_SEED` the
+//! `FILCH_TEST_CHAOS` is the number of seconds, 30 by default and 120 in CI, and `FILCH_TEST_SEED` the
 //! seed. The same seed draws the same faults and the same work; what they meet depends on the
 //! machine.
 #![allow(clippy::print_stdout)]
@@ -33,7 +33,7 @@ fn whatever_happens_to_nodes_each_task_has_one_right_result() {
     if !netns::possible(name, true) || !disk::possible(name) {
         return;
     }
-    let (seed, time) = (number("FILCH_TEST_SEED", 1), number("FILCH_TEST_CHAOS", 120));
+    let (seed, time) = (number("FILCH_TEST_SEED", 1), number("FILCH_TEST_CHAOS", 30));
     println!("FILCH_TEST_SEED={seed} FILCH_TEST_CHAOS={time}");
     let lan = Lan::new(NODES);
     let on = |n| NodeOptions {
