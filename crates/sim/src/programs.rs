@@ -5,7 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use filch_types::manifest::{Generator, JobSpec, Program};
+use filch_types::manifest::{FUNCTION, Generator, JobSpec, Program};
 use filch_types::result::{Cause, Stream};
 use filch_types::{BlobId, BlobRef, Content, Outcome, TaskOutput, limits};
 
@@ -65,7 +65,7 @@ impl Programs {
         self.functions
             .iter()
             .filter(move |(_, r)| here(r))
-            .map(|(name, _)| format!("handler:{name}"))
+            .map(|(name, _)| format!("{FUNCTION}{name}"))
     }
     /// Stores bytes and returns their id and length.
     pub fn keep(&mut self, bytes: Vec<u8>) -> BlobRef {

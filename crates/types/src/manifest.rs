@@ -210,6 +210,9 @@ impl Reduce {
     }
 }
 
+/// Beginning of the capability of a function, before its name. Older nodes of a cluster know a function by this word.
+pub const FUNCTION: &str = "handler:";
+
 impl Program {
     /// Returns the texts that are expanded for each task.
     pub fn args(&self) -> &[Template] {
@@ -241,8 +244,7 @@ impl Program {
             Program::Command { .. } | Program::Shell { .. } | Program::Worker { .. } => {
                 "command".to_owned()
             }
-            // Older nodes of a cluster know a function by this word.
-            Program::Function { name, .. } => format!("handler:{name}"),
+            Program::Function { name, .. } => format!("{FUNCTION}{name}"),
             Program::Divisible { name, .. } => format!("divisible:{name}"),
         }
     }

@@ -6,7 +6,7 @@ use filch_api::{
 };
 use filch_client::Values;
 use filch_types::JobId;
-use filch_types::manifest::{Launch, Step};
+use filch_types::manifest::{FUNCTION, Launch, Step};
 use filch_types::template::{Part, Template};
 
 use super::table::table;
@@ -58,7 +58,7 @@ pub(crate) fn node(n: &NodeInfo) -> String {
         ),
         ("data", n.data_dir.clone()),
         ("socket", n.socket.clone()),
-        ("runs", n.capabilities.join(" ").replace("handler:", "function:")),
+        ("runs", n.capabilities.join(" ").replace(FUNCTION, "function:")),
     ];
     if n.addresses.is_empty() {
         pairs.push((

@@ -10,7 +10,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 
 use filch_functions::{DivisibleKind, Kinds};
-use filch_types::manifest::Program;
+use filch_types::manifest::{FUNCTION, Program};
 use filch_types::{Outcome, TaskOutput};
 
 use crate::executor::{Attempt, Executor, Fault, Runner, SlotInfo, Verdict};
@@ -120,7 +120,7 @@ impl FunctionExecutor {
 
 impl Executor for FunctionExecutor {
     fn capabilities(&self) -> Vec<String> {
-        self.functions.plain_names().map(|n| format!("handler:{n}")).collect()
+        self.functions.plain_names().map(|n| format!("{FUNCTION}{n}")).collect()
     }
     fn takes(&self, program: &Program) -> bool {
         matches!(program, Program::Function { name, .. } if self.functions.plain.contains_key(name))

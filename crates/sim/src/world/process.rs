@@ -36,9 +36,11 @@ impl World {
             slots: host.options.slots,
             has: host.options.has.clone(),
             capabilities: if host.options.able {
-                let own =
-                    [("handler", crate::load::FUNCTION), ("divisible", crate::load::DIVISIBLE)];
-                let drawn = own.into_iter().map(|(kind, name)| format!("{kind}:{name}"));
+                let own = [
+                    (filch_types::manifest::FUNCTION, crate::load::FUNCTION),
+                    ("divisible:", crate::load::DIVISIBLE),
+                ];
+                let drawn = own.into_iter().map(|(kind, name)| format!("{kind}{name}"));
                 std::iter::once("command".to_owned())
                     .chain(drawn)
                     .chain(self.programs.capabilities(h))
