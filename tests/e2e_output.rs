@@ -1,6 +1,5 @@
 //! Tests of output that is shown while a task runs, on any node, and of readers that go away.
 
-use crate::harness;
 use crate::harness::cluster::job_id;
 use crate::harness::{Cluster, FILCH, LONG, NodeOptions, check, until};
 
@@ -182,22 +181,20 @@ fn what_comes_faster_than_it_can_be_followed_arrives_whole() {
 #[test]
 fn all_of_a_long_output_arrives() {
     let c = one_works();
-    let lines = |done: &harness::Done| {
-        let mut text = std::str::from_utf8(&done.out).unwrap().lines();
-        assert!((1..).zip(&mut text).all(|(n, line): (u32, _)| line == n.to_string()), "in order");
-        done.out.iter().filter(|b| **b == b'\n').count()
+    let all = c.nodes[0].shell("seq 1 2000000").run().ok().out;
+    let arrives = |node: usize, args: &[&str]| {
+        let out = c.nodes[node].filch(args).run().ok().out;
+        assert!(out == all, "{args:?}: {} bytes of {}", out.len(), all.len());
     };
-    let run = |args: &[&str]| c.filch(args).run().ok();
-    assert_eq!(lines(&run(&["run", "--", "seq", "1", "2000000"])), 2_000_000);
-    assert_eq!(lines(&run(&["run", "--live", "--", "seq", "1", "2000000"])), 2_000_000);
+    arrives(0, &["run", "--", "seq", "1", "2000000"]);
+    arrives(0, &["run", "--live", "--", "seq", "1", "2000000"]);
     // Long enough to be followed while it runs, too.
-    let script = "seq 1 500000; sleep 1; seq 500001 2000000";
-    assert_eq!(lines(&run(&["run", "--live", "--", "sh", "-c", script])), 2_000_000);
-    assert_eq!(lines(&run(&["map", "--", "seq", "1", "{}", ":::", "2000000"])), 2_000_000);
+    arrives(0, &["run", "--live", "--", "sh", "-c", "seq 1 500000; sleep 1; seq 500001 2000000"]);
+    arrives(0, &["map", "--", "seq", "1", "{}", ":::", "2000000"]);
     let id = c.nodes[0].jobs().unwrap()[0].job.to_string();
-    assert_eq!(lines(&run(&["logs", &id, "0"])), 2_000_000);
+    arrives(0, &["logs", &id, "0"]);
     // On a node that does not keep the job, perhaps.
-    assert_eq!(lines(&c.nodes[2].filch(["wait", &id]).run().ok()), 2_000_000);
+    arrives(2, &["wait", &id]);
     c.down();
 }
 

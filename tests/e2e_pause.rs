@@ -1,5 +1,5 @@
-//! Tests of a node that stops without dying, like a suspended laptop: SIGSTOP for a minute
-//! (`FILCH_TEST_PAUSE` seconds).
+//! Tests of a node that stops without dying, like a suspended laptop: SIGSTOP for
+//! `FILCH_TEST_PAUSE` seconds: 20 by default and 60 in CI.
 
 use std::time::{Duration, Instant};
 
@@ -9,11 +9,11 @@ use crate::harness::cluster::job_id;
 use crate::harness::{Cluster, LONG, check, files_arrive, numbered, until};
 
 fn pause() -> Duration {
-    let seconds = std::env::var("FILCH_TEST_PAUSE").ok().and_then(|s| s.parse().ok()).unwrap_or(60);
+    let seconds = std::env::var("FILCH_TEST_PAUSE").ok().and_then(|s| s.parse().ok()).unwrap_or(20);
     Duration::from_secs(seconds)
 }
 
-/// Stops node `who` during a job of node 0 and continues it after a minute.
+/// Stops node `who` during a job of node 0 and continues it after the pause.
 fn silence(who: usize) {
     let c = Cluster::start(3);
     let marks = c.path("ran");

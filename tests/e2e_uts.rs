@@ -27,14 +27,10 @@ fn launched(node: &Node) -> u64 {
 }
 
 #[test]
-fn trees_are_counted_exactly_and_everybody_helps() {
+fn trees_are_counted_exactly() {
     let c = three();
     assert_eq!(count(&c.nodes[0], "T1"), T1);
     assert_eq!(count(&c.nodes[1], "T3"), T3);
-    // This one takes long enough for all nodes to join.
-    assert_eq!(count(&c.nodes[0], "T1L"), T1L);
-    let by: Vec<u64> = c.nodes.iter().map(launched).collect();
-    assert!(by.iter().all(|n| *n > 0), "launches by node: {by:?}");
     c.down();
 }
 
@@ -62,10 +58,9 @@ fn a_node_is_killed_while_it_counts() {
     let mut c = three();
     let mut submit = c.filch(["submit", "--function", "uts", "--", "T1L"]).start();
     let id = submit.id();
-    let before = launched(&c.nodes[2]);
-    until("the third node counts", LONG, || {
-        let now = launched(&c.nodes[2]);
-        check(now > before, now)
+    until("all nodes count", LONG, || {
+        let by: Vec<u64> = c.nodes.iter().map(launched).collect();
+        check(by.iter().all(|n| *n > 0), by)
     });
     c.nodes[2].kill();
     c.nodes[0].succeeded(&id, 3 * LONG);

@@ -1,6 +1,7 @@
 //! Tests of the program `filch` from outside, in one program. README.md lists them.
 
 mod bad_input;
+mod bad_network;
 mod chaos;
 mod deploy;
 mod docs;
@@ -18,7 +19,6 @@ mod e2e_output;
 mod e2e_pause;
 mod e2e_uts;
 mod harness;
-mod netns_faults;
 mod netns_lan;
 mod prometheus;
 #[path = "../crates/client/tests/scripted/mod.rs"]

@@ -9,46 +9,42 @@ mod harness;
 mod same;
 
 use std::path::Path;
-use std::sync::{Mutex, PoisonError};
+use std::sync::{Mutex, MutexGuard, PoisonError};
 
-use harness::{Cluster, Done, Node, User};
+use harness::{Cluster, Done, Node};
 use libtest_mimic::{Arguments, Trial};
 
 /// Number of tests that run at the same time, unless `--test-threads` says otherwise.
-const AT_ONCE: usize = 4;
+const AT_ONCE: usize = 8;
 /// Length of a name in characters, without the options that come later in the line.
 const NAME: usize = 100;
 
-/// Cluster that tests use one after the other, because their tasks may wait for each other. Starts with the
-/// first of them.
+/// Clusters that tests use one after the other, because their tasks may wait for each other. A test that finds none of them free starts one.
 struct Shared {
     nodes: usize,
-    cluster: Mutex<Option<Cluster>>,
+    free: Mutex<Vec<Cluster>>,
 }
 
 impl Shared {
     const fn new(nodes: usize) -> Self {
-        Self { nodes, cluster: Mutex::new(None) }
+        Self { nodes, free: Mutex::new(Vec::new()) }
     }
 
-    /// Calls a function with the first node. If it fails, the next test gets a new cluster.
-    fn with(&self, test: impl FnOnce(&Node)) {
-        let mut cluster = self.cluster.lock().unwrap_or_else(PoisonError::into_inner);
-        let own = cluster.take().unwrap_or_else(|| Cluster::start(self.nodes));
-        test(&own.nodes[0]);
-        *cluster = Some(own);
+    fn free(&self) -> MutexGuard<'_, Vec<Cluster>> {
+        self.free.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Returns the user of the first node, for tests that may run at the same time.
-    fn user(&self) -> User {
-        let mut cluster = self.cluster.lock().unwrap_or_else(PoisonError::into_inner);
-        let own = cluster.get_or_insert_with(|| Cluster::start(self.nodes));
-        User::clone(&own.nodes[0])
+    /// Calls a function with the first node of a cluster. If it fails, no other test gets that cluster.
+    fn with<T>(&self, test: impl FnOnce(&Node) -> T) -> T {
+        let free = self.free().pop();
+        let own = free.unwrap_or_else(|| Cluster::start(self.nodes));
+        let result = test(&own.nodes[0]);
+        self.free().push(own);
+        result
     }
 
     fn end(&self) {
-        let cluster = self.cluster.lock().unwrap_or_else(PoisonError::into_inner).take();
-        cluster.into_iter().for_each(Cluster::down);
+        self.free().drain(..).for_each(Cluster::down);
     }
 }
 
@@ -84,6 +80,6 @@ fn main() {
     trials.extend(advice::tests());
     trials.push(test("examples", "scripts in examples/", examples::scripts_in_examples));
     let done = libtest_mimic::run(&args, trials);
-    [&ONE, &TWO, &same::CLUSTER].into_iter().for_each(Shared::end);
+    [&ONE, &TWO].into_iter().for_each(Shared::end);
     done.exit();
 }

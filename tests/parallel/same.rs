@@ -4,7 +4,7 @@
 use libtest_mimic::Trial;
 
 use crate::harness::{User, skip};
-use crate::{Shared, new_dir, test};
+use crate::{ONE, new_dir, test};
 
 /// Definition of the command `parallel` for each program.
 const GNU: &str = r#"parallel() { command parallel --will-cite "$@"; }"#;
@@ -12,9 +12,6 @@ const OURS: &str = r#"parallel() { filch -q map "$@"; }"#;
 
 /// Where GNU parallel keeps what it finds out about a machine, which takes it half a second.
 const KNOWN_TO_GNU: &str = concat!(env!("CARGO_TARGET_TMPDIR"), "/parallel");
-
-/// Cluster of these tests, which run at the same time.
-pub static CLUSTER: Shared = Shared::new(1);
 
 /// Command lines in the table of differences.
 fn known() -> Vec<String> {
@@ -56,8 +53,7 @@ pub fn tests() -> Vec<Trial> {
     let one = |line: &'static str| {
         let differs = known.iter().any(|known| known == line);
         test("as GNU parallel", line, move || {
-            let user = CLUSTER.user();
-            let (gnu, ours) = (run(&user, GNU, line), run(&user, OURS, line));
+            let (gnu, ours) = ONE.with(|node| (run(node, GNU, line), run(node, OURS, line)));
             assert_eq!(
                 gnu != ours,
                 differs,

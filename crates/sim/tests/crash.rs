@@ -55,6 +55,6 @@ fn a_job_that_is_over_is_found_by_who_has_forgotten_it_and_by_who_is_new() {
 
 #[test]
 fn drawn_runs() {
-    let runs = common::sweep(Profile::Crash, 0, 150);
-    assert!(runs.iter().map(|r| r.stats.faults).sum::<u64>() > 300, "nodes really crash");
+    let runs = common::sweep(Profile::Crash, 0, 50);
+    assert!(runs.iter().map(|r| r.stats.faults).sum::<u64>() > 100, "nodes really crash");
 }

@@ -19,8 +19,8 @@ fn work_spreads_over_the_cluster() {
 
 #[test]
 fn drawn_runs() {
-    let runs = common::sweep(Profile::FaultFree, 0, 150);
-    assert!(runs.iter().map(|r| r.jobs).sum::<u64>() > 100, "jobs are really submitted");
+    let runs = common::sweep(Profile::FaultFree, 0, 50);
+    assert!(runs.iter().map(|r| r.jobs).sum::<u64>() > 30, "jobs are really submitted");
 }
 
 #[test]

@@ -1,5 +1,5 @@
 //! Runs in which everything is random and whole classes of faults are left out. All rules must
-//! hold.
+//! hold. CI goes on from these seeds to thousands.
 
 use filch_sim::options::Checks;
 use filch_sim::{Options, Profile, Sim};
@@ -8,14 +8,14 @@ use crate::common;
 
 #[test]
 fn all_faults() {
-    let runs = common::sweep(Profile::Swarm, 0, 200);
-    assert!(runs.iter().map(|r| r.stats.faults).sum::<u64>() > 400, "faults really happen");
-    assert!(runs.iter().map(|r| r.stats.stolen).sum::<u64>() > 100, "work is really stolen");
+    let runs = common::sweep(Profile::Swarm, 0, 100);
+    assert!(runs.iter().map(|r| r.stats.faults).sum::<u64>() > 200, "faults really happen");
+    assert!(runs.iter().map(|r| r.stats.stolen).sum::<u64>() > 50, "work is really stolen");
 }
 
 #[test]
 fn two_nodes() {
-    common::sweep(Profile::Minimal, 0, 100);
+    common::sweep(Profile::Minimal, 0, 50);
 }
 
 #[test]
@@ -26,7 +26,7 @@ fn disks_are_wiped_while_copies_are_made() {
 
 #[test]
 fn members_that_send_garbage_lies_and_floods() {
-    common::sweep(Profile::Hostile, 0, 100);
+    common::sweep(Profile::Hostile, 0, 50);
 }
 
 #[test]
@@ -42,5 +42,5 @@ fn every_rule_holds_after_every_event() {
 
 #[test]
 fn more_losses_than_promised_to_survive() {
-    common::sweep(Profile::OverBudget, 0, 100);
+    common::sweep(Profile::OverBudget, 0, 50);
 }

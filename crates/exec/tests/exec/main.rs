@@ -26,7 +26,9 @@ fn main() {
         Some("__victim") => restart::victim(),
         _ => {}
     }
-    let args = Arguments::from_args();
+    let mut args = Arguments::from_args();
+    // Most of them wait for a program.
+    args.test_threads.get_or_insert(8);
     let mut trials = Vec::new();
     for (group, tests) in [
         ("commands", commands::TESTS),

@@ -46,7 +46,7 @@ fn main() -> std::process::ExitCode {
     }
     let mut arguments = Arguments::from_args();
     // Every test runs several nodes.
-    arguments.test_threads.get_or_insert(2);
+    arguments.test_threads.get_or_insert(4);
     let trials = trials![
         jobs::ordered_results_continue_behind_a_cursor,
         jobs::results_come_without_their_files_for_who_prefers_that,
