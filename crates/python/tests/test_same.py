@@ -505,6 +505,72 @@ PROGRAMS = {
         def place(word): time.sleep(0.01); return hash(word)
         with Pool(2) as pool: print(len(set(pool.map(place, ["word"] * 50, chunksize=1))))
     """,
+    "closures that share a variable": """
+        def make():
+            scale = 1
+            def configure(value):
+                nonlocal scale, late
+                scale = late = value
+            def apply(n): return apply(n - 1) + scale if n else 0
+            def read():
+                try: return late
+                except NameError: return "empty"
+            return configure, apply, read
+            late = None
+        configure, apply, read = make()
+        def use(): return apply(2), read()
+        def both(): configure(5); return use()
+        def anew():
+            first, second, _ = make()
+            first(7)
+            return second(1)
+        with Pool(1, initializer=configure, initargs=(10,)) as pool: print(pool.submit(use).result())
+        print(call(use), call(both), call(anew))
+        configure(3)
+        print(call(use))
+        configure, apply, read = make()
+        print(call(use), call(both))
+    """,
+    "the order of the attributes of a class": """
+        class Base: height = 10
+        class Weights(Base):
+            width, height = 1, 10
+            def strip(self): pass
+            age = 100
+        def names(): return [name for name in vars(Weights) if not name.startswith("_")]
+        print(call(names))
+    """,
+    "enumerations with attributes and aliases": """
+        import enum
+        class Measure(enum.Enum):
+            def __init__(self, factor, label): self.factor = factor
+        class Unit(Measure):
+            KM = KILOMETRE = 1000, "km"
+            M = 1, "m"
+        Unit.KM.smaller = Unit.M
+        class Code(str, enum.Enum):
+            def __new__(cls, text, number, other):
+                self = str.__new__(cls, text)
+                self._value_, cls._value2member_map_[other] = number, self
+                return self
+            OK = "fine", 200, 204
+        class Level(enum.IntEnum): WARNING = WARN = 30
+        class Mode(enum.Flag): NONE, R, W, RW = 0, 1, 2, 3
+        def look(unit):
+            names = [list(one.__members__) for one in (Unit, Level, Mode)]
+            return unit.factor, unit.smaller, Unit.KILOMETRE, Code(204).value, Code.OK.upper(), Level.WARN + 1, ~Mode.R, Mode.R | Mode.W, list(Mode), names
+        def same(x): return x
+        print(call(look, Unit.KM), call(look, Unit.KM)[1] is Unit.M, [call(same, x) is x for x in (Code.OK, Level.WARN, Mode.RW, Mode.NONE)])
+    """,
+    "a PATH that the program has changed": """
+        import os
+        def path(): return os.environ["PATH"]
+        first = os.environ["PATH"]
+        os.environ["PATH"] = "/opt/mine:" + first
+        print(call(path) == path())
+        os.environ["PATH"] = first
+        print("/opt/mine" in call(path))
+    """,
     "processes that functions start": """
         import multiprocessing
         from concurrent.futures import ProcessPoolExecutor
@@ -589,6 +655,21 @@ class Same(unittest.TestCase):
                 print(pool.submit(use).result())
         """
         self.prints(text, "a a a a a a a a\nbb\n")
+
+    def test_all_calls_begin_where_the_initializer_has_gone(self):
+        text = """
+            import os, pathlib
+            from filch import File
+            os.mkdir("place"); pathlib.Path("place/kept").write_text("k"); pathlib.Path("given").write_text("g")
+            def join(file, n):
+                pathlib.Path(str(n)).write_text(open(file).read() + open("kept").read())
+                return File(str(n))
+            with Pool(1, initializer=os.chdir, initargs=(os.path.abspath("place"),)) as pool:
+                files = [pool.submit(join, File("given"), n).result() for n in range(2)]
+                files += pool.map(join, [File("given")] * 3, range(2, 5), chunksize=3)
+            print(*[open(file).read() for file in files], *sorted(os.listdir("place")))
+        """
+        self.prints(text, "gk gk gk gk gk 0 1 2 3 4 kept\n")
 
     def test_an_argument_that_a_worker_keeps_stays_as_it_is(self):
         text = """

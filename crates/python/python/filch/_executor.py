@@ -18,6 +18,7 @@ from typing import Any, TypeVar
 
 from . import _files, _main, _nested, _pack, _pickler, _session, _worker, errors
 from ._app import Declared, Filch, Task
+from ._inside import Inside
 
 T = TypeVar("T")
 
@@ -90,6 +91,8 @@ class Executor(futures.Executor):
         self._initializer = (initializer, initargs) if initializer else None
         #: Files of its own workers, if it has an initializer.
         self._files: list[tuple[str, bytes]] = []
+        #: Those of the initializer, which it may share with other functions.
+        self._cells: list[_pickler._Cell] = []
         #: Tasks of the functions that it has called.
         self._tasks: dict[Callable[..., Any], Task] = {}
         self._apply = Task(self._app, _main.apply, **{"name": "call", **options})
@@ -221,8 +224,10 @@ class Executor(futures.Executor):
         _nested.refuse_to_wait()
         self._limit = self._limit or self._find_limit()
         if self._initializer and not self._files:
+            first, args = self._initializer
+            self._cells = _pickler.name_cells(Inside((first, *filter(inspect.isfunction, args))))
             # Packed once, and unlike those of all other executors, so that their workers are others.
-            self._apply.files = self._files = [("initializer", _pack.initializer(*self._initializer))]
+            self._apply.files = self._files = [("initializer", _pack.initializer(first, args))]
         if isinstance(fn, (Task, *_FUNCTIONS)) or inspect.isbuiltin(fn) and inspect.ismodule(fn.__self__) or _pickler.offered(fn):
             task = self._tasks.get(fn)
             if task is None:

@@ -7,6 +7,7 @@ functions have made of it: a connection, a loaded model, a counter.
 
 import _thread
 import copyreg
+import enum
 import functools
 import io
 import os
@@ -222,12 +223,39 @@ def draw(call: int) -> None:
             one.seed(number << 64 | call)
 
 
+def sharing(pickler, function, args: tuple) -> tuple:
+    """Returns the arguments from which cloudpickle makes a function, with one empty cell for each cell of the program in the whole pickle."""
+    return *args[:4], args[4] and tuple(pickler.globals_ref.setdefault(id(cell), types.CellType()) for cell in function.__closure__)
+
+
+#: The functions that have a named cell, with its index in their closure, by its name. A cell cannot be referred to weakly.
+holders: weakref.WeakValueDictionary = weakref.WeakValueDictionary()
+#: Keeps those entries as long as one of the functions is there.
+held: weakref.WeakKeyDictionary = weakref.WeakKeyDictionary()
+
+
+def closure(names: dict, make, *args):
+    """Returns the beginning of a function that shares cells with those of other pickles. `names`: those of these cells, by their index."""
+    cells = list(args[4])
+    found = {index: holders.setdefault(name, weakref.WeakKeyDictionary()) for index, name in names.items()}
+    for index, others in found.items():
+        cells[index] = next((other.__closure__[at] for other, at in others.items()), cells[index])
+    function = make(*args[:4], tuple(cells))
+    held[function] = found
+    for index, others in found.items():
+        others[function] = index
+    return function
+
+
 def settle(function, state: tuple) -> None:
     """Completes an unpickled function."""
     from cloudpickle import cloudpickle
 
     state, slots, versions = state
     values, slots["__globals__"] = slots["__globals__"], {}
+    if function in held:  # A cell that is here keeps what functions have made of it.
+        empty = types.CellType()
+        slots["__closure__"] = [sent if cell == empty else empty for cell, sent in zip(function.__closure__, slots["__closure__"])]
     cloudpickle._function_setstate(function, (state, slots))
     arrived.append((function.__globals__, versions, values))
     take(function.__globals__, versions, values)
@@ -264,14 +292,77 @@ def begun(make, *args):
 
 
 def beginning(cls: type, reduced: tuple) -> tuple:
-    """Returns what `begun` needs, from what cloudpickle makes of a class. That leaves out `__slots__`."""
+    """Returns what `begun` needs, from what cloudpickle makes of a class. That leaves out `__slots__`, and the aliases of an enumeration."""
     from cloudpickle import cloudpickle
 
     make, args = reduced[:2]
     # `typing.NamedTuple` is a function that sets them itself.
     if make is cloudpickle._make_skeleton_class and "__slots__" in vars(cls) and types.FunctionType not in map(type, args[2]):
         args[3]["__slots__"] = cls.__slots__
+    if make is cloudpickle._make_skeleton_enum and cls.__members__:
+        kind, members = cls._member_type_, cls.__members__
+        args = *args[:3], {name: one._value_ for name, one in members.items()}, *args[4:]
+        # Members of other types need their `__new__` and `__init__`.
+        if not getattr(kind, "__slots__", ()) and (hasattr(kind, "__getnewargs__") or kind.__new__ is object.__new__):
+            data = [getattr(kind, "__getnewargs__", lambda _: ())(one) for one in members.values()]
+            return enumeration, *args[:-1], (kind, data)
     return make, *args
+
+
+def enumeration(bases: tuple, name: str, qualname: str, values: dict, module: str, tracked: str, mixed: tuple) -> type:
+    """Returns the beginning of an enumeration, without a call of its `__new__` and `__init__`: their arguments are not known any more. `mixed`: the
+    type of the members, and for each the arguments for the `__new__` of that."""
+    from cloudpickle import cloudpickle
+
+    kind, left = mixed[0], zip(values.values(), mixed[1])
+
+    def new(cls, *_):
+        value, args = next(left)
+        member = kind.__new__(cls, *args)
+        vars(member)["_value_"] = value
+        return member
+
+    meta = type(bases[-1])
+    body = meta.__prepare__(name, bases)
+    numbers = {key: value if isinstance(value, int) else 0 for key, value in values.items()}  # Only a `Flag` looks at them.
+    for key, value in dict(numbers, __module__=module, __qualname__=qualname, __new__=new, __init__=lambda *_: None).items():
+        body[key] = value
+    made = meta.__new__(meta, name, bases, body)
+    for key in vars(made).keys() & {"__init__", "__new_member__", "_new_member_", "_use_args_"}:
+        delattr(made, key)
+    return cloudpickle._lookup_class_or_track(tracked, made)
+
+
+#: Attributes that Python makes for the members of an enumeration.
+OF_MEMBERS = frozenset(["_name_", "_value_", "__objclass__", "_sort_order_", "_inverted_"])
+
+
+def attributes(cls: type, reduced: tuple) -> tuple:
+    """Returns what `fill` needs, from what cloudpickle makes of a class. That sorts the attributes, and leaves out those that a base has, too, and
+    all that the members of an enumeration have."""
+    sent, keys, found = reduced[2][0], {key: key for key in reduced[2][0]}, {}
+    members = cls.__members__ if isinstance(cls, enum.EnumMeta) else {}
+    for key, value in list(vars(cls).items()):
+        if key in sent and key not in members:
+            found[keys[key]] = sent[key]  # Its copies of the names make the same bytes each time.
+        elif key not in members and not key.endswith("_") and any(vars(base).get(key, found) is value for base in cls.__bases__):
+            found[key] = value
+    own = {name: {key: value for key, value in vars(one).items() if key not in OF_MEMBERS} for name, one in members.items()}
+    # A `__new__` may give a member further values. A `Flag` notes there which ones were used so far.
+    values = list(cls._value2member_map_.items()) if members and not issubclass(cls, enum.Flag) else []
+    return found, own, [(value, one._name_) for value, one in values if one._name_ in members and value is not one._value_]
+
+
+def fill(cls: type, state: tuple) -> None:
+    """Sets the attributes of a class, and those of the members of an enumeration."""
+    from cloudpickle import cloudpickle
+
+    found, members, values = state
+    cloudpickle._class_setstate(cls, (found, {}))
+    for name, own in members.items():
+        vars(cls._member_map_[name]).update(own)
+    for value, name in values:
+        cls._value2member_map_[value] = cls._member_map_[name]
 
 
 #: Values of which nothing matters but that they are the same, such as `MISSING = object()`, by program and number.
@@ -285,13 +376,11 @@ def mark(program: str, number: int):
 
 def settle_class(cls: type, state: tuple) -> None:
     """Completes an unpickled class, unless it is here in this version."""
-    from cloudpickle import cloudpickle
-
     unsettled.discard(cls)
     state, variables, name, version = state
     known, key = variables[STATE][1], (name,)
     if known.get(key) != (version, cls):
-        cloudpickle._class_setstate(cls, state)
+        fill(cls, state)
         known[key] = version, cls
     if "." not in name:
         take(variables, {name: version}, {name: cls})
@@ -299,11 +388,9 @@ def settle_class(cls: type, state: tuple) -> None:
 
 def settle_returned(cls: type, state: tuple) -> None:
     """Completes a class of a result, unless it was here before."""
-    from cloudpickle import cloudpickle
-
     if cls in unsettled:
         unsettled.remove(cls)
-        cloudpickle._class_setstate(cls, state)
+        fill(cls, state)
 
 
 def is_read_only(value) -> bool:
@@ -336,8 +423,11 @@ def dumps(value, protocol=None, buffer_callback=None) -> bytes:
         def reducer_override(self, obj):
             reduced = writable(obj) if is_read_only(obj) else super().reducer_override(obj)
             if isinstance(reduced, tuple) and reduced[-1] is cloudpickle._class_setstate:
-                return begun, beginning(obj, reduced), *reduced[2:-1], settle_returned
+                return begun, beginning(obj, reduced), attributes(obj, reduced), None, None, settle_returned
             return reduced
+
+        def _function_getnewargs(self, func):
+            return sharing(self, func, super()._function_getnewargs(func))
 
     with io.BytesIO() as file:
         Pickler(file, protocol, buffer_callback).dump(value)

@@ -51,6 +51,7 @@ class _Known(NamedTuple):
     home: types.ModuleType | None
     #: Whether it can be pickled. Else it travels as the name that it has there.
     can_travel: bool
+    cells: list[_Cell]
 
 
 class _Attribute:
@@ -63,6 +64,32 @@ class _Attribute:
         if not self.can_travel:  # Such as a connection: each worker has that of its own module.
             return getattr, (self.home, self.name)
         return _main.attribute, (self.home.__name__, self.name, _imports.version(self.home, self.name), self.value)
+
+
+class _Cell:
+    """A variable of a surrounding function that is one on a worker, too, in whichever pickles its functions arrive."""
+
+    def __init__(self, cell: types.CellType):
+        self.cell = cell
+        #: Its value as it was sent last, what is inside of that, and its number then.
+        self.sent: tuple[Any, Inside, int] | None = None
+
+    def name(self) -> tuple[str, int]:
+        """Returns its name on workers. That is another one if the program has changed it."""
+        value, sent = contents(self.cell), self.sent
+        if sent is None or sent[0] is not value or not sent[1].same():
+            sent = self.sent = value, Inside(value), next(_cell_numbers)
+        return program(), sent[2]
+
+
+#: Those of global variables and initializers, by the `id` of their cell.
+_cells: weakref.WeakValueDictionary[int, _Cell] = weakref.WeakValueDictionary()
+_cell_numbers = itertools.count()
+
+
+def name_cells(inside: Inside) -> list[_Cell]:
+    """Gives names to the cells in a value, for as long as the result is kept."""
+    return [_cells.setdefault(id(cell), _Cell(cell)) for cell, _ in inside.cells]
 
 
 class _Space:
@@ -99,7 +126,8 @@ class _Space:
         if known is None or self.own and (known.value is not value or not known.inside.same()):
             home, inside = _imports.home(self.module, name, value), Inside(value)
             can_travel = home is None or inside.can_travel()
-            known = self.known[name] = _Known(known.version + 1 if known else 1, value, inside if can_travel else Inside(None), home, can_travel)
+            inside = inside if can_travel else Inside(None)
+            known = self.known[name] = _Known(known.version + 1 if known else 1, value, inside, home, can_travel, name_cells(inside))
         return known
 
 
@@ -544,7 +572,7 @@ class Pickler(cloudpickle.Pickler):
             if reduced is NotImplemented or reduced[0] is cloudpickle.subimport:
                 self.uses.modules[place] = None
         if isinstance(reduced, tuple) and len(reduced) == 6 and reduced[5] is cloudpickle._class_setstate:
-            reduced = _main.begun, _main.beginning(obj, reduced), *reduced[2:]
+            reduced = _main.begun, _main.beginning(obj, reduced), _main.attributes(obj, reduced), None, None, _main.fill
             module = sys.modules.get(obj.__module__)
             space = _space(vars(module)) if module else None
             name = space and space.name_of(obj)
@@ -555,6 +583,9 @@ class Pickler(cloudpickle.Pickler):
 
     def _shared(self, space: _Space) -> Any:
         return self.globals_ref.setdefault(id(space.variables), space)
+
+    def _function_getnewargs(self, func: types.FunctionType) -> tuple:
+        return _main.sharing(self, func, super()._function_getnewargs(func))
 
     def _dynamic_function_reduce(self, func: types.FunctionType) -> tuple:
         space = _space(func.__globals__)
@@ -579,6 +610,9 @@ class Pickler(cloudpickle.Pickler):
             known = self.uses.add(space, name)
             if known.home:
                 values[name] = _Attribute(known.home, name, value, known.can_travel)
+        names = {index: one.name() for index, cell in enumerate(func.__closure__ or ()) if (one := _cells.get(id(cell)))}
+        if names:
+            make, args = _main.closure, (names, make, *args)
         return make, args, (state, slots, versions), None, None, _main.settle
 
 

@@ -26,6 +26,18 @@ _PARENT, _FLAGS, _BEGAN, _STACK = 1, 6, 19, 25
 _FORKED = 0x40
 
 
+def _first_path() -> str | None:
+    """Returns the value of `PATH` with which this process has begun, or if that is not known, the present one."""
+    with contextlib.suppress(OSError):
+        for line in pathlib.Path("/proc/self/environ").read_bytes().split(b"\0"):
+            if line.startswith(b"PATH="):
+                return os.fsdecode(line.removeprefix(b"PATH="))
+    return os.environ.get("PATH")
+
+
+_FIRST_PATH = _first_path()
+
+
 def variables(names: Iterable[str]) -> dict[str, str]:
     """Returns those of these variables of the environment that may travel."""
     return {name: os.environ[name] for name in names if name not in _LOCAL and not name.startswith("FILCH_")}
@@ -35,6 +47,8 @@ def environment(named: Collection[str] | None) -> tuple[dict[str, str], str]:
     """Returns the variables that the functions of this program have on workers: all, or on nodes that serve others, too, those that its code
     names. Also the rule of its time zone, for machines that do not know the name."""
     found = variables(name for name in os.environ if named is None or name in named or _GENERAL.fullmatch(name))
+    if os.environ.get("PATH", _FIRST_PATH) != _FIRST_PATH:
+        found["PATH"] = os.environ["PATH"]
     if named is None:
         return {"PATH": path(), **found}, ""
     zone = os.environ.get("TZ")

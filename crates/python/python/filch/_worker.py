@@ -58,6 +58,8 @@ running = None
 functions = None
 #: The directory for files that must outlast the call, as long as a function or an initializer is unpickled.
 lasting = None
+#: The working directory that the initializer has chosen for all calls.
+chosen = None
 #: How calls that travel together are made: each with copies of its arguments; an exception ends all, so that they are retried.
 COPIES, RAISES = 1, 2
 #: Seconds in which a call cannot have written a file.
@@ -190,6 +192,8 @@ class Functions:
         #: Versions of the caller's packages that are to be compared after the next call.
         self.versions = {}
         first = os.path.join(home, "initializer")
+        #: The `PATH` of functions whose program sends none.
+        self.path = os.environ.get("PATH", os.defpath)
         self.initializer = first if os.path.exists(first) else None
 
     def get(self, place: str):
@@ -272,7 +276,9 @@ class Functions:
                 first, args = self.load(file)
             before = {name: read(sys.modules[name]) for name, (read, _) in SETTINGS.items() if name in sys.modules}
             states = filch_main.states() if may_seed else None
+            directory, self.first = os.getcwd(), first  # Its cells last as long as it does.
             first(*args)
+            choose(directory)
             if may_seed:
                 filch_main.seeded = {key: now for key, now in filch_main.states().items() if states.get(key) != now}
             self.fixed = {name for name, value in before.items() if SETTINGS[name][0](sys.modules[name]) != value}
@@ -280,7 +286,7 @@ class Functions:
 
     def set_environment(self, head: dict, further: dict) -> None:
         """Sets the variables of the environment that a function has, and further ones."""
-        environment = {**further, **head["environment"]}
+        environment = {"PATH": self.path, **further, **head["environment"]}
         if environment != self.environment:
             for name in self.environment.keys() - environment.keys():
                 os.environ.pop(name, None)
@@ -299,6 +305,17 @@ class Functions:
                 if found(name):
                     SETTINGS[name][1](sys.modules[name], value)
                 self.settings[name] = value
+
+
+def choose(directory: str) -> None:
+    """Notes where the initializer has gone from the directory of a call, and goes back there for the arguments."""
+    global chosen
+    now = os.getcwd()
+    os.chdir(directory)
+    if now.startswith(directory + os.sep):
+        notes.append("the initializer has gone into the directory of a call, which does not last: give os.chdir() an absolute path outside of it")
+    elif now != directory:
+        chosen = now
 
 
 def hinted(error: BaseException) -> BaseException:
@@ -587,6 +604,8 @@ def finished(result):
 
 def call(function, given, directory: str, dumps, draw):
     """Calls the function as the data says. That has a number if the function draws random numbers, which `draw` makes follow from it."""
+    if chosen:
+        os.chdir(chosen)
     if isinstance(given, list):
         return call_each(function, given, directory, dumps, draw)
     args, kwargs, *number = given
@@ -636,6 +655,8 @@ def is_fixed(value) -> bool:
 
 def clear(directory: str) -> None:
     """Makes the directory of a call ready for the next one."""
+    if chosen:
+        return os.chdir(chosen)
     if os.stat(".").st_mtime_ns == CLEARED:  # Then the last call is still there, and has made nothing.
         return
     os.chdir(directory)
@@ -658,6 +679,8 @@ def look_around(directory: str, function, result: bytes) -> bool:
     if names and b"filch._files" not in result:  # Else it returns some.
         text = "%s() has written %r into the directory of its call, which is removed now: return filch.File(%r) to get it"
         notes.append(text % (name, min(names), min(names)))
+    if chosen:  # It has not looked in the directory of its call.
+        sought.paths.clear()
     missed = sought.paths and sought.missed(directory)
     for text in missed, sought.copies and sought.lost(), sought.unset and sought.withheld():
         if text:
