@@ -46,7 +46,10 @@ pub(crate) fn write(
                 SHOWN => format!("    … and {} more", tasks.count() - SHOWN),
                 _ => format!("    {}", indented()),
             };
-            written = out.write_all(&text::to_bytes(&(line + "\n")));
+            let line = line + "\n";
+            // JSON is UTF-8, whatever bytes a value has.
+            let bytes = if as_json { line.as_bytes().into() } else { text::to_bytes(&line) };
+            written = out.write_all(&bytes);
             written.is_ok() && !is_last
         })?;
     }
