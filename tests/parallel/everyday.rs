@@ -10,7 +10,7 @@ use crate::{ONE, Shared, TWO, bash, new_dir, test};
 
 /// Lines of bash, each with everything that it prints to stdout.
 const LINES: &[(&str, &str)] = &[
-    ("printf 'caf\\xe9' | filch --json map --dry-run echo | iconv -f utf-8 | wc -l", "1\n"),
+    ("printf 'caf\\xe9' | filch --json map --dry-run echo | iconv -f utf-8 -t utf-8 | wc -l", "1\n"),
     // Files go along under their names, and what the tasks make comes back.
     ("ls *.log | filch map --collect gzip -9 {}; ls *.log*; gunzip *.gz", "a.log.gz\nb.log.gz\n"),
     ("filch map --collect 'gzip -c {} > packed/{/}.gz' ::: *.log; ls packed", "a.log.gz\nb.log.gz\n"),
