@@ -637,6 +637,7 @@ fn nobody_gets_more_rights_than_task_and_person_gave() {
     std::fs::write(n.work().join("secret"), "s").unwrap();
     n.shell("chmod 600 secret").run().ok();
     assert_eq!(modes("022", "run -i secret -o copy -- cp secret copy", "copy"), ["600"]);
+    assert_eq!(modes("022", "run -i d -o d2 -- cp -a d d2", "d2"), ["700"]);
     let job = n.jobs().unwrap().last().unwrap().job;
     std::fs::create_dir(n.work().join("again")).unwrap();
     let fetch = format!("fetch {job} again >&2");

@@ -6,11 +6,11 @@ use std::io::ErrorKind;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 
-use filch_types::OutputKind;
 use filch_types::items;
 use filch_types::manifest::InFile;
 use filch_types::template::is_wild;
 use filch_types::text;
+use filch_types::{Mode, OutputKind};
 
 use crate::dirs::LargeInputs;
 use crate::executor::Fault;
@@ -81,10 +81,7 @@ fn stage_some(
         }
         if file.path.ends_with('/') && directories > 1 {
             let of = if n < task.declared() { path.as_str() } else { "" };
-            let packed = host.open(file.blob)?;
-            fs::create_dir_all(&to)
-                .and_then(|()| tree::unpack_among(packed, &to, unpacked.entry(of).or_default()))
-                .map_err(|e| refuse_input(file, &e))?;
+            unpack(file, &to, unpacked.entry(of).or_default(), host)?;
             continue;
         }
         if directories > 0 && !file.path.ends_with('/') && to.symlink_metadata().is_ok() {
@@ -116,9 +113,24 @@ pub(crate) fn put(file: &InFile, to: &Path, host: &dyn Host) -> Result<(), Stop>
     if !file.path.ends_with('/') {
         return Ok(host.place(file, to)?);
     }
+    unpack(file, to, &mut HashSet::new(), host)
+}
+
+/// Unpacks a directory among the files that others have put there. It gets the rights that it had, as its files do, unless
+/// it is that of the task.
+fn unpack(
+    file: &InFile,
+    to: &Path,
+    among: &mut HashSet<PathBuf>,
+    host: &dyn Host,
+) -> Result<(), Stop> {
     let packed = host.open(file.blob)?;
+    // A job that says nothing of them has those of a plain file.
+    let is_known = file.mode != Mode::PLAIN && file.path != "./";
+    let rights = Permissions::from_mode(file.mode.bits() | 0o700);
     fs::create_dir_all(to)
-        .and_then(|()| tree::unpack(packed, to))
+        .and_then(|()| if is_known { fs::set_permissions(to, rights) } else { Ok(()) })
+        .and_then(|()| tree::unpack(packed, to, among))
         .map_err(|e| refuse_input(file, &e))
 }
 

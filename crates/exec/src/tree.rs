@@ -401,14 +401,9 @@ fn walk<R: Read>(entries: tar::Entries<'_, R>, take: Take<'_>) -> io::Result<()>
     removed.iter().rev().try_for_each(|path| take(path, 0, Node::Removed))
 }
 
-/// Unpacks into an existing directory and replaces existing files.
-pub fn unpack(archive: impl Read, dir: &Path) -> io::Result<()> {
-    unpack_among(archive, dir, &mut HashSet::new())
-}
-
-/// Does the same for one of several directories with the same files in part. `InvalidInput` if a file is
-/// already among those that were unpacked, with other contents.
-pub(crate) fn unpack_among(
+/// Unpacks into an existing directory and replaces existing files. `InvalidInput` if a file is
+/// already among those that were `unpacked`, with other contents.
+pub(crate) fn unpack(
     archive: impl Read,
     dir: &Path,
     unpacked: &mut HashSet<PathBuf>,

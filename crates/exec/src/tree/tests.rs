@@ -23,7 +23,7 @@ fn what_comes_out_is_what_went_in() {
     fs::set_permissions(from.join("d"), fs::Permissions::from_mode(0o555)).unwrap();
     symlink("d/b", from.join("in")).unwrap();
     let bytes = packed(&from, Outside::Within(&from)).unwrap();
-    unpack(&*bytes, &to).unwrap();
+    unpack(&*bytes, &to, &mut HashSet::new()).unwrap();
     assert_eq!(fs::read(to.join("in")).unwrap(), b"d/b");
     assert_eq!(fs::read(to.join(odd)).unwrap(), odd.as_bytes());
     assert!(to.join("d/empty").is_dir() && to.join(&long).is_file());
@@ -51,7 +51,7 @@ fn removed_entries_go_where_it_is_unpacked() {
     let outside = Outside::Within(&from);
     let selection = Selection { pick: &|_| Pick::Take, may_lead: &|_| true, removed: &removed };
     pack_changes(&from, outside, selection, &mut bytes).unwrap();
-    unpack(&*bytes, &to).unwrap();
+    unpack(&*bytes, &to, &mut HashSet::new()).unwrap();
     assert!(!to.join("d").exists() && to.join("b").exists());
 }
 
@@ -110,10 +110,10 @@ fn an_archive_that_would_write_elsewhere_is_refused() {
         ("x", Some("/etc")),
         ("d/x", Some("y/../../../z")),
     ] {
-        let error = unpack(&*archive(path, target), &tmp.path().join("in"));
+        let error = unpack(&*archive(path, target), &tmp.path().join("in"), &mut HashSet::new());
         assert_eq!(error.unwrap_err().kind(), io::ErrorKind::InvalidInput, "{path} {target:?}");
     }
     assert_eq!(fs::read_dir(tmp.path()).unwrap().count(), 0);
     fs::create_dir(tmp.path().join("in")).unwrap();
-    unpack(&*archive("d/x", Some("../y")), &tmp.path().join("in")).unwrap();
+    unpack(&*archive("d/x", Some("../y")), &tmp.path().join("in"), &mut HashSet::new()).unwrap();
 }
