@@ -320,6 +320,8 @@ fn old_files_do_not_lie_beside_new_results() {
         |name| n.shell(&format!("filch run -o out 'mkdir out; touch out/{name}'")).run().ok();
     assert!(!make("a").err.contains("here already"));
     make("b").tells(&["`out` is here already"]);
+    std::fs::write(n.work().join("d.toml"), "[step.d]\nrun = 'mkdir out'\noutput = 'out'").unwrap();
+    n.shell("filch submit d.toml").run().ok().tells(&["`out` is here already"]);
     // They are no values for the next run.
     let copy = "filch map --glob 'in/**/*' --output-dir in/done -o '{/}.2' 'cp {} {out}'";
     let twice = n.shell(&format!("{copy} && {copy} && ls in/done")).run().ok();
@@ -335,6 +337,9 @@ fn a_value_that_a_shell_would_run_is_named() {
     assert!(warns("filch map -- env bash -ec 'echo {}' ::: 'a;true'"));
     assert!(!warns("filch map -- sh -c 'echo $1' _ {} ::: 'a;true'"));
     assert!(!warns("filch map 'echo {}' ::: 'a;true'"));
+    let step = "[step.s]\nvalues = ['a;true']\nrun = ['sh', '-c', 'echo {}']";
+    std::fs::write(c.nodes[0].work().join("s.toml"), step).unwrap();
+    assert!(warns("filch submit s.toml"));
     c.down();
 }
 

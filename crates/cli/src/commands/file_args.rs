@@ -87,8 +87,17 @@ impl FileArgs {
         })
     }
 
-    /// Says how many files go along, and what is too large for that. Refuses too many that nobody asked for.
+    /// Says how many files go along, what is too large for that, which old ones stay, and which values are read as code.
+    /// Refuses too many that nobody asked for.
     pub(crate) fn check(&self, cx: &Context, steps: &[Plan]) -> Result<(), Error> {
+        if let Some(warning) = steps.iter().find_map(shell_context::value_as_code) {
+            cx.warn(warning);
+        }
+        for dir in steps.iter().filter_map(Plan::old_directory) {
+            cx.say(format_args!(
+                "filch: `{dir}` is here already: those of its files that are not made again stay beside the new ones"
+            ));
+        }
         let sum = |(files, bytes), (f, b)| (files + f, bytes + b);
         let (files, bytes) = steps.iter().map(Plan::named_files).fold((0, 0), sum);
         let too_large = steps.iter().flat_map(Plan::too_large);

@@ -12,7 +12,7 @@ use super::source_args::SourceArgs;
 use super::task_args::TaskArgs;
 use crate::context::Context;
 use crate::error::Error;
-use crate::plan::split;
+use crate::plan::{Results, split};
 
 #[derive(Clone, Debug, Default, Args)]
 pub(crate) struct JobArgs {
@@ -55,7 +55,7 @@ impl JobArgs {
         let task = TaskArgs { whole: self.task.whole.clone(), ..TaskArgs::default() };
         self.task == task
             && !self.pipe.pipe
-            && self.source.sources((&[], None)).is_ok_and(|all| all.is_empty())
+            && self.source.sources(Results::default()).is_ok_and(|all| all.is_empty())
     }
 
     /// Returns a digest of what the tasks do, whatever their values are.

@@ -9,7 +9,7 @@ use super::job_args::JobArgs;
 use super::source_args::SourceArgs;
 use crate::context::Context;
 use crate::error::Error;
-use crate::plan::{Chunk, Names, Numbering, Portions, Reading, Source, Table, split};
+use crate::plan::{Chunk, Names, Numbering, Portions, Reading, Results, Source, Table, split};
 
 /// A command line whose sources are known.
 #[derive(Debug, Default)]
@@ -48,7 +48,8 @@ impl Planner {
         if !args.pipe.pipe {
             let outputs =
                 if named.is_empty() { args.task.all_options().outputs } else { Vec::new() };
-            sources = args.source.sources((&outputs, args.task.whole.output_dir.as_deref()))?;
+            let output_dir = args.task.whole.output_dir.as_deref();
+            sources = args.source.sources(Results { outputs: &outputs, output_dir })?;
             sources.extend(named);
             sources.extend((sources.is_empty() && !once).then(SourceArgs::stdin).transpose()?);
         } else if !named.is_empty() {

@@ -8,7 +8,7 @@ use filch_types::shell;
 use filch_types::template::{Part, Template};
 use regex::Regex;
 
-use crate::plan::{Chunk, Kind, PlanError, Reading, Source, arrays, matches};
+use crate::plan::{Chunk, Kind, PlanError, Reading, Results, Source, arrays, matches};
 
 #[derive(Clone, Debug, Default, Args)]
 #[command(next_help_heading = "Values")]
@@ -80,11 +80,8 @@ impl SourceArgs {
         Self { files: vec![file.to_owned()], null: true, ..Self::default() }
     }
 
-    /// Returns the sources that options name. A pattern that is the only one leaves out old results of these outputs.
-    pub(crate) fn sources(
-        &self,
-        outputs: (&[String], Option<&Path>),
-    ) -> Result<Vec<Source>, PlanError> {
+    /// Returns the sources that options name. A pattern that is the only one leaves out these results.
+    pub(crate) fn sources(&self, results: Results<'_>) -> Result<Vec<Source>, PlanError> {
         let files = |paths: &[PathBuf], kind: fn(PathBuf) -> Kind| {
             paths.iter().cloned().map(kind).map(Source::from).collect::<Vec<_>>()
         };
@@ -93,8 +90,9 @@ impl SourceArgs {
             all.push(Kind::Numbers(arrays(list)?).into());
         }
         let is_alone = all.len() + self.glob.len() + self.csv.len() + self.from_json.len() == 1;
+        let results = if is_alone { results } else { Results::default() };
         for pattern in self.glob.chunks(1) {
-            all.push(matches(pattern, false, if is_alone { outputs } else { (&[], None) })?.into());
+            all.push(matches(pattern, false, results)?.into());
         }
         all.extend(files(&self.csv, Kind::Csv));
         all.extend(files(&self.from_json, Kind::Json));

@@ -132,14 +132,6 @@ impl TaskArgs {
         {
             cx.warn(warning);
         }
-        if let Some(warning) = shell_context::value_as_code(plan) {
-            cx.warn(warning);
-        }
-        if let Some(dir) = plan.old_directory() {
-            cx.say(format_args!(
-                "filch: `{dir}` is here already: those of its files that are not made again stay beside the new ones"
-            ));
-        }
         self.files.check(cx, std::slice::from_ref(plan))?;
         if self.has_outputs() {
             delivery_dir(self.whole.output_dir.as_deref())?;

@@ -8,7 +8,7 @@ use toml::de::{DeTable, DeValue};
 
 use super::steps::FileStep;
 use super::table::{Value, text};
-use crate::plan::{Chunk, Kind, Numbering, Reading, Source, Table, arrays, matches};
+use crate::plan::{Chunk, Kind, Numbering, Reading, Results, Source, Table, arrays, matches};
 
 /// Returns the tasks of a step among all, unless it has no source of its own. Several sources give all
 /// combinations, in the order in which the file names them.
@@ -40,7 +40,7 @@ pub(super) fn tasks(
         let kinds = match key {
             "values" => columns(value.get_ref()).ok_or_else(|| wrong(&VALUES))?,
             "glob" => vec![
-                matches(&keys.glob, true, (&outputs(step, all), output_dir))
+                matches(&keys.glob, true, Results { outputs: &outputs(step, all), output_dir })
                     .map_err(|e| wrong(&e))?,
             ],
             "array" => vec![Kind::Numbers(

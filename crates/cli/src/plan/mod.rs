@@ -26,7 +26,7 @@ pub(crate) use pieces::{Begun, Cut, Piece, Pieces, size};
 pub(crate) use portions::Portions;
 pub(crate) use preview::preview;
 pub(crate) use read::{Reading, boundary, delimiter};
-pub(crate) use sources::{Kind, Source, matches, split};
+pub(crate) use sources::{Kind, Results, Source, matches, split};
 pub(crate) use table::{Chunk, Numbering, Table};
 
 /// Reason why a command line gives no tasks.

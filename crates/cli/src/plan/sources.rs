@@ -214,12 +214,20 @@ impl Source {
     }
 }
 
-/// Returns the files that match any of the patterns, with `dirs` also directories. Those are left out that one of
-/// these outputs names for another one, also below `output_dir`: they are from an earlier run.
+/// What a job writes here.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Results<'a> {
+    /// Its outputs, as they were typed.
+    pub(crate) outputs: &'a [String],
+    pub(crate) output_dir: Option<&'a Path>,
+}
+
+/// Returns the files that match any of the patterns, with `dirs` also directories. Those are left out that are among the
+/// results for another one: they are from an earlier run.
 pub(crate) fn matches(
     patterns: &[String],
     dirs: bool,
-    (outputs, output_dir): (&[String], Option<&Path>),
+    Results { outputs, output_dir }: Results<'_>,
 ) -> Result<Kind, PlanError> {
     let here = std::env::current_dir().unwrap_or_default();
     let below = output_dir.map(|dir| text::from_path(dir.strip_prefix(&here).unwrap_or(dir)));
@@ -313,11 +321,14 @@ mod tests {
         for name in ["b.txt", "a.txt", "c.csv"] {
             std::fs::write(dir.path().join(name), "").unwrap();
         }
-        let glob =
-            |end: &str| {
-                all(&[matches(&[format!("{}/{end}", dir.path().display())], false, (&[], None))?
-                    .into()])
-            };
+        let glob = |end: &str| {
+            all(&[matches(
+                &[format!("{}/{end}", dir.path().display())],
+                false,
+                Results::default(),
+            )?
+            .into()])
+        };
         let found = glob("*.txt").unwrap();
         assert!(found[0].ends_with("/a.txt") && found[1].ends_with("/b.txt") && found.len() == 2);
         assert!(matches!(glob("*.png"), Err(PlanError::NoMatch(_))));
