@@ -433,6 +433,12 @@ fn a_map_that_is_ended_says_that_the_rest_of_its_input_was_not_submitted() {
     c.nodes[0].shell(line).run().expect(143).tells(&["the rest of the input was not submitted"]);
     let job = c.nodes[0].jobs().unwrap()[0].job.to_string();
     c.filch(["cancel", &job]).run().ok();
+    // Also if its jobs have ended. Their names say that they are not all.
+    let line = "filch map --name cut echo < values > done & exec 3> values
+        echo 1 >&3; until [ -s done ]; do sleep 0.05; done; filch ls; kill $!; wait $!";
+    let cut = c.nodes[0].shell(line).run().expect(143);
+    assert!(cut.text().contains("cut, part 1"), "{}", cut.text());
+    cut.tells(&["the rest of the input was not submitted"]);
     c.down();
 }
 

@@ -320,12 +320,32 @@ fn old_files_do_not_lie_beside_new_results() {
         |name| n.shell(&format!("filch run -o out 'mkdir out; touch out/{name}'")).run().ok();
     assert!(!make("a").err.contains("here already"));
     make("b").tells(&["`out` is here already"]);
+    let tells = |line: &str| n.shell(line).run().ok().err.contains("here already");
+    for line in
+        ["filch run -o 'part-*' 'touch part-$FILCH_JOB'", "filch run -o '?log' 'date > log'"]
+    {
+        assert_eq!([tells(line), tells(line)], [false, true], "{line}");
+    }
+    assert!(!tells("filch run -i log -o 'l*' 'date >> log'"), "an input is no old result");
     std::fs::write(n.work().join("d.toml"), "[step.d]\nrun = 'mkdir out'\noutput = 'out'").unwrap();
     n.shell("filch submit d.toml").run().ok().tells(&["`out` is here already"]);
     // They are no values for the next run.
     let copy = "filch map --glob 'in/**/*' --output-dir in/done -o '{/}.2' 'cp {} {out}'";
     let twice = n.shell(&format!("{copy} && {copy} && ls in/done")).run().ok();
     assert_eq!(twice.text(), "a.2\n");
+    c.down();
+}
+
+#[test]
+fn a_match_that_cannot_be_read_is_named() {
+    let c = Cluster::start(1);
+    let run = |line: &str| c.nodes[0].shell(line).run();
+    run("mkdir d; echo a > d/a.log; ln -s /nowhere d/b.log").ok();
+    let link = "`d/b.log`: it is a link to nothing";
+    run("filch run -q 'cat d/*.log'").ok().tells(&[link]);
+    run("filch map --glob 'd/*.log' cat").expect(1).tells(&[link]);
+    run("filch map -i 'd/*.log' true ::: 1").expect(2).tells(&["`d/b.log` is a link to nothing"]);
+    run("filch run -i '?d/b.log' true").ok();
     c.down();
 }
 

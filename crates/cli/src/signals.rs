@@ -44,12 +44,19 @@ struct Watched {
     listening: OnceLock<()>,
     /// True once a signal has ended the command.
     ending: AtomicBool,
+    /// True while the command has input that it has not submitted.
+    reading: AtomicBool,
 }
 
 impl Signals {
     pub(crate) fn new(client: Client, quiet: bool) -> Self {
-        let (jobs, left, listening, ending) = Default::default();
-        Self(Arc::new(Watched { client, quiet, jobs, left, listening, ending }))
+        let (jobs, left, listening, ending, reading) = Default::default();
+        Self(Arc::new(Watched { client, quiet, jobs, left, listening, ending, reading }))
+    }
+
+    /// Notes whether the command has input that it has not submitted.
+    pub(crate) fn reading(&self, has_more: bool) {
+        self.0.reading.store(has_more, Ordering::Relaxed);
     }
 
     /// Adds a job, or notes whether its copies are still missing. The first one replaces what signals do
@@ -126,6 +133,9 @@ impl Watched {
         if code > code::INFRASTRUCTURE {
             if !self.jobs().is_empty() {
                 self.say(&format!("{why} {}", self.way_back()));
+            }
+            if self.reading.load(Ordering::Relaxed) {
+                self.print("filch: the rest of the input was not submitted; with --joblog, --resume goes on with it");
             }
             self.left.send_replace(Some(code));
         }

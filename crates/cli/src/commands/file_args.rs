@@ -93,10 +93,13 @@ impl FileArgs {
         if let Some(warning) = steps.iter().find_map(shell_context::value_as_code) {
             cx.warn(warning);
         }
-        for dir in steps.iter().filter_map(Plan::old_directory) {
+        for old in steps.iter().filter_map(Plan::may_stay) {
             cx.say(format_args!(
-                "filch: `{dir}` is here already: those of its files that are not made again stay beside the new ones"
+                "filch: `{old}` is here already: files that are not made again stay beside the new ones"
             ));
+        }
+        if let Some((path, why)) = steps.iter().find_map(Plan::unreadable) {
+            cx.warn(format_args!("filch: the tasks do not have `{path}`: it {why}"));
         }
         let sum = |(files, bytes), (f, b)| (files + f, bytes + b);
         let (files, bytes) = steps.iter().map(Plan::named_files).fold((0, 0), sum);

@@ -99,9 +99,6 @@ pub(crate) async fn run(
             }
         }
     };
-    if sent.is_none() && matches!(code, Ok(code::DETACHED | code::TERMINATED)) {
-        cx.warn("filch: the rest of the input was not submitted; with --joblog, --resume goes on with it");
-    }
     sent.unwrap_or(Ok(()))?;
     Ok(output.end(cx, &planner, code?.max(before)).await)
 }
@@ -128,6 +125,7 @@ async fn send(
         let submitted = submit(cx, plan, after.clone()).await?;
         let id = submitted.pending.submission.job;
         options.keep.joblog.iter().try_for_each(|log| log.note(id))?;
+        cx.signals.reading(planner.has_more());
         cx.signals.watch(id, true)?;
         planner.args.task.limited_with.get_or_insert(id);
         if to.send((submitted, options)).await.is_err() {
@@ -135,6 +133,7 @@ async fn send(
         }
         next = output.next(cx, planner).await?;
     }
+    cx.signals.reading(false);
     Ok(())
 }
 

@@ -24,6 +24,8 @@ pub(crate) struct Planner {
     names: Names,
     attended: bool,
     input: Input,
+    /// Number of the jobs that were made of parts of the input.
+    parts: u32,
 }
 
 /// What further jobs are made of.
@@ -119,9 +121,24 @@ impl Planner {
             let planning = tokio::task::spawn_blocking(move || (planner.plan(pieces), planner));
             let planned;
             (planned, *self) = planning.await.map_err(std::io::Error::from)?;
-            if let Some(planned) = planned? {
-                return Ok(Some(planned));
+            if let Some((mut plan, names)) = planned? {
+                // Nobody who finds it later must take its results for all.
+                if self.parts > 0 || self.has_more() {
+                    self.parts += 1;
+                    plan.add_to_name(&format!(", part {}", self.parts));
+                }
+                return Ok(Some((plan, names)));
             }
+        }
+    }
+
+    /// Returns true if further jobs may follow.
+    pub(crate) fn has_more(&self) -> bool {
+        match &self.input {
+            Input::Ended => false,
+            Input::Whole => true,
+            Input::Values(portions, _) => portions.has_more(),
+            Input::Pieces(portions) => portions.has_more(),
         }
     }
 

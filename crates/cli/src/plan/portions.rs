@@ -32,6 +32,11 @@ pub(crate) struct Portions<T> {
 }
 
 impl<T> Portions<T> {
+    /// Returns true if more may come.
+    pub(crate) fn has_more(&self) -> bool {
+        !self.from.is_closed() || !self.from.is_empty()
+    }
+
     /// Returns the next portion, which is empty at the end. Its time begins with its first thing.
     pub(crate) async fn next(&mut self) -> Result<Vec<T>, Error> {
         let (mut all, mut bytes, mut until) = (Vec::new(), 0, None);

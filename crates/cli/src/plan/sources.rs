@@ -238,7 +238,8 @@ pub(crate) fn matches(
         );
     }
     let dirs = dirs || patterns.iter().all(|pattern| pattern.ends_with('/'));
-    found.retain(|path| dirs || text::to_path(path).is_file());
+    // The task of a link to nothing fails, and so somebody hears of it.
+    found.retain(|path| dirs || text::to_path(path).metadata().map_or(true, |meta| meta.is_file()));
     for output in outputs.iter().filter_map(|text| Output::parse(text).ok()) {
         for one in found.chunks(1) {
             let name = output.path.expand_path(&Context {

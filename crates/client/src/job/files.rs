@@ -81,6 +81,8 @@ pub(super) struct Files {
     /// Directories that were found there, but stay here: they have too many files or bytes, or something that
     /// cannot be sent.
     pub(super) too_large: BTreeSet<String>,
+    /// The first file that was found there and cannot be read, with the reason.
+    pub(super) unreadable: Option<(String, String)>,
 }
 
 impl Files {
@@ -109,20 +111,26 @@ impl Files {
         if self.known.contains_key(path) || self.too_large.contains(path) {
             return self.known.contains_key(path);
         }
-        let Ok(meta) = std::fs::metadata(text::to_path(path)) else { return false };
-        let (before, mut size) = (self.paths.len(), (1, meta.len()));
-        if meta.is_dir() {
+        if !is_there(path) {
+            return false;
+        }
+        let meta = std::fs::metadata(text::to_path(path)).ok();
+        let (before, mut size) = (self.paths.len(), (1, meta.as_ref().map_or(0, |m| m.len())));
+        if meta.is_some_and(|meta| meta.is_dir()) {
             size = (0, 0);
             if !measure(&whole(path), &old(), &mut size) {
                 self.too_large.insert(path.to_owned());
                 return false;
             }
         }
-        let found = self.find(path).is_ok();
+        if let Err(why) = self.find(path) {
+            self.unreadable.get_or_insert((path.to_owned(), why));
+            return false;
+        }
         if self.paths.len() > before {
             self.along = (self.along.0 + size.0, self.along.1.saturating_add(size.1));
         }
-        found
+        true
     }
     /// Returns the number that `find` assigned.
     pub(super) fn get(&self, path: &str) -> Option<u32> {
@@ -142,6 +150,12 @@ impl Files {
     pub(super) fn paths(&self) -> &[String] {
         &self.paths
     }
+}
+
+/// Returns true for a file, a directory, and a link whose target cannot be reached.
+pub(super) fn is_there(path: &str) -> bool {
+    let path = text::to_path(path);
+    path.metadata().map_or_else(|_| path.is_symlink(), |meta| meta.is_file() || meta.is_dir())
 }
 
 /// Returns the absolute path of a name, without `.` in it.
@@ -169,7 +183,11 @@ fn measure(dir: &Path, old: &BTreeSet<PathBuf>, sum: &mut (u64, u64)) -> bool {
 fn look(path: &Path) -> Result<(Same, bool), String> {
     let meta = match std::fs::metadata(path) {
         Ok(meta) => meta,
-        Err(e) if e.kind() == std::io::ErrorKind::NotFound => return Err("does not exist".into()),
+        Err(e) if e.kind() == std::io::ErrorKind::NotFound => {
+            return Err(
+                if path.is_symlink() { "is a link to nothing" } else { "does not exist" }.into()
+            );
+        }
         Err(e) => return Err(format!("cannot be read: {e}")),
     };
     if !meta.is_file() && !meta.is_dir() {

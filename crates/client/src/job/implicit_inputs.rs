@@ -11,6 +11,7 @@ use filch_types::shell::{self, Word};
 use filch_types::template::{Context, Form, Part, Template, is_wild};
 use filch_types::{Output, OutputKind, paths, text};
 
+use super::files::is_there;
 use super::pattern::Listings;
 use super::plan::Task;
 
@@ -63,8 +64,7 @@ pub(super) struct Name {
 
 impl Name {
     fn exists(&self) -> bool {
-        std::fs::metadata(text::to_path(&self.text))
-            .is_ok_and(|meta| meta.is_file() || meta.is_dir())
+        is_there(&self.text)
     }
 }
 
@@ -171,7 +171,9 @@ impl Implicit {
             all.extend(
                 found
                     .into_iter()
-                    .filter(Name::exists)
+                    .filter(|name| {
+                        name.exists() && (!optional || text::to_path(&name.text).exists())
+                    })
                     .map(|name| Name { is_declared: true, ..name }),
             );
             if all.len() == before && !optional {

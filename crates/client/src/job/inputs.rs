@@ -28,9 +28,12 @@ impl Plan {
                 if self.is_made(task, name) {
                     // Another task may read what this one writes.
                     own |= !name.varies && self.count() > 1 && self.writes(task, &name.place);
-                } else if name.is_declared && files.find(&name.text).is_ok()
-                    || files.find_along(&name.text, || self.old_in(&name.text))
-                {
+                } else if name.is_declared {
+                    files
+                        .find(&name.text)
+                        .map_err(|why| self.bad_input(task.index, &name.text, &why))?;
+                    own |= name.varies;
+                } else if files.find_along(&name.text, || self.old_in(&name.text)) {
                     own |= name.varies;
                 }
             }

@@ -4,11 +4,12 @@
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
-use filch_types::{OutputKind, text};
+use filch_types::{Output, OutputKind, text};
 use glob::Pattern;
 
 use super::JobError;
 use super::files::whole;
+use super::implicit_inputs::is_covered;
 use super::outputs::Match;
 use super::plan::Plan;
 
@@ -69,14 +70,20 @@ impl Plan {
         Ok(stale)
     }
 
-    /// Returns a directory that the first task is to make, and that has files here already. Those that it does not make again stay.
-    pub fn old_directory(&self) -> Option<String> {
+    /// Returns an output of the first task that has files here already which the task need not make again: a directory, a pattern,
+    /// or a file that may be missing. Not one of its inputs, nor a directory that all tasks add to.
+    pub fn may_stay(&self) -> Option<String> {
         let (to, task) = (self.target(), self.task(0).ok()?);
-        let is_input =
-            |path: &String| task.inputs.iter().any(|(_, at)| at.trim_end_matches('/') == path);
-        let mut outputs =
-            task.outputs.iter().filter(|path| !path.ends_with('/') && !is_input(path));
-        outputs.find(|path| *path != "." && is_there(&to, OutputKind::Directory, path)).cloned()
+        let places: Vec<&str> =
+            task.inputs.iter().map(|(_, at)| at.trim_end_matches('/')).collect();
+        let is_old = |path: &str| path != "." && !is_covered(path, &places);
+        let stays = |(output, path): &(&Output, &String)| match output.kind {
+            OutputKind::Path if output.optional => is_old(path) && is_there(&to, output.kind, path),
+            OutputKind::Path => is_old(path) && is_there(&to, OutputKind::Directory, path),
+            OutputKind::Pattern => found(&to, path).any(|path| is_old(&path)),
+            OutputKind::Directory | OutputKind::Changed => false,
+        };
+        self.step.outputs.iter().zip(&task.outputs).find(stays).map(|(_, path)| path.clone())
     }
 
     /// Returns an output of an earlier run that is where a task would put its own, unless the task has
@@ -101,8 +108,18 @@ fn is_there(dir: &str, kind: OutputKind, path: &str) -> bool {
     match kind {
         OutputKind::Path => at.symlink_metadata().is_ok(),
         OutputKind::Directory => at.read_dir().is_ok_and(|mut entries| entries.next().is_some()),
-        OutputKind::Pattern => super::find(&format!("{}/{path}", Pattern::escape(dir)))
-            .is_ok_and(|all| !all.is_empty()),
+        OutputKind::Pattern => found(dir, path).next().is_some(),
         OutputKind::Changed => false,
     }
+}
+
+/// Returns what matches a pattern in a directory, by its paths in there.
+fn found(dir: &str, pattern: &str) -> impl Iterator<Item = String> {
+    let all = super::find(&format!("{}/{pattern}", Pattern::escape(dir))).unwrap_or_default();
+    all.into_iter().filter_map(move |path| {
+        Some(
+            text::from_path(text::to_path(&path).strip_prefix(text::to_path(dir)).ok()?)
+                .into_owned(),
+        )
+    })
 }

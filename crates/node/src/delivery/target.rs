@@ -426,7 +426,7 @@ impl Target {
                 let part = text::from_bytes(part);
                 DeliverError::new(
                     path,
-                    format_args!("`{part}` is a symbolic link or not a directory"),
+                    format_args!("`{part}` is a symbolic link or not a directory; move it away"),
                 )
             }
             e => DeliverError::new(path, e),
@@ -452,7 +452,7 @@ impl Target {
                     ReadError::Io { path, source } if path.starts_with(&dir) => {
                         place.failed(source)
                     }
-                    e => place.failed(e),
+                    e => place.failed(unreadable(&e)),
                 })
             }
         }
@@ -549,6 +549,16 @@ impl TargetFile {
             return false;
         }
         copy(&mut File::from(fd), &mut io::sink()).is_ok_and(|got| got.id == id_of(content))
+    }
+}
+
+/// Returns why the content of an output cannot be read, for somebody who knows nothing of blobs.
+pub(super) fn unreadable(e: &ReadError) -> String {
+    match e {
+        ReadError::Missing(_) | ReadError::Damaged(_) => {
+            "it is damaged or lost here, and no node that answers has sent a whole copy".into()
+        }
+        e => e.to_string(),
     }
 }
 

@@ -12,7 +12,7 @@ use parking_lot::Mutex;
 use super::collect::Left;
 use super::sent::SentFiles;
 use super::stamps::Stamps;
-use super::target::{DeliverError, Target, Written};
+use super::target::{DeliverError, Target, Written, unreadable};
 use super::{Outcome, TaskOutputs};
 
 /// Maximum number of files that are remembered. Further ones are not checked: the last one that is
@@ -82,7 +82,9 @@ pub(super) fn write(target: &mut Target, from: &TaskOutputs<'_>, out: &mut Outco
         Content::Inline(bytes) => Box::new(Cursor::new(bytes)),
         Content::Blob(blob) => match tools.store.open_read(blob.id, 0) {
             Ok(reader) => Box::new(reader),
-            Err(e) => return out.problems.push(problem(format!("`{}`: {e}", file.path))),
+            Err(e) => {
+                return out.problems.push(problem(format!("`{}`: {}", file.path, unreadable(&e))));
+            }
         },
     };
     let dir = match paths::place(&file.path) {
