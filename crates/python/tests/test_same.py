@@ -20,6 +20,8 @@ if sys.argv[1] == "fork":
     Pool = functools.partial(ProcessPoolExecutor, mp_context=multiprocessing.get_context("fork"))
 else:
     from filch import Executor as Pool
+# As long as one is open, the workers stay, and changes must reach them.
+first_pool = Pool()
 def call(f, *args):
     with Pool() as pool: return pool.submit(f, *args).result()
 """
@@ -562,6 +564,28 @@ PROGRAMS = {
         def same(x): return x
         print(call(look, Unit.KM), call(look, Unit.KM)[1] is Unit.M, [call(same, x) is x for x in (Code.OK, Level.WARN, Mode.RW, Mode.NONE)])
     """,
+    "enumerations of dates, and with members that are called as attributes are": """
+        import datetime, enum
+        class Column(enum.Enum): name, value = "n", "v"
+        class Holiday(datetime.date, enum.Enum): NEW_YEAR = 2020, 1, 1
+        def look(x): return x, x.name, x.value, list(type(x))
+        print([call(look, x) for x in (Column.name, Column.value, Holiday.NEW_YEAR)])
+    """,
+    "a pool after all others has nothing that functions have left": """
+        import early
+        first_pool.shutdown()
+        model, cache, early.loaded = None, {}, None
+        def use(name):
+            global model
+            model, early.loaded = model or name, early.loaded or name
+            return model, early.loaded, cache.setdefault("name", name)
+        print([call(use, name) for name in "abc"])
+    """,
+    "submodules that only inner code names": """
+        import urllib.request, xml.etree.ElementTree
+        def hosts(all): return [urllib.request.Request(one).host for one in all], (lambda: xml.etree.ElementTree.XML("<a/>").tag)()
+        print(call(hosts, ["http://a/b"]))
+    """,
     "a PATH that the program has changed": """
         import os
         def path(): return os.environ["PATH"]
@@ -748,6 +772,29 @@ class Same(unittest.TestCase):
                 print(np.size(result), "has written" in said.getvalue())
         """
         self.prints(text, "10000 True\n1000000 True\n1 False\n1 True\n")
+
+    def test_who_misses_a_class_or_returns_a_temporary_file_is_told(self):
+        text = """
+            import contextlib, io, pickle, tempfile
+            class Model: pass
+            try: call(pickle.loads, pickle.dumps(Model()))
+            except AttributeError as error: print("'Model'" in str(error), "name this one" in str(getattr(error, "__notes__", "name this one")))
+            with contextlib.redirect_stderr(io.StringIO()) as said: call(tempfile.mkdtemp)
+            print("temporary directory" in said.getvalue())
+        """
+        self.prints(text, "True True\nTrue\n")
+
+    def test_a_call_is_over_as_soon_as_it_is_cancelled(self):
+        text = """
+            import filch, time
+            nap = filch.Filch().task(lambda: time.sleep(600))
+            def cancelled(ask):
+                result = nap.delay()
+                while result.status != "STARTED": time.sleep(0.01)
+                return result.cancel() and ask(result)
+            print({cancelled(ask) for ask in [lambda r: r.status == "REVOKED", lambda r: r.ready()] * 5})
+        """
+        self.prints(text, "{True}\n")
 
     def test_a_module_is_as_it_was_imported(self):
         text = """

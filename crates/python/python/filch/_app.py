@@ -390,6 +390,8 @@ class AsyncResult(Generic[R]):
 
     #: Whether the call has begun. One that begins again, on another node or after an error, has begun.
     _begun = False
+    #: Whether `cancel` has ended it. The news of that may be on its way.
+    _cancelled = False
     #: Until somebody looks at it, a call with plain arguments has only this, its app, session and classes, and a ticket.
     _origin: tuple[Filch, _session.Session, tuple[type, ...]]
     #: The ticket, if the result may be an argument as it is, and if only of a function that has its classes.
@@ -467,7 +469,7 @@ class AsyncResult(Generic[R]):
         call = self._call
         if call is not None and not call.lost:
             call.unread = None
-            if call.job and not call.future.done() and self._state() in _OVER:
+            if call.job and not call.future.done() and (self._cancelled or self._state() in _OVER):
                 _arrives(call.future)
             if not call.future.done():
                 return "STARTED" if self._begun else "PENDING"
@@ -501,7 +503,7 @@ class AsyncResult(Generic[R]):
             session.follow(*self._place)  # Those who ask again and again, such as web pages, get the answer here and not from the node.
             return False
         call.unread = None
-        return call.future.done()
+        return call.future.done() or self._cancelled and _arrives(call.future)
 
     def successful(self) -> bool:
         """Whether it is over and has a value."""
@@ -564,6 +566,7 @@ class AsyncResult(Generic[R]):
         except errors.NodeError as error:
             hint = "the node of the program that made the call can always cancel it"
             raise errors.NodeError(f"{error}; {hint}") from None
+        self._cancelled = True
         return True
 
     def revoke(self, terminate: bool = True) -> bool:

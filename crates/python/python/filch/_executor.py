@@ -36,6 +36,8 @@ _UNKNOWN = 0.5
 _FUNCTIONS = (types.FunctionType, functools._lru_cache_wrapper)
 
 
+#: How often the last open executor was shut down. Those that are made after that have new workers.
+_round = 0
 #: Functions that an executor remembers.
 _TASKS = 256
 #: `here` is true in a thread that runs callbacks of a future. It cannot wait for their end.
@@ -72,6 +74,9 @@ class Executor(futures.Executor):
     9
     """
 
+    #: Whether its end lets later executors have new workers.
+    _ends_round = True
+
     def __init__(
         self, max_workers: int | None = None, *, app: Filch | None = None, environment: str | os.PathLike[str] | None = None,
         initializer: Callable[..., Any] | None = None, initargs: tuple = (), **options: Any,
@@ -89,14 +94,14 @@ class Executor(futures.Executor):
         self._app = app or Filch(environment=environment)
         self._options = options
         self._initializer = (initializer, initargs) if initializer else None
-        #: Files of its own workers, if it has an initializer.
-        self._files: list[tuple[str, bytes]] = []
+        #: Files that make its workers others than those of earlier executors. That of an initializer is made at the first call.
+        self._files: list[tuple[str, bytes]] = [("round", b"%d" % _round)] if _round and not initializer else []
         #: Those of the initializer, which it may share with other functions.
         self._cells: list[_pickler._Cell] = []
         #: Tasks of the functions that it has called.
         self._tasks: dict[Callable[..., Any], Task] = {}
         self._apply = Task(self._app, _main.apply, **{"name": "call", **options})
-        self._apply.prints = True
+        self._apply.files, self._apply.prints = self._files, True
         #: Futures whose callbacks have not run.
         self._open: set[Future] = set()
         self._queue: collections.deque[tuple[futures.Future, _session.Session, Callable[[], Any]]] = collections.deque()
@@ -107,7 +112,7 @@ class Executor(futures.Executor):
         self._limit: float | None = None
         self._lock = threading.Condition()
         self._closed = False
-        _executors.add(self)
+        _executors[id(self)] = self
 
     def submit(self, fn: Callable[..., T], /, *args: Any, **kwargs: Any) -> futures.Future[T]:
         """Calls `fn(*args, **kwargs)` somewhere in the cluster."""
@@ -153,8 +158,11 @@ class Executor(futures.Executor):
 
     def shutdown(self, wait: bool = True, *, cancel_futures: bool = False) -> None:
         """Takes nothing more. Waits for what runs unless `wait` is false; `cancel_futures` drops what has not started."""
+        global _round
         with self._lock:
-            self._closed = True
+            was_open, self._closed = not self._closed, True
+            if was_open and self._ends_round and all(one._closed for one in _alive()):
+                _round += 1
             if cancel_futures:
                 while self._queue:
                     future, *_ = self._queue.popleft()
@@ -298,12 +306,17 @@ class Executor(futures.Executor):
 
 def _at_exit() -> None:
     """Waits until the executors have done everything, as the standard library does, unless Ctrl-C ended the program."""
-    for one in list(_executors):
+    for one in _alive():
         if not _session.is_interrupted() and not one._app.detached:
             one._wait()
 
 
-_executors: weakref.WeakSet[Executor] = weakref.WeakSet()
+def _alive() -> list[Executor]:
+    """Returns all executors, although other threads may make some meanwhile."""
+    return [one for ref in _executors.valuerefs() if (one := ref()) is not None]
+
+
+_executors: weakref.WeakValueDictionary[int, Executor] = weakref.WeakValueDictionary()
 atexit.register(_at_exit)  # Before that of the sessions, which were there first.
 
 

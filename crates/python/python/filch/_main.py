@@ -50,7 +50,7 @@ class Started:
     """The `__spec__` of the calling program. Python asks it for the module that processes import as their `__main__` if a function starts them with
     "spawn" or "forkserver". The program may not be on this machine, and would begin anew."""
 
-    parent, loader, submodule_search_locations = "", None, None
+    parent, loader, submodule_search_locations, origin, has_location = "", None, None, None, False
 
     @property
     def name(self) -> str:
@@ -291,6 +291,17 @@ def begun(make, *args):
             one.__init_subclass__ = hook
 
 
+def of_enumeration(value) -> tuple | None:
+    """Returns what cloudpickle would make of an enumeration that travels by value. Itself it fails at a member that is called `name` or `value`."""
+    from cloudpickle import cloudpickle
+
+    if not isinstance(value, enum.EnumMeta) or cloudpickle._should_pickle_by_reference(value):
+        return None
+    made = "_generate_next_value_", "_member_names_", "_member_map_", "_member_type_", "_value2member_map_"
+    state = {key: one for key, one in cloudpickle._class_getstate(value)[0].items() if key not in made}, {}
+    return cloudpickle._make_skeleton_enum, cloudpickle._enum_getnewargs(value), state, None, None, cloudpickle._class_setstate
+
+
 def beginning(cls: type, reduced: tuple) -> tuple:
     """Returns what `begun` needs, from what cloudpickle makes of a class. That leaves out `__slots__`, and the aliases of an enumeration."""
     from cloudpickle import cloudpickle
@@ -306,6 +317,8 @@ def beginning(cls: type, reduced: tuple) -> tuple:
         if not getattr(kind, "__slots__", ()) and (hasattr(kind, "__getnewargs__") or kind.__new__ is object.__new__):
             data = [getattr(kind, "__getnewargs__", lambda _: ())(one) for one in members.values()]
             return enumeration, *args[:-1], (kind, data)
+        if kind.__module__ == "datetime":
+            return enumeration, *args[:-1], (kind, [kind.__reduce__(one)[1] for one in members.values()])
     return make, *args
 
 
@@ -421,7 +434,7 @@ def dumps(value, protocol=None, buffer_callback=None) -> bytes:
             dispatch_table = cloudpickle.Pickler.dispatch_table.new_child(reducers())
 
         def reducer_override(self, obj):
-            reduced = writable(obj) if is_read_only(obj) else super().reducer_override(obj)
+            reduced = writable(obj) if is_read_only(obj) else of_enumeration(obj) or super().reducer_override(obj)
             if isinstance(reduced, tuple) and reduced[-1] is cloudpickle._class_setstate:
                 return begun, beginning(obj, reduced), attributes(obj, reduced), None, None, settle_returned
             return reduced

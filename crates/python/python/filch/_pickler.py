@@ -437,15 +437,15 @@ def _names(code: types.CodeType) -> tuple[str, ...]:
     return *code.co_names, *owners, *[_ANY] * (not _INDIRECT.isdisjoint(loaded))
 
 
+def _inner(code: types.CodeType) -> list[types.CodeType]:
+    """Returns all code inside of a function."""
+    return [one for part in code.co_consts if isinstance(part, types.CodeType) for one in (part, *_inner(part))]
+
+
 def _quoted(code: types.CodeType) -> set[str]:
     """Returns the names behind an `@` in the texts of a function: variables, as in `df.query("x > @limit")`."""
-    names: set[str] = set()
-    for part in code.co_consts:
-        if isinstance(part, types.CodeType):
-            names |= _quoted(part)
-        elif isinstance(part, str) and "@" in part:
-            names.update(re.findall(r"@(\w+)", part))
-    return names
+    texts = [text for one in (code, *_inner(code)) for text in one.co_consts if isinstance(text, str) and "@" in text]
+    return {name for text in texts for name in re.findall(r"@(\w+)", text)}
 
 
 #: Generators of random numbers, and what their numbers on workers follow from.
@@ -565,7 +565,7 @@ class Pickler(cloudpickle.Pickler):
         if isinstance(obj, type) and (obj.__module__ == "__main__" or _imports.defines(obj)):
             self.uses.pickled[obj] = None
             sent_classes[obj.__module__, obj.__qualname__] = obj
-        reduced = super().reducer_override(obj)
+        reduced = _main.of_enumeration(obj) or super().reducer_override(obj)
         if isinstance(obj, (type, types.FunctionType, types.ModuleType)):
             names, place = ("", obj.__name__) if isinstance(obj, types.ModuleType) else (obj.__qualname__, obj.__module__ or "")
             self.uses.note(names.split("."), place)
@@ -594,6 +594,10 @@ class Pickler(cloudpickle.Pickler):
         self._shared(space)
         make, args, (state, slots), *_ = super()._dynamic_function_reduce(func)
         values = slots["__globals__"]
+        # cloudpickle misses `xml.etree` in comprehensions, lambdas and inner functions.
+        around = [*values.values(), *map(contents, func.__closure__ or ())]
+        for code in _inner(func.__code__):
+            slots["_cloudpickle_submodules"] += cloudpickle._find_imported_submodules(code, around)
         # So that functions can be pickled on the worker, too, for example by multiprocessing.
         if space.variables.get(func.__qualname__) is func:
             values[func.__qualname__] = func

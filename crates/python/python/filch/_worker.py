@@ -66,6 +66,8 @@ COPIES, RAISES = 1, 2
 INSTANT = 3e-6
 #: Time of a directory in which no call has made anything, in nanoseconds since 1970.
 CLEARED = 10**18
+#: On a worker, the directory for its temporary files.
+TEMPORARY = os.environb.get(b"TMPDIR", b"")
 #: Begins the traceback at the end of a call's log.
 RAISED = "filch: an exception ended "
 #: Ends the error of a call that other nodes should try.
@@ -329,6 +331,8 @@ def hinted(error: BaseException) -> BaseException:
             name = error.filename
         error.add_note(hint % name)
         sought.paths.clear()
+    if isinstance(error, (AttributeError, pickle.UnpicklingError)) and "'__main__'" in str(error) and hasattr(error, "add_note"):
+        error.add_note("workers have only those classes and functions of your program that a function names: name this one in it, too")
     for text in sought.paths and sought.missed(), sought.unset and sought.withheld():
         if text and hasattr(error, "add_note"):
             error.add_note("the function %s" % text)
@@ -679,6 +683,8 @@ def look_around(directory: str, function, result: bytes) -> bool:
     if names and b"filch._files" not in result:  # Else it returns some.
         text = "%s() has written %r into the directory of its call, which is removed now: return filch.File(%r) to get it"
         notes.append(text % (name, min(names), min(names)))
+    if TEMPORARY and result.find(TEMPORARY, 0, LARGE) >= 0 and b"filch._files" not in result:
+        notes.append("%s() has returned a path in the temporary directory of its worker, which goes with that: return a filch.File" % name)
     if chosen:  # It has not looked in the directory of its call.
         sought.paths.clear()
     missed = sought.paths and sought.missed(directory)

@@ -41,6 +41,7 @@ class FilchBackend(AutoBatchingMixin, ParallelBackendBase):
         """Sends a batch."""
         if self._pool is None:
             self._pool = Executor(app=self._app, **self._options)
+            self._pool._ends_round = False  # joblib's own workers serve all calls of `Parallel`, too.
         try:
             future = self._pool.submit(func)
         except Exception as error:  # Later batches are sent in callbacks, whose errors nobody sees.
