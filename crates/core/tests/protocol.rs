@@ -91,6 +91,19 @@ fn p3_a_repeated_submit_is_the_same_job() {
 }
 
 #[test]
+fn p7_a_task_that_is_cancelled_at_once_holds_up_no_others() {
+    let mut a = Alone::new(1);
+    let (job, mut out) = a.submits(spec(10), 1);
+    let tasks = filch_types::ranges::Range::new(3, 4);
+    out.extend(a.give(Input::RevokeTasks { client: ClientId(2), job, tasks }));
+    let out = a.commit_all(&out);
+    let grants_at_once = |o: &Output| matches!(o, Output::Event(Event::Steward(_, Epoch::FIRST)));
+    assert!(out.iter().any(grants_at_once), "{out:?}");
+    a.commit_all(&out);
+    assert_eq!(a.node.job(job).unwrap().counts.failed, 1);
+}
+
+#[test]
 fn p2_facts_are_acked_only_after_they_are_durable() {
     let mut a = Alone::new(1);
     a.peer(2);

@@ -286,7 +286,11 @@ impl Job {
         self.make_fact(FactBody::Cancel, FactOrigin::Revocation(asker), cx);
     }
 
-    fn cancel_tasks(&mut self, tasks: Range, cx: &mut Cx) {
+    /// Gives those of these tasks that have no result one that says that they are cancelled.
+    pub(super) fn cancel_tasks(&mut self, tasks: Range, cx: &mut Cx) {
+        if self.replication.cancels_later(tasks) {
+            return;
+        }
         let open = self
             .facts
             .fold()

@@ -8,6 +8,7 @@ mod repair;
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use filch_types::ranges::{Range, RangeSet};
 use filch_types::{NodeId, StoreId, Timestamp, limits};
 
 use crate::io::ClientId;
@@ -57,6 +58,8 @@ pub(crate) struct Replication {
     /// When this node was last asked to keep it.
     invited: Timestamp,
     submission: Option<Submission>,
+    /// Tasks that were cancelled while the job was new.
+    cancelled: RangeSet,
     /// Since when fewer than k holders are alive.
     under_replicated_since: Option<Timestamp>,
     /// Members that keep the job no longer, because they needed the room.
@@ -78,6 +81,7 @@ impl Replication {
             tell_held: BTreeSet::new(),
             invited: Timestamp::default(),
             submission: None,
+            cancelled: RangeSet::default(),
             under_replicated_since: None,
             left: BTreeSet::new(),
             passed_on: false,
@@ -116,6 +120,15 @@ impl Replication {
         debug_assert!(self.submission.is_none() && self.copy == OwnCopy::None, "a new job");
         (self.role, self.copy) = (Role::Replica, OwnCopy::New);
         self.submission = Some(Submission { clients: vec![client], want, why: String::new() });
+    }
+    /// Notes cancelled tasks for later if the job is new, and returns whether it is. With a result before its first steward, that
+    /// one would wait for a lease.
+    pub fn cancels_later(&mut self, tasks: Range) -> bool {
+        let is_new = self.copy == OwnCopy::New;
+        if is_new {
+            self.cancelled.insert(tasks);
+        }
+        is_new
     }
     /// Removes and returns the clients that wait for the job to be accepted.
     pub fn take_clients(&mut self) -> Vec<ClientId> {

@@ -55,6 +55,9 @@ impl Job {
         } else {
             self.choose_steward(cx);
         }
+        for tasks in std::mem::take(&mut self.replication.cancelled).iter() {
+            self.cancel_tasks(tasks, cx);
+        }
         self.set_runnable(true, cx);
         self.copies_changed(cx);
         self.nudge_submission(cx);
