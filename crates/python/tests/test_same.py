@@ -574,6 +574,7 @@ PROGRAMS = {
     "a pool after all others has nothing that functions have left": """
         import early
         first_pool.shutdown()
+        with_own_workers = Pool(initializer=int)
         model, cache, early.loaded = None, {}, None
         def use(name):
             global model
@@ -585,6 +586,11 @@ PROGRAMS = {
         import urllib.request, xml.etree.ElementTree
         def hosts(all): return [urllib.request.Request(one).host for one in all], (lambda: xml.etree.ElementTree.XML("<a/>").tag)()
         print(call(hosts, ["http://a/b"]))
+        import xml.dom.minidom
+        def tag():
+            import xml
+            return xml.dom.minidom.parseString("<a/>").firstChild.tagName
+        print(call(tag))
     """,
     "a PATH that the program has changed": """
         import os
@@ -788,13 +794,29 @@ class Same(unittest.TestCase):
         text = """
             import filch, time
             nap = filch.Filch().task(lambda: time.sleep(600))
-            def cancelled(ask):
+            def cancelled(ask, by_id):
                 result = nap.delay()
                 while result.status != "STARTED": time.sleep(0.01)
+                result = nap.app.result(result.id) if by_id else result
                 return result.cancel() and ask(result)
-            print({cancelled(ask) for ask in [lambda r: r.status == "REVOKED", lambda r: r.ready()] * 5})
+            print({cancelled(ask, by_id) for ask in [lambda r: r.status == "REVOKED", lambda r: r.ready()] * 3 for by_id in (False, True)})
         """
         self.prints(text, "{True}\n")
+
+    def test_a_callback_that_waits_for_a_call_is_refused(self):
+        text = """
+            import os, queue, time
+            said, go = queue.Queue(), os.path.abspath("go")
+            def held():
+                while not os.path.exists(go): time.sleep(0.01)
+            def then(_):
+                try: first_pool.submit(abs, 1).result()
+                except RuntimeError as error: said.put(str(error))
+            first_pool.submit(held).add_done_callback(then)
+            open(go, "w").close()
+            print(said.get()[:22])
+        """
+        self.prints(text, "a callback cannot wait\n")
 
     def test_a_module_is_as_it_was_imported(self):
         text = """

@@ -476,6 +476,8 @@ class AsyncResult(Generic[R]):
             if call.future.cancelled() or isinstance(call.future.exception(), CancelledError):
                 return "REVOKED"
             return "FAILURE" if call.future.exception() else "SUCCESS"
+        if self._cancelled:
+            _arrives(self._pending.future)
         state = self._state()
         if state == "failed":
             # For the cluster, a call has failed whose argument was cancelled.

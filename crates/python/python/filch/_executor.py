@@ -61,6 +61,12 @@ class Future(futures.Future):
         _callbacks.here = before
         self._ended(self)
 
+    def result(self, timeout: float | None = None) -> Any:
+        """Waits for the value. A callback cannot."""
+        if timeout is None and self._state != "FINISHED" and not self.done():
+            _session.refuse_in_callback()
+        return super().result(timeout)
+
     def cancel(self) -> bool:
         """Cancels the call if no worker has begun it. Returns whether it is cancelled."""
         return super().cancel() or not self.done() and self.withdraw is not None and self.withdraw()
@@ -161,7 +167,7 @@ class Executor(futures.Executor):
         global _round
         with self._lock:
             was_open, self._closed = not self._closed, True
-            if was_open and self._ends_round and all(one._closed for one in _alive()):
+            if was_open and self._ends_round and all(one._closed or one._initializer for one in _alive()):
                 _round += 1
             if cancel_futures:
                 while self._queue:

@@ -302,7 +302,10 @@ def function(call: Callable[..., Any], name: str, head: Callable[[_pickler.Uses]
     which travels too. `head`: what a worker must know besides, or what makes that (see `head`). `classes` go along."""
     uses = _pickler.Uses(True)
     packed = dumps(_Along((call, *classes)) if classes else call, f"the function {name}()", uses)
-    own = {"imported": uses.imported(), "modules": list(uses.modules), "sources": uses.sources(), "seeds": uses.seeds()}
+    imported = uses.imported()
+    # Code may count on a submodule that another part of the program has imported.
+    below = [name for name in list(sys.modules) if "." in name and name.rpartition(".")[2] in uses.names and uses.words.issuperset(name.split("."))]
+    own = {"imported": imported, "modules": [*uses.modules, *below], "sources": uses.sources(), "seeds": uses.seeds()}
     uses.close((call, *classes) if classes else call)
     # With the classes of warnings that the program defines.
     return dumps({**(head if isinstance(head, dict) else head(uses)), **own}, "the settings of this program") + packed, uses
