@@ -425,6 +425,18 @@ fn retry_runs_what_failed() {
 }
 
 #[test]
+fn input_that_arrives_slowly_is_checked_and_halted_as_a_whole() {
+    let c = Cluster::start(1);
+    let line = "(echo a/x; until [ -s x.out ]; do sleep 0.05; done; echo b/x) | filch map -o '{/}.out' 'echo {} > {out}'";
+    c.nodes[0].shell(line).run().expect(2).tells(&["task 1 would write `x.out`"]);
+    assert_eq!(std::fs::read_to_string(c.nodes[0].work().join("x.out")).unwrap(), "a/x\n");
+    // The pause is longer than the time in which values are collected for a job.
+    let line = "(echo 1; sleep 1; echo 2; echo 3) | filch map -j1 --halt now,fail=2 'test {} != 3 || sleep 600; false'";
+    c.nodes[0].shell(line).run().expect(1).tells(&["--halt has ended the job"]);
+    c.down();
+}
+
+#[test]
 fn a_map_that_is_ended_says_that_the_rest_of_its_input_was_not_submitted() {
     let c = Cluster::start(1);
     // The pipe stays open.

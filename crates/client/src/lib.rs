@@ -55,7 +55,7 @@ pub use filch_api::ResultLine as Update;
 pub use filch_types as types;
 pub use functions::{Call, Calls, Ending, Function, Leaves, News, follow_task, value_left};
 pub use job::{
-    JobBuilder, JobError, JobErrorKind, JobHandle, Plan, PlannedTask, Prepared, Rows, Stdin,
+    JobBuilder, JobError, JobErrorKind, JobHandle, Parts, Plan, PlannedTask, Prepared, Rows, Stdin,
     StepsPlan, find,
 };
 pub use lines::Lines;

@@ -2,14 +2,16 @@
 
 use bytes::Bytes;
 use filch_api::StoredBlob;
-use filch_client::{JobBuilder, Plan, Rows};
+use filch_client::{JobBuilder, Parts, Plan, Rows};
 use filch_types::BlobId;
 
 use super::job_args::JobArgs;
 use super::source_args::SourceArgs;
 use crate::context::Context;
 use crate::error::Error;
-use crate::plan::{Chunk, Names, Numbering, Portions, Reading, Results, Source, Table, split};
+use crate::plan::{
+    Chunk, Names, Numbering, PlanError, Portions, Reading, Results, Source, Table, split,
+};
 
 /// A command line whose sources are known.
 #[derive(Debug, Default)]
@@ -24,8 +26,7 @@ pub(crate) struct Planner {
     names: Names,
     attended: bool,
     input: Input,
-    /// Number of the jobs that were made of parts of the input.
-    parts: u32,
+    parts: Parts,
 }
 
 /// What further jobs are made of.
@@ -73,7 +74,8 @@ impl Planner {
         if self.args.source.spreads() {
             self.args.task.slots = cx.slots().await?;
         }
-        let portions = self.attended && !self.args.dry_run;
+        // `--halt` counts the tasks of one job.
+        let portions = self.attended && !self.args.dry_run && self.args.task.whole.halt.is_none();
         if self.args.pipe.pipe {
             // Mistakes in the command are told before anything is sent.
             let piece = StoredBlob { blob: BlobId::default(), len: 0 };
@@ -122,10 +124,8 @@ impl Planner {
             let planned;
             (planned, *self) = planning.await.map_err(std::io::Error::from)?;
             if let Some((mut plan, names)) = planned? {
-                // Nobody who finds it later must take its results for all.
-                if self.parts > 0 || self.has_more() {
-                    self.parts += 1;
-                    plan.add_to_name(&format!(", part {}", self.parts));
+                if !self.parts.is_empty() || self.has_more() {
+                    self.parts.add(&mut plan).map_err(PlanError::from)?;
                 }
                 return Ok(Some((plan, names)));
             }

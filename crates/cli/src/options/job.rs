@@ -21,7 +21,7 @@ pub(crate) struct JobOptions {
     /// End the job after so many tasks: now,fail=1 soon,fail=3 now,success=1 soon,done=50%; `soon` lets
     /// running tasks end
     #[arg(long, value_name = "WHEN")]
-    halt: Option<Halt>,
+    pub(crate) halt: Option<Halt>,
     /// Directory for output files [default: the working directory]
     #[arg(long, value_name = "DIR", value_parser = crate::usage::path, help_heading = SELDOM)]
     pub(crate) output_dir: Option<PathBuf>,

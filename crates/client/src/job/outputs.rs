@@ -13,9 +13,9 @@ use glob::Pattern;
 use super::plan::Plan;
 use super::{JobError, JobErrorKind};
 
-type Key = [u8; 16];
+pub(super) type Key = [u8; 16];
 
-fn key(path: &str) -> Key {
+pub(super) fn key(path: &str) -> Key {
     let mut key = [0; 16];
     key.copy_from_slice(&BlobId::of(path.as_bytes()).0[..16]);
     key
@@ -172,6 +172,11 @@ impl Outputs {
                 .error("", format!("tasks {a} and {b} would both write `{path}`")),
         };
         Err(error.of_step(step as usize))
+    }
+
+    /// Returns the declared files and directories.
+    pub(super) fn files(&self) -> impl Iterator<Item = Key> {
+        self.files.iter().map(|(key, ..)| *key)
     }
 
     /// Returns the steps that make or may make a path, the surest first.

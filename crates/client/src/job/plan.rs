@@ -164,13 +164,6 @@ impl Plan {
         self.settings.stdin = stdin;
     }
 
-    /// Adds an ending to the name of the job. A name that leaves no room for it is cut.
-    pub fn add_to_name(&mut self, ending: &str) {
-        let name = &mut self.settings.spec.name;
-        let room = filch_types::limits::MAX_NAME.saturating_sub(ending.len());
-        name.replace_range(name.floor_char_boundary(room).., ending);
-    }
-
     /// Sets an environment variable of the tasks, unless it is set already.
     pub fn env(&mut self, name: String, value: String) {
         if !self.step.env.iter().any(|(known, _)| *known == name) {

@@ -393,7 +393,11 @@ async fn bring(app: &SharedApp, blob: BlobId, job: &str) -> Result<(), Fail> {
     let from = input::others(app, &view);
     match app.fetcher.fetch(&[BlobRef { id: blob, len }], &from, &|_| ()).await {
         Ok(()) => Ok(()),
-        Err(e) => Err(input::not_fetched(app, blob, &e).await),
+        Err(e) => {
+            let what =
+                format!("an output or input of job {} is damaged or lost here", view.job.short());
+            Err(input::not_fetched(app, what, &e).await)
+        }
     }
 }
 
