@@ -652,6 +652,14 @@ class Same(unittest.TestCase):
         for env in {}, {"FILCH_SOCKET": str(self.node.socket)}:
             self.assertEqual(self.run_program(text, "filch", **env), expected)
 
+    def test_what_c_code_prints_arrives(self):
+        text = """
+            import ctypes
+            def speak(): ctypes.CDLL(None).printf(b"from C")
+            with Pool() as pool: pool.submit(speak).result()
+        """
+        self.prints(text, "from C")
+
     def test_each_call_of_map_has_an_empty_directory_its_retries_and_its_time(self):
         text = """
             import os, time

@@ -729,10 +729,22 @@ def begin(data: bytes) -> bytes:
     return data[end:]
 
 
+def stdout_of_c():
+    """Returns what flushes the buffer that `printf` of a library writes to, if this Python can reach it."""
+    try:
+        import ctypes
+
+        libc = ctypes.CDLL(None)
+        return types.SimpleNamespace(flush=functools.partial(libc.fflush, ctypes.c_void_p.in_dll(libc, "stdout")))
+    except (ImportError, OSError, ValueError):
+        return None
+
+
 def serve(tasks, answers, functions, dumps, draw, memory) -> None:
     # A slot waits from here to the next call, and code that is seldom used is slow: as little of it as possible.
     decode = json.JSONDecoder().scan_once
     function = given = None
+    of_c = stdout_of_c()
     while True:
         line = tasks.readline()
         if not line:
@@ -768,7 +780,7 @@ def serve(tasks, answers, functions, dumps, draw, memory) -> None:
                 parts, kind = [dumps(logged(described(hinted(error), dumps, function, *(given or ())[:2])))], type(error).__name__ + ": "
             why = ("%s%s" % (kind, error))[:400].encode(errors="backslashreplace").decode()  # The node takes no surrogates.
             answer.update(ok=False, error=why + MISSING * isinstance(error, ModuleNotFoundError))
-        for stream in (sys.stdout, sys.stderr):
+        for stream in (sys.stdout, sys.stderr, of_c):
             try:
                 stream.flush()
             except Exception:
