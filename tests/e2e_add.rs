@@ -200,6 +200,8 @@ fn who_was_put_out_stays_out_until_somebody_lets_it_in_again() {
     alive(0, &[]);
     let nodes = w.filch(&["nodes"]).text();
     assert!(!nodes.contains("desktop"), "nobody misses it: {nodes}");
+    let data = w.filch(&["data", "ls"]).ok();
+    assert!(!data.err.contains("desktop"), "nobody waits for its answer: {data:?}");
     w.at_machine(2, &["up", "--detach"]).run().ok();
     alive(0, &["attic"]);
     alive(2, &["laptop"]);

@@ -6,6 +6,7 @@ use filch_api::{Code, NodeRef, Problem};
 use filch_core::Input;
 use filch_core::io::{Found, Reply};
 use filch_core::view::{JobView, Role};
+use filch_net::Rights;
 use filch_types::jobs::Wanted;
 use filch_types::{JobId, NodeId};
 
@@ -35,6 +36,7 @@ pub async fn find(app: &App, wanted: Wanted) -> Result<Found, Fail> {
     let mut call = app.driver.call(move |client| Input::Find { client, wanted })?;
     match call.next().await? {
         Reply::Found(mut found) => {
+            found.away.retain(|id| !is_removed(app, *id));
             found.away.extend(missed(app).await);
             Ok(found)
         }
@@ -135,7 +137,12 @@ async fn met(app: &App) -> Vec<NodeId> {
 async fn missed(app: &App) -> Vec<NodeId> {
     let met = met(app).await;
     let all = app.remembered.all().into_iter().map(|(id, _)| id);
-    all.filter(|id| !met.contains(id) && *id != app.net.id()).collect()
+    all.filter(|id| !met.contains(id) && *id != app.net.id() && !is_removed(app, *id)).collect()
+}
+
+/// Returns whether a node was put out of the cluster. It never answers again.
+fn is_removed(app: &App, id: NodeId) -> bool {
+    app.net.members().rights(id) == Some(Rights::NONE)
 }
 
 /// Returns whether this node expects members that it has not connected to.
