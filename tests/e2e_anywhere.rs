@@ -130,6 +130,19 @@ fn a_second_stage_starts_when_the_first_has_succeeded_and_not_otherwise() {
 }
 
 #[test]
+fn a_retry_is_refused_when_what_failed_before_it_is_deleted() {
+    let c = Cluster::start(1);
+    let submit = |args: &[&str]| job_id(&c.filch(["submit"]).args(args).run().ok());
+    let first = submit(&["--", "sleep", "600"]);
+    let second = submit(&["--after", &first, "--", "true"]);
+    c.filch(["cancel", &first]).run().ok();
+    c.filch(["wait", &second]).run().expect(3);
+    c.filch(["cancel", "--delete", &first]).run().ok();
+    c.filch(["retry", &second]).run().expect(4).tells(&["did not succeed and is gone"]);
+    c.down();
+}
+
+#[test]
 fn a_retry_waits_for_what_came_first() {
     let c = Cluster::start(1);
     let flag = c.path("flag").display().to_string();

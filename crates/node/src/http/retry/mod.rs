@@ -59,7 +59,7 @@ pub async fn retry(
         let nonce = nonce_of(old.view.job, &old.tasks, &files);
         let Some(job) = repeated(&app, &old.view, nonce).await? else {
             let mut submit = old.request(&app, request, nonce, &files).await?;
-            submit.spec.after = awaited(&app, &old.manifest.spec).await?;
+            submit.spec.after = awaited(&app, &old.manifest.spec, &old.view).await?;
             return submit::answer(app, submit, notes).await;
         };
         // The same tasks were repeated before: what matters is what came of that.
@@ -113,10 +113,18 @@ async fn repeated(app: &App, old: &JobView, nonce: Nonce) -> Result<Option<JobId
 }
 
 /// Returns the jobs of `--after` that still run, or their retries. Refuses if one has ended without success.
-async fn awaited(app: &App, spec: &JobSpec) -> Result<Vec<JobId>, Fail> {
+async fn awaited(app: &App, spec: &JobSpec, old: &JobView) -> Result<Vec<JobId>, Fail> {
     let mut active = Vec::new();
     for mut job in spec.after.iter().copied().filter(|_| !spec.after_any) {
-        // One that is deleted holds nothing up.
+        // One that is deleted holds nothing up, unless the old job saw it end without success.
+        let seen = old.after.iter().find(|(id, _)| *id == job).and_then(|(_, end)| *end);
+        if seen.is_some_and(|end| end != JobState::Succeeded)
+            && input::current_job(app, &job.to_string()).await.is_err()
+        {
+            let why =
+                format!("job {}, which comes first, did not succeed and is gone", job.short());
+            return Err(fail(Code::Refused, why).hint("submit this one anew"));
+        }
         while let Ok((view, manifest)) = input::current_job(app, &job.to_string()).await {
             if matches!(view.state, JobState::Active | JobState::Succeeded) {
                 active.extend((view.state == JobState::Active).then_some(job));
