@@ -234,21 +234,24 @@ impl Session {
         finish(py, &self.runtime, cancel).map(drop)
     }
 
-    /// Cancels the tasks of a job that do not run yet.
-    fn cancel_waiting(&self, py: Python<'_>, job: &str) -> PyResult<()> {
+    /// Cancels `count` tasks of a job.
+    fn cancel_tasks(&self, py: Python<'_>, job: &str, first: u32, count: u32) -> PyResult<()> {
+        finish(py, &self.runtime, self.client.cancel_tasks(id(job)?, first, count)).map(drop)
+    }
+
+    /// Returns the tasks of a job that do not run yet.
+    fn waiting(&self, py: Python<'_>, job: &str) -> PyResult<Vec<u32>> {
         let job = id(job)?;
-        let cancel = async {
-            let mut from = Some(0);
+        let list = async {
+            let (mut all, mut from) = (Vec::new(), Some(0));
             while let Some(first) = from {
                 let page = self.client.tasks(job, Some(TaskState::Waiting), first, None).await?;
-                for row in page.tasks {
-                    self.client.cancel_tasks(job, row.task, row.count).await?;
-                }
+                all.extend(page.tasks.iter().flat_map(|row| row.task..row.task + row.count));
                 from = page.next;
             }
-            Ok(())
+            Ok(all)
         };
-        finish(py, &self.runtime, cancel)
+        finish(py, &self.runtime, list)
     }
 
     /// Returns what a task wrote to stdout or stderr so far, or only the `first` part of it.

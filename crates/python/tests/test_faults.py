@@ -107,6 +107,56 @@ class Faults(unittest.TestCase):
         self.assertEqual([call.result() for call in ended], ["over"] * len(ended))
         self.assertIn(len(ended), range(1, 5))
 
+    def test_a_call_that_begins_while_the_node_is_asked_is_not_cancelled(self):
+        pool = Executor(app=nodes.Node(self, "--slots", "1").app())
+        session, other = pool._app.session, pathlib.Path(f"{self.file}2")
+        pool.submit(wait_for, str(self.file))
+        nodes.until(self, self.count, "a call runs")
+        call, native = pool.submit(wait_for, str(other)), session.native
+
+        def state(*place):
+            said = native.state(*place)
+            self.file.touch()
+            nodes.until(self, pathlib.Path(f"{other}.runs").exists, "the next call runs")
+            return said
+
+        with mock.patch.object(session, "native", mock.Mock(wraps=native, state=state)):
+            is_cancelled = call.cancel()
+        other.touch()
+        self.assertFalse(is_cancelled)
+        self.assertEqual(call.result(nodes.LIMIT), "over")
+
+    def test_no_call_begins_while_the_node_is_told_to_drop_it(self):
+        pool = Executor(app=nodes.Node(self, "--slots", "1").app())
+        session, told = pool._app.session, []
+        calls = [pool.submit(wait_for, str(self.file)) for _ in range(20)]
+        nodes.until(self, self.count, "a call runs")
+        nodes.until(self, lambda: all(call.job for call in session.calls.values()), "the calls are sent")
+        places = {call.future: (call.job, call.task) for call in session.calls.values()}
+
+        def cancel_tasks(job, first, count):
+            told.extend((job, first + n) for n in range(count))
+            self.file.touch()
+            wait(calls, nodes.LIMIT)
+
+        with mock.patch.object(session, "native", mock.Mock(wraps=session.native, cancel_tasks=cancel_tasks)):
+            pool.shutdown(cancel_futures=True)
+        self.assertEqual(self.count(), 1)
+        self.assertEqual([call.result() for call in calls if not call.cancelled()], ["over"])
+        self.assertCountEqual(told, [places[call] for call in calls if call.cancelled()])
+
+    def test_the_node_drops_calls_whose_workers_cannot_reach_the_gate(self):
+        pool = Executor(app=nodes.Node(self, "--slots", "1").app())
+        pool._app.session.gate = b"/nowhere filch"
+        self.addCleanup(self.file.touch)
+        calls = [pool.submit(wait_for, str(self.file)) for _ in range(20)]
+        nodes.until(self, self.count, "a call runs")
+        pool.shutdown(wait=False, cancel_futures=True)
+        nodes.until(self, lambda: sum(call.cancelled() for call in calls) == 19, "the others are cancelled")
+        self.file.touch()
+        pool.shutdown()
+        self.assertEqual([call.result() for call in calls if not call.cancelled()], ["over"])
+
     def test_who_waits_is_told_what_the_slots_are_busy_with(self):
         node = nodes.Node(self, "--slots", "1")
         first = node.app().task(wait_for).delay(str(self.file))

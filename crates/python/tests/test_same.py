@@ -59,6 +59,11 @@ FILES = {
         def add():
             with sqlite3.connect(DB) as db: db.execute("insert into r values (1)")
     """,
+    "counts.py": """
+        import multiprocessing
+        total = multiprocessing.Value("i")
+        def add(): total.value += 1
+    """,
     "plans.py": "rate, names = 1, []",
     "early.py": "import plans; plans.rate = 3; plans.names.append('a')",
     "settings.py": "rate, options, names, nothing = 1, {'add': 0}, [], object()",
@@ -853,6 +858,59 @@ class Same(unittest.TestCase):
                 print(any("travels as a copy" in str(one.message) for one in said))
         """
         self.prints(text, "True\nTrue\nFalse\n")
+
+    def test_who_may_write_into_shared_memory_is_told_that_it_is_a_copy(self):
+        text = """
+            import mmap, multiprocessing, warnings, counts, numpy as np
+            from counts import total
+            raw, mapped = np.frombuffer(multiprocessing.RawArray("d", 4)), {"part": np.ndarray(4, buffer=mmap.mmap(-1, 32))[1:]}
+            private, returned = np.frombuffer(mmap.mmap(-1, 32, access=mmap.ACCESS_COPY)), call(np.ones, 1 << 18)
+            def initialized():
+                with Pool(initializer=len, initargs=(raw,)) as pool: pool.submit(int).result()
+            told = [lambda: call(lambda: raw[0]), lambda: call(lambda: len(mapped)), initialized, lambda: call(counts.add), lambda: call(lambda: total.value)]
+            for run in *told, lambda: call(lambda one: one[0], raw), lambda: call(lambda: private[0] + returned[0]):
+                with warnings.catch_warnings(record=True) as said:
+                    warnings.simplefilter("always")
+                    run()
+                print(int(any("workers share no memory" in str(one.message) for one in said)), end="")
+        """
+        self.prints(text, "1111100")
+
+    def test_what_only_processes_of_one_machine_share_is_refused(self):
+        text = """
+            import mmap, multiprocessing as mp
+            def use(): return shared
+            def initialized():
+                with Pool(initializer=id, initargs=(shared,)) as pool: pool.submit(int).result()
+            said = set()
+            with mp.Manager() as manager:
+                for shared in manager.dict(), manager.Queue(), mp.Value("i"), mp.Array("i", 2), mp.RawValue("i"), mp.RawArray("i", 2), mp.Lock(), mp.Queue(), mp.Pipe()[0], mmap.mmap(-1, 8):
+                    for run in lambda: call(use), lambda: call(id, [shared]), initialized:
+                        try: said.add(run())
+                        except TypeError as error: said.add("workers share no memory" in str(error))
+            print(said)
+        """
+        self.prints(text, "{True}\n")
+
+    def test_the_limit_for_digits_reaches_functions_that_were_sent_before(self):
+        text = """
+            import filch
+            def limit(): return sys.get_int_max_str_digits()
+            task = filch.Filch().task(limit)
+            for digits in 5000, 0, 700:
+                sys.set_int_max_str_digits(digits)
+                print(task.delay().get(), task.delay().get(), call(limit))
+        """
+        self.prints(text, "5000 5000 5000\n0 0 0\n700 700 700\n")
+
+    def test_submodules_are_there_for_getattr(self):
+        text = """
+            import xml.dom, wsgiref.util, wsgiref as web
+            def named(name): return getattr(xml, name).__name__
+            def renamed(name): return getattr(web, name).__name__
+            print(call(named, "dom"), call(renamed, "util"))
+        """
+        self.prints(text, "xml.dom wsgiref.util\n")
 
     def test_a_task_has_the_options_of_its_executor_unless_it_has_its_own(self):
         text = """

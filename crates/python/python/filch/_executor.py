@@ -266,7 +266,8 @@ class Executor(futures.Executor):
             luggage.hold()
 
         def send() -> None:
-            call, _ = known.session.call(known.number, data, luggage, future, self._app.detached, made, has_more and self._limit == float("inf"))
+            is_followed = has_more and self._limit == float("inf")
+            call, _ = known.session.call(known.number, data, luggage, future, self._app.detached, made, is_followed, is_gated=True)
             future.withdraw = functools.partial(known.session.withdraw, call.number)
 
         with self._lock:

@@ -166,10 +166,10 @@ def source(file: pathlib.Path) -> bytes:
 
 @functools.lru_cache(maxsize=1)
 def marks(count: int) -> frozenset[bytes]:
-    """Returns texts of which a pickle has one if there is code of the user in it, or a mapped file. `count` is that of this module."""
+    """Returns texts of which a pickle has one if there is code of the user in it, a mapped file, or an object of multiprocessing. `count` is that of this module."""
     tops = {name.partition(".")[0].encode() for name in list(_known)}
     whole = (pickle.SHORT_BINUNICODE + bytes([len(top)]) + top for top in tops)
-    return frozenset({b"_main__", b"getattr", b"memmap", *whole, *(top + b"." for top in tops)})
+    return frozenset({b"_main__", b"getattr", b"memmap", b"multiprocessing.", *whole, *(top + b"." for top in tops)})
 
 
 def look(module: types.ModuleType, name: str) -> Variable:

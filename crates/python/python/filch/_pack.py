@@ -24,7 +24,7 @@ from typing import Any, NamedTuple
 
 import cloudpickle
 
-from . import _environment, _files, _imports, _main, _pickler, _surroundings, _worker
+from . import _environment, _files, _imports, _main, _pickler, _sharing, _surroundings, _worker
 from ._imports import is_own
 
 #: Own modules travel as their source. More than this is a mistake, such as a home directory on the path.
@@ -45,7 +45,9 @@ def dumps(value: Any, what: str, uses: _pickler.Uses | None = None) -> bytes:
     except Exception as error:
         hint = "; pass its value instead" if isinstance(getattr(value, "future", None), Future) and not isinstance(value, Future) else ""
         name = uses.culprit() if uses else None
-        if name:
+        if name and isinstance(error, _sharing.Refused):
+            hint = f". It is in the global variable {name!r}"
+        elif name:
             hint = f". It is in the global variable {name!r}: set that in a function that runs on the worker, such as an initializer"
         raise TypeError(f"{what} cannot be sent to a worker: {error}{hint}") from error
 
@@ -304,7 +306,7 @@ def function(call: Callable[..., Any], name: str, head: Callable[[_pickler.Uses]
     packed = dumps(_Along((call, *classes)) if classes else call, f"the function {name}()", uses)
     imported = uses.imported()
     # Code may count on a submodule that another part of the program has imported.
-    below = [name for name in list(sys.modules) if "." in name and name.rpartition(".")[2] in uses.names and uses.words.issuperset(name.split("."))]
+    below = [name for name in list(sys.modules) if "." in name and uses.reaches(name)]
     own = {"imported": imported, "modules": [*uses.modules, *below], "sources": uses.sources(), "seeds": uses.seeds()}
     uses.close((call, *classes) if classes else call)
     # With the classes of warnings that the program defines.

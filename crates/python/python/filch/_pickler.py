@@ -23,7 +23,7 @@ from typing import Any, NamedTuple
 
 from cloudpickle import cloudpickle
 
-from . import _frames, _imports, _main, _worker
+from . import _frames, _imports, _main, _sharing, _worker
 from ._imports import is_own
 from ._inside import LOCAL, Inside, contents, is_random
 
@@ -206,9 +206,14 @@ class Uses:
         self.names.update(names)
         self.words.update(names, *(place.split(".") for place in (*places, *names) if "." in place), places)
 
+    def reaches(self, module: str) -> bool:
+        """Whether code may use a submodule as an attribute of its package: by its name, or with `getattr`."""
+        *above, name = module.split(".")
+        return self.words.issuperset(above) and (name in self.names or any(_ANY + part in self.names for part in above))
+
     def close(self, function: Any) -> None:
         """Nothing more is used than what `function` has used so far."""
-        self._surroundings = sys.getrecursionlimit(), setlocale(LC_ALL), list(warnings.filters), dict(_ENVIRONMENT)
+        self._surroundings = _worker.most_digits(), sys.getrecursionlimit(), setlocale(LC_ALL), list(warnings.filters), dict(_ENVIRONMENT)
         named = self._settings = self.named_settings()
         self.settings = {name: _worker.SETTINGS[name][0](sys.modules[name]) for name in _ALWAYS if name in sys.modules} | named
         self._inside = Inside(function)
@@ -246,7 +251,7 @@ class Uses:
             if len(names) != count:
                 return False
         if self._surroundings:
-            if self._surroundings != (sys.getrecursionlimit(), setlocale(LC_ALL), warnings.filters, _ENVIRONMENT):
+            if self._surroundings != (_worker.most_digits(), sys.getrecursionlimit(), setlocale(LC_ALL), warnings.filters, _ENVIRONMENT):
                 return False
             if ("numpy" in sys.modules or "decimal" in sys.modules) and self._settings != self.named_settings():
                 return False
@@ -274,6 +279,7 @@ class Uses:
         wholes = [warnings.filters, *(vars(function) for function, *_ in inside.functions)]
         rest = [inside.same] * any(isinstance(owner, type) for owner, *_ in inside.attributes)
         rest += [lambda: self._settings == self.named_settings()] * any(name in sys.modules for name in _USUAL)
+        rest += [lambda: self._surroundings[0] == _worker.most_digits()] * bool(self._surroundings)
         return keys, parts, wholes, rest, [inside, *wholes]
 
     def _tell(self) -> None:
@@ -310,6 +316,7 @@ class Uses:
                     self.note((), value.__name__)
                 if name.startswith("__") or isinstance(value, types.ModuleType):
                     continue
+                _sharing.tell_of_variable(place, name, value)
                 known = _imports.look(module, name)
                 self._checks.append((vars(module), name, value))
                 self._modules.add(known.inside)
@@ -549,6 +556,9 @@ class Pickler(cloudpickle.Pickler):
             return (getattr, home) if home else (_main.mark, (program(), _marks.setdefault(id(obj), (len(_marks), obj))[0]))
         if kind.__name__ == "memmap" and getattr(obj, "mode", None) in ("r+", "w+"):
             warnings.warn('a np.memmap travels as a copy, and what functions write into it is lost: return the values, or open it with mode="r"')
+        elif (not self.is_of_call or id(obj) in self.shared) and _sharing.is_view(obj):  # Arguments are copies with `ProcessPoolExecutor`, too.
+            warnings.warn(f"an array in shared memory travels as a copy, and what functions write into it is lost: {_sharing.ADVICE}")
+        _sharing.refuse(obj)
         if self.is_of_call and _main.is_read_only(obj) and id(obj) not in self.shared:
             return _main.writable(obj)
         if isinstance(obj, Future):
@@ -612,7 +622,10 @@ class Pickler(cloudpickle.Pickler):
         self.shared.update(map(id, values.values()))
         for name, value in values.items():
             known = self.uses.add(space, name)
+            if isinstance(value, types.ModuleType) and any(_ANY + name in _names(code) for code in (func.__code__, *_inner(func.__code__))):
+                self.uses.note([_ANY + value.__name__.rpartition(".")[2]])  # It may have another name here.
             if known.home:
+                _sharing.tell_of_variable(known.home.__name__, name, value)
                 values[name] = _Attribute(known.home, name, value, known.can_travel)
         names = {index: one.name() for index, cell in enumerate(func.__closure__ or ()) if (one := _cells.get(id(cell)))}
         if names:

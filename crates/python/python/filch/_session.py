@@ -21,7 +21,7 @@ import threading
 import time
 import weakref
 from collections.abc import Callable, Iterable, Sequence
-from concurrent.futures import Future, wait
+from concurrent.futures import CancelledError, Future, wait
 from typing import Any, TextIO
 
 from . import _files, _graph, _imports, _install, _nested, _surroundings, _waits, _worker, errors
@@ -207,6 +207,8 @@ class Session:
             processes.Finalize(None, _at_exit, exitpriority=10)
         #: Has all calls that are sent, and those with plain arguments that are still to be.
         self.calling = _filch.Calling(self.native)
+        #: Decides whether a call of an `Executor` begins or is cancelled. What the node says of a call is out of date when it arrives.
+        self.gate = _gate()
         #: The calls without a result that have a future.
         self.calls: dict[int, Pending] = {}
         self.graph = _graph.Graph()
@@ -228,7 +230,7 @@ class Session:
 
     def call(
         self, function: int, data: list[Any], luggage: _files.Luggage | None, future: Future, detached: bool = False, made: str = "",
-        has_more: bool = False,
+        has_more: bool = False, is_gated: bool = False,
     ) -> tuple[Pending, Any]:
         """Makes a call with packed arguments, whose end completes `future`. `made` says it in a line. Returns it with its ticket, if it is sent."""
         pending = future if isinstance(future, Call) else Pending(future)
@@ -247,7 +249,8 @@ class Session:
         if luggage and luggage.results:
             luggage.hold()
         self.calls[number] = pending
-        given, ticket = (number, made, b"" if long else data[0], long, luggage), None
+        first = _worker.gated(self.gate, number) if is_gated else b""
+        given, ticket = (number, made, first if long else first + data[0], long, luggage), None
         if luggage and luggage.results:
             # Those of other programs have a place already, and the cluster waits for them.
             found = [self._source(result) for result in luggage.results]
@@ -548,27 +551,38 @@ class Session:
             return pending.future.cancelled()
         place = str(pending.job), pending.task
         try:
-            if not begun and self.native.state(*place) != "waiting":
+            if not begun and (self.native.state(*place) != "waiting" or not _worker.claim(self.gate, [number], _worker.CANCELLED)):
                 return False
             self.native.cancel(*place)
         except errors.NodeError:
             return False
         self._end(number, "cancelled", None, "", "")
+        with contextlib.suppress(CancelledError):
+            pending.future.exception()  # Another thread may be ending it right now.
         return pending.future.cancelled()
 
     def cancel_waiting(self, futures: set[Future]) -> None:
-        """Cancels those of these calls that no worker has begun. Jobs that have other calls, too, go on."""
-        pending = list(self.calls.values())
-        own = {one.job for one in pending if one.future in futures and one.wait_sent(_FAREWELL)}
-        for job in own - {one.job for one in pending if one.future not in futures}:
-            try:
-                self.native.cancel_waiting(job)
-            except errors.NodeError:
-                pass
+        """Cancels those of these calls that no worker has begun."""
+        own = {(one.job, one.task): one.number for one in list(self.calls.values()) if one.future in futures and one.wait_sent(_FAREWELL)}
+        waiting = {}
+        for job in {job for job, _ in own}:
+            with contextlib.suppress(errors.NodeError):
+                waiting.update((own[job, task], (job, task)) for task in self.native.waiting(job) if (job, task) in own)
+        runs: list[list] = []
+        for job, task in map(waiting.__getitem__, _worker.claim(self.gate, list(waiting), _worker.CANCELLED)):
+            if runs and runs[-1][0] == job and runs[-1][1] + runs[-1][2] == task:
+                runs[-1][2] += 1
+            else:
+                runs.append([job, task, 1])
+        for run in runs:
+            with contextlib.suppress(errors.NodeError):
+                self.native.cancel_tasks(*run)
 
     def _end(self, number: int, what: str, value: bytes | None, text: str, stderr: str) -> None:
         """Completes the future of a call that has ended."""
         pending = self.calls.pop(number, None)
+        if value == _worker.WITHDRAWN:
+            what = "cancelled"
         if value and value[:8] == _worker.NOTED:
             value = _read_note(value)
         path = _worker.shared(value) if what == "value" and value else None
@@ -676,6 +690,15 @@ class Session:
                 self._free()
             if len(news) > _MANY:
                 time.sleep(min(_GATHER, len(self.calls) * _EACH))
+
+
+def _gate() -> bytes:
+    """Makes a gate for `_worker.claim`. It lasts as long as this process."""
+    name = f"filch-{os.urandom(8).hex()}"
+    try:
+        return f"/proc/{os.getpid()}/fd/{os.memfd_create(name)} {name}".encode()
+    except (AttributeError, OSError):  # Only Linux has such files.
+        return b""
 
 
 def _cancel(future: Future) -> None:

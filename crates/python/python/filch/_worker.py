@@ -11,10 +11,14 @@ If the caller started this node for itself, long values do not go through the no
 Arguments can name results of other calls. Then the data begins with ASKED, the length of a list (4 bytes), and that list of these results as JSON;
 the arguments follow, or are in a file.
 
+The data of an `Executor`'s call then have GATED, the number of the call (8 bytes), the length of a text (1 byte), and that text, which names the gate
+of the program: see `claim`. If the program has cancelled the call there, the result is WITHDRAWN.
+
 Before a result there can be a note for the person who called: NOTED, the length of the text (4 bytes), and the text.
 """
 
 import faulthandler
+import fcntl
 import functools
 import json
 import linecache
@@ -37,6 +41,10 @@ MAGIC = b"filchbuf"
 SHARED = b"filchmem"
 NOTED = b"filchsay"
 ASKED = b"filchask"
+GATED = b"filchmay"
+WITHDRAWN = b"filchoff"
+#: What a gate says of a call, once that is decided.
+BEGUN, CANCELLED = b"b", b"c"
 #: First bytes of what is packed, unless it is only a pickle.
 MARKS = (MAGIC, SHARED, NOTED)
 #: Types whose values any pickle takes as they are.
@@ -106,6 +114,16 @@ def look_here(boot: str, places: list) -> None:
     del sys.path[known + len(found) :]
 
 
+#: Returns the most digits of a number that becomes a text. Before Python 3.10.7 there is no limit, which is 0.
+most_digits = getattr(sys, "get_int_max_str_digits", int)
+
+
+def _set_sys(module, value: tuple) -> None:
+    module.setrecursionlimit(value[0])
+    if value[1] != most_digits() and hasattr(module, "set_int_max_str_digits"):
+        module.set_int_max_str_digits(value[1])
+
+
 def _decimal(module) -> tuple:
     """Returns the context without the flags of past calculations."""
     parts = module.getcontext().__reduce__()[1]
@@ -151,7 +169,7 @@ def _set_locale(module, value: tuple) -> None:
 
 #: What programs set in a module for all that follows: how to read it, and how to set it.
 SETTINGS = {
-    "sys": (lambda sys: sys.getrecursionlimit(), lambda sys, value: sys.setrecursionlimit(value)),
+    "sys": (lambda sys: (sys.getrecursionlimit(), most_digits()), _set_sys),
     "warnings": (lambda warnings: [*map(Filter, warnings.filters)], _set_filters),
     "locale": (_locale, _set_locale),
     "decimal": (_decimal, lambda decimal, value: decimal.setcontext(decimal.Context(*value))),
@@ -729,13 +747,52 @@ def begin(data: bytes) -> bytes:
     return data[end:]
 
 
+def claim(gate: bytes, numbers, mark: bytes) -> list:
+    """Decides whether calls begin or are cancelled, and returns those that have `mark`: who comes first wins. A gate is a file in the memory of the
+    program, with one byte for each call, and is given by its path and its name. Who cannot reach it, as on another machine, always wins."""
+    path, _, name = gate.partition(b" ")
+    try:
+        if name not in os.readlink(path):
+            return numbers
+        file = os.open(path, os.O_RDWR)
+    except OSError:
+        return numbers
+    try:
+        fcntl.flock(file, fcntl.LOCK_EX)
+        won = [number for number in numbers if os.pread(file, 1, number) in (b"", b"\0", mark)]
+        for number in won:
+            os.pwrite(file, mark, number)
+        return won
+    finally:
+        fcntl.flock(file, fcntl.LOCK_UN)  # A process that was forked meanwhile has the file, too.
+        os.close(file)
+
+
+def gated(gate: bytes, number: int) -> bytes:
+    """Returns the beginning of the data of a call that must pass a gate."""
+    return GATED + struct.pack("<QB", number, len(gate)) + gate
+
+
+class Withdrawn(Exception):
+    """The program has cancelled the call."""
+
+
+def enter(data: bytes) -> bytes:
+    """Passes the gate, and returns the rest of the data."""
+    number, length = struct.unpack_from("<QB", data, 8)
+    if not claim(data[17 : 17 + length], [number], BEGUN):
+        raise Withdrawn
+    return data[17 + length :]
+
+
 def stdout_of_c():
     """Returns what flushes the buffer that `printf` of a library writes to, if this Python can reach it."""
     try:
         import ctypes
 
         libc = ctypes.CDLL(None)
-        return types.SimpleNamespace(flush=functools.partial(libc.fflush, ctypes.c_void_p.in_dll(libc, "stdout")))
+        stream = ctypes.c_void_p.in_dll(libc, "__stdoutp" if sys.platform == "darwin" else "stdout")
+        return types.SimpleNamespace(flush=functools.partial(libc.fflush, stream))
     except (ImportError, OSError, ValueError):
         return None
 
@@ -755,6 +812,8 @@ def serve(tasks, answers, functions, dumps, draw, memory) -> None:
             data = begin(data)
         answer = {}
         try:
+            if data[:8] == GATED:
+                data = enter(data)
             os.chdir(task["dir"])
             function = functions.get(task["call"])
             given = read(task["file"]) if "file" in task else unpack(data)
@@ -770,6 +829,8 @@ def serve(tasks, answers, functions, dumps, draw, memory) -> None:
                     write(parts, ".result")
                     answer["file"] = ".result"
                 parts = [short or b""]
+        except Withdrawn:
+            parts = [WITHDRAWN]
         except (KeyboardInterrupt, SystemExit) as error:
             parts = [dumps(logged(described(error, dumps, function, *(given or ())[:2])))]
             answer.update(ok=False, error=repr(error))
