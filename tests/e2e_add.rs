@@ -225,7 +225,12 @@ fn who_was_put_out_stays_out_until_somebody_lets_it_in_again() {
 
 /// Invites a machine. Returns the running command and the line that it has printed.
 fn invite(w: &World) -> (Running, String) {
-    let mut invites = w.at_machine(0, &["invite"]).start();
+    invite_at(w, 0)
+}
+
+/// Does the same on another machine than the first.
+fn invite_at(w: &World, n: usize) -> (Running, String) {
+    let mut invites = w.at_machine(n, &["invite"]).start();
     let line = invites.until("a line", |out, _| {
         let rest = out.split_once("this line:\n  ")?.1;
         rest.contains("Both show").then(|| rest.lines().next().unwrap_or_default().to_owned())
@@ -262,6 +267,17 @@ fn a_machine_joins_by_a_line() {
     invites.wait().ok();
     let both = w.filch(&["remove", "laptop"]);
     assert!(both.code() == 4 && both.err.contains("are 2 members"), "{both:?}");
+}
+
+#[test]
+fn a_machine_of_another_cluster_is_no_member() {
+    let Some(w) = World::new("a_machine_of_another_cluster_is_no_member") else { return };
+    join(&w, 1);
+    let (_invites, line) = invite_at(&w, 2);
+    let refused = w.at_machine(1, &["join", &line]).run().expect(2);
+    refused.tells(&["in another cluster, with laptop"]);
+    let members = w.at_machine(2, &["members"]).run().ok().text();
+    assert!(members.contains("attic") && !members.contains("desktop"), "{members}");
 }
 
 /// Lets a machine in by an invitation.

@@ -4,7 +4,7 @@
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
-use std::io::{BufRead, IsTerminal, Read, Write};
+use std::io::{BufRead, ErrorKind, IsTerminal, Read, Write};
 use std::net::{IpAddr, Shutdown, SocketAddr, TcpListener, TcpStream};
 use std::os::unix::process::CommandExt;
 use std::process::Command;
@@ -73,6 +73,8 @@ pub(crate) struct JoinArgs {
 struct Channel {
     stream: TcpStream,
     noise: TransportState,
+    /// What the other side has sent with its proof: the inviting one, the fingerprint of its cluster.
+    greeting: String,
 }
 
 fn broken(e: impl std::fmt::Display) -> Error {
@@ -96,15 +98,19 @@ fn send(stream: &mut TcpStream, bytes: &[u8]) -> std::io::Result<()> {
 
 fn receive(stream: &mut TcpStream) -> std::io::Result<Vec<u8>> {
     let mut len = [0; 2];
-    stream.read_exact(&mut len)?;
+    stream.read_exact(&mut len).map_err(|e| match e.kind() {
+        ErrorKind::UnexpectedEof => std::io::Error::other("it has given up, and says why there"),
+        _ => e,
+    })?;
     let mut bytes = vec![0; usize::from(u16::from_be_bytes(len)).min(LONGEST)];
     stream.read_exact(&mut bytes)?;
     Ok(bytes)
 }
 
 impl Channel {
-    /// Proves the secret to each other. Fails if the other side does not know it.
-    fn open(mut stream: TcpStream, line: &Line, invites: bool) -> Result<Self, Error> {
+    /// Proves the secret to each other. Fails if the other side does not know it. Who invites names its `cluster`.
+    fn open(mut stream: TcpStream, line: &Line, cluster: Option<&str>) -> Result<Self, Error> {
+        let (invites, mut greeting) = (cluster.is_some(), String::new());
         stream.set_read_timeout(Some(ANSWER))?;
         stream.set_write_timeout(Some(ANSWER))?;
         let (key, mut bytes) = (line.key(), vec![0; LONGEST]);
@@ -114,13 +120,16 @@ impl Channel {
             .map_err(broken)?;
         for turn in 0..2 {
             if (turn == 0) == invites {
-                noise.read_message(&receive(&mut stream)?, &mut bytes).map_err(|_| unknown())?;
+                let proof = receive(&mut stream)?;
+                let len = noise.read_message(&proof, &mut bytes).map_err(|_| unknown())?;
+                greeting = String::from_utf8_lossy(bytes.get(..len).unwrap_or_default()).into();
             } else {
-                let len = noise.write_message(&[], &mut bytes).map_err(broken)?;
+                let said = cluster.unwrap_or_default().as_bytes();
+                let len = noise.write_message(said, &mut bytes).map_err(broken)?;
                 send(&mut stream, bytes.get(..len).unwrap_or_default())?;
             }
         }
-        Ok(Self { stream, noise: noise.into_transport_mode().map_err(broken)? })
+        Ok(Self { stream, noise: noise.into_transport_mode().map_err(broken)?, greeting })
     }
 
     /// Sends something in as many messages as it needs. The last one is shorter than the others.
@@ -206,13 +215,13 @@ pub(crate) fn invite(args: &InviteArgs, global: &Global) -> Result<u8, Error> {
         let admitted = Some(door.admit(guest)?);
         Ok(Welcome { key: key.clone(), bootstrap: bootstrap.clone(), admitted, refused: None })
     };
-    serve(&listener, &line, &welcome, args, global)
+    serve(&listener, (&line, &settle::fingerprint(&key)), &welcome, args, global)
 }
 
 /// Answers until the line was used as often as it may be, or its time is over.
 fn serve(
     listener: &TcpListener,
-    line: &Line,
+    (line, cluster): (&Line, &str),
     welcome: &Host<'_>,
     args: &InviteArgs,
     global: &Global,
@@ -237,7 +246,7 @@ fn serve(
             let (guests, strangers) = (&guests, &strangers);
             let Ok(number) = strangers.add(&stream, from.ip()) else { continue };
             scope.spawn(move || {
-                let proved = Channel::open(stream, line, true);
+                let proved = Channel::open(stream, line, Some(cluster));
                 strangers.remove(number);
                 let Ok(channel) = proved else { return };
                 match receive_guest(channel, welcome, guests) {
@@ -248,7 +257,7 @@ fn serve(
                         row.arch,
                         words::count(row.slots.into(), "slot")
                     )),
-                    Err(e) => say(format_args!("{}: {e}", from.ip())),
+                    Err(e) => say(format_args!("{} has not joined: {e}", from.ip().to_canonical())),
                 }
             });
         }
@@ -330,7 +339,7 @@ impl Guests {
 
 /// Lets a machine in that has proved the secret. One whose node does not start may come again.
 fn receive_guest(mut channel: Channel, welcome: &Host<'_>, guests: &Guests) -> Result<Row, Error> {
-    let guest: Guest = channel.hear(ANSWER)?;
+    let guest: Guest = channel.hear(START)?;
     let answer = match guests.take(guest.id) {
         true => welcome(&guest),
         false => Err(refusal("the invitation was used already")),
@@ -366,6 +375,7 @@ pub(crate) fn join(args: &JoinArgs, global: &Global) -> Result<u8, Error> {
     if !global.quiet {
         say(format_args!("the other machine shows: {}", line.words()));
     }
+    settle::may_join(&channel.greeting, global)?;
     channel.say(&guest)?;
     let welcome: Welcome = channel.hear(ANSWER)?;
     if let Some(why) = &welcome.refused {
@@ -393,7 +403,7 @@ fn reach(line: &Line) -> Result<Channel, Error> {
     let mut last = None;
     for address in &line.addresses {
         match TcpStream::connect_timeout(address, ANSWER) {
-            Ok(stream) => match Channel::open(stream, line, false) {
+            Ok(stream) => match Channel::open(stream, line, None) {
                 Ok(channel) => return Ok(channel),
                 // It closes the connection if it does not know the secret.
                 Err(e) => last = Some(if matches!(e, Error::Io(_)) { unknown() } else { e }),
@@ -441,8 +451,8 @@ mod tests {
         let args = InviteArgs { uses: 2, time: Duration::from_secs(600), no_invite: false };
         let cli = <crate::args::Cli as clap::Parser>::parse_from(["filch", "-q", "invite"]);
         std::thread::scope(|scope| {
-            let served =
-                scope.spawn(|| serve(&listener, &line(1, port), &welcome, &args, &cli.global));
+            let served = scope
+                .spawn(|| serve(&listener, (&line(1, port), ""), &welcome, &args, &cli.global));
             // Silent strangers and those who guess keep nobody away.
             let silent: Vec<_> = (0..2 * STRANGERS)
                 .map(|_| TcpStream::connect(("127.0.0.1", port)).unwrap())

@@ -141,7 +141,7 @@ pub(crate) fn remove(args: &RemoveArgs, global: &Global) -> Result<u8, Error> {
             return Ok(Row { host: host.to_owned(), state: "out".to_owned(), ..Row::default() });
         }
         let arch = look(&ssh, host)?.arch;
-        let id = who(&ssh, host, &[])?.id.to_string();
+        let id = who(&ssh, host, None, &[])?.id.to_string();
         let out = door.expel(&id).and_then(|out| door.clear_up(&out));
         ssh.run(
             host,
@@ -203,9 +203,11 @@ impl Door {
     }
 }
 
-/// Returns which node a machine has. Fails if it could not start with the options `up`.
-fn who(ssh: &Ssh, host: &str, up: &[String]) -> Result<Guest, Error> {
-    let script = format!("~/{PROGRAM} service settle --who --{}", as_words(up));
+/// Returns which node a machine has. Fails if it could not start with the options `up`, or has a cluster with another `key`.
+fn who(ssh: &Ssh, host: &str, key: Option<&str>, up: &[String]) -> Result<Guest, Error> {
+    let cluster =
+        key.map_or_else(String::new, |key| format!(" --cluster {}", settle::fingerprint(key)));
+    let script = format!("~/{PROGRAM} service settle --who{cluster} --{}", as_words(up));
     let said = ssh.run(host, &script, Stdio::null())?;
     serde_json::from_str(&said).map_err(|_| unknown(&said))
 }
@@ -326,7 +328,7 @@ impl Here<'_> {
     fn add(&self, host: &str) -> Result<(NodeInfo, String), Error> {
         let found = look(self.ssh, host)?;
         self.copy(host, &found)?;
-        let admitted = Some(self.door.admit(&who(self.ssh, host, self.up)?)?);
+        let admitted = Some(self.door.admit(&who(self.ssh, host, Some(self.key), self.up)?)?);
         let bootstrap = self.addresses(found.caller);
         let welcome = Welcome { key: self.key.to_owned(), bootstrap, admitted, refused: None };
         let script = format!("~/{PROGRAM} service settle --{}", as_words(self.up));

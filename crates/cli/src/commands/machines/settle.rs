@@ -12,7 +12,7 @@ use data_encoding::HEXLOWER;
 use filch_api::{AdmitAnswer, Member, NodeInfo};
 use filch_client::Client;
 use filch_node::{ClusterKey, Config, Settings};
-use filch_types::NodeId;
+use filch_types::{BlobId, NodeId};
 use serde::{Deserialize, Serialize};
 
 use crate::args::Global;
@@ -37,6 +37,9 @@ pub(crate) struct SettleArgs {
     /// Only print which node this is
     #[arg(long)]
     who: bool,
+    /// With --who, fail unless it can join the cluster with this fingerprint
+    #[arg(long, value_name = "FINGERPRINT", requires = "who")]
+    cluster: Option<String>,
     /// End the node and remove the key, the opposite
     #[arg(long, conflicts_with = "who")]
     undo: bool,
@@ -83,6 +86,7 @@ pub(crate) fn run(args: &SettleArgs, global: &Global) -> Result<u8, Error> {
         return undo(global);
     }
     if args.who {
+        args.cluster.iter().try_for_each(|cluster| may_join(cluster, global))?;
         crate::render::object(&guest(&args.up, global)?)?;
         return Ok(0);
     }
@@ -166,7 +170,8 @@ pub(super) fn settle(
     let own = fs::read_to_string(&file).ok();
     let moves = welcome.filter(|w| own.as_deref().map(str::trim) != Some(&w.key));
     if moves.is_some() && own.is_some() {
-        leave(&file, global)?;
+        may_leave(&file, global)?;
+        filch(global, &["down"])?;
     }
     if let Some(welcome) = welcome {
         keep_members(welcome, global)?;
@@ -251,8 +256,22 @@ fn runs_this(pid: u32) -> bool {
     fs::read_link(format!("/proc/{pid}/exe")).is_ok_and(|exe| Some(exe) == own)
 }
 
-/// Lets a node that was alone so far leave its cluster.
-fn leave(file: &Path, global: &Global) -> Result<(), Error> {
+/// Returns a text by which a machine recognises a key that it has. The key cannot be made from it.
+pub(super) fn fingerprint(key: &str) -> String {
+    BlobId::of(format!("fingerprint of {}", key.trim()).as_bytes()).to_string()
+}
+
+/// Fails if this machine belongs to another cluster than that with this fingerprint. It must know that before it becomes a member.
+pub(super) fn may_join(cluster: &str, global: &Global) -> Result<(), Error> {
+    let file = key_file(global)?;
+    match fs::read_to_string(&file) {
+        Ok(own) if fingerprint(&own) != cluster => may_leave(&file, global),
+        _ => Ok(()),
+    }
+}
+
+/// Fails unless the node is alone in its cluster. Starts it to find out.
+fn may_leave(file: &Path, global: &Global) -> Result<(), Error> {
     if node(global).is_none() {
         filch(global, &["up", "--detach"])?;
     }
@@ -260,7 +279,7 @@ fn leave(file: &Path, global: &Global) -> Result<(), Error> {
     let members = members.lines().filter_map(|line| serde_json::from_str::<Member>(line).ok());
     let others: Vec<String> = members.filter(|m| !m.this).map(|m| m.name).collect();
     if others.is_empty() {
-        return filch(global, &["down"]).map(drop);
+        return Ok(());
     }
     Err(Error::usage(
         format!("it is in another cluster, with {}", words::tame(&others.join(", "), 200)),
