@@ -56,6 +56,29 @@ const LINES: &[(&str, &str)] = &[
         filch map 'bash ../up.sh {} < ../logs/a2.log' ::: x; filch map --collect 'echo {} > ../logs/new' ::: 1; cat ../logs/new",
         "100\n100\n100\n100\na1.log\na2.log\n./logs/a1.log\n100 ../logs/a1.log\nx\n100\n1\n",
     ),
+    // With a file from above, all else holds as without.
+    (
+        r#"mkdir -p p/w; cd p/w; echo old > ../t; echo g > g; echo 1 > k
+        filch run --collect 'mv g h; sed -i s/1/2/ k; wc -l < ../t > n'
+        filch run --collect 'cat ../t > .envrc' || true; echo * .e* $(cat k)
+        job=$(filch submit -q --collect 'cat ../t > m'); filch wait -q $job; rm m; filch fetch -q $job > /dev/null; cat m
+        echo 'mkdir ../bin; echo x > ../bin/ls' > s.sh
+        filch run --collect sh s.sh ../t 2>&1 | grep -c 'lacks `../bin/ls`'; test -e ../bin/ls || echo none
+        filch run --collect gzip ../t; echo ../t*; gunzip ../t.gz
+        job=$(filch submit -q 'grep new ../t'); filch wait -q $job; echo new > ../t; filch retry --fresh $job
+        filch run -o n 'cat ../t | wc -l > n' 2>&1 | grep -c 'say `-i ../t`'
+        filch run -i ../t 'cat {in}' 2>&1 | grep -v accepted"#,
+        "h k n .e* 2\nold\n1\nnone\n../t.gz\nnew\n1\nnew\n",
+    ),
+    // A link counts with what it leads to; a value is text or refused; `{##}` counts all input.
+    (
+        r#"mkdir big e; truncate -s 2G big/f; ln -s ../big e/l; filch run ls e 2>&1 | grep -c 'too large'
+        filch map '[[ {} -gt 1 ]]' ::: 'x[$(echo RAN)]'; echo $?
+        filch map "$(printf 'cat <<"X"\n{}\nX')" ::: 'a b'; echo $?
+        filch map 'sh -c "echo {}"' ::: 'a; b' 2>&1 | grep -c 'as code'
+        (echo a; sleep 1; echo b) | filch map -k echo {#} of {##}"#,
+        "1\n2\n2\n1\n1 of 2\n2 of 2\n",
+    ),
     // What a script reads into itself goes along; a script stops if nothing is left of the tasks.
     (
         "mkdir lib; echo 'price=5; . lib/two.sh' > conf.sh; echo 'price=$((3 * price))' > lib/two.sh

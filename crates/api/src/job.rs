@@ -237,6 +237,9 @@ pub struct Spared {
     pub cancelled: u64,
     /// Jobs that succeeded, and whose results no client has fetched.
     pub unfetched: u64,
+    /// Retries of jobs that stay. Without them, a further retry would run their tasks once more.
+    #[serde(default)]
+    pub retries: u64,
 }
 
 /// A finished job that can be deleted.

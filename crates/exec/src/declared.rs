@@ -37,6 +37,10 @@ pub struct Declared {
     archives: Vec<(PathBuf, BlobId)>,
     /// Files to which the command sends output, if all changes are outputs.
     written: Vec<PathBuf>,
+    /// Place of the submitter's working directory.
+    here: PathBuf,
+    /// The top, and directories in the paths that the command names. Outside of `here`, only these get new files.
+    beside: Vec<PathBuf>,
 }
 
 impl Declared {
@@ -47,7 +51,8 @@ impl Declared {
         let place = |path: &str| paths::place(path).map_or_else(|_| path.to_owned(), |(p, _)| p);
         let sent = task.inputs().take(if named { task.declared() } else { 0 });
         let paths = task.with_outputs(sent.map(|f| place(&f.path)).collect())?;
-        let mut all = Self::default();
+        let here = text::to_path(task.step.launch.below()).into_owned();
+        let mut all = Self { here, ..Self::default() };
         for (output, path) in outputs.iter().zip(&paths.outputs) {
             if output.is_changes() {
                 // Named data do not come from the submitter's directory, so they never go there.
@@ -65,6 +70,7 @@ impl Declared {
                     }
                 }
                 all.written = written(task, &paths)?;
+                all.beside.extend(text::to_path(path).parent().map(Path::to_owned));
             } else if let Some(output) = anywhere(output, paths.inputs.len()) {
                 all.patterns.push(Pattern::new(&task.pattern(&output, &paths), ""));
             } else if output.kind == OutputKind::Pattern {
@@ -78,7 +84,29 @@ impl Declared {
 
     /// Returns whether the task may leave something at this path, relative to its directory.
     pub fn has(&self, path: &Path) -> bool {
-        self.names(path) || (self.changes.is_some() && (!is_hidden(path) || self.was_sent(path)))
+        self.has_freely(path) || self.changes.is_some() && self.is_beside(path)
+    }
+
+    /// Returns whether the path is named, was sent, or is visible in the working directory.
+    fn has_freely(&self, path: &Path) -> bool {
+        let is_inside = || path.strip_prefix(&self.here).is_ok_and(|inner| !is_hidden(inner));
+        self.names(path) || self.changes.is_some() && (is_inside() || self.was_sent(path))
+    }
+
+    /// Returns whether the path is outside of the working directory, and not hidden.
+    pub(crate) fn is_outside(&self, path: &Path) -> bool {
+        let name = path.file_name().map_or(path, Path::new);
+        !path.starts_with(&self.here) && !is_hidden(path) && !is_hidden(name)
+    }
+
+    /// Returns whether a path outside of the working directory is beside one that the command names, or on the way to one.
+    fn is_beside(&self, path: &Path) -> bool {
+        let files = self.changes.iter().flatten().chain(&self.written);
+        let mut dirs =
+            files.filter_map(|file| file.parent()).chain(self.beside.iter().map(PathBuf::as_path));
+        self.here.starts_with(path)
+            || self.is_outside(path)
+                && dirs.any(|dir| path.parent() == Some(dir) || dir.starts_with(path))
     }
 
     /// Returns whether an output names this path, by itself or by a pattern.
@@ -132,7 +160,7 @@ impl Declared {
         let leads = |to| tree::leads_to(&path, to).is_some_and(|to| self.has(&to));
         match node {
             Node::Removed => self.has_removal(&path),
-            Node::Link(to) => self.has(&path) && leads(to),
+            Node::Link(to) => self.has_freely(&path) && leads(to),
             Node::Directory | Node::File(..) => self.has(&path),
         }
     }
@@ -185,7 +213,11 @@ fn written(task: &Task<'_>, inputs: &Paths) -> Result<Vec<PathBuf>, Unusable> {
     let mut all = Vec::new();
     for word in shell::words(&line, &|_| None).iter().filter(|word| word.is_written) {
         let path = task.text(&word.text, inputs)?;
-        all.extend(paths::normalise(&path).map(|path| text::to_path(&path).into_owned()));
+        let (mut dir, mut rest) = (text::to_path(task.step.launch.below()).into_owned(), &*path);
+        while let Some(inner) = rest.strip_prefix("../").filter(|_| dir.pop()) {
+            rest = inner;
+        }
+        all.extend(paths::normalise(rest).map(|path| dir.join(text::to_path(&path))));
     }
     Ok(all)
 }

@@ -3,6 +3,7 @@
 //! the task's directory.
 
 use std::borrow::Cow;
+use std::cell::OnceCell;
 use std::collections::HashMap;
 use std::fs;
 use std::io::{BufWriter, ErrorKind, Write};
@@ -117,8 +118,14 @@ fn changes(
     output: &mut TaskOutput,
 ) -> Result<(), CollectError> {
     let declared = Declared::of(task).unwrap_or_default();
+    let stray = OnceCell::new();
     let changed = &|path: &Path| match workspace.changed(path) {
-        Pick::Take | Pick::Open if !declared.has(path) => Pick::Skip,
+        Pick::Take | Pick::Open if !declared.has(path) => {
+            if declared.is_outside(path) {
+                stray.get_or_init(|| path.to_owned());
+            }
+            Pick::Skip
+        }
         pick => pick,
     };
     removed.retain(|path| declared.has_removal(path));
@@ -138,7 +145,14 @@ fn changes(
     }
     let may_lead = &|to: &Path| declared.has(to);
     let picked = Selection { pick: changed, may_lead, removed: &removed };
-    may_lack(true, "", matches("", picked, workspace, host, output))
+    may_lack(true, "", matches("", picked, workspace, host, output))?;
+    let up = "../".repeat(task.step.launch.below().split('/').count());
+    stray.get().map_or(Ok(()), |path| {
+        odd(format!(
+            "of --collect lacks `{up}{}`, which is in no directory that the command names; start filch in a directory that has both",
+            path.display()
+        ))
+    })
 }
 
 /// Ignores that an optional output is missing.

@@ -20,7 +20,7 @@ use crate::ranges::Range;
 use crate::resources::{Nodes, Resources};
 use crate::shell;
 use crate::sign::{Keyring, Sig};
-use crate::template::{Context, Template};
+use crate::template::{Context, Part, Template};
 pub use data::{DATA_DIR, NamedData};
 pub use rules::ManifestError;
 use rules::rule;
@@ -311,6 +311,19 @@ pub struct Launch {
     pub nice: u8,
     /// Permissions that new files lack, as `umask` takes them.
     pub umask: Option<Mode>,
+}
+
+impl Launch {
+    /// Returns the place of the submitter's working directory in that of a task. It is empty unless the task has files from above it.
+    pub fn below(&self) -> &str {
+        match self.workdir.as_slice() {
+            [Template(parts)] => match parts.as_slice() {
+                [Part::Text(dir)] if !dir.starts_with('/') => dir,
+                _ => "",
+            },
+            _ => "",
+        }
+    }
 }
 
 impl Step {

@@ -35,6 +35,19 @@ pub fn runnable(line: &Template, cx: &Context<'_>) -> (String, Vec<(String, Stri
     (line, variables)
 }
 
+/// Returns a value that a quoted here-document of the line cannot take, because it could be more than text.
+pub fn lost_value(line: &Template, cx: &Context<'_>) -> Option<String> {
+    let mut lost = None;
+    fill(line, cx, &mut |reader, value, _| {
+        if let Some(Inside::Here { end, quoted: true }) = reader.inside.last()
+            && !is_only_text(value, end)
+        {
+            lost.get_or_insert(value.to_owned());
+        }
+    });
+    lost
+}
+
 /// Returns the line with each value as `put` writes it.
 fn fill(
     line: &Template,
@@ -341,10 +354,8 @@ impl Reader {
         match self.inside.last() {
             // A shell computes what a variable has in a sum, which can run commands.
             Some(Inside::Sum { .. }) if !is_number(value) => out.push_str("\"not a number\""),
-            // Here a variable is only text. A value that may be a part of the last line would end it.
-            Some(Inside::Here { end, quoted: true })
-                if value.chars().all(is_plain) && !end.contains(value) =>
-            {
+            // Here a variable is only text.
+            Some(Inside::Here { end, quoted: true }) if is_only_text(value, end) => {
                 out.push_str(value);
             }
             Some(Inside::Double | Inside::Sum { .. } | Inside::Here { .. }) => {
@@ -403,8 +414,9 @@ fn name(text: &str) -> (&str, &str) {
     text.split_at(text.find(|c: char| !c.is_ascii_alphanumeric() && c != '_').unwrap_or(text.len()))
 }
 
-fn is_plain(c: char) -> bool {
-    c.is_alphanumeric() || "_-./:,".contains(c)
+/// Returns true for a value that means nothing to a shell, and is no part of the line that ends a here-document.
+fn is_only_text(value: &str, end: &str) -> bool {
+    value.chars().all(|c| c.is_alphanumeric() || "_-./:,".contains(c)) && !end.contains(value)
 }
 
 fn is_number(value: &str) -> bool {

@@ -90,6 +90,7 @@ impl FileArgs {
     /// Says how many files go along, what is too large for that, which old ones stay, and which values are read as code.
     /// Refuses too many that nobody asked for.
     pub(crate) fn check(&self, cx: &Context, steps: &[Plan]) -> Result<(), Error> {
+        steps.iter().try_for_each(shell_context::check_values)?;
         if let Some(warning) = steps.iter().find_map(shell_context::value_as_code) {
             cx.warn(warning);
         }

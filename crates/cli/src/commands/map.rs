@@ -132,9 +132,22 @@ async fn send(
             break;
         }
         next = output.next(cx, planner).await?;
+        if let Some(delay) = planner.args.task.whole.delay.filter(|_| next.is_some()) {
+            all_started(cx, id).await;
+            tokio::time::sleep(delay).await;
+        }
     }
     cx.signals.reading(false);
     Ok(())
+}
+
+/// Waits until no task of a job is left to start. Nodes keep `--delay` only within a job.
+async fn all_started(cx: &Context, job: JobId) {
+    const LOOK: std::time::Duration = std::time::Duration::from_millis(100);
+    let job = job.to_string();
+    while cx.client.job(&job).await.is_ok_and(|job| job.summary.counts.waiting > 0) {
+        tokio::time::sleep(LOOK).await;
+    }
 }
 
 /// Prints the results of all jobs, in order or as they come. Returns the worst exit code.

@@ -74,8 +74,10 @@ impl Planner {
         if self.args.source.spreads() {
             self.args.task.slots = cx.slots().await?;
         }
-        // `--halt` counts the tasks of one job.
-        let portions = self.attended && !self.args.dry_run && self.args.task.whole.halt.is_none();
+        // `--halt` and `{##}` count the tasks of one job.
+        let counts = self.args.task.whole.halt.is_some()
+            || self.words.iter().any(|word| word.contains("{##}"));
+        let portions = self.attended && !self.args.dry_run && !counts;
         if self.args.pipe.pipe {
             // Mistakes in the command are told before anything is sent.
             let piece = StoredBlob { blob: BlobId::default(), len: 0 };

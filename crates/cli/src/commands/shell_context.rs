@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 
 use filch_client::{JobBuilder, Plan, PlannedTask};
 use filch_types::manifest::Program;
-use filch_types::template::Template;
+use filch_types::template::{self, Template};
 use filch_types::{shell, text};
 
 use crate::context::Context;
@@ -54,7 +54,13 @@ fn shell_of(path: &OsStr) -> &'static str {
 
 /// Returns a warning if values go into the text of `sh -c` as they are, and one of them is more to that shell than a word.
 pub(crate) fn value_as_code(plan: &Plan) -> Option<String> {
-    let Program::Command { argv } = &plan.step().program else { return None };
+    let argv = match &plan.step().program {
+        Program::Command { argv } => argv.clone(),
+        Program::Shell { line, .. } => {
+            shell::words(line, &|_| None).into_iter().map(|word| word.text).collect()
+        }
+        _ => return None,
+    };
     let is_shell = |word: &Template| {
         matches!(word.to_string().rsplit('/').next(), Some("sh" | "bash" | "dash" | "zsh"))
     };
@@ -68,17 +74,49 @@ pub(crate) fn value_as_code(plan: &Plan) -> Option<String> {
     if text.0.len() == 1 || !text.varies() {
         return None;
     }
-    let mut found = None;
-    let look = &mut |task: PlannedTask| {
-        found = task.values.into_iter().find(|value| shell::is_line(value));
-        found.is_none()
-    };
-    plan.each(look).ok()?;
+    let found = first(plan, |values| values.into_iter().find(|value| shell::is_line(value)));
     Some(format!(
         "filch: the shell of `-c` reads the value {:?} as code; without `sh -c`, as in `filch map {}`, each value is one word",
         found?,
         shell::quote(&text.to_string())
     ))
+}
+
+/// Refuses a value that a line would not get as it is, or that bash could run where it computes.
+pub(crate) fn check_values(plan: &Plan) -> Result<(), Error> {
+    let Program::Shell { line, .. } = &plan.step().program else { return Ok(()) };
+    let text = line.to_string();
+    let lost = |values: Vec<String>| {
+        shell::lost_value(line, &template::Context { values: &values, ..Default::default() })
+    };
+    if let Some(value) = text.contains("<<").then(|| first(plan, lost)).flatten() {
+        return Err(Error::usage(
+            format!("a here-document with a quoted end cannot take the value {value:?}"),
+            "write its end without quotes: <<END",
+        ));
+    }
+    // In a number, bash runs what is in the index of an array.
+    let runs = |value: &String| {
+        value.split_once('[').is_some_and(|(_, index)| index.contains("$(") || index.contains('`'))
+    };
+    let computes = ["((", "[[", "${", "$["].iter().any(|sign| text.contains(sign));
+    match computes.then(|| first(plan, |values| values.into_iter().find(runs))).flatten() {
+        None => Ok(()),
+        Some(value) => Err(Error::usage(
+            format!("bash runs the value {value:?} as a command where it takes it for a number"),
+            "leave out that value, or write the line without `((`, `[[` and `${`",
+        )),
+    }
+}
+
+/// Returns what `find` finds first in the values of a task.
+fn first(plan: &Plan, find: impl Fn(Vec<String>) -> Option<String>) -> Option<String> {
+    let mut found = None;
+    let look = &mut |task: PlannedTask| {
+        found = find(task.values);
+        found.is_none()
+    };
+    plan.each(look).ok().and(found)
 }
 
 /// Returns the variables that these words name, as `$REF` or `${REF}`, and that are set here.

@@ -27,7 +27,7 @@ pub(crate) struct JobOptions {
     pub(crate) output_dir: Option<PathBuf>,
     /// Start at most one task of the job in this time, in the whole cluster, e.g. 500ms
     #[arg(long, value_name = "TIME", value_parser = crate::usage::limit, help_heading = SELDOM)]
-    delay: Option<Duration>,
+    pub(crate) delay: Option<Duration>,
     /// Name of the job for display
     #[arg(long, help_heading = SELDOM)]
     name: Option<String>,

@@ -1,5 +1,6 @@
 //! Tables: CSV files, and JSON objects, one a line. The names of their columns are placeholders.
 
+use std::io::Read;
 use std::path::Path;
 
 use filch_types::text;
@@ -10,6 +11,9 @@ use serde_json::value::RawValue;
 use super::PlanError;
 use super::read::{Reading, delimiter, lines, open};
 use super::sources::Take;
+
+/// Empty lines that are put behind a CSV file. They become part of a cell only if its quote is open.
+const END: &[u8] = b"\n\r\r\n\n\r\n\r\r\r\n";
 
 /// Calls `take` for every row of a CSV file. Returns the names of the columns, which are in its
 /// first row. Without a separator, that is a tab in files that end with `.tsv`, and a comma in others.
@@ -27,13 +31,17 @@ pub(super) fn csv(
         Some(_) => return Err(fail("its columns are separated by one character".into())),
     };
     let mut reader = csv::ReaderBuilder::new();
-    let mut reader = reader.delimiter(separator).from_reader(open(path)?);
+    let mut reader = reader.delimiter(separator).from_reader(open(path)?.chain(END));
     let cells = |row: &csv::ByteRecord| -> Vec<String> {
         row.iter().map(|cell| text::from_bytes(cell).into_owned()).collect()
     };
     let names = cells(reader.byte_headers().map_err(bad)?);
     let mut row = csv::ByteRecord::new();
     while reader.read_byte_record(&mut row).map_err(bad)? {
+        if row.as_slice().ends_with(END) {
+            let line = row.position().map_or(0, csv::Position::line);
+            return Err(fail(format!("a quote in line {line} is never closed")));
+        }
         take(&cells(&row))?;
     }
     Ok(names)
@@ -98,6 +106,7 @@ mod tests {
         assert_eq!(names, ["lr", "note"]);
         assert_eq!(rows, ["0.1|a, \"b\"", "0.2|two\nlines", "0.3|"]);
         assert!(read(csv, "a,b\n1,2\n3\n").unwrap_err().contains("line: 3"));
+        assert!(read(csv, "a,b\n1,\"x\n2,y\n").unwrap_err().contains("line 2 is never closed"));
     }
 
     #[test]

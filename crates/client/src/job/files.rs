@@ -118,7 +118,8 @@ impl Files {
         let (before, mut size) = (self.paths.len(), (1, meta.as_ref().map_or(0, |m| m.len())));
         if meta.is_some_and(|meta| meta.is_dir()) {
             size = (0, 0);
-            if !measure(&whole(path), &old(), &mut size) {
+            let top = whole(path).canonicalize().unwrap_or_default();
+            if !measure(&whole(path), &top, &old(), &mut size) {
                 self.too_large.insert(path.to_owned());
                 return false;
             }
@@ -164,18 +165,20 @@ pub(super) fn whole(name: &str) -> PathBuf {
 }
 
 /// Adds the number and size of the files in a directory, except `old` ones. Returns false if it has too many, or
-/// something that cannot be sent.
-fn measure(dir: &Path, old: &BTreeSet<PathBuf>, sum: &mut (u64, u64)) -> bool {
+/// something that cannot be sent. What a link leads to counts unless it is below `top`.
+fn measure(dir: &Path, top: &Path, old: &BTreeSet<PathBuf>, sum: &mut (u64, u64)) -> bool {
     let entries = std::fs::read_dir(dir).into_iter().flatten().flatten();
-    entries.filter(|entry| !old.contains(&entry.path())).all(|entry| match entry.metadata() {
-        // Links are followed only if they lead out of the directory, which is seldom.
-        Ok(meta) if meta.is_symlink() => entry.path().exists(),
-        Ok(meta) if meta.is_dir() => measure(&entry.path(), old, sum),
-        Ok(meta) if meta.is_file() => {
-            *sum = (sum.0 + 1, sum.1.saturating_add(meta.len()));
-            sum.0 <= MOST_FILES && sum.1 <= MOST_BYTES
+    entries.filter(|entry| !old.contains(&entry.path())).all(|entry| {
+        let (path, is_link) = (entry.path(), entry.file_type().is_ok_and(|kind| kind.is_symlink()));
+        if is_link && path.canonicalize().is_ok_and(|real| real.starts_with(top)) {
+            return true;
         }
-        _ => false,
+        let Ok(meta) = path.metadata() else { return false };
+        // Links count as files, so that those in a circle come to an end.
+        sum.0 += u64::from(is_link || meta.is_file());
+        sum.1 = sum.1.saturating_add(if meta.is_file() { meta.len() } else { 0 });
+        (sum.0 <= MOST_FILES && sum.1 <= MOST_BYTES)
+            && (meta.is_file() || meta.is_dir() && measure(&path, top, old, sum))
     })
 }
 

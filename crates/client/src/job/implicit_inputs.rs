@@ -42,6 +42,8 @@ pub(super) struct Implicit {
     declared: Vec<Output>,
     /// Paths in the home of the user that the command names.
     in_home: Vec<Template>,
+    /// Paths above this directory that the command names, if such files do not go along.
+    left_above: Option<Vec<Template>>,
     /// True if the values are commands themselves.
     lines: bool,
     /// True if the values themselves go along.
@@ -100,6 +102,9 @@ impl Implicit {
         let words = words(&line);
         if let Some(above) = above {
             all.base = base(words.iter().map(|word| up(&word.text)).fold(above, usize::max));
+        } else {
+            let read = words.iter().filter(|word| !word.is_written && up(&word.text) > 0);
+            all.left_above = Some(read.map(|word| word.text.clone()).collect());
         }
         words.into_iter().for_each(|word| all.take(word));
         // Shell scripts among the files may read others into themselves.
@@ -226,7 +231,7 @@ impl Implicit {
     }
 
     /// Returns the path of a name in the directory of a task.
-    fn place(&self, name: &str) -> Option<String> {
+    pub(super) fn place(&self, name: &str) -> Option<String> {
         if name.is_empty() || name.starts_with('/') || name.contains('\0') {
             return None;
         }
@@ -253,6 +258,16 @@ impl Implicit {
             let exists = path.exists() || parent.is_some_and(Path::exists);
             !is_covered(name, &task.places) && exists
         })
+    }
+
+    /// Returns a file above this directory that a task names and does not get by that name.
+    pub(super) fn left_above(&self, task: &Task<'_>) -> Option<String> {
+        let words = self.left_above.as_ref()?.iter().map(|name| name.expand_path(&task.cx));
+        // A value that `-i` names is replaced by its place.
+        let values = task.cx.values.iter().filter(|_| self.values).cloned();
+        let is_replaced =
+            |name: &String| task.paths.contains(name) && task.cx.values.contains(name);
+        words.chain(values).find(|name| above(name) > 0 && !is_replaced(name) && is_there(name))
     }
 
     /// Returns the directories here that are in the paths of the command, as places.

@@ -37,6 +37,12 @@ impl Plan {
                     own |= name.varies;
                 }
             }
+            if let Some(path) = (task.index == 0).then(|| implicit.left_above(task)).flatten() {
+                let why = format!(
+                    "is above this directory; beside -i, -o, --output-dir or a job file, say `-i {path}`, and {{in}} in the command"
+                );
+                files.unreadable.get_or_insert((path, why));
+            }
             let has_home = || self.step.env.iter().any(|(name, _)| name == "HOME");
             if let Some(path) =
                 (task.index == 0 && !has_home()).then(|| implicit.home(task)).flatten()

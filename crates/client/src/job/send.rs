@@ -55,6 +55,7 @@ impl StepsPlan {
             utf8(&dir).map(str::to_owned)
         };
         let deliver_to = first.deliver_to.filter(|_| delivers).map(absolute).transpose()?;
+        let is_above = self.steps.iter().any(|plan| !plan.implicit.base.is_empty());
         let priorities: Vec<i16> = self.steps.iter().map(|plan| plan.settings.priority).collect();
         let (read_ms, absences) = (Some(crate::now_ms()), client.absences.load(Relaxed));
         let (mut lists, mut given, mut done) = (Vec::new(), Vec::new(), 0);
@@ -83,7 +84,8 @@ impl StepsPlan {
         let values = Values::new(&spec, lists)?;
         let (nonce, umask, copies) = (crate::nonce()?, crate::umask(), first.copies);
         let real = |dir: &str| std::fs::canonicalize(dir).ok();
-        let elsewhere = deliver_to.as_deref().is_some_and(|dir| real(dir) != real("."));
+        let elsewhere =
+            deliver_to.as_deref().is_some_and(|dir| !is_above && real(dir) != real("."));
         let request = SubmitRequest { nonce, spec, deliver_to, umask, read_ms, elsewhere, copies };
         Ok(Prepared { submit: Submit { request, given, absences }, values })
     }
@@ -167,6 +169,7 @@ impl Plan {
             let file = file.ok_or_else(|| self.bad_input(task.index, &from, "was not read"))?;
             let place = path.trim_end_matches('/');
             let moved = !(from.trim_end_matches('/') == place
+                || self.implicit.place(&from).is_some_and(|there| there == place)
                 || paths::place(&from).is_ok_and(|(there, _)| there == place)
                 || from.starts_with('/') && whole(place) == Path::new(&from));
             all.push(InFile { path, blob: file.blob, len: file.len, mode: file.mode, moved });

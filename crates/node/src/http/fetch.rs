@@ -43,7 +43,12 @@ pub async fn fetch(
         // Whoever submitted it elsewhere has chosen the names: nothing of this machine gives way.
         None => 0,
     };
-    let to = destination(&app, request.dir, request.umask, Some(read_ms)).await?;
+    let mut to = destination(&app, request.dir, request.umask, Some(read_ms)).await?;
+    // The paths of a job with files from above its working directory begin there.
+    let below = manifest.spec.steps.first().map_or("", |step| step.launch.below());
+    if let Some(own) = own.as_ref().filter(|own| own.dir.join(below) == to.dir) {
+        to.dir.clone_from(&own.dir);
+    }
     let is_empty = std::fs::read_dir(&to.dir).is_ok_and(|mut dir| dir.next().is_none());
     let trusts = own.is_some() || request.force || is_empty;
     // Elsewhere are other files than those that the tasks got and removed.

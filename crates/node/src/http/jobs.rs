@@ -161,6 +161,9 @@ pub async fn prunable(
             } += 1;
         }
     }
+    let going: HashSet<JobId> = jobs.iter().map(|job| job.job).collect();
+    let needed = app.driver.read(move |n| super::retry::of_kept_jobs(n, &going)).await?;
+    spared.retries = jobs.extract_if(.., |job| needed.contains(&job.job)).count() as u64;
     let jobs = app.keeper.with_sizes(jobs).await;
     Ok(Json(PruneList { jobs, spared }))
 }

@@ -2,7 +2,7 @@
 
 mod repeat;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
 
 use axum::body::Body;
@@ -112,20 +112,41 @@ async fn repeated(app: &App, old: &JobView, nonce: Nonce) -> Result<Option<JobId
     Ok(None)
 }
 
-/// Returns the jobs of `--after` that still run, or their retries. Refuses if one has ended without success.
+/// Returns the retries among `going` that repeat tasks of a job which stays, also by way of other retries.
+pub fn of_kept_jobs(node: &filch_core::Node, going: &HashSet<JobId>) -> HashSet<JobId> {
+    let mut jobs = node.jobs();
+    jobs.sort_by_key(|job| job.created_ms);
+    let (mut kept, mut needed) = (HashSet::new(), HashSet::new());
+    for JobView { job, manifest, .. } in jobs {
+        let goes = going.contains(&job);
+        if goes && manifest.is_some_and(|m| kept.contains(&repeat::origin(&m.nonce))) {
+            needed.insert(job);
+        } else if goes {
+            continue;
+        }
+        kept.insert(repeat::origin(&repeat::nonce(job, "")));
+    }
+    needed
+}
+
+/// Returns the jobs of `--after` that still run, or their retries. Refuses unless each runs or is known to have succeeded.
 async fn awaited(app: &App, spec: &JobSpec, old: &JobView) -> Result<Vec<JobId>, Fail> {
     let mut active = Vec::new();
     for mut job in spec.after.iter().copied().filter(|_| !spec.after_any) {
-        // One that is deleted holds nothing up, unless the old job saw it end without success.
-        let seen = old.after.iter().find(|(id, _)| *id == job).and_then(|(_, end)| *end);
-        if seen.is_some_and(|end| end != JobState::Succeeded)
-            && input::current_job(app, &job.to_string()).await.is_err()
-        {
-            let why =
-                format!("job {}, which comes first, did not succeed and is gone", job.short());
-            return Err(fail(Code::Refused, why).hint("submit this one anew"));
+        if old.after.contains(&(job, Some(JobState::Succeeded))) {
+            continue;
         }
-        while let Ok((view, manifest)) = input::current_job(app, &job.to_string()).await {
+        loop {
+            let (view, manifest) = match input::current_job(app, &job.to_string()).await {
+                Err(Fail(problem)) if problem.code == Code::JobDeleted => {
+                    let job = job.short();
+                    let why = format!(
+                        "job {job}, which comes first, is gone, and not known to have succeeded"
+                    );
+                    return Err(fail(Code::Refused, why).hint("submit this one anew"));
+                }
+                found => found?,
+            };
             if matches!(view.state, JobState::Active | JobState::Succeeded) {
                 active.extend((view.state == JobState::Active).then_some(job));
                 break;
@@ -209,6 +230,13 @@ impl Old {
         new.map_err(|e| Fail(internal(format_args!("the values of the tasks are damaged: {e}"))))
     }
 
+    /// Returns the directory of the user that corresponds to that of a task.
+    fn directory<'r>(&self, request: &'r RetryRequest) -> Option<&'r str> {
+        let SeenDirectory { path, .. } = request.directory.as_ref()?;
+        let above = path.strip_suffix(self.manifest.spec.steps.first()?.launch.below());
+        Some(above.filter(|above| above.ends_with('/')).unwrap_or(path))
+    }
+
     /// Returns the input files that the tasks get in place of their old ones. Adds notes about those that
     /// have changed in the directory of the user.
     async fn files(
@@ -217,9 +245,7 @@ impl Old {
         request: &RetryRequest,
         notes: &mut Vec<String>,
     ) -> Result<Files, Fail> {
-        let Some(SeenDirectory { path: dir, .. }) =
-            request.directory.as_ref().filter(|_| !self.foreign)
-        else {
+        let Some(dir) = self.directory(request).filter(|_| !self.foreign) else {
             return Ok(Files::default());
         };
         // A path that stands for different files in different tasks has none.
@@ -230,7 +256,7 @@ impl Old {
             *known = known.filter(|blob| *blob == file.blob && !file.moved);
         })?;
         was.retain(|path, _| !UNNAMED.contains(&path.as_str()));
-        let (store, incoming, here) = (app.store.clone(), app.incoming.clone(), dir.clone());
+        let (store, incoming, here) = (app.store.clone(), app.incoming.clone(), dir.to_owned());
         let compare = move || {
             let (mut changed, mut gone) = (Files::default(), None);
             for (path, blob) in was.into_iter().filter_map(|(path, blob)| Some((path, blob?))) {
@@ -332,7 +358,7 @@ impl Old {
         }
         let old = app.deliveries.destination(self.view.job);
         let is_fresh = |to: &std::path::Path| {
-            request.fresh && request.directory.as_ref().is_some_and(|dir| to == &dir.path)
+            request.fresh && self.directory(&request).is_some_and(|dir| to == dir)
         };
         let read_ms = Some(match &old {
             // As with `filch fetch`, nothing of this machine gives way to files whose names come from elsewhere.

@@ -32,6 +32,11 @@ pub fn nonce(old: JobId, which: &str) -> Nonce {
     Nonce(nonce)
 }
 
+/// Returns the part of a nonce that all retries of one job share.
+pub fn origin(nonce: &Nonce) -> Option<[u8; 8]> {
+    nonce.0.first_chunk().copied()
+}
+
 /// Returns true if a job with this nonce repeats tasks of `old`.
 pub fn repeats(nonce: &Nonce, old: JobId) -> bool {
     nonce.0[..8] == old.0[..8]
