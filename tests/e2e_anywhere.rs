@@ -135,10 +135,37 @@ fn a_retry_is_refused_when_what_failed_before_it_is_deleted() {
     let submit = |args: &[&str]| job_id(&c.filch(["submit"]).args(args).run().ok());
     let first = submit(&["--", "sleep", "600"]);
     let second = submit(&["--after", &first, "--", "true"]);
+    // This one never learns how the first one ends.
+    let early = submit(&["--after", &first, "--", "true"]);
+    c.filch(["cancel", &early]).run().ok();
     c.filch(["cancel", &first]).run().ok();
     c.filch(["wait", &second]).run().expect(3);
     c.filch(["cancel", "--delete", &first]).run().ok();
-    c.filch(["retry", &second]).run().expect(4).tells(&["did not succeed and is gone"]);
+    for job in [second, early] {
+        c.filch(["retry", &job]).run().expect(4).tells(&["not known to have succeeded"]);
+    }
+    c.down();
+}
+
+#[test]
+fn nothing_waits_for_a_job_that_a_success_cancels() {
+    let c = Cluster::start(1);
+    let first = job_id(&c.filch(["submit", "--halt", "now,success=1", "sleep 600"]).run().ok());
+    c.filch(["submit", "--after", &first, "true"]).run().refused(2, &["--halt", "filch wait"]);
+    c.down();
+}
+
+#[test]
+fn a_retry_is_not_pruned_before_the_job_that_it_repeats() {
+    let c = Cluster::start(1);
+    let flag = c.path("flag").display().to_string();
+    let first = job_id(&c.filch(["submit", "--", "rm", &flag]).run().ok());
+    c.filch(["wait", &first]).run().expect(1);
+    std::fs::write(&flag, "").unwrap();
+    c.filch(["retry", &first]).run().ok();
+    c.filch(["prune", "--yes"]).run().ok().tells(&["1 with the retry of a job that stays"]);
+    c.filch(["retry", &first]).run().ok().tells(&["has run them again"]);
+    c.filch(["prune", "--all", "--yes"]).run().ok().tells(&["removed 2 jobs"]);
     c.down();
 }
 

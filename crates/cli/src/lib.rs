@@ -48,6 +48,7 @@ pub fn main() -> ExitCode {
         commands::up::spawner();
     }
     large_pages(false);
+    blocking_streams();
     // Bytes that are not UTF-8 are characters of their own until the system gets them back.
     let text =
         |arg: std::ffi::OsString| filch_types::text::from_path(arg.as_ref()).into_owned().into();
@@ -60,6 +61,19 @@ pub fn main() -> ExitCode {
     match dispatch(cli) {
         Ok(code) => ExitCode::from(code),
         Err(error) => ExitCode::from(error.report(json)),
+    }
+}
+
+/// Makes the standard streams wait, as a shell does. Programs with an event loop pass on ones that fail instead.
+fn blocking_streams() {
+    use rustix::fs::{OFlags, fcntl_getfl, fcntl_setfl};
+    use std::os::fd::AsFd;
+    for stream in [std::io::stdin().as_fd(), std::io::stdout().as_fd(), std::io::stderr().as_fd()] {
+        if let Ok(flags) = fcntl_getfl(stream)
+            && flags.contains(OFlags::NONBLOCK)
+        {
+            let _ = fcntl_setfl(stream, flags - OFlags::NONBLOCK);
+        }
     }
 }
 

@@ -4,6 +4,7 @@ use std::path::Path;
 
 use clap::Args;
 use filch_api::JobState;
+use filch_types::halt::Counted;
 use filch_types::{BlobId, JobId};
 
 use super::check;
@@ -74,6 +75,16 @@ impl JobArgs {
             check(id)?;
             let detail = cx.client.job(id).await?;
             let s = detail.summary;
+            let halt = detail.spec.as_ref().and_then(|spec| spec.limits.as_ref()?.halt);
+            if let Some(halt) = halt.filter(|halt| halt.what != Counted::Failed)
+                && s.state != JobState::Succeeded
+            {
+                let job = s.job.short();
+                return Err(Error::usage(
+                    format!("job {job} has --halt {halt}, which cancels it and what waits for it"),
+                    &format!("wait here instead of --after: `filch wait {job} && filch submit …`"),
+                ));
+            }
             let writes = detail.spec.is_some_and(|s| s.steps.iter().any(|g| !g.outputs.is_empty()));
             if writes && !s.state.is_over() && !self.task.options.inputs.is_empty() {
                 let job = s.job.short();

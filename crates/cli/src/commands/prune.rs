@@ -69,6 +69,7 @@ fn spared(s: &Spared) -> Option<String> {
         (s.failed, "failed"),
         (s.cancelled, "cancelled"),
         (s.unfetched, "with results that nobody has fetched"),
+        (s.retries, "with the retry of a job that stays"),
     ];
     let some = all.iter().filter(|(n, _)| *n > 0).map(|(n, why)| format!("{n} {why}"));
     let why = some.collect::<Vec<_>>().join(", ");
