@@ -6,7 +6,7 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 
 use filch_client::{JobBuilder, Plan, PlannedTask};
-use filch_types::manifest::Program;
+use filch_types::manifest::{Generator, Program};
 use filch_types::template::{self, Template};
 use filch_types::{shell, text};
 
@@ -99,7 +99,8 @@ pub(crate) fn check_values(plan: &Plan) -> Result<(), Error> {
     let runs = |value: &String| {
         value.split_once('[').is_some_and(|(_, index)| index.contains("$(") || index.contains('`'))
     };
-    let computes = ["((", "[[", "${", "$["].iter().any(|sign| text.contains(sign));
+    let computes = matches!(plan.step().tasks, Generator::Items { .. })
+        && ["((", "[[", "${", "$["].iter().any(|sign| text.contains(sign));
     match computes.then(|| first(plan, |values| values.into_iter().find(runs))).flatten() {
         None => Ok(()),
         Some(value) => Err(Error::usage(
