@@ -202,6 +202,11 @@ impl BlobStore {
         self.len(id).is_some()
     }
 
+    /// Returns true if the blob is here. It then stays for a job that is about to come, also if its other jobs are deleted.
+    pub fn keep_for_next_job(&self, id: BlobId) -> bool {
+        self.inner.refresh(&mut self.inner.state(), id, crate::Take::Later)
+    }
+
     /// Returns the length of a blob in bytes; `None` if it is not here.
     pub fn len(&self, id: BlobId) -> Option<u64> {
         self.inner.locate(id).map(|e| e.len)

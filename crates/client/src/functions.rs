@@ -9,7 +9,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use filch_api::files::StoredBlob;
-use filch_api::{CallsRequest, Data, SubmitRequest, TaskCause, TaskResult, TaskState, routes};
+use filch_api::{
+    CallsRequest, Code, Data, SubmitRequest, TaskCause, TaskResult, TaskState, routes,
+};
 use filch_types::items::{Item, Writer};
 use filch_types::manifest::{Generator, InFile, Program, Step, TaskLimits, Timeout};
 use filch_types::template::Template;
@@ -61,7 +63,7 @@ pub struct Function {
     pub needs: Needs,
     /// Environment of the worker.
     pub env: Vec<(String, String)>,
-    /// Files of the worker, which must be in the store. Files below `call/` can differ between
+    /// Files of the worker, as [`Streams::put`] has stored them. Files below `call/` can differ between
     /// functions that share a worker.
     pub files: Vec<(String, StoredBlob)>,
     /// Number of further attempts after a failure.
@@ -297,7 +299,15 @@ impl Sender {
         let request = CallsRequest::new(job, short.then_some(&list));
         let submit = Submit { given: vec![StoredInput::List(list)], ..request.job.clone().into() };
         let how = Follow { submit: Some(Arc::new(submit)), ..how() };
-        Ok((self.streams.client().submit_calls(&request, &how).await?, how))
+        let client = self.streams.client();
+        let updates = match client.submit_calls(&request, &how).await {
+            Err(ClientError::Problem(p)) if p.code == Code::NoSuchBlob => {
+                self.streams.put_again(&self.function.files).await?;
+                client.submit_calls(&request, &how).await
+            }
+            sent => sent,
+        };
+        Ok((updates?, how))
     }
 
     /// Returns the name of the job for these calls, such as `train(0.1, seed=5) in sweep.py`.

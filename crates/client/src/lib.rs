@@ -28,6 +28,7 @@
 mod account;
 mod data;
 mod error;
+mod function_files;
 mod functions;
 mod http;
 mod job;

@@ -6,12 +6,15 @@ use std::collections::hash_map::Entry;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use bytes::Bytes;
+use filch_api::files::StoredBlob;
 use filch_api::{Code, EventKind};
 use filch_types::JobId;
 use filch_types::ranges::{Range, RangeSet};
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, watch};
 use tokio::time::{Instant, sleep, timeout};
 
+use crate::function_files::FunctionFiles;
 use crate::updates::is_deleted;
 use crate::{Client, ClientError, Follow, Update, Updates};
 
@@ -37,6 +40,7 @@ struct OpenStreams {
     /// Tells the jobs that have a stream and no news that another one wants it.
     wanted: Notify,
     followed: Mutex<Followed>,
+    files: Mutex<FunctionFiles>,
 }
 
 #[derive(Debug, Default)]
@@ -53,12 +57,36 @@ impl Streams {
     /// Creates streams of the node that this client finds.
     pub fn new(client: Client) -> Self {
         let (free, wanted) = (Arc::new(Semaphore::new(OPEN)), Notify::new());
-        Self(Arc::new(OpenStreams { client, free, wanted, followed: Mutex::default() }))
+        let (followed, files) = Default::default();
+        Self(Arc::new(OpenStreams { client, free, wanted, followed, files }))
     }
 
     /// Returns the client.
     pub fn client(&self) -> &Client {
         &self.0.client
+    }
+
+    /// Stores a file of a function by way of `client`, and keeps it for the case that the node removes it.
+    pub async fn put(&self, client: &Client, content: Bytes) -> Result<StoredBlob, ClientError> {
+        let stored = client.put_blob(content.clone()).await?;
+        self.files().add(stored.blob, content);
+        Ok(stored)
+    }
+
+    /// Stores those of a function's files again that were kept.
+    pub(crate) async fn put_again(
+        &self,
+        files: &[(String, StoredBlob)],
+    ) -> Result<(), ClientError> {
+        for (_, file) in files {
+            let Some(content) = self.files().get(file.blob) else { continue };
+            self.client().put_blob(content).await?;
+        }
+        Ok(())
+    }
+
+    fn files(&self) -> MutexGuard<'_, FunctionFiles> {
+        self.0.files.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Returns the permission to open a stream. Waits until a job gives up its own.

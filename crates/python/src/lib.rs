@@ -182,7 +182,7 @@ impl Session {
         let put = async {
             let mut stored: Vec<(String, StoredBlob)> = Vec::with_capacity(files.len());
             for (path, bytes) in files {
-                stored.push((path, self.client.put_blob(bytes).await?));
+                stored.push((path, self.streams.put(&self.client, bytes.into()).await?));
             }
             let files = stored;
             let function = Function {

@@ -1,5 +1,6 @@
 """Mistakes and faults: what a person sees, and that calls end once all the same."""
 
+import json
 import os
 import pathlib
 import shutil
@@ -157,6 +158,16 @@ class Faults(unittest.TestCase):
         pool.shutdown()
         self.assertEqual([call.result() for call in calls if not call.cancelled()], ["over"])
 
+    def test_a_program_goes_on_when_its_finished_calls_are_removed(self):
+        node = nodes.Node(self, "--slots", "1")
+        task = node.app().task(abs)
+        for n in range(3):
+            result = task.delay(-n)
+            self.assertEqual(result.get(nodes.LIMIT), n)
+            subprocess.run([filch(), "cancel", "--delete", result.id.partition(":")[0], "--socket", node.socket], check=True, capture_output=True)
+            used = lambda: json.loads(task.app.session.ask("nodes", "--this", "--json"))["store_blobs"]
+            nodes.until(self, lambda: used() == 0, "its files are removed")
+
     def test_who_waits_is_told_what_the_slots_are_busy_with(self):
         node = nodes.Node(self, "--slots", "1")
         first = node.app().task(wait_for).delay(str(self.file))
@@ -164,7 +175,7 @@ class Faults(unittest.TestCase):
         with self.program("import filch; print(filch.Filch().task(abs).delay(-1).get(60))", node) as waiting:
             line = waiting.stderr.readline()
             self.file.touch()
-            self.assertRegex(line, rf"the slots are busy with wait_for\(.*\({first.id[:8]}\)")
+            self.assertRegex(line, rf"the slots are busy with wait_for\(.*\({first.id[:16]}\)")
             self.assertEqual(waiting.stdout.read(), "1\n")
 
     def test_who_waits_is_told_that_no_machine_can_run_the_call(self):

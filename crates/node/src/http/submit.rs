@@ -59,6 +59,14 @@ pub async fn calls(State(app): State<SharedApp>, body: Body) -> Result<Response,
         // the thread.
         app.store.put_bytes(&list).map_err(|e| Fail(files::put_problem(&e, None)))?;
     }
+    // The files of a function are stored once, and go with the last job that has them.
+    let mut files = request.job.spec.steps.iter().flat_map(|step| &step.inputs);
+    if let Some(file) = files.find(|file| !app.store.keep_for_next_job(file.blob)) {
+        let why =
+            format_args!("`{}` was removed with the earlier calls of the function", file.path);
+        return Err(fail(Code::NoSuchBlob, why)
+            .hint("define the function anew, or start the program again"));
+    }
     let (first, view, _) = start(&app, request.job).await?;
     results::follow(&app, view, first)
 }

@@ -46,7 +46,8 @@ def watch(session: Session, show: Callable[[str, Any], None]) -> None:
 def _reasons(session: Session, own: set[str], is_still: bool) -> Iterator[tuple[str, str]]:
     """Yields why some of these jobs do not run, each with what it is about. `is_still`: the program has as many open calls as before."""
     active = {job: (name, running) for job, name, running in reversed(session.native.jobs(True))}
-    busy = {job: f"{name} ({job[:8]})" for job, (name, running) in active.items() if running}
+    # A shorter id would mean all calls of that program.
+    busy = {job: f"{name} ({job[:16]})" for job, (name, running) in active.items() if running}
     is_shut_out = is_still and busy and not session.private and not any(call.job in busy for call in session.open())
     asked = [job for job in active if job in own and not active[job][1]][:_JOBS]
     for job in asked:
