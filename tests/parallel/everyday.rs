@@ -67,8 +67,9 @@ const LINES: &[(&str, &str)] = &[
         filch run --collect gzip ../t; echo ../t*; gunzip ../t.gz
         job=$(filch submit -q 'grep new ../t'); filch wait -q $job; echo new > ../t; filch retry --fresh $job
         filch run -o n 'cat ../t | wc -l > n' 2>&1 | grep -c 'say `-i ../t`'
-        filch run -i ../t 'cat {in}' 2>&1 | grep -v accepted"#,
-        "h k n .e* 2\nold\n1\nnone\n../t.gz\nnew\n1\nnew\n",
+        filch run -i ../t 'cat {in}' 2>&1 | grep -v accepted
+        filch wait $(filch submit -q 'cat ../t') 2>&1 | grep -c 'a task made' || true"#,
+        "h k n .e* 2\nold\n1\nnone\n../t.gz\nnew\n1\nnew\n0\n",
     ),
     // A link counts with what it leads to; a value is text or refused; `{##}` counts all input.
     (
@@ -290,6 +291,19 @@ const LINES: &[(&str, &str)] = &[
         filch map --here --joblog fail.tsv --retry-failed echo ::: 1 2 3; filch map --joblog fail.tsv --retry-failed
         cut -f1,7,9 fail.tsv | sort -n | uniq -c | tr -s ' \t' ' '; rm mended",
         "1\n3\n2\n 1 Seq Exitval Command\n 1 1 0 test 1 != 2 -o -e mended && echo 1\n 1 2 0 test 2 != 2 -o -e mended && echo 2\n 2 2 1 test 2 != 2 -o -e mended && echo 2\n 1 3 0 test 3 != 2 -o -e mended && echo 3\n",
+    ),
+    // A log does not know -o, so no task is logged as done whose file has stayed away.
+    (
+        "job() { filch map --joblog out.tsv $1 -o {}.made \"test -e $PWD/mended && echo {} > {out}\" ::: a; }
+        job; touch mended; filch map --joblog out.tsv --retry-failed; echo $?
+        job --resume-failed; cat a.made; echo out.tsv*; rm mended a.made",
+        "2\na\nout.tsv\n",
+    ),
+    // The tasks of a command have different numbers, also if they are in several jobs.
+    (
+        "mkfifo seen; { echo a; read _ < seen; echo b; } | filch map -k 'echo {} $FILCH_INDEX' |
+            { read line; echo $line; echo > seen; cat; }; rm seen",
+        "a 0\nb 1\n",
     ),
     // The command in the log is the one that was typed.
     (

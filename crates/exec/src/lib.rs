@@ -13,8 +13,8 @@
 //!   `LC_CTYPE=C.UTF-8` (unless the job sets `LANG`), `TZ=UTC`; over that, what the job sets; over that:
 //!   - `FILCH_JOB`: the job's id in hex
 //!   - `FILCH_TASK`: the task's index in the job, from 0
-//!   - `FILCH_INDEX`: in an array, the task's *value* (`--array 1-1000` gives 1 to 1000); otherwise its number in its
-//!     step, from 0
+//!   - `FILCH_INDEX`: in an array, the task's *value* (`--array 1-1000` gives 1 to 1000); otherwise its number among
+//!     the tasks of its command or step, from 0
 //!   - `FILCH_ATTEMPT`: unique for each attempt at the task
 //!   - `FILCH_NODE`: the name of the node; `FILCH_SLOT`: the slot on it, from 0; `FILCH_CPUS`: processors for the task
 //!   - `PARALLEL_SEQ` and `PARALLEL_JOBSLOT`: the placeholders `{#}` and `{%}`, for scripts written for GNU parallel

@@ -26,7 +26,12 @@ pub(crate) fn stage(
     to: (&Path, &mut LargeInputs),
     host: &dyn Host,
 ) -> Result<(), Stop> {
-    stage_some(|_, _| true, task, paths, to, host)
+    let dir = to.0;
+    stage_some(|_, _| true, task, paths, to, host)?;
+    // The directory in which the task starts is none of its changes.
+    let below = task.step.launch.below();
+    make_directories(dir, below)
+        .map_err(|e| refuse(&e, |why| Unusable::Input { path: below.to_owned(), why }))
 }
 
 /// Returns true if [`stage`] makes a directory of this name in that of the task.

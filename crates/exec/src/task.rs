@@ -69,8 +69,8 @@ pub struct Task<'a> {
 }
 
 impl<'a> Task<'a> {
-    /// Returns the value of the task if it is a single whole number, otherwise the number in the step
-    /// (`FILCH_INDEX`).
+    /// Returns the value of the task if it is a single whole number, otherwise its place among the tasks of its
+    /// command (`FILCH_INDEX`).
     pub fn public_index(&self) -> i64 {
         match self.step.tasks {
             Generator::Array { first, step, .. } => step
@@ -81,7 +81,7 @@ impl<'a> Task<'a> {
                 Some([value]) => value.parse().ok(),
                 _ => None,
             }
-            .unwrap_or(i64::from(self.number)),
+            .unwrap_or(i64::from(self.place())),
         }
     }
     /// Returns the number of the task among those that its command was given, from 0. Some of them may

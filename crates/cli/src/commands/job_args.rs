@@ -37,9 +37,15 @@ pub(crate) struct JobArgs {
 }
 
 impl JobArgs {
-    /// Takes the lines of this file as commands, whatever was given. They end with a NUL byte.
-    pub(crate) fn take_commands(&mut self, file: &Path) -> Result<(), Error> {
-        if self.task.has_outputs() || !self.task.options.inputs.is_empty() {
+    /// Returns true if the tasks have files of -i or -o, or if all that they make comes back.
+    pub(crate) fn has_files(&self) -> bool {
+        self.task.has_outputs() || !self.task.all_options().inputs.is_empty()
+    }
+
+    /// Takes the lines of this file as commands, whatever was given. They end with a NUL byte. `had_files` is true if
+    /// they had files of -i or -o when they were logged.
+    pub(crate) fn take_commands(&mut self, file: &Path, had_files: bool) -> Result<(), Error> {
+        if self.has_files() || had_files {
             return Err(Error::usage(
                 "--retry-failed takes the commands from --joblog, which does not know the files of -i and -o",
                 "give the whole command again, with --resume-failed",

@@ -122,6 +122,9 @@ async fn send(
     while let Some((plan, names)) = next {
         let continued = planner.args.task.limited_with.is_some();
         let options = Options { continued, ..output.options(&names, continued, &command)? };
+        if planner.args.has_files() {
+            options.keep.joblog.iter().try_for_each(|log| log.note_files())?;
+        }
         let submitted = submit(cx, plan, after.clone()).await?;
         let id = submitted.pending.submission.job;
         options.keep.joblog.iter().try_for_each(|log| log.note(id))?;

@@ -33,7 +33,7 @@ impl OutputArgs {
         };
         let mut file = NamedTempFile::new()?;
         file.write_all(&Joblog::failed(path)?)?;
-        job.take_commands(file.path())?;
+        job.take_commands(file.path(), Joblog::has_files(path))?;
         Ok(Some(file))
     }
 
@@ -226,6 +226,7 @@ impl OutputArgs {
             }
         }
         Joblog::forget(path, |job| !open.contains(&job));
+        Joblog::forget_files(path);
         code
     }
 }

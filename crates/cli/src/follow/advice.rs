@@ -70,15 +70,10 @@ impl Advice {
     /// Returns a message about changes that nobody sees, with a command line that keeps them.
     /// `alone` is true if all nodes are on this machine.
     pub(crate) fn on_changes(&self, all: &[Unclaimed], alone: bool) -> Option<String> {
-        // The directory in which the tasks run is none of their changes.
-        let own = |u: &&Unclaimed| {
-            !(u.path.ends_with('/') && self.below.starts_with(u.path.trim_end_matches('/')))
-        };
-        let all: Vec<&Unclaimed> = all.iter().filter(own).collect();
         if all.is_empty() {
             return None;
         }
-        let kind = |u: &&Unclaimed| {
+        let kind = |u: &Unclaimed| {
             let what = match u.change {
                 Change::Made => "made",
                 Change::Changed => "changed",

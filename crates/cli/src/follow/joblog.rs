@@ -68,6 +68,11 @@ fn beside(log: &Path) -> PathBuf {
     path.into()
 }
 
+/// Returns the path of the empty file which says that tasks of a log have files of -i or -o.
+fn mark(log: &Path) -> PathBuf {
+    beside(log).with_extension("filch-files")
+}
+
 /// Opens a file to add lines to it, and cuts off an incomplete last line.
 fn open_at_end(path: &Path) -> io::Result<File> {
     let to = OpenOptions::new().create(true).append(true).open(path)?;
@@ -133,6 +138,7 @@ impl Joblog {
         if meta.len() == 0 {
             if has_jobs {
                 Self::forget(path, |_| true);
+                Self::forget_files(path);
             }
             to.write_all(HEADER.as_bytes()).map_err(|e| bad(path, e))?;
         }
@@ -235,6 +241,26 @@ impl Joblog {
         open_at_end(&path)
             .and_then(|mut file| writeln!(file, "{job} {}", self.command))
             .map_err(|e| unwritten(&path, &e))
+    }
+
+    /// Notes that the tasks have files of -i or -o, which the commands in the log do not show.
+    pub(crate) fn note_files(&self) -> Result<(), Error> {
+        let path = mark(&self.path);
+        let made = self.has_jobs.then(|| File::create(&path));
+        made.transpose().map(drop).map_err(|e| unwritten(&path, &e))
+    }
+
+    /// Returns whether [`Joblog::note_files`] was called for a log.
+    pub(crate) fn has_files(log: &Path) -> bool {
+        mark(log).exists()
+    }
+
+    /// Forgets that, unless the log has failed tasks.
+    pub(crate) fn forget_files(log: &Path) {
+        let is_good = |logged: Logged| logged.tasks.values().all(|good| *good);
+        if Self::has_files(log) && Self::read(log).is_ok_and(is_good) {
+            let _ = std::fs::remove_file(mark(log));
+        }
     }
 
     /// Forgets those jobs of a log that `which` returns true for.

@@ -80,7 +80,7 @@ pub(crate) mod code {
 }
 
 /// Advice about a directory in which several tasks made the same file.
-pub(crate) const CLASHES: &str = "give the files of each task names of their own, for example with its number: `{#}` in the command, or $FILCH_TASK";
+pub(crate) const CLASHES: &str = "give the files of each task names of their own, for example with its number: `{#}` in the command, or $PARALLEL_SEQ";
 
 /// Next event for the command.
 enum Event {
