@@ -280,6 +280,24 @@ fn a_machine_of_another_cluster_is_no_member() {
     assert!(members.contains("attic") && !members.contains("desktop"), "{members}");
 }
 
+#[test]
+fn a_long_task_does_not_begin_again_for_an_invitation() {
+    let Some(w) = World::new("a_long_task_does_not_begin_again_for_an_invitation") else { return };
+    let (_invites, line) = invite(&w);
+    fs::create_dir_all(w.at("attic/.config/filch")).unwrap();
+    fs::write(w.at("attic/.config/filch/config.toml"), "grace = '10ms'").unwrap();
+    w.at_machine(2, &["up", "--detach"]).run().ok();
+    let runs = w.at("runs");
+    let task = format!("sleep 0.1; echo >> {}; sleep 1000", runs.display());
+    let job = w.at_machine(2, &["submit", "-q", &task]).run().ok().text();
+    until("it runs", LONG, || check(runs.exists(), "no"));
+    for command in [&["invite"][..], &["join", &line]] {
+        w.at_machine(2, command).run().expect(2).tells(&[&job[..10], "filch pause"]);
+    }
+    assert!(!w.filch(&["members"]).ok().text().contains("attic"));
+    assert_eq!(fs::read_to_string(runs).unwrap(), "\n");
+}
+
 /// Lets a machine in by an invitation.
 fn join(w: &World, n: usize) {
     let (invites, line) = invite(w);
@@ -305,8 +323,16 @@ fn a_job_that_only_a_removed_machine_keeps_saves_none_of_its_others() {
 }
 
 #[test]
+fn a_removal_is_written_down_on_a_full_disk() {
+    removal_with_a_full_disk("a_removal_is_written_down_on_a_full_disk", true);
+}
+
+#[test]
 fn a_removal_is_written_down_when_a_full_disk_has_room_again() {
-    let test = "a_removal_is_written_down_when_a_full_disk_has_room_again";
+    removal_with_a_full_disk("a_removal_is_written_down_when_a_full_disk_has_room_again", false);
+}
+
+fn removal_with_a_full_disk(test: &str, has_spare: bool) {
     let Some(w) = disk::possible(test).then(|| World::new(test)).flatten() else { return };
     disk::mount(&w.at("attic"), 64).unwrap();
     join(&w, 1);
@@ -314,13 +340,18 @@ fn a_removal_is_written_down_when_a_full_disk_has_room_again() {
     let data = fs::read_dir(w.at("attic/.local/share/filch")).unwrap().map(|e| e.unwrap().path());
     let file = data.into_iter().find(|path| path.to_string_lossy().contains("/members-")).unwrap();
     let before = fs::read(&file).unwrap();
+    if !has_spare {
+        fs::remove_file(file.with_file_name("spare")).unwrap();
+    }
     disk::fill(&w.at("attic/filler"));
     w.filch(&["remove", "desktop"]).ok();
     until("it has heard of it", LONG, || {
         let members = w.at_machine(2, &["members"]).run().text();
         check(members.contains("laptop") && !members.contains("desktop"), members)
     });
-    fs::remove_file(w.at("attic/filler")).unwrap();
+    if !has_spare {
+        fs::remove_file(w.at("attic/filler")).unwrap();
+    }
     until("it is written down", LONG, || check(fs::read(&file).unwrap() != before, "as before"));
     disk::unmount(&w.at("attic"));
 }

@@ -424,6 +424,19 @@ fn a_limit_on_the_size_of_files_does_not_end_the_node() {
     assert_eq!(node.filch(["run", "echo well"]).run().ok().text(), "well\n");
 }
 
+#[test]
+fn a_node_opens_to_the_lan_on_a_machine_without_ipv6() {
+    if !harness::netns::possible("a_node_opens_to_the_lan_on_a_machine_without_ipv6", false) {
+        return;
+    }
+    let home = tempfile::Builder::new().prefix("filch-t").tempdir().unwrap();
+    let line =
+        "unshare --net sh -c 'ip link set lo up; echo 1 > /proc/sys/net/ipv6/conf/all/disable_ipv6
+        $FILCH up --detach --lan'";
+    shell(home.path(), line).run().ok();
+    ends_without_a_trace(home.path());
+}
+
 /// The node is in a container, where its process has another id.
 #[test]
 fn a_node_in_a_container_is_shut_down_from_outside() {

@@ -165,6 +165,10 @@ impl Members {
     /// Takes what [`Members::to_bytes`] has returned.
     pub fn read(secret: &[u8; 32], saved: &[u8]) -> Result<Self, CodecError> {
         let list: Vec<Certificate> = codec::decode(saved, MAX_BYTES)?;
+        // One wrong bit could make a member of a node that was put out.
+        if !list.iter().all(Certificate::is_valid) {
+            return Err(CodecError::Malformed("a signature is wrong".into()));
+        }
         let table = list.into_iter().map(|c| (c.node, c)).collect();
         Ok(Self { table: RwLock::new(Some(table)), ..Self::open(secret) })
     }
@@ -305,6 +309,16 @@ mod tests {
         let a = node(1);
         a.found("a", 0);
         a
+    }
+
+    #[test]
+    fn every_wrong_bit_in_the_saved_certificates_is_noticed() {
+        let saved = founder().to_bytes().unwrap();
+        for at in 0..saved.len() {
+            let mut damaged = saved.clone();
+            damaged[at] ^= 1;
+            assert!(Members::read(&[1; 32], &damaged).is_err(), "byte {at}");
+        }
     }
 
     #[test]

@@ -253,9 +253,11 @@ fn value(key: &str, value: &str, what: impl std::fmt::Display) -> UpError {
     UpError::usage(format!("the setting `{key}` is `{value}`: {what}"), hint)
 }
 
-/// Returns the addresses that listen on all interfaces, for IPv4 and IPv6.
+/// Returns the addresses that listen on all interfaces, for IPv4, and for IPv6 unless the machine has that switched off.
 fn lan_addresses(port: u16) -> Vec<String> {
-    vec![format!("/ip4/0.0.0.0/tcp/{port}"), format!("/ip6/::/tcp/{port}")]
+    let has_ipv6 = std::net::UdpSocket::bind((std::net::Ipv6Addr::LOCALHOST, 0)).is_ok();
+    let ipv6 = has_ipv6.then(|| format!("/ip6/::/tcp/{port}"));
+    [format!("/ip4/0.0.0.0/tcp/{port}")].into_iter().chain(ipv6).collect()
 }
 
 /// Returns the id that `text` stands for: 32 hex digits, or any name, which is hashed. Tests use

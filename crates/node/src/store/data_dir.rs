@@ -165,12 +165,18 @@ pub fn members_file(data_dir: &Path, key: &ClusterKey) -> PathBuf {
     data_dir.join(format!("members-{}", filch_types::BlobId(hash).short()))
 }
 
-/// Writes who belongs to the cluster with a key into a data directory.
+/// Writes who belongs to the cluster with a key into a data directory. The file `spare` keeps room for the next time: a
+/// removal that a full disk forgets would let the machine in again.
 pub fn keep_members(data_dir: &Path, key: &ClusterKey, certificates: &[u8]) -> Result<(), UpError> {
+    const GROWTH: usize = 16 << 10;
     make_private(data_dir)?;
-    let path = members_file(data_dir, key);
-    replace(&path, certificates)?;
+    let (path, spare) = (members_file(data_dir, key), data_dir.join("spare"));
+    if let Err(e) = replace(&path, certificates) {
+        fs::remove_file(&spare).map_err(|_| e)?;
+        replace(&path, certificates)?;
+    }
     mark_closed(&path);
+    let _ = fs::write(spare, vec![0xff; certificates.len() + GROWTH]);
     Ok(())
 }
 

@@ -117,6 +117,7 @@ fn key_file(global: &Global) -> Result<PathBuf, Error> {
 pub(super) fn guest(up: &[String], global: &Global) -> Result<Guest, Error> {
     let Config { name, .. } = check(&places(global), up)?;
     if let Some(node) = node(global) {
+        may_open(&node, global)?;
         return Ok(Guest { id: node.id, name: node.name });
     }
     Ok(Guest { id: filch_node::identity(&config(global)?.data_dir)?, name })
@@ -153,11 +154,40 @@ fn filch(global: &Global, args: &[&str]) -> Result<String, Error> {
     })
 }
 
-/// Returns the node of this user, if it runs.
-fn node(global: &Global) -> Option<NodeInfo> {
+/// Returns the answer of this user's node, if it runs.
+fn ask<T>(global: &Global, what: impl AsyncFnOnce(Client) -> Option<T>) -> Option<T> {
     let socket = find_node::places(global).socket().ok()?;
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().ok()?;
-    runtime.block_on(Client::new(socket).node()).ok()
+    runtime.block_on(what(Client::new(socket)))
+}
+
+/// Returns the node of this user, if it runs.
+fn node(global: &Global) -> Option<NodeInfo> {
+    ask(global, async |client| client.node().await.ok())
+}
+
+/// Fails if a node has to start anew to be reached, and a task has run there for longer than it would get to end.
+fn may_open(node: &NodeInfo, global: &Global) -> Result<(), Error> {
+    if node.running == 0 || node.addresses.iter().any(|a| is_far(a)) {
+        return Ok(());
+    }
+    let longest = ask(global, async |client| {
+        let now = client.overview(false).await.ok()?.next().await.ok()??;
+        let tasks = &now.lanes.iter().find(|lane| lane.node == node.id)?.running;
+        tasks.iter().map(|task| (now.at_ms.saturating_sub(task.from), task.job)).max()
+    });
+    let grace = config(global)?.grace;
+    match longest.filter(|(ms, _)| u128::from(*ms) >= grace.as_millis()) {
+        None => Ok(()),
+        Some((ms, job)) => Err(Error::usage(
+            format!(
+                "the node has to start anew to be reached by others, and a task of job {} would begin again that has run for {}",
+                job.short(),
+                words::span(ms)
+            ),
+            "give this command again when it has ended: until `filch resume`, `filch pause` starts no others; `filch down` ends it now",
+        )),
+    }
 }
 
 /// Makes this user's node a member that others reach, and starts it for good. `welcome` is from the cluster that it is to join.
@@ -166,6 +196,10 @@ pub(super) fn settle(
     up: &[String],
     global: &Global,
 ) -> Result<Settled, Error> {
+    // A guest was asked before it became a member.
+    if welcome.is_none() {
+        node(global).iter().try_for_each(|node| may_open(node, global))?;
+    }
     let file = key_file(global)?;
     let own = fs::read_to_string(&file).ok();
     let moves = welcome.filter(|w| own.as_deref().map(str::trim) != Some(&w.key));
