@@ -323,6 +323,28 @@ fn a_job_that_only_a_removed_machine_keeps_saves_none_of_its_others() {
 }
 
 #[test]
+fn tasks_of_a_job_that_only_a_removed_machine_keeps_end() {
+    let Some(w) = World::new("tasks_of_a_job_that_only_a_removed_machine_keeps_end") else {
+        return;
+    };
+    join(&w, 1);
+    join(&w, 2);
+    w.at_machine(1, &["submit", "--copies", "1", "--array", "1-1000", "--", "sleep", "6000"])
+        .run()
+        .ok();
+    for (n, name) in [(0, "laptop"), (2, "attic")] {
+        until(&format!("tasks run on {name}"), LONG, || {
+            let this = w.at_machine(n, &["nodes", "--this", "--json"]).run().ok().json();
+            check(this["running"] == this["slots"], this)
+        });
+    }
+    w.filch(&["remove", "desktop"]).ok();
+    for name in ["laptop", "attic"] {
+        assert_eq!(w.filch(&["run", "--on", name, "echo free"]).ok().text(), "free\n");
+    }
+}
+
+#[test]
 fn a_removal_is_written_down_on_a_full_disk() {
     removal_with_a_full_disk("a_removal_is_written_down_on_a_full_disk", true);
 }

@@ -89,6 +89,23 @@ fn a_replica_whose_disk_is_full_does_not_stop_the_job() {
 }
 
 #[test]
+fn a_disk_without_inodes_is_full() {
+    if !possible("a_disk_without_inodes_is_full") {
+        return;
+    }
+    let c = Cluster::of(&[NodeOptions::default(), small(64)]);
+    let data = c.nodes[1].data();
+    crate::harness::Cmd::new("mount").args(["-o", "remount,nr_inodes=2000"]).arg(&data).run().ok();
+    (0..).map(|n| std::fs::write(data.join(format!("ballast{n}")), "")).find(Result::is_err);
+    std::fs::write(c.nodes[0].work().join("big"), vec![7; 3_000_000]).unwrap();
+    c.filch(["submit", "-i", "big", "wc -c < big"]).run().ok();
+    until("others say why it has no copy", LONG, || {
+        let nodes = c.filch(["nodes"]).run().ok().text();
+        check(nodes.contains("full"), nodes)
+    });
+}
+
+#[test]
 fn a_node_with_a_full_disk_lets_others_answer() {
     if !possible("a_node_with_a_full_disk_lets_others_answer") {
         return;

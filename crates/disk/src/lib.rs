@@ -31,11 +31,13 @@ pub struct Space {
     pub total: u64,
 }
 
-/// Returns the space on the file system of `path`; `None` if the system does not tell.
+/// Returns the space on the file system of `path`; `None` if the system does not tell. One that has no inodes left is full.
 pub fn space(path: &Path) -> Option<Space> {
     let fs = rustix::fs::statvfs(path).ok()?;
+    // One without a limit on files says 0 for both numbers.
+    let has_inodes = fs.f_files == 0 || fs.f_favail > 0;
     Some(Space {
-        free: fs.f_bavail.saturating_mul(fs.f_frsize),
+        free: if has_inodes { fs.f_bavail.saturating_mul(fs.f_frsize) } else { 0 },
         total: fs.f_blocks.saturating_mul(fs.f_frsize),
     })
 }

@@ -156,6 +156,17 @@ impl Node {
         self.cx.emit(Output::Reply(client, Reply::Revoked(id)));
     }
 
+    /// Ends what runs here of jobs that only these nodes keep.
+    pub(super) fn on_put_out(&mut self, nodes: &[NodeId]) {
+        let orphans = self.jobs.values().filter(|job| {
+            job.replication.role() == Role::Helper
+                && job.replication.replicas().iter().all(|replica| nodes.contains(replica))
+        });
+        for id in orphans.map(|job| job.id).collect::<Vec<_>>() {
+            self.at(id, |job, cx| job.revoked_elsewhere(true, cx));
+        }
+    }
+
     /// Returns whether this node may end the job by itself: others of R hear it from one of R only.
     fn speaks_for(&self, id: JobId) -> bool {
         let job = self.jobs.get(&id);

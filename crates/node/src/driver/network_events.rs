@@ -110,6 +110,7 @@ impl Pump {
             }
             NetEvent::Reachable(peer, addresses) => self.app.remembered.learn(peer, addresses),
             NetEvent::Certificates => {
+                self.app.inbox.push(Input::PutOut(http::members::put_out(&self.app)));
                 tokio::spawn(http::members::keep_at_last(self.app.clone()));
             }
             NetEvent::Refused { who, why, other_key } => {

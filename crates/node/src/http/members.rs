@@ -66,6 +66,12 @@ fn is_member(app: &App, node: NodeId) -> bool {
     app.net.members().rights(node).is_some_and(|rights| rights.include(Rights::MEMBER))
 }
 
+/// Returns the nodes that were members and are none any more.
+pub fn put_out(app: &App) -> Vec<NodeId> {
+    let all = app.net.members().all().into_iter().flatten();
+    all.map(|c| c.node).filter(|node| !is_member(app, *node)).collect()
+}
+
 /// `GET /v1/members`.
 pub async fn list(State(app): State<SharedApp>) -> Result<Json<Admissions>, Fail> {
     let Some(all) = app.net.members().all() else {

@@ -193,7 +193,10 @@ impl Door {
             // The node that is out may be the only one that keeps it.
             match self.runtime.block_on(self.client.cancel(job.job)) {
                 Ok(_) => cancelled += 1,
-                Err(e) => say(format_args!("job {} of it is not cancelled: {e}", job.job.short())),
+                Err(e) => say(format_args!(
+                    "job {} of it is not cancelled: {e}; if no member keeps it, its tasks end all the same",
+                    job.job.short()
+                )),
             }
         }
         if cancelled > 0 {
