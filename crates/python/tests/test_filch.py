@@ -240,6 +240,17 @@ class Calls(unittest.TestCase):
             self.assertTrue((saved / "empty").is_dir())
             self.assertTrue(os.access(saved / "joined", os.X_OK), "a program stays one")
 
+    def test_a_directory_is_saved_in_the_same_place_each_time(self):
+        with tempfile.TemporaryDirectory() as place:
+            made, model = pathlib.Path(place, "made"), pathlib.Path(place, "model")
+            made.mkdir()
+            for text in "old", "new":
+                (made / "weights").write_text(text)
+                self.assertEqual(File(made).save(model), model)
+                self.assertEqual((os.listdir(model), (model / "weights").read_text()), (["weights"], text))
+            for end in "/", "/.":
+                self.assertEqual(File(made).save(f"{model}{end}"), model / "made")
+
     def test_await(self):
         async def main():
             return await asyncio.gather(add.delay(1, 1), add.delay(2, 2))

@@ -1,5 +1,6 @@
 """What calls mean: the same as in `concurrent.futures.ProcessPoolExecutor`, whose workers are copies of the program."""
 
+import importlib.util
 import os
 import pathlib
 import subprocess
@@ -189,6 +190,64 @@ class Meaning(unittest.TestCase):
             show()
             """,
             "1 1 1\n2 2 2\n12 12 12\n112 112 112\n-1 -1 -1\n",
+        )
+
+    @unittest.skipUnless(importlib.util.find_spec("IPython"), "SKIP: needs IPython")
+    def test_what_autoreload_changes_arrives(self):
+        text = """
+            import os, pathlib
+            from IPython import InteractiveShell
+            place = pathlib.Path(__file__).parent
+            os.environ["IPYTHONDIR"] = str(place / ".ipython")
+            run, file = InteractiveShell.instance().run_cell, place / "lib.py"
+            def edit(old, new):
+                later = file.stat().st_mtime + 2
+                file.write_text(file.read_text().replace(old, new))
+                os.utime(file, (later, later))
+                run("show()")
+            for cell in %r: run(cell)
+            run("import lib; pool, task = filch.Executor(), filch.Filch().task(lambda: lib.price())")
+            run("def show(): print(lib.price(), task.delay().get(), pool.submit(lib.price).result(), pool.submit(lib.Shop().price).result())")
+            run("show()")
+            edit("10", "20")
+            run("lib.TAX = 5")
+            edit("20", "30")
+            run("%%autoreload 0")
+            edit("30", "40")
+            run("print(pool.submit(lambda: lib.price()).result())")
+        """
+        lib = "TAX = 0\ndef price(): return 10 + TAX\nclass Shop:\n    def price(self): return 10 + TAX"
+        cells = ["import filch", "%load_ext autoreload\n%autoreload 2"]
+        for first in cells, cells[::-1]:
+            self.check(text % first, "10 10 10 10\n20 20 20 20\n35 35 35 35\n35 35 35 35\n35\n", lib=lib)
+
+    def test_arguments_have_modules_that_were_imported_or_reloaded_after_the_first_call(self):
+        self.check(
+            """
+            import importlib, pathlib, sys
+            from filch import Filch
+            price = Filch().task(lambda shop: shop and shop.price())
+            price.delay(None).get()
+            sys.path.append(str(pathlib.Path(__file__).with_name("far")))
+            import lib
+            print(price.delay(lib.Shop()).get())
+            pathlib.Path(lib.__file__).write_text("class Shop:\\n    def price(self): return 200")
+            importlib.reload(lib)
+            print(price.delay(lib.Shop()).get())
+            """,
+            "1\n200\n",
+            **{"far/lib.py": "class Shop:\n    def price(self): return 1"},
+        )
+
+    def test_a_function_among_the_arguments_shares_what_it_has_imported_by_name(self):
+        self.check(
+            """
+            import filch, settings
+            from settings import config
+            print(filch.Filch().task(lambda f: f()).delay(lambda: config is settings.config).get())
+            """,
+            "True\n",
+            settings="config = {}",
         )
 
     def test_calls_see_the_variables_of_their_time(self):
@@ -427,6 +486,31 @@ class Meaning(unittest.TestCase):
         )
         self.assertEqual((done.stdout, done.stderr), ("out 1\nout 2\nout 3\nout 4\n", "err 1\nerr 2\nerr 3\nerr 4\n"))
 
+    def test_what_functions_print_is_not_lost_without_a_word(self):
+        self.check(
+            r"""
+            import errno, io, os, sys
+            from filch import Executor
+            with Executor() as pool:
+                sys.stdout = io.TextIOWrapper(io.BytesIO(), "ascii")
+                pool.submit(os.write, 1, "5 \u20ac ".encode()).result()
+                pool.submit(os.write, 1, b"\x89PNG").result()
+                print(sys.stdout.buffer.getvalue(), file=sys.__stdout__)
+                sys.stdout = io.TextIOWrapper(open("/dev/full", "wb", 0))
+                print(errno.errorcode.get(getattr(pool.submit(print, "row").exception(), "errno", 0)), file=sys.__stdout__)
+                reader, writer = os.pipe()
+                os.close(reader)
+                sys.stdout = io.TextIOWrapper(open(writer, "wb", 0))
+                print(pool.submit(print, "row").exception(), file=sys.__stdout__)
+            sys.stdout = sys.__stdout__
+            """,
+            r"""
+            b'5 \\u20ac \x89PNG'
+            ENOSPC
+            None
+            """,
+        )
+
     def test_files_that_nobody_would_see_are_named(self):
         done = self.run_program(
             """
@@ -504,6 +588,34 @@ class Meaning(unittest.TestCase):
         self.assertEqual([name for name, *_ in said], [f"filch: {name}()" for name in "some all exists walk listed is_dir found read far".split()])
         self.assertIn("'data/*.csv', which is not there: functions run in a directory of their own. Pass filch.File('data')", said[0][1])
 
+    def test_only_files_that_are_missed_are_named(self):
+        text = """
+            import os, pathlib
+            from filch import Executor
+            from shop import conf
+            os.chdir(pathlib.Path(__file__).parent)
+            def listed(): return [*pathlib.Path.cwd().iterdir()]
+            def below(): return [*pathlib.Path.cwd().rglob("*.csv")]
+            with Executor(1) as pool: print([pool.submit(f).result() for f in (%s)])
+        """
+        files = {"shop/__init__.py": "", "data/a.csv": "1"}
+        with self.subTest("a module that asks where it is"):
+            conf = """
+                import pathlib
+                HERE = pathlib.Path(__file__).resolve().parent
+                DATA = (HERE / ".." / "data").resolve()
+                def modules(): return sorted(file.stem for file in HERE.glob("*.py"))
+                def count(): return len([*DATA.glob("*.csv")])
+            """
+            done = self.run_program(text % "conf.modules, conf.count, listed, below", **files, **{"shop/conf.py": conf})
+            self.assertEqual(done.stdout, "[['__init__', 'conf'], 0, [], []]\n", done.stderr)
+            said = [(line.split()[1], line.partition("Pass ")[2]) for line in done.stderr.splitlines()]
+            self.assertEqual(said, [(name, "filch.File('data') to send it along") for name in ("count()", "listed()", "below()")])
+        with self.subTest("Python looks for the lines of a traceback"):
+            conf = "import traceback\ndef trace(): return bool(traceback.format_stack())"
+            done = self.run_program(text % "conf.trace,", **files, **{"shop/conf.py": conf})
+            self.assertEqual((done.stdout, done.stderr), ("[True]\n", ""))
+
     @unittest.skipIf(sys.version_info < (3, 11), "exceptions have no notes")
     def test_advice_names_no_path_of_a_worker(self):
         self.check(
@@ -567,6 +679,69 @@ class Meaning(unittest.TestCase):
                 nodes.until(self, lambda: len(os.listdir(place)) == 4 or socket is None, "all tasks run")
                 self.assertEqual(sorted(os.listdir(place)), ["ann0", "ann1", "ann2", "bob0"], done.stderr)
 
+    def test_tasks_pass_on_what_the_program_defines(self):
+        text = """
+            import dataclasses, enum
+            import settings
+            from filch import Filch
+            from settings import config
+            app, RATE, MISSING = Filch(), 1, object()
+            @dataclasses.dataclass
+            class User:
+                name: str
+                def __call__(self): return self.name, RATE
+            class Kind(enum.Enum):
+                NEW = 1
+                def __call__(self): return self is Kind.NEW
+            def helper(given=MISSING): return given is MISSING, RATE, config, config is settings.config
+            @app.task
+            def use(one): return one()
+            @app.task
+            def pass_on(one): return use.delay(one).id
+            @app.task
+            def make(n): return use.delay(lambda: User(n)).id
+            @app.task
+            def own(): return User("own")()
+            for RATE in 1, 2:
+                config["rate"] = RATE
+                print(*own.delay().get(), *(app.result(pass_on.delay(one).get()).get() for one in (User("ada"), Kind.NEW, helper)))
+            RATE = 3
+            print(*own.delay().get(), app.result(make.delay("bob").get()).get() == User("bob"))
+        """
+        output = """
+            own 1 ('ada', 1) True (True, 1, {'rate': 1}, True)
+            own 2 ('ada', 2) True (True, 2, {'rate': 2}, True)
+            own 3 True
+        """
+        for socket in None, nodes.Node(self, "--slots", "1").socket:
+            self.check(text, output.rstrip(" "), socket=socket, settings="config = {}")
+
+    def test_a_forked_process_ends_after_it_has_passed_a_result_of_its_parent(self):
+        self.check(
+            """
+            import multiprocessing, os, pathlib, time
+            from filch import Filch
+            gate = pathlib.Path(__file__).with_name("gate")
+            @Filch().task
+            def wait(_):
+                while not gate.exists(): time.sleep(0.01)
+            sent = wait.delay(0)
+            sent.id
+            unsent = wait.delay(sent)
+            def child():
+                for result in sent, unsent:
+                    try: wait.delay(result).get(20)
+                    except Exception as error: print(str(error).partition(" before")[0], flush=True)
+            process = multiprocessing.get_context("fork").Process(target=child)
+            process.start()
+            process.join(60)
+            print(process.exitcode)
+            process.kill()
+            gate.touch()
+            """,
+            "this process was forked\nthis process was forked\n0\n",
+        )
+
     def test_results_are_found_by_their_id(self):
         self.check(
             """
@@ -582,6 +757,25 @@ class Meaning(unittest.TestCase):
                 print(result.status == status, result.ready(), app.result(call.id).ready())
             """,
             "True True True\nTrue True True\n",
+        )
+
+    def test_who_asks_for_a_result_while_the_node_is_away_can_ask_again(self):
+        node = nodes.Node(self, "--slots", "1")
+        call = node.app().task(abs).delay(-1)
+        call.get(nodes.LIMIT)
+        later = node.dir / "later.s"
+        self.check(
+            f"""
+            import os
+            from filch import Filch, NodeError
+            app = Filch()
+            try: app.result({call.id!r}).get()
+            except NodeError as error: print(str(error).partition(",")[0])
+            os.symlink({str(node.socket)!r}, {str(later)!r})
+            print(app.result({call.id!r}).get())
+            """,
+            "no node runs here\n1\n",
+            socket=later,
         )
 
     def test_results_that_are_found_belong_to_who_asks(self):

@@ -114,6 +114,8 @@ class Filch:
         job, colon, task = id.partition(":")
         if not 4 <= len(job) <= _DIGITS or not set(job) <= set(string.hexdigits) or colon and not task.isdigit():
             raise ValueError(f"{id!r} is no id of a result; they look like 9f3c…:0")
+        if self.socket is None and not _nested.worker:  # A new private node would know no id, and the program would stay with it.
+            _session.session(None, may_start=False)
         if len(job) < _DIGITS or not colon:
             job, count = self.session.native.find(job)
             if not colon and count != 1:
@@ -283,11 +285,12 @@ class Task(_habits.OfTasks, Generic[P, R]):
             function, uses = _pack.function(self.run, self.name, _pack.head(private, options["env"], words), given)
             alone = all(node.name == session.native.name for node in nodes)
             wheels = None if alone else _wheels.job(session, self.app.packages, options["requirements"])
+            unpack = data is not None or "__file__" in words  # Paths into an archive lead nowhere.
             files = [
                 *_pack.worker(),
                 *self.files,
                 ("modules.zip", archive),
-                ("setup.json", _pack.setup(self.app.packages, options["requirements"], wheels, data is not None, session.memory)),
+                ("setup.json", _pack.setup(self.app.packages, options["requirements"], wheels, unpack, session.memory)),
                 ("call/function", function),
             ]
             if not calling.isdisjoint(uses.words):
@@ -433,8 +436,8 @@ class AsyncResult(Generic[R]):
     def _pending(self) -> _session.Pending:
         """The call. Its result comes to this program from now on."""
         call = self._call
-        if call is not None and call.is_of_parent:
-            raise errors.NodeError("this process was forked before the result came, and the node serves only its parent: pass `r.get()`, or start one with `filch up`")
+        if call is not None:
+            call.refuse_in_child()
         if call is None or call.lost:
             call = self._call = self._app.session.follow(*self._place)
             self._shares = True

@@ -127,9 +127,10 @@ class File(os.PathLike[str]):
         return self.path.read_bytes()
 
     def save(self, path: str | os.PathLike[str]) -> pathlib.Path:
-        """Copies it to `path`, or into it if that is a directory or ends with `/`, and returns where it is."""
+        """Copies it to `path`, or into it if that ends with `/` or is `.`, and returns where it is. A file also goes into a directory that is
+        there; a directory is written over it, so that it is in the same place each time."""
         to = pathlib.Path(path)
-        if to.is_dir() or os.fspath(path).endswith(os.sep):
+        if os.path.basename(path) in ("", ".", "..") or to.is_dir() and not self.path.is_dir():
             to = to / self.name
         to.parent.mkdir(parents=True, exist_ok=True)
         if self.path.is_dir():

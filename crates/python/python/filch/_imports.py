@@ -159,8 +159,8 @@ def made_by(value: Any) -> tuple[types.ModuleType, str] | None:
 
 
 def source(file: pathlib.Path) -> bytes:
-    """Returns a file as workers get it. That of a module is as it was imported, unless IPython's `autoreload` follows the file."""
-    imported = None if "IPython.extensions.autoreload" in sys.modules else _texts.get(os.path.realpath(file))
+    """Returns a file as workers get it. That of a module is as it was imported, or reloaded."""
+    imported = _texts.get(os.path.realpath(file))
     return file.read_bytes() if imported is None else imported
 
 
@@ -233,13 +233,13 @@ def _set_before(module: types.ModuleType) -> set[str]:
 
 def _remember(module: types.ModuleType, is_new: bool = True) -> None:
     """Notes the variables of an own module. The program may have changed them if it is not new."""
+    if module.__name__ == "IPython.extensions.deduperreload.deduperreload":
+        with contextlib.suppress(AttributeError):
+            module.DeduperReloader.maybe_reload_module = _patching(module.DeduperReloader.maybe_reload_module)
     file = getattr(module, "__file__", None) or ""
     if module.__name__.partition(".")[0] in ("__main__", "__mp_main__", "filch", "filch_main") or not file.endswith(".py") or not is_own(file):
         return
-    global count
-    count += 1
-    with contextlib.suppress(OSError):
-        _texts[os.path.realpath(file)] = pathlib.Path(file).read_bytes()
+    _remember_text(file)
     # A reload leaves variables as they are that the module does not set.
     before = _known.get(module.__name__, {})
     changed = {name for name, known in before.items() if known.version and known.value() is vars(module).get(name)}
@@ -249,6 +249,26 @@ def _remember(module: types.ModuleType, is_new: bool = True) -> None:
         name: _variable(next(_versions) if name in changed else 0, value)
         for name, value in vars(module).items() if not name.startswith("__") and not isinstance(value, types.ModuleType)
     }
+
+
+def _remember_text(file: str) -> None:
+    """Notes the text of an own module, which the program runs from now on."""
+    global count
+    with contextlib.suppress(OSError):
+        _texts[os.path.realpath(file)] = pathlib.Path(file).read_bytes()
+    count += 1
+
+
+def _patching(patch: Any) -> Any:
+    """Wraps the method with which IPython's `autoreload` changes the functions of a module in place, without an import."""
+
+    def maybe_reload_module(self: Any, module: types.ModuleType) -> bool:
+        is_patched = patch(self, module)
+        if is_patched and module.__name__ in _known:
+            _remember_text(module.__file__ or "")
+        return is_patched
+
+    return maybe_reload_module
 
 
 def _remembering(execute: Any) -> Any:

@@ -16,8 +16,8 @@ import sys
 import types
 import weakref
 
-# Pickles name this module as it is called on a worker.
-sys.modules.setdefault("filch_main", sys.modules[__name__])
+# Pickles name this module as it is called on a worker. There the package gets the one that the worker has, and no second one.
+sys.modules[__name__] = sys.modules.setdefault("filch_main", sys.modules[__name__])
 __name__ = "filch_main"
 
 #: Processes of the program whose variables a worker keeps.
@@ -26,7 +26,7 @@ PROGRAMS = 32
 programs: dict = {}
 #: What the objects that are unpickled now bring along: (dictionary, versions, values).
 arrived: list = []
-#: Key in the dictionaries, for their module and the versions of their variables.
+#: Key in the dictionaries, for their module, the versions of their variables, and their process.
 STATE = "__filch__"
 
 # Before Python 3.12 it has a lock.
@@ -42,7 +42,7 @@ def space(program: str, name: str, attributes: dict) -> dict:
     if module is None:
         module = modules[name] = types.ModuleType(name)
         vars(module).update(attributes, __spec__=Started() if name == "__main__" else None)
-        vars(module)[STATE] = module, {}
+        vars(module)[STATE] = module, {}, program
     return vars(module)
 
 
@@ -78,7 +78,7 @@ class Started:
 
 def take(variables: dict, versions: dict, values: dict) -> None:
     """Sets the variables of which another version arrived."""
-    module, known = variables[STATE]
+    module, known, _ = variables[STATE]
     if module.__name__ in ("__main__", "__mp_main__"):  # The latter in processes that multiprocessing has started.
         sys.modules["__main__"] = sys.modules[module.__name__] = module
     if any(known.get(name, version) != version for name, version in versions.items()):

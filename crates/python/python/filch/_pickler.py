@@ -63,7 +63,9 @@ class _Attribute:
     def __reduce__(self) -> tuple:
         if not self.can_travel:  # Such as a connection: each worker has that of its own module.
             return getattr, (self.home, self.name)
-        return _main.attribute, (self.home.__name__, self.name, _imports.version(self.home, self.name), self.value)
+        key = self.home.__name__, self.name
+        version = _main.replaced[key][0] if key in _main.replaced else _imports.version(self.home, self.name)  # The former on a worker.
+        return _main.attribute, (*key, version, self.value)
 
 
 class _Cell:
@@ -105,7 +107,9 @@ class _Space:
         #: Names of those that workers may have.
         self.sent: set[str] = set()
         attributes = {key: self.variables[key] for key in _ATTRIBUTES if key in self.variables}
-        self.place = program(), module.__name__, attributes
+        # A task that calls another one passes the variables of its program on as they have come: under its name, and in their versions.
+        _, self.arrived, owner = variables.get(_main.STATE) or (None, None, program())
+        self.place = owner, module.__name__, attributes
 
     def __reduce__(self) -> tuple:
         return _main.space, self.place
@@ -123,6 +127,8 @@ class _Space:
     def look(self, name: str) -> _Known:
         """Returns a variable as it is now. Its version is another one if it has changed."""
         value, known = self.variables.get(name), self.known.get(name)
+        if self.arrived is not None:
+            return _Known(self.arrived.get(name, 0), value, Inside(None), _imports.home(self.module, name, value), Inside(value).can_travel(), [])
         if known is None or self.own and (known.value is not value or not known.inside.same()):
             home, inside = _imports.home(self.module, name, value), Inside(value)
             can_travel = home is None or inside.can_travel()
@@ -217,6 +223,7 @@ class Uses:
         named = self._settings = self.named_settings()
         self.settings = {name: _worker.SETTINGS[name][0](sys.modules[name]) for name in _ALWAYS if name in sys.modules} | named
         self._inside = Inside(function)
+        self._checks.append((vars(_imports), "count", _imports.count))  # The user's modules travel with it, also for its arguments.
         for space, names in self._names.values():
             if space.own and names:
                 for name, known in names.items():
@@ -553,7 +560,8 @@ class Pickler(cloudpickle.Pickler):
             return _main.cached, (options["maxsize"], options["typed"]), obj.__wrapped__, None, None, _main.settle_cached
         if kind is object:  # It means that it is the same wherever it is.
             home = _imports.made_by(obj)
-            return (getattr, home) if home else (_main.mark, (program(), _marks.setdefault(id(obj), (len(_marks), obj))[0]))
+            arrived = next((key for key, one in _main.marks.items() if one is obj), None)
+            return (getattr, home) if home else (_main.mark, arrived or (program(), _marks.setdefault(id(obj), (len(_marks), obj))[0]))
         if kind.__name__ == "memmap" and getattr(obj, "mode", None) in ("r+", "w+"):
             warnings.warn('a np.memmap travels as a copy, and what functions write into it is lost: return the values, or open it with mode="r"')
         elif (not self.is_of_call or id(obj) in self.shared) and _sharing.is_view(obj):  # Arguments are copies with `ProcessPoolExecutor`, too.
@@ -620,13 +628,13 @@ class Pickler(cloudpickle.Pickler):
             self.uses.add(space, name)
         versions = {name: self.uses.add(space, name).version for name in values}
         self.shared.update(map(id, values.values()))
-        for name, value in values.items():
+        for name, value in list(values.items()):
             known = self.uses.add(space, name)
             if isinstance(value, types.ModuleType) and any(_ANY + name in _names(code) for code in (func.__code__, *_inner(func.__code__))):
                 self.uses.note([_ANY + value.__name__.rpartition(".")[2]])  # It may have another name here.
             if known.home:
                 _sharing.tell_of_variable(known.home.__name__, name, value)
-                values[name] = _Attribute(known.home, name, value, known.can_travel)
+                values[name] = _Attribute(known.home, name, values.pop(name), known.can_travel)  # After those that import its module.
         names = {index: one.name() for index, cell in enumerate(func.__closure__ or ()) if (one := _cells.get(id(cell)))}
         if names:
             make, args = _main.closure, (names, make, *args)

@@ -95,6 +95,11 @@ class Pending:
     def __init__(self, future: Future):
         self.future = future
 
+    def refuse_in_child(self) -> None:
+        """Raises an error if only the process from which this one was forked can get the result."""
+        if self.is_of_parent:
+            raise errors.NodeError("this process was forked before the result came, and the node serves only its parent: pass `r.get()`, or start one with `filch up`")
+
     def wait_sent(self, timeout: float | None = None) -> bool:
         """Waits until the node has the call, and returns whether it does. A call that could not be sent has an end, but no job."""
         if self.lost and not self.job:
@@ -178,7 +183,7 @@ _sharing = threading.RLock()
 class Session:
     """Sends calls and completes their futures."""
 
-    def __init__(self, socket: str | None):
+    def __init__(self, socket: str | None, may_start: bool):
         if _nested.worker:
             _filch, socket = _nested.client()
         else:
@@ -196,6 +201,8 @@ class Session:
         except errors.NodeError:
             if socket is not None:
                 raise
+            if not may_start:
+                raise errors.NodeError("no node runs here, and only a node knows results by their id: ask again when `filch up` has started one") from None
             self.private, socket = _private_node()
             memory = pathlib.Path(socket).with_name("memory")
             self.memory = str(memory.resolve()) if memory.is_dir() else None
@@ -233,6 +240,8 @@ class Session:
         has_more: bool = False, is_gated: bool = False,
     ) -> tuple[Pending, Any]:
         """Makes a call with packed arguments, whose end completes `future`. `made` says it in a line. Returns it with its ticket, if it is sent."""
+        # Those of other programs have a place already, and the cluster waits for them. This may raise, so it comes before the call counts.
+        found = [self._source(result) for result in luggage.results] if luggage else None
         pending = future if isinstance(future, Call) else Pending(future)
         pending.made, pending.has_more = made, has_more
         if detached:
@@ -251,9 +260,7 @@ class Session:
         self.calls[number] = pending
         first = _worker.gated(self.gate, number) if is_gated else b""
         given, ticket = (number, made, first if long else first + data[0], long, luggage), None
-        if luggage and luggage.results:
-            # Those of other programs have a place already, and the cluster waits for them.
-            found = [self._source(result) for result in luggage.results]
+        if found:
             self._hold(function, given, pending, found)
         else:
             ticket = self._send(function, given, pending, [])
@@ -265,6 +272,8 @@ class Session:
         """Returns the call of an `AsyncResult` if its value comes to this program, or only this one has it. Else job and task."""
         if result._call and not result._call.lost:
             return result._call
+        if result._call:
+            result._call.refuse_in_child()
         taken = self.taken.get(result._place)
         return taken if taken is not None and (taken.is_here or isinstance(taken, Call)) else result._place
 
@@ -651,7 +660,11 @@ class Session:
                     pending.hurried |= hurried
                     self._hold(function, (number, pending.made, data, None, None), pending, [*map(self.adopt, uses)])
             elif what == "printed":
-                _show(value.decode(errors="replace"), sys.stdout)
+                try:
+                    _print(value)
+                except OSError as error:  # Such as a full disk. The function would have raised it.
+                    if (pending := calls.pop(number, None)) is not None:
+                        pending.future.set_exception(error)
                 for line in list(self.told):
                     text = text.removeprefix(f"{line}\n")
                 _show(text.partition(_worker.RAISED)[0], sys.stderr)  # The program gets the exception itself.
@@ -708,14 +721,33 @@ def _cancel(future: Future) -> None:
     future.set_running_or_notify_cancel()
 
 
-def _show(text: str, to: TextIO | None) -> None:
-    """Prints what a function has printed."""
+def _write(text: str, to: TextIO | None) -> None:
+    """Prints a text, with escapes for the characters that `to` does not have."""
     if text and to:
         try:
             to.write(text)
+        except UnicodeEncodeError:
+            encoding = getattr(to, "encoding", "ascii")
+            to.write(text.encode(encoding, "backslashreplace").decode(encoding))
+        to.flush()
+
+
+def _show(text: str, to: TextIO | None) -> None:
+    """Prints a text if that is possible."""
+    with contextlib.suppress(OSError, ValueError):
+        _write(text, to)
+
+
+def _print(data: bytes) -> None:
+    """Prints what a function has written to stdout; what is no text as it is, if stdout takes bytes."""
+    text, to = data.decode(errors="replace"), sys.stdout
+    with contextlib.suppress(BrokenPipeError, ValueError):  # Nobody reads it.
+        if text.encode() == data or not hasattr(to, "buffer"):
+            _write(text, to)
+        else:
             to.flush()
-        except (OSError, ValueError):
-            pass  # Nobody reads it.
+            to.buffer.write(data)
+            to.flush()
 
 
 #: What calls had to say, up to the sign that begins the details. Each is printed once.
@@ -882,14 +914,14 @@ _sessions: dict[str | None, Session] = {}
 _lock = threading.Lock()
 
 
-def session(socket: str | None) -> Session:
-    """The session of this process; another one after a fork."""
+def session(socket: str | None, may_start: bool = True) -> Session:
+    """The session of this process; another one after a fork. `may_start`: whether it starts a private node if none runs."""
     found = _sessions.get(socket)
     if found is None or found.over:
         with _lock:
             found = _sessions.get(socket)
             if found is None or found.over:
-                found = _sessions[socket] = Session(socket)
+                found = _sessions[socket] = Session(socket, may_start)
     return found
 
 

@@ -30,7 +30,10 @@ def stat(path, *, dir_fd=None, follow_symlinks=True):
     try:
         return _stat(path, dir_fd=dir_fd, follow_symlinks=follow_symlinks)
     except (FileNotFoundError, NotADirectoryError):
-        add(path)
+        caller = sys._getframe().f_back
+        # `Path.resolve` wants no file, and `linecache` finds the lines for a traceback in the archive of the modules.
+        if caller and caller.f_globals.get("__name__") != "linecache" and (caller.f_back or caller).f_code.co_name != "resolve":
+            add(path)
         raise
 
 
@@ -67,16 +70,16 @@ def hear(event: str, args: tuple) -> None:
     """Notes what is looked for. Python calls this for many events, so it takes few steps."""
     if event in EVENTS:
         try:
-            path = wanted(event, args, sys._getframe(1).f_globals.get("__name__"))
+            path = wanted(event, args, sys._getframe(1))
         except Exception:  # The function would get it, for example if its directory is gone.
             return
         if path is not None:
             add(path)
 
 
-def wanted(event: str, args: tuple, caller):
-    """Returns the path that such an event is about; `None` if it does not matter. `caller`: the module where it happens."""
-    path = args[0]
+def wanted(event: str, args: tuple, frame):
+    """Returns the path that such an event is about; `None` if it does not matter. `frame`: where it happens."""
+    path, caller = args[0], frame.f_globals.get("__name__")
     if caller in ("filch_worker", __name__):
         return None
     if event == "open" and isinstance(path, int):
@@ -90,11 +93,11 @@ def wanted(event: str, args: tuple, caller):
         return path
     if event.startswith("os."):
         path = "." if path is None else path
-        if isinstance(path, int) or caller in LISTING:
+        if isinstance(path, int) or caller in LISTING and frame.f_code.co_name != "iterdir":
             return None
         # Or the function lists what it has made.
         return None if os.path.abspath(os.fsdecode(path)) == os.getcwd() and worker.written(".") else path
-    return os.path.join(path, args[1]) if event.startswith("pathlib") else path
+    return os.path.join(path, "**/" * event.endswith("rglob") + args[1]) if event.startswith("pathlib") else path
 
 
 def stamp(path: str):
@@ -153,6 +156,9 @@ def fitting(path: str, directory: str, near: list) -> list:
         if here == directory == place:
             return names
         if here.startswith(place + os.sep):
-            found = fnmatch.filter(names, here[len(place) + 1 :].partition(os.sep)[0])
+            rest = here[len(place) + 1 :]
+            found = fnmatch.filter(names, rest.removeprefix("**/").partition(os.sep)[0])
+            if not found and rest.startswith("**/"):  # It may be in any directory.
+                found = [name for name in names if "." not in name]
             return [] if not found or os.path.lexists(here) or glob.glob(here, recursive=True) else found
     return []
