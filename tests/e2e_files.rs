@@ -174,7 +174,7 @@ fn directories_patterns_and_what_may_be_missing_come_back() {
     assert_ne!(clash.code(), 0, "{clash:?}");
     assert!(clash.err.contains("`shared/f`") && clash.err.contains("tasks"), "{clash:?}");
     // Writing them again would end in the same way.
-    assert!(clash.err.contains("$FILCH_TASK") && !clash.err.contains("filch fetch"), "{clash:?}");
+    assert!(clash.err.contains("$PARALLEL_SEQ") && !clash.err.contains("filch fetch"), "{clash:?}");
     assert_eq!(tree(&work.join("shared")).len(), 2);
     let refused = n.shell("filch map -o shared 'mkdir shared' ::: 1 2").run().expect(2);
     assert!(refused.err.contains("ends with a `/`"), "{refused:?}");
