@@ -377,3 +377,29 @@ fn removal_with_a_full_disk(test: &str, has_spare: bool) {
     until("it is written down", LONG, || check(fs::read(&file).unwrap() != before, "as before"));
     disk::unmount(&w.at("attic"));
 }
+
+#[test]
+fn a_node_that_starts_anew_keeps_its_programs_and_options() {
+    let Some(w) = World::new("a_node_that_starts_anew_keeps_its_programs_and_options") else {
+        return;
+    };
+    let path = format!("{}:/usr/sbin:/usr/bin:/sbin:/bin", w.at("own bin").display());
+    for (n, name) in [(0, "laptop"), (2, "attic")] {
+        let dir = w.at(name).join("project");
+        fs::create_dir(&dir).unwrap();
+        fs::write(dir.join("node.toml"), "labels = ['mine']").unwrap();
+        let up = w.at_machine(n, &["up", "--detach", "--config", "node.toml", "--slots", "7"]);
+        up.dir(&dir).env("PATH", &path).run().ok();
+    }
+    join(&w, 2);
+    for name in ["laptop", "attic"] {
+        let ran = w.filch(&["run", "--on", name, "--", "printenv", "PATH"]).ok();
+        assert_eq!(ran.text().trim_end(), path);
+    }
+    let nodes = w.filch(&["nodes", "--json"]).ok().text();
+    assert_eq!(
+        [r#""mine""#, r#""slots":7"#].map(|has| nodes.matches(has).count()),
+        [2, 2],
+        "{nodes}"
+    );
+}

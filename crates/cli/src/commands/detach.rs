@@ -1,5 +1,6 @@
 //! `filch up --detach`: starts this program again in the background and waits until it answers.
 
+use std::ffi::OsString;
 use std::fs::{DirBuilder, File, OpenOptions};
 use std::io::{Read, Seek, SeekFrom};
 use std::os::fd::BorrowedFd;
@@ -129,7 +130,13 @@ fn open_log(dir: &Path, log: &Path) -> Result<(File, u64), Error> {
 
 /// Starts the node as a process with the same command line, without `--detach`.
 fn spawn(log: &File) -> Result<Child, Error> {
-    let args = std::env::args_os().skip(1).filter(|arg| arg != "--detach");
+    let mut args: Vec<_> = std::env::args_os().skip(1).filter(|arg| arg != "--detach").collect();
+    // The node leaves this directory, and `filch invite` may start it again with these words.
+    if let Ok(words) =
+        args.iter().cloned().map(OsString::into_string).collect::<Result<Vec<_>, _>>()
+    {
+        args = super::service::absolute(&words, ".".as_ref()).into_iter().map(Into::into).collect();
+    }
     Ok(Command::new(std::env::current_exe()?)
         .args(args)
         .arg("--background")

@@ -5,6 +5,7 @@ mod line;
 mod members;
 mod settle;
 mod ssh;
+mod start;
 
 use std::fs::{self, File};
 use std::net::IpAddr;

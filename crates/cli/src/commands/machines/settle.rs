@@ -1,6 +1,7 @@
 //! Makes the node of a machine one that others reach and that runs for good. `filch add` does so here, and with this program on
 //! other machines.
 
+use std::ffi::OsString;
 use std::fs;
 use std::io::Read;
 use std::os::unix::fs::DirBuilderExt;
@@ -15,9 +16,10 @@ use filch_node::{ClusterKey, Config, Settings};
 use filch_types::{BlobId, NodeId};
 use serde::{Deserialize, Serialize};
 
+use super::start::{self, Start};
 use crate::args::Global;
 use crate::commands::as_root;
-use crate::commands::service::{check, lingers, places, starts_with_user};
+use crate::commands::service::{check, places};
 use crate::error::Error;
 use crate::find_node;
 use crate::render::words;
@@ -26,10 +28,6 @@ use crate::render::words;
 const OPEN: &str = "lan = true";
 /// Longest welcome in bytes.
 pub(super) const LONGEST: u64 = 8 * 1024 * 1024;
-/// Comment behind the lines of `filch add` in a table of cron.
-const MARK: &str = "# filch add";
-/// File in the data directory that says that this user's services run without a login because of `filch add`.
-const LINGERS: &str = "lingers";
 
 /// Make the node of this machine a member for good; `filch add` runs this on other machines
 #[derive(Debug, Args)]
@@ -98,7 +96,7 @@ pub(crate) fn run(args: &SettleArgs, global: &Global) -> Result<u8, Error> {
     Ok(0)
 }
 
-fn config(global: &Global) -> Result<Config, Error> {
+pub(super) fn config(global: &Global) -> Result<Config, Error> {
     let over = Settings {
         data_dir: global.data_dir.clone(),
         socket: global.socket.clone(),
@@ -118,6 +116,7 @@ pub(super) fn guest(up: &[String], global: &Global) -> Result<Guest, Error> {
     let Config { name, .. } = check(&places(global), up)?;
     if let Some(node) = node(global) {
         may_open(&node, global)?;
+        Start::new(up, global)?;
         return Ok(Guest { id: node.id, name: node.name });
     }
     Ok(Guest { id: filch_node::identity(&config(global)?.data_dir)?, name })
@@ -136,12 +135,24 @@ pub(super) fn key(global: &Global) -> Result<String, Error> {
 }
 
 /// Runs this program with the places of this user's node.
-fn filch(global: &Global, args: &[&str]) -> Result<String, Error> {
-    let done = Command::new(std::env::current_exe()?)
-        .args(places(global))
-        .args(args)
-        .stdin(Stdio::null())
-        .output()?;
+pub(super) fn filch(global: &Global, args: &[&str]) -> Result<String, Error> {
+    filch_with(global, args, &[])
+}
+
+/// Does the same with these variables, or without those that have no value.
+pub(super) fn filch_with(
+    global: &Global,
+    args: &[&str],
+    variables: &[(&str, Option<OsString>)],
+) -> Result<String, Error> {
+    let mut program = Command::new(std::env::current_exe()?);
+    for (name, value) in variables {
+        match value {
+            Some(value) => program.env(name, value),
+            None => program.env_remove(name),
+        };
+    }
+    let done = program.args(places(global)).args(args).stdin(Stdio::null()).output()?;
     if done.status.success() {
         return Ok(String::from_utf8_lossy(&done.stdout).into_owned());
     }
@@ -162,7 +173,7 @@ fn ask<T>(global: &Global, what: impl AsyncFnOnce(Client) -> Option<T>) -> Optio
 }
 
 /// Returns the node of this user, if it runs.
-fn node(global: &Global) -> Option<NodeInfo> {
+pub(super) fn node(global: &Global) -> Option<NodeInfo> {
     ask(global, async |client| client.node().await.ok())
 }
 
@@ -203,6 +214,8 @@ pub(super) fn settle(
     let file = key_file(global)?;
     let own = fs::read_to_string(&file).ok();
     let moves = welcome.filter(|w| own.as_deref().map(str::trim) != Some(&w.key));
+    // Before the node ends, for whatever reason.
+    let start = Start::new(up, global);
     if moves.is_some() && own.is_some() {
         may_leave(&file, global)?;
         filch(global, &["down"])?;
@@ -218,19 +231,22 @@ pub(super) fn settle(
     // A program that was replaced goes on until its end.
     let old = before.as_ref().is_some_and(|node| !runs_this(node.pid));
     let closed = before.as_ref().is_none_or(|node| !node.addresses.iter().any(|a| is_far(a)));
-    let pid = before.as_ref().map(|node| node.pid);
     if let Some(node) = before.filter(|_| !old && !closed && moves.is_none() && up.is_empty()) {
         let root = as_root::is_root(node.pid);
         return Ok(Settled { node, opened: false, lasts: true, root });
     }
-    // What the person has chosen before stays, unless there is something new.
-    let kept = if moves.is_some() { Vec::new() } else { options_of(pid) };
-    let up = if up.is_empty() { &kept } else { up };
-    let bootstrap = welcome.iter().flat_map(|welcome| &welcome.bootstrap);
-    let bootstrap = bootstrap.filter(|address| !up.contains(address));
-    let mut options: Vec<&str> = bootstrap.flat_map(|address| ["--bootstrap", address]).collect();
-    options.extend(up.iter().map(String::as_str));
-    let lasts = start(&options, global)?;
+    let mut start = start?;
+    if moves.is_some() && up.is_empty() {
+        start = start.without(&["--bootstrap"]);
+    }
+    if moves.is_some() && start.has("--config") {
+        // That file may name the old key.
+        start.add("--cluster-key", &file.display().to_string());
+    }
+    for address in welcome.iter().flat_map(|welcome| &welcome.bootstrap) {
+        start.add("--bootstrap", address);
+    }
+    let lasts = start.run(global)?;
     let node = node(global).ok_or_else(|| {
         Error::failed("the node does not answer", "its log says why: `filch doctor`")
     })?;
@@ -263,25 +279,6 @@ fn unreadable(e: impl std::fmt::Display) -> Error {
 pub(super) fn is_far(address: &str) -> bool {
     let near = ["/ip4/127.", "/ip6/::1/", "/ip6/fe80:"];
     !near.iter().any(|start| address.starts_with(start))
-}
-
-/// Returns the options of `filch up` that a running node has, without those about its places and its key, which it keeps.
-fn options_of(pid: Option<u32>) -> Vec<String> {
-    let text = pid.and_then(|pid| fs::read_to_string(format!("/proc/{pid}/cmdline")).ok());
-    let text = text.unwrap_or_default();
-    let mut words = text.split_terminator('\0').skip_while(|word| *word != "up").skip(1);
-    let mut options = Vec::new();
-    while let Some(word) = words.next() {
-        let (name, value) =
-            word.split_once('=').map_or((word, None), |(name, value)| (name, Some(value)));
-        match name {
-            "--data-dir" | "--socket" | "--cluster-key" if value.is_some() => {}
-            "--data-dir" | "--socket" | "--cluster-key" => _ = words.next(),
-            "--background" => {}
-            _ => options.push(word.to_owned()),
-        }
-    }
-    options
 }
 
 /// Returns whether a process runs the program file of this one.
@@ -352,76 +349,9 @@ fn open() -> Result<(), Error> {
     }
 }
 
-/// Starts the node anew, by systemd if that serves users here. Returns whether it starts with the machine.
-fn start(options: &[&str], global: &Global) -> Result<bool, Error> {
-    let by_systemd = starts_with_user();
-    if by_systemd {
-        let _ = filch(global, &["service", "uninstall"]);
-    }
-    if node(global).is_some() {
-        filch(global, &["down"])?;
-    }
-    // Otherwise the node ends when the person logs out. Where polkit is missing, only root may allow it.
-    let lingered = lingers();
-    if by_systemd && (lingered || loginctl("enable-linger")) {
-        filch(global, &[&["service", "install", "--"], options].concat())?;
-        if !lingered {
-            fs::write(config(global)?.data_dir.join(LINGERS), "")?;
-        }
-        cron(None);
-        return Ok(true);
-    }
-    let up = [&["up", "--detach"], options].concat();
-    filch(global, &up)?;
-    let program = std::env::current_exe()?.display().to_string();
-    let words =
-        [program].into_iter().chain(places(global)).chain(up.iter().map(|word| (*word).to_owned()));
-    let line = words.map(|word| super::quoted(&word)).collect::<Vec<_>>().join(" ");
-    Ok(cron(Some(&format!("@reboot {line} {MARK}"))))
-}
-
-fn loginctl(what: &str) -> bool {
-    Command::new("loginctl").arg(what).output().is_ok_and(|done| done.status.success())
-}
-
-/// Replaces the line of `filch add` in this user's table of cron. Returns whether there is one.
-fn cron(line: Option<&str>) -> bool {
-    let Ok(old) = Command::new("crontab").env("LC_ALL", "C").arg("-l").output() else {
-        return false;
-    };
-    // A table that cannot be read must not be taken for an empty one, and replaced.
-    let none = String::from_utf8_lossy(&old.stderr).contains("no crontab");
-    let Some(old) = String::from_utf8(old.stdout).ok().filter(|_| old.status.success() || none)
-    else {
-        return false;
-    };
-    let kept = old.lines().filter(|known| !known.ends_with(MARK)).chain(line);
-    let text: String = kept.flat_map(|line| [line, "\n"]).collect();
-    if text == old {
-        return true;
-    }
-    let Ok(mut child) = Command::new("crontab").arg("-").stdin(Stdio::piped()).spawn() else {
-        return false;
-    };
-    let written = child
-        .stdin
-        .take()
-        .is_some_and(|mut stdin| std::io::Write::write_all(&mut stdin, text.as_bytes()).is_ok());
-    child.wait().is_ok_and(|status| written && status.success())
-}
-
 /// Ends the node, and removes its key and what starts it.
 fn undo(global: &Global) -> Result<u8, Error> {
-    if starts_with_user() {
-        let _ = filch(global, &["service", "uninstall"]);
-    }
-    if node(global).is_some() {
-        filch(global, &["down"])?;
-    }
-    cron(None);
-    if fs::remove_file(config(global)?.data_dir.join(LINGERS)).is_ok() {
-        loginctl("disable-linger");
-    }
+    start::undo(global)?;
     if let Some(path) = filch_node::default_file()
         && let Ok(text) = fs::read_to_string(&path)
         && let Some(rest) = text.strip_prefix(&format!("{OPEN}\n"))

@@ -18,7 +18,7 @@ use crate::context::say;
 use crate::error::Error;
 use crate::find_node;
 use systemd::{Systemd, UNIT};
-pub(crate) use unit::places;
+pub(crate) use unit::{FOR_TASKS, places, variables};
 
 /// Start a node with the machine, by systemd
 #[derive(Debug, Args)]
@@ -86,7 +86,7 @@ fn install(args: &InstallArgs, global: &Global) -> Result<u8, Error> {
     if let Some(user) = user.as_deref().filter(|_| !args.print) {
         at_home_of(user)?;
     }
-    let (places, options) = (unit::places(global), absolute(&args.up));
+    let (places, options) = (unit::places(global), absolute(&args.up, ".".as_ref()));
     let config = check(&places, &options)?;
     let program = std::env::current_exe()?;
     let text = unit::text(&program, &places, &options, user.as_deref(), config.grace);
@@ -189,11 +189,11 @@ fn could_start(config: &Config, own: Option<u32>, places: &[String]) -> Result<(
 /// Options whose values are paths.
 const PATHS: [&str; 4] = ["--data-dir", "--socket", "--cluster-key", "--config"];
 
-/// Returns the options with absolute paths, because a service starts in another directory.
-fn absolute(options: &[String]) -> Vec<String> {
+/// Returns the options of `filch up` with absolute paths, for a node that starts in another directory than `dir`.
+pub(crate) fn absolute(options: &[String], dir: &Path) -> Vec<String> {
     let whole = |text: &str| {
-        let path = std::path::absolute(text).ok();
-        path.map_or_else(|| text.to_owned(), |path| path.display().to_string())
+        let path = std::path::absolute(dir.join(text)).ok();
+        path.and_then(|path| path.to_str().map(str::to_owned)).unwrap_or_else(|| text.to_owned())
     };
     let before = std::iter::once("").chain(options.iter().map(String::as_str));
     let one = |(before, option): (&str, &String)| match option.split_once('=') {
@@ -272,7 +272,7 @@ mod tests {
         let (dir, file) = (here.join("rel"), here.join("c.toml"));
         let config = format!("--config={}", file.display());
         let want = ["--data-dir", dir.to_str().unwrap(), &config, "--name", "src", "--lan"];
-        assert_eq!(absolute(&given.map(str::to_owned)), want);
+        assert_eq!(absolute(&given.map(str::to_owned), ".".as_ref()), want);
     }
 
     #[test]

@@ -11,6 +11,9 @@ use crate::commands::log::LOG_VAR;
 
 /// Time that a node may take to end after the grace period, before systemd kills it.
 const HAND_OVER: Duration = Duration::from_secs(110);
+/// Variables of a node that decide which programs and GPUs its tasks find.
+pub(crate) const FOR_TASKS: [&str; 4] =
+    ["PATH", "CUDA_VISIBLE_DEVICES", "NVIDIA_VISIBLE_DEVICES", "ROCR_VISIBLE_DEVICES"];
 
 /// Returns the options of every command that concern a node.
 pub(crate) fn places(global: &Global) -> Vec<String> {
@@ -67,18 +70,24 @@ WantedBy={target}
     )
 }
 
-/// Returns the lines that give the service what `filch up` reads from the environment: systemd does
-/// not know what a shell exports. `own` says that the service belongs to this user.
+/// Returns the lines that give the service its [`variables`].
 fn environment(own: bool, var: impl Fn(&str) -> Option<OsString>) -> String {
+    variables(own, var).iter().map(|pair| format!("Environment={}\n", plain(pair))).collect()
+}
+
+/// Returns what `filch up` reads from the environment, as `NAME=VALUE`: systemd and cron do
+/// not know what a shell exports. `own` says that the node belongs to this user.
+pub(crate) fn variables(own: bool, var: impl Fn(&str) -> Option<OsString>) -> Vec<String> {
     let places = [DATA_DIR_VAR, SOCKET_VAR].into_iter();
     let places = places.chain(["XDG_DATA_HOME", "XDG_CONFIG_HOME"].into_iter().filter(|_| own));
     let set = |name| var(name).filter(|value| !value.is_empty());
     let places = places.filter_map(|name| Some((name, std::path::absolute(set(name)?).ok()?)));
     let log = set(LOG_VAR).map(|value| (LOG_VAR, PathBuf::from(value)));
-    let line = |(name, value): (&str, PathBuf)| {
-        format!("Environment={}\n", plain(&format!("{name}={}", value.display())))
-    };
-    places.chain(log).map(line).collect()
+    // An empty list of GPUs means none of them.
+    let tasks = FOR_TASKS.into_iter().filter(|_| own).filter_map(|n| Some((n, var(n)?.into())));
+    let all = places.chain(log).chain(tasks);
+    let all = all.map(|(name, value)| format!("{name}={}", value.display()));
+    all.filter(|pair| !pair.contains('\n')).collect()
 }
 
 /// Returns a word of a command as systemd reads it back: without the meaning of `$`.
@@ -115,11 +124,14 @@ mod tests {
         let exported = |name: &str| match name {
             DATA_DIR_VAR => Some("/srv/100% $x".into()),
             "XDG_DATA_HOME" => Some("/data".into()),
-            LOG_VAR => Some("".into()),
+            "PATH" => Some("/opt/bin".into()),
+            LOG_VAR | "CUDA_VISIBLE_DEVICES" => Some("".into()),
             _ => None,
         };
         let data = "Environment=\"FILCH_DATA_DIR=/srv/100%% $x\"\n";
         assert_eq!(environment(false, exported), data);
-        assert_eq!(environment(true, exported), format!("{data}Environment=XDG_DATA_HOME=/data\n"));
+        let own = ["XDG_DATA_HOME=/data", "PATH=/opt/bin", "CUDA_VISIBLE_DEVICES="];
+        let own = own.map(|pair| format!("Environment={pair}\n")).concat();
+        assert_eq!(environment(true, exported), format!("{data}{own}"));
     }
 }

@@ -1,0 +1,177 @@
+//! Starts the node of this user for good: as a service of systemd, or with a line in the table of cron. It keeps the options of
+//! the node that ran before, and the variables that decide what its tasks find.
+
+use std::ffi::{OsStr, OsString};
+use std::fs;
+use std::os::unix::ffi::OsStrExt;
+use std::process::{Command, Stdio};
+
+use super::settle::{config, filch, filch_with, node};
+use crate::args::Global;
+use crate::commands::service::{self, FOR_TASKS, check, lingers, places, starts_with_user};
+use crate::error::Error;
+
+/// Comment behind the lines of `filch add` in a table of cron.
+const MARK: &str = "# filch add";
+/// File in the data directory that says that this user's services run without a login because of `filch add`.
+const LINGERS: &str = "lingers";
+
+/// How a node is to be started.
+#[derive(Debug, Default)]
+pub(super) struct Start {
+    /// Options of `filch up`.
+    options: Vec<String>,
+    /// Variables that are not taken from this process; without a value, they are not set.
+    variables: Vec<(&'static str, Option<OsString>)>,
+}
+
+impl Start {
+    /// Returns how to start the node so that others reach it. What the person has chosen for a running node stays, unless there
+    /// are options in `up`. Fails if it could not start so.
+    pub(super) fn new(up: &[String], global: &Global) -> Result<Self, Error> {
+        let mut start = node(global).map(|node| Self::of_process(node.pid)).unwrap_or_default();
+        if !up.is_empty() {
+            start.options = up.to_vec();
+        }
+        start.options = service::absolute(&start.options, ".".as_ref());
+        let config = check(&places(global), &start.options)?;
+        // Such a node does not read the user's configuration, which opens it otherwise.
+        if config.listen.is_empty() && start.has("--config") {
+            start.options.push("--lan".into());
+        }
+        Ok(start)
+    }
+
+    /// Returns how a running node was started, without its places and its key, which it keeps.
+    fn of_process(pid: u32) -> Self {
+        let line = fs::read_to_string(format!("/proc/{pid}/cmdline")).unwrap_or_default();
+        let words = line.split_terminator('\0').skip_while(|word| *word != "up").skip(1);
+        let words: Vec<String> = words.filter(|w| *w != "--background").map(Into::into).collect();
+        let dir = fs::read_link(format!("/proc/{pid}/cwd")).unwrap_or_default();
+        let environment = fs::read(format!("/proc/{pid}/environ"));
+        let variables = environment.iter().flat_map(|all| FOR_TASKS.map(|n| (n, value(all, n))));
+        let options = service::absolute(&words, &dir);
+        Self { options, variables: variables.collect() }.without(&[
+            "--data-dir",
+            "--socket",
+            "--cluster-key",
+        ])
+    }
+
+    /// Returns whether it has an option.
+    pub(super) fn has(&self, option: &str) -> bool {
+        self.options.iter().any(|word| word.split('=').next() == Some(option))
+    }
+
+    /// Leaves out these options, each with its value.
+    pub(super) fn without(mut self, names: &[&str]) -> Self {
+        let mut words = std::mem::take(&mut self.options).into_iter();
+        while let Some(word) = words.next() {
+            match word.split_once('=') {
+                Some((name, _)) if names.contains(&name) => {}
+                None if names.contains(&word.as_str()) => _ = words.next(),
+                _ => self.options.push(word),
+            }
+        }
+        self
+    }
+
+    /// Adds an option with this value, unless it has that.
+    pub(super) fn add(&mut self, name: &str, value: &str) {
+        if !self.options.iter().any(|word| word == value) {
+            self.options.extend([name, value].map(str::to_owned));
+        }
+    }
+
+    /// Starts the node anew, by systemd if that serves users here. Returns whether it starts with the machine.
+    pub(super) fn run(&self, global: &Global) -> Result<bool, Error> {
+        let options: Vec<&str> = self.options.iter().map(String::as_str).collect();
+        end(global)?;
+        // Otherwise the node ends when the person logs out. Where polkit is missing, only root may allow it.
+        let lingered = lingers();
+        if starts_with_user() && (lingered || loginctl("enable-linger")) {
+            let install = [&["service", "install", "--"], &options[..]].concat();
+            filch_with(global, &install, &self.variables)?;
+            if !lingered {
+                fs::write(config(global)?.data_dir.join(LINGERS), "")?;
+            }
+            cron(None);
+            return Ok(true);
+        }
+        let up = [&["up", "--detach"], &options[..]].concat();
+        filch_with(global, &up, &self.variables)?;
+        Ok(cron(Some(&self.cron_line(&up, global)?)))
+    }
+
+    fn cron_line(&self, up: &[&str], global: &Global) -> Result<String, Error> {
+        let variable = |name: &str| match self.variables.iter().find(|(own, _)| *own == name) {
+            Some((_, value)) => value.clone(),
+            None => std::env::var_os(name),
+        };
+        let mut words = vec!["env".to_owned()];
+        words.extend(service::variables(true, variable));
+        words.push(std::env::current_exe()?.display().to_string());
+        words.extend(places(global).into_iter().chain(up.iter().map(|word| (*word).to_owned())));
+        let line = words.iter().map(|word| super::quoted(word)).collect::<Vec<_>>().join(" ");
+        // For cron, `%` ends the command.
+        Ok(format!("@reboot {} {MARK}", line.replace('%', "\\%")))
+    }
+}
+
+/// Returns the value of a variable in the environment of a process.
+fn value(environment: &[u8], name: &str) -> Option<OsString> {
+    let mut pairs = environment.split(|byte| *byte == 0);
+    let value = pairs.find_map(|pair| pair.strip_prefix(name.as_bytes())?.strip_prefix(b"="))?;
+    Some(OsStr::from_bytes(value).to_owned())
+}
+
+/// Ends the node and its service, if there are any.
+fn end(global: &Global) -> Result<(), Error> {
+    if starts_with_user() {
+        let _ = filch(global, &["service", "uninstall"]);
+    }
+    if node(global).is_some() {
+        filch(global, &["down"])?;
+    }
+    Ok(())
+}
+
+/// Ends the node, and removes what starts it.
+pub(super) fn undo(global: &Global) -> Result<(), Error> {
+    end(global)?;
+    cron(None);
+    if fs::remove_file(config(global)?.data_dir.join(LINGERS)).is_ok() {
+        loginctl("disable-linger");
+    }
+    Ok(())
+}
+
+fn loginctl(what: &str) -> bool {
+    Command::new("loginctl").arg(what).output().is_ok_and(|done| done.status.success())
+}
+
+/// Replaces the line of `filch add` in this user's table of cron. Returns whether there is one.
+fn cron(line: Option<&str>) -> bool {
+    let Ok(old) = Command::new("crontab").env("LC_ALL", "C").arg("-l").output() else {
+        return false;
+    };
+    // A table that cannot be read must not be taken for an empty one, and replaced.
+    let none = String::from_utf8_lossy(&old.stderr).contains("no crontab");
+    let Some(old) = String::from_utf8(old.stdout).ok().filter(|_| old.status.success() || none)
+    else {
+        return false;
+    };
+    let kept = old.lines().filter(|known| !known.ends_with(MARK)).chain(line);
+    let text: String = kept.flat_map(|line| [line, "\n"]).collect();
+    if text == old {
+        return true;
+    }
+    let Ok(mut child) = Command::new("crontab").arg("-").stdin(Stdio::piped()).spawn() else {
+        return false;
+    };
+    let written = child
+        .stdin
+        .take()
+        .is_some_and(|mut stdin| std::io::Write::write_all(&mut stdin, text.as_bytes()).is_ok());
+    child.wait().is_ok_and(|status| written && status.success())
+}
