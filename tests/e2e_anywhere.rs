@@ -196,13 +196,15 @@ fn a_retry_names_what_has_changed_and_takes_it_if_told_to() {
     n.filch(["map", "-i", "job.sh", "--", "sh", "job.sh", ":::", "a"]).run().expect(1);
     let id = n.jobs().unwrap()[0].job.to_string();
     let same = n.filch(["retry", &id]).run().expect(1);
-    assert!(!same.err.contains("changed"), "{same:?}");
+    assert!(!same.err.contains("changed") && !same.err.contains("before"), "{same:?}");
     std::fs::write(&script, "echo new; exit 0").unwrap();
     n.filch(["retry", &id]).run().expect(1).tells(&["`job.sh` has changed", "--fresh"]);
     std::fs::create_dir(n.work().join("sub")).unwrap();
     let elsewhere = n.shell(&format!("cd sub && filch retry --fresh {id}")).run().expect(2);
     elsewhere.tells(&["`job.sh` is not in", "where the job was submitted"]);
-    assert_eq!(n.filch(["retry", "--fresh", &id]).run().ok().text(), "new\n");
+    let fresh = n.filch(["retry", "--fresh", &id]).run().ok();
+    assert_eq!(fresh.text(), "new\n");
+    fresh.tells(&["has repeated some of them before"]);
 
     // What the task calls `own.sh` is not the file of that name here, which nobody has named.
     std::fs::write(&script, "echo old; exit 1").unwrap();

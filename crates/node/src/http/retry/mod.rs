@@ -58,6 +58,12 @@ pub async fn retry(
         let files = old.files(&app, &request, &mut notes).await?;
         let nonce = nonce_of(old.view.job, &old.tasks, &files);
         let Some(job) = repeated(&app, &old.view, nonce).await? else {
+            notes.extend(other_retry(&app, old.view.job).await?.map(|other| {
+                format!(
+                    "job {} has repeated some of them before; they run once more",
+                    other.short()
+                )
+            }));
             let mut submit = old.request(&app, request, nonce, &files).await?;
             submit.spec.after = awaited(&app, &old.manifest.spec, &old.view).await?;
             return submit::answer(app, submit, notes).await;
@@ -112,6 +118,16 @@ async fn repeated(app: &App, old: &JobView, nonce: Nonce) -> Result<Option<JobId
     Ok(None)
 }
 
+/// Returns the last job that repeats tasks of an old one and was not cancelled, as far as this node knows.
+async fn other_retry(app: &App, old: JobId) -> Result<Option<JobId>, Fail> {
+    let read = move |n: &filch_core::Node| {
+        let retries = n.nonces().filter(|nonce| repeats(nonce, old));
+        let retries = retries.filter_map(|nonce| n.job(n.submitted(&nonce)?));
+        retries.max_by_key(|view| view.created_ms).map(|view| view.job)
+    };
+    Ok(app.driver.read(read).await?)
+}
+
 /// Returns the retries among `going` that repeat tasks of a job which stays, also by way of other retries.
 pub fn of_kept_jobs(node: &filch_core::Node, going: &HashSet<JobId>) -> HashSet<JobId> {
     let mut jobs = node.jobs();
@@ -119,12 +135,12 @@ pub fn of_kept_jobs(node: &filch_core::Node, going: &HashSet<JobId>) -> HashSet<
     let (mut kept, mut needed) = (HashSet::new(), HashSet::new());
     for JobView { job, manifest, .. } in jobs {
         let goes = going.contains(&job);
-        if goes && manifest.is_some_and(|m| kept.contains(&repeat::origin(&m.nonce))) {
+        if goes && manifest.is_some_and(|m| kept.contains(repeat::origin(&m.nonce))) {
             needed.insert(job);
         } else if goes {
             continue;
         }
-        kept.insert(repeat::origin(&repeat::nonce(job, "")));
+        kept.insert(repeat::mark(&job).to_vec());
     }
     needed
 }

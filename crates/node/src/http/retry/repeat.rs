@@ -27,19 +27,24 @@ pub type Left = BTreeMap<u32, Vec<InFile>>;
 /// Returns the nonce of the job that repeats tasks of `old`. `which` says what it repeats.
 pub fn nonce(old: JobId, which: &str) -> Nonce {
     let mut nonce = [0; 16];
-    nonce[..8].copy_from_slice(&old.0[..8]);
+    nonce[..8].copy_from_slice(mark(&old));
     nonce[8..].copy_from_slice(&BlobId::of(which.as_bytes()).0[..8]);
     Nonce(nonce)
 }
 
-/// Returns the part of a nonce that all retries of one job share.
-pub fn origin(nonce: &Nonce) -> Option<[u8; 8]> {
-    nonce.0.first_chunk().copied()
+/// Returns the bytes with which the nonces of all retries of a job begin.
+pub fn mark(old: &JobId) -> &[u8] {
+    &old.0[..8]
+}
+
+/// Returns the [`mark`] of the job that a retry repeats.
+pub fn origin(nonce: &Nonce) -> &[u8] {
+    &nonce.0[..8]
 }
 
 /// Returns true if a job with this nonce repeats tasks of `old`.
 pub fn repeats(nonce: &Nonce, old: JobId) -> bool {
-    nonce.0[..8] == old.0[..8]
+    origin(nonce) == mark(&old)
 }
 
 /// Returns true if tasks wait for each other one by one.
