@@ -953,3 +953,27 @@ fn an_input_that_is_moved_to_where_nothing_comes_back_stays() {
     }
     c.down();
 }
+
+#[test]
+fn a_keeper_that_never_got_an_output_does_not_wait_for_it_when_all_copies_are_damaged() {
+    let mut c = Cluster::start(3);
+    let go = c.path("go");
+    let task = format!(
+        "until [ -e {} ]; do sleep 0.1; done; head -c 3000000 /dev/urandom > big",
+        go.display()
+    );
+    let first = c.nodes[0].name.clone();
+    let job = job_id(&c.filch(["submit", "--on", &first, "-o", "big", &task]).run().ok());
+    c.nodes[2].kill();
+    std::fs::write(go, "").unwrap();
+    c.filch(["wait", &job]).run().ok();
+    until("two nodes have it", LONG, || {
+        check(!tree(&c.nodes[1].data().join("blobs/files")).is_empty(), "no")
+    });
+    c.nodes[..2].iter().for_each(damage);
+    c.nodes[2].restart();
+    let late = &c.nodes[2];
+    late.filch(["fetch", &job]).run().tells(&["is damaged on every node", &first]);
+    late.filch(["wait", &job]).run().ok();
+    c.down();
+}

@@ -105,6 +105,8 @@ pub struct JobView {
     pub after: Vec<(JobId, Option<JobState>)>,
     /// Whether others have told of more results, or of the job's end, than is known here yet.
     pub behind: bool,
+    /// Whether a final result cannot come here, because no node has its blobs. The owner knows it all the same.
+    pub lacks_final: bool,
     /// Number of jobs that this describes: more than one for the calls of a program, in a list. The name is that of the program then.
     pub jobs: u32,
     /// Time of the first submit, as `created_ms`.
@@ -166,6 +168,7 @@ impl From<&Kept> for JobView {
             delay: None,
             excluded: Vec::new(),
             behind: true,
+            lacks_final: false,
             jobs: kept.jobs,
             since_ms: kept.since_ms,
             data: kept.data.clone(),

@@ -150,6 +150,7 @@ impl Job {
             delay: self.delay(cx),
             excluded: self.excluded(cx),
             behind: behind(self),
+            lacks_final: self.facts.lacks_final(),
             jobs: 1,
             since_ms: self.manifest.created_ms,
             data: self.manifest.spec.data.clone(),
@@ -262,6 +263,11 @@ impl Node {
         out.extend(self.cx.registry.summaries().map(heard_view));
         out.sort_by_key(|j| (j.created_ms, j.job));
         out
+    }
+
+    /// Returns whether a job with an id from `first` to `last` [lacks a final result](JobView::lacks_final).
+    pub fn lacks_final(&self, first: JobId, last: JobId) -> bool {
+        first <= last && self.jobs.range(first..=last).any(|(_, job)| job.facts.lacks_final())
     }
 
     /// Returns one job.

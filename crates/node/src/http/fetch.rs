@@ -34,7 +34,7 @@ pub async fn fetch(
     body: Body,
 ) -> Result<Response, Fail> {
     let request: FetchRequest = input::json(body).await?;
-    check_room(&app, &input::job(&app, &id).await?).await?;
+    check_reach(&app, &input::job(&app, &id).await?).await?;
     let (view, manifest) = input::current_job(&app, &id).await?;
     let own = app.deliveries.destination(view.job);
     let read_ms = match &own {
@@ -69,9 +69,9 @@ pub async fn fetch(
     }))
 }
 
-/// Returns an error if the results cannot come here, because the disk is full.
-async fn check_room(app: &App, view: &JobView) -> Result<(), Fail> {
-    relay::lacks_room(app, view).await.map_or(Ok(()), |(fail, _)| Err(fail))
+/// Returns an error if the results cannot come here.
+async fn check_reach(app: &App, view: &JobView) -> Result<(), Fail> {
+    relay::hindrance(app, view).await.map_or(Ok(()), |(fail, _)| Err(fail))
 }
 
 /// Returns true for an output by which somebody could make a file that programs run or trust, as in a home.
@@ -113,7 +113,7 @@ async fn at_its_end(
             () = lines.gone() => return Err(Stop::Gone),
         }
         view = input::known_job(app, job).await?;
-        check_room(app, &view).await?;
+        check_reach(app, &view).await?;
     }
     Ok(view)
 }

@@ -1,5 +1,5 @@
-//! Lets another node answer for a job while the disk of this one is full: what others know since cannot
-//! be kept here, and so not be read. For jobs that were submitted here this node answers itself, because
+//! Lets another node answer for a job whose results cannot be kept here, and so not be read: the disk is full, or the bytes
+//! of a final result were lost everywhere before they came here. For jobs that were submitted here this node answers itself, because
 //! it decides what is final and writes the files.
 
 use std::io;
@@ -14,6 +14,7 @@ use filch_core::Node;
 use filch_core::view::{JobView, PeerView};
 use filch_net::BlobStream;
 use filch_types::NodeId;
+use filch_types::jobs::Wanted;
 use hyper_util::rt::TokioIo;
 use hyper_util::service::TowerToHyperService;
 
@@ -22,23 +23,30 @@ use super::{App, SharedApp, about_jobs, full, input};
 
 /// Returns the nodes that can answer for a job if this one cannot know enough, the owner first.
 async fn others(app: &App, view: &JobView) -> Vec<NodeId> {
-    let (owner, mut keepers) = (view.owner, view.replicas.clone());
+    let (owner, lacks_final) = (view.owner, view.lacks_final);
+    // Other keepers may lack it, too.
+    let mut keepers = if lacks_final { vec![owner] } else { view.replicas.clone() };
     let read = move |n: &Node| {
-        if owner == n.id() || !full::here(n) {
+        if owner == n.id() || !(lacks_final || full::here(n)) {
             return Vec::new();
         }
         let peers = n.peers();
-        let able = |p: &PeerView| p.alive && !full::there(p);
+        let able = |p: &PeerView| p.alive && (lacks_final || !full::there(p));
         keepers.retain(|id| peers.iter().any(|p| p.id == *id && able(p)));
         keepers
     };
     app.driver.read(read).await.unwrap_or_default()
 }
 
-/// Returns why this node cannot get the results of a job, and who has them, if its disk is full.
-pub async fn lacks_room(app: &App, view: &JobView) -> Option<(Fail, NodeRef)> {
+/// Returns why this node cannot get the results of a job, and who has them.
+pub async fn hindrance(app: &App, view: &JobView) -> Option<(Fail, NodeRef)> {
     let node = app.names.one(*others(app, view).await.first()?).await;
     let (job, dir) = (view.job.short(), app.config.data_dir.display());
+    if view.lacks_final {
+        let why = format!("an output of job {job} is damaged on every node that had it");
+        let hint = format!("run the command on {} for the others", node.name);
+        return Some((fail(Code::NoSuchBlob, why).hint(hint), node));
+    }
     let why = format!("the results of job {job} do not fit into {dir}");
     let hint = format!("free some space there, or run the command on {}", node.name);
     Some((fail(Code::DiskFull, why).hint(hint), node))
@@ -54,8 +62,10 @@ fn job(uri: &Uri) -> Option<&str> {
 
 /// Passes a request on to another node if that can answer better.
 pub async fn relay(State(app): State<SharedApp>, request: Request, next: Next) -> Response {
-    let is_full = app.driver.read(full::here).await.unwrap_or(false);
-    if let Some(job) = job(request.uri()).filter(|_| is_full)
+    if let Some(job) = job(request.uri())
+        && let Some(Wanted { first, last, .. }) = Wanted::beginning(job)
+        && let Ok(true) =
+            app.driver.read(move |n| full::here(n) || n.lacks_final(first, last)).await
         && let Ok(view) = input::job(&app, job).await
     {
         for node in others(&app, &view).await {

@@ -57,6 +57,10 @@ pub(crate) struct MissingBlobs {
     ask_next: Timestamp,
     /// Rows were damaged after the reading that is under way may have begun.
     suspect: bool,
+    /// Result batches that never came here, because no node had their blobs.
+    absent: BTreeSet<FactId>,
+    /// One of those that the owner has made final: its tasks do not run again, and never end here.
+    absent_final: Option<FactId>,
 }
 
 impl MissingBlobs {
@@ -75,6 +79,22 @@ impl MissingBlobs {
     pub fn is_shaky(&self, id: &FactId) -> bool {
         self.is_going(id) || self.rows.contains(id)
     }
+    /// Notes that a result batch is not kept, because no node has its blobs.
+    pub fn is_absent(&mut self, id: FactId) {
+        if self.absent.len() >= MAX_MISSING {
+            self.absent.pop_first();
+        }
+        self.absent.insert(id);
+    }
+    /// Notes a pin of the owner that is not kept, because a result batch that it names is not here.
+    pub fn pin_waits(&mut self, runs: &[PinRun]) {
+        let absent = runs.iter().map(|run| run.result_batch).find(|id| self.absent.contains(id));
+        self.absent_final = absent.or(self.absent_final);
+    }
+    /// Returns whether a final result cannot come here.
+    pub fn lacks_final(&self) -> bool {
+        self.absent_final.is_some_and(|id| self.absent.contains(&id))
+    }
     /// Notes that a fact is on its way to the disk.
     pub fn coming(&mut self, id: FactId, fact: &Fact) {
         if matches!(fact.body, FactBody::Pin(_)) {
@@ -91,6 +111,7 @@ impl MissingBlobs {
     }
     /// Notes that a fact is durable: it must not be missing in a fold that is being made from an older reading of the ledger.
     pub fn durable(&mut self, id: FactId, fact: &Arc<Fact>) {
+        self.absent.remove(&id);
         if self.rows.remove(&id) {
             self.asked = 0;
         }

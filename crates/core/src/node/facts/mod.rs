@@ -55,6 +55,10 @@ impl Facts {
             written: false,
         }
     }
+    /// Returns whether a final result cannot come here, because no node has its blobs.
+    pub fn lacks_final(&self) -> bool {
+        self.missing.lacks_final()
+    }
     /// Returns the state of the job as the facts say it.
     pub fn fold(&self) -> &Fold {
         &self.fold

@@ -126,6 +126,7 @@ impl Job {
                 self.earlier.show(id);
             }
             if absent {
+                self.facts.missing.is_absent(id);
                 let why = "no node has the bytes that it names";
                 self.attempts_refused(fact.by, tasks_of(&fact.body).0, why, cx);
             }
@@ -283,6 +284,9 @@ impl Job {
                     if fact.by == me && self.manifest.owner == me && keeps {
                         self.earlier.tell(from, now, runs);
                         self.earlier.show(*fact_id);
+                    }
+                    if fact.by == self.manifest.owner {
+                        self.facts.missing.pin_waits(runs);
                     }
                     return Verdict::Not;
                 }

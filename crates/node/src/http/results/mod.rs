@@ -210,7 +210,7 @@ impl Reader {
             }
             if self.told.elapsed() >= PACE {
                 self.told = Instant::now();
-                if let Some((fail, node)) = relay::lacks_room(&self.app, &view).await {
+                if let Some((fail, node)) = relay::hindrance(&self.app, &view).await {
                     // The client asks again, and the other node answers.
                     return Err(fail.away(vec![node]).into());
                 }
