@@ -44,9 +44,7 @@ const LINGER: Duration = Duration::from_millis(10);
 const FOLLOWING: Duration = Duration::from_millis(10);
 /// Size in bytes from which on a result is read from the node's own file if possible.
 const LONG_VALUE: u64 = 1024 * 1024;
-/// Maximum size in bytes of the output of a call that is passed on.
-const MAX_PRINTED: u64 = 16 * 1024 * 1024;
-/// Maximum size of one result in bytes.
+/// Maximum size in bytes of one result, and of what a call has printed.
 const MAX_VALUE: usize = 8 * 1024 * 1024 * 1024;
 
 /// A function that a worker serves: a program that starts once and then gets calls
@@ -425,13 +423,13 @@ async fn follow(
                     let tasks = result.task..result.task.saturating_add(result.count);
                     for task in tasks {
                         let Some(id) = open.remove(&task) else { continue };
-                        if printed
-                            && let Some([stdout, stderr]) = written(client, job, &result).await
-                        {
-                            let _ = news.send(News::Printed { id, stdout, stderr }).await;
-                        }
-                        let ending = ending(client, job, &result, || leaves(id)).await;
-                        let ending = ending.unwrap_or_else(|e| Ending::Lost(e.to_string()));
+                        let ending = async {
+                            if printed {
+                                report_printed(client, (job, id), &result, news).await?;
+                            }
+                            ending(client, job, &result, || leaves(id)).await
+                        };
+                        let ending = ending.await.unwrap_or_else(|e| Ending::Lost(e.to_string()));
                         if news.send(News::Done { id, ending }).await.is_err() {
                             return Ok(());
                         }
@@ -499,22 +497,20 @@ async fn ending(
     })
 }
 
-/// Returns what a task wrote to stdout and to stderr; `None` if that is nothing.
-async fn written(client: &Client, job: JobId, result: &TaskResult) -> Option<[Vec<u8>; 2]> {
-    let streams = [&result.stdout.kept, &result.stderr.kept];
-    if streams.iter().all(|data| **data == Data::default()) {
-        return None;
+/// Reports what a call wrote to stdout and to stderr, unless that is nothing.
+async fn report_printed(
+    client: &Client,
+    (job, id): (JobId, u64),
+    result: &TaskResult,
+    news: &mpsc::Sender<News>,
+) -> Result<(), ClientError> {
+    let (stdout, stderr) = (&result.stdout.kept, &result.stderr.kept);
+    if [stdout, stderr] != [&Data::default(); 2] {
+        let stdout = client.data_bytes(stdout, job, MAX_VALUE).await?;
+        let stderr = client.data_bytes(stderr, job, MAX_VALUE).await?;
+        let _ = news.send(News::Printed { id, stdout, stderr }).await;
     }
-    let mut texts = [Vec::new(), Vec::new()];
-    for (text, data) in texts.iter_mut().zip(streams) {
-        *text = match data {
-            Data::Blob { len, .. } if *len > MAX_PRINTED => {
-                format!("({len} bytes of output are too many to be shown)\n").into_bytes()
-            }
-            data => client.data_bytes(data, job, MAX_VALUE).await.unwrap_or_default(),
-        };
-    }
-    Some(texts)
+    Ok(())
 }
 
 #[cfg(test)]

@@ -85,8 +85,8 @@ pub fn line<'py>(
             (id, intern!(py, "sent"), None::<u8>, text, task).into_pyobject(py)
         }
         Line::Printed(id, stdout, stderr) => {
-            let stderr = String::from_utf8_lossy(&stderr).into_owned();
-            (id, "printed", PyBytes::new(py, &stdout), stderr, empty).into_pyobject(py)
+            (id, "printed", PyBytes::new(py, &stdout), empty, PyBytes::new(py, &stderr))
+                .into_pyobject(py)
         }
         Line::Done(id, Ending::Value(value)) => {
             (id, intern!(py, "value"), PyBytes::new(py, &value), empty, empty).into_pyobject(py)

@@ -122,7 +122,7 @@ class Environment(unittest.TestCase):
         one = self.cluster(path, path)
         with mock.patch.object(_environment, "here", lambda: {"boot": "another", "places": []}), contextlib.redirect_stderr(said):
             task = one.app().task(requirements=["filchtest>=2"])(lambda n: n)
-            calls = [task.delay(n) for n in range(2)]
+            calls = [task.apply_async((n,), on=f"n{n}") for n in range(2)]
             nodes.until(self, lambda: said.getvalue().count("\n") == 2, "a line about the packages of each node")
             go.touch()
             self.assertEqual([call.get(LIMIT) for call in calls], [0, 1])

@@ -511,6 +511,21 @@ class Meaning(unittest.TestCase):
             """,
         )
 
+    def test_functions_print_as_much_as_they_like(self):
+        self.check(
+            r"""
+            import io, os, sys
+            from filch import Executor
+            with Executor() as pool:
+                sys.stdout, sys.stderr = (io.TextIOWrapper(io.BytesIO()) for _ in range(2))
+                pool.submit(lambda: print("x" * 20_000_000)).result()
+                pool.submit(os.write, 2, b"\x89PNG").result()
+                print(len(sys.stdout.buffer.getvalue()), sys.stderr.buffer.getvalue(), file=sys.__stdout__)
+            sys.stdout, sys.stderr = sys.__stdout__, sys.__stderr__
+            """,
+            "20000001 b'\\x89PNG'\n",
+        )
+
     def test_files_that_nobody_would_see_are_named(self):
         done = self.run_program(
             """

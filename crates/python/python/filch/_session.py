@@ -661,13 +661,15 @@ class Session:
                     self._hold(function, (number, pending.made, data, None, None), pending, [*map(self.adopt, uses)])
             elif what == "printed":
                 try:
-                    _print(value)
+                    _print(value, sys.stdout)
                 except OSError as error:  # Such as a full disk. The function would have raised it.
                     if (pending := calls.pop(number, None)) is not None:
                         pending.future.set_exception(error)
+                        self._ended(pending)
                 for line in list(self.told):
-                    text = text.removeprefix(f"{line}\n")
-                _show(text.partition(_worker.RAISED)[0], sys.stderr)  # The program gets the exception itself.
+                    more = more.removeprefix(f"{line}\n".encode())
+                with contextlib.suppress(OSError):
+                    _print(more.partition(_worker.RAISED.encode())[0], sys.stderr)  # The program gets the exception itself.
             elif what == "value" and value[:8] not in _worker.MARKS and type(calls.get(number)) is Call and not self.lent:
                 # The same as below, in fewer steps.
                 pending = calls.pop(number)
@@ -738,9 +740,9 @@ def _show(text: str, to: TextIO | None) -> None:
         _write(text, to)
 
 
-def _print(data: bytes) -> None:
-    """Prints what a function has written to stdout; what is no text as it is, if stdout takes bytes."""
-    text, to = data.decode(errors="replace"), sys.stdout
+def _print(data: bytes, to: Any) -> None:
+    """Prints what a function has written; what is no text as it is, if the stream takes bytes."""
+    text = data.decode(errors="replace")
     with contextlib.suppress(BrokenPipeError, ValueError):  # Nobody reads it.
         if text.encode() == data or not hasattr(to, "buffer"):
             _write(text, to)
