@@ -510,6 +510,8 @@ pub struct Chunks {
     skip: u64,
     /// True if the connection was lost and nothing has replaced it.
     is_cut: bool,
+    /// Number of bytes that were returned when the connection was last lost.
+    cut_at: Option<u64>,
     absence: Absence,
 }
 
@@ -554,7 +556,10 @@ impl Chunks {
                     let lost = ClientError::Lost(e.to_string());
                     let Some((client, path)) = &self.again else { return Err(lost) };
                     self.is_cut = true;
-                    self.absence.outlast(client, lost).await?;
+                    // The node also ends an answer when it finds damage, and says so or has mended it when it is asked again.
+                    if self.cut_at.replace(self.taken) == Some(self.taken) {
+                        self.absence.outlast(client, lost).await?;
+                    }
                     *body = client.send(Method::GET, path, Body::Empty).await?.into_body();
                     (self.skip, self.is_cut) = (self.taken, false);
                 }

@@ -1,6 +1,8 @@
 //! The submitter's directory. Files appear in it complete or not at all, and never through a
 //! symbolic link below it.
 
+mod file;
+
 use std::borrow::Cow;
 use std::fs::File;
 use std::io::{self, Read, Write};
@@ -13,16 +15,18 @@ use filch_exec::Declared;
 use filch_types::result::OutFile;
 use filch_types::{BlobId, BlobRef, Content, Mode, paths, text};
 use rustix::fs::{
-    AtFlags, CWD, FileType, Mode as Bits, OFlags, Stat, fstat, linkat, open, openat, readlinkat,
-    renameat, statat, symlinkat, unlinkat,
+    AtFlags, CWD, FileType, Mode as Bits, OFlags, Stat, linkat, open, openat, readlinkat, renameat,
+    statat, symlinkat, unlinkat,
 };
 use rustix::io::Errno;
 use serde::{Deserialize, Serialize};
 
 use super::changed_ms;
-use super::rights::{Rights, mode_of};
+use super::rights::Rights;
 use super::sent::SentFiles;
 use super::stamps::Stamps;
+pub(super) use file::copy;
+use file::{TargetFile, id_of};
 
 /// Reason why a file could not be written.
 #[derive(Debug, thiserror::Error)]
@@ -459,99 +463,6 @@ impl Target {
     }
 }
 
-struct TargetFile {
-    /// Normalised path of the file.
-    path: String,
-    /// The open directory, and the name in it.
-    dir: OwnedFd,
-    name: Vec<u8>,
-    rights: Rights,
-}
-
-impl TargetFile {
-    fn failed(&self, e: impl std::fmt::Display) -> DeliverError {
-        DeliverError::new(&self.path, e)
-    }
-
-    /// Returns the error for a file that could not get its name.
-    fn unnamed(&self, e: Errno) -> DeliverError {
-        match e {
-            Errno::ISDIR | Errno::NOTEMPTY | Errno::EXIST => {
-                DeliverError::new(&self.path, "there is a directory of this name")
-            }
-            e => self.failed(e),
-        }
-    }
-
-    /// Returns the place of a file whose name is longer by `ending`.
-    fn beside(&self, ending: &str) -> Result<Self, DeliverError> {
-        let dir = self.dir.try_clone().map_err(|e| self.failed(e))?;
-        let name = [&self.name, ending.as_bytes()].concat();
-        Ok(Self { path: format!("{}{ending}", self.path), dir, name, rights: self.rights })
-    }
-
-    fn stat(&self) -> Result<Stat, Errno> {
-        statat(&self.dir, &*self.name, AtFlags::SYMLINK_NOFOLLOW)
-    }
-
-    /// Makes a file under a temporary name, and removes it unless it gets its own. The same file
-    /// always has the same temporary name, so that a delivery after a crash finds what the one
-    /// before it left.
-    fn make(
-        &self,
-        content: &Content,
-        make: impl FnOnce(&str) -> Result<Written, DeliverError>,
-    ) -> Result<Written, DeliverError> {
-        let hash = blake3::hash(format!("{}\0{}", self.path, id_of(content)).as_bytes());
-        let temp = format!(".filch-{}.part", &hash.to_hex()[..16]);
-        let _ = unlinkat(&self.dir, &*temp, AtFlags::empty());
-        let made = make(&temp);
-        if !matches!(made, Ok(Written::New)) {
-            let _ = unlinkat(&self.dir, &*temp, AtFlags::empty());
-        }
-        made
-    }
-
-    fn create(&self, temp: &str, mode: Mode) -> Result<File, DeliverError> {
-        let made = openat(&self.dir, temp, NEW, Bits::from_raw_mode(self.rights.create(mode)));
-        Ok(File::from(made.map_err(|e| self.failed(e))?))
-    }
-
-    /// Sets the permissions and the name of a complete file.
-    fn finish(&self, made: &File, temp: &str, file: &OutFile) -> Result<Written, DeliverError> {
-        let replaced = mode_of(&self.dir, &self.name);
-        self.rights.finish(made.as_fd(), file.mode, replaced).map_err(|e| self.failed(e))?;
-        match renameat(&self.dir, temp, &self.dir, &*self.name) {
-            Ok(()) => Ok(Written::New),
-            // Another delivery of the same file was faster.
-            Err(Errno::NOENT) if self.has(file) => Ok(Written::Same),
-            Err(e) => Err(self.unnamed(e)),
-        }
-    }
-
-    /// Returns true if the file exists already: a regular file with the same content and
-    /// permissions.
-    fn has(&self, file: &OutFile) -> bool {
-        self.stat().is_ok_and(|stat| self.rights.fits(stat.st_mode & 0o777, file.mode))
-            && self.holds(&file.content)
-    }
-
-    /// Returns true if there is a regular file with this content.
-    fn holds(&self, content: &Content) -> bool {
-        let Ok(stat) = self.stat() else { return false };
-        let plain = FileType::from_raw_mode(stat.st_mode) == FileType::RegularFile;
-        if !plain || u64::try_from(stat.st_size) != Ok(content.len()) {
-            return false;
-        }
-        let flags = OFlags::RDONLY | OFlags::NOFOLLOW | OFlags::NONBLOCK | OFlags::CLOEXEC;
-        let Ok(fd) = openat(&self.dir, &*self.name, flags, Bits::empty()) else { return false };
-        if fstat(fd.as_fd()).is_ok_and(|s| s.st_ino != stat.st_ino) {
-            return false;
-        }
-        copy(&mut File::from(fd), &mut io::sink()).is_ok_and(|got| got.id == id_of(content))
-    }
-}
-
 /// Returns why the content of an output cannot be read, for somebody who knows nothing of blobs.
 pub(super) fn unreadable(e: &ReadError) -> String {
     match e {
@@ -562,148 +473,5 @@ pub(super) fn unreadable(e: &ReadError) -> String {
     }
 }
 
-fn id_of(content: &Content) -> BlobId {
-    match content {
-        Content::Inline(bytes) => BlobId::of(bytes),
-        Content::Blob(blob) => blob.id,
-    }
-}
-
-/// Copies everything. Returns the hash and the length of the content.
-pub(super) fn copy(from: &mut dyn Read, to: &mut dyn Write) -> io::Result<BlobRef> {
-    let mut hasher = blake3::Hasher::new();
-    let mut buffer = vec![0; 64 * 1024];
-    let mut len = 0;
-    loop {
-        let n = from.read(&mut buffer)?;
-        let Some(bytes) = buffer.get(..n).filter(|b| !b.is_empty()) else {
-            return Ok(BlobRef { id: BlobId(*hasher.finalize().as_bytes()), len });
-        };
-        hasher.update(bytes);
-        to.write_all(bytes)?;
-        len += n as u64;
-    }
-}
-
 #[cfg(test)]
-mod tests {
-    use super::*;
-    use rustix::fs::inotify;
-    use std::os::unix::fs::PermissionsExt;
-    use std::path::Path;
-
-    fn setup() -> (tempfile::TempDir, PathBuf, Target, BlobStore) {
-        let tmp = tempfile::tempdir().unwrap();
-        let store =
-            BlobStore::open(&tmp.path().join("blobs"), filch_blobs::Options::default()).unwrap();
-        let out = tmp.path().join("out");
-        std::fs::create_dir(&out).unwrap();
-        (tmp, out.clone(), open(&out, 0o022, &store), store)
-    }
-
-    fn open(dir: &Path, umask: u16, store: &BlobStore) -> Target {
-        let (dir, umask) = (dir.to_owned(), umask.into());
-        let to = Destination { dir, umask, read_ms: u64::MAX, only_adds: false };
-        Target::open(&to, store.clone(), Arc::default()).unwrap()
-    }
-
-    fn inline(path: &str, bytes: &[u8]) -> OutFile {
-        let content = Content::Inline(bytes.to_vec());
-        OutFile { path: path.into(), mode: Mode::PLAIN, content }
-    }
-
-    fn mode(path: &Path) -> u32 {
-        std::fs::metadata(path).unwrap().permissions().mode() & 0o7777
-    }
-
-    #[test]
-    fn files_appear_whole_with_parents_and_mode() {
-        let (_tmp, out, mut target, store) = setup();
-        let big = vec![7; 100_000];
-        let content = store.put_bytes(&big).unwrap().into();
-        let blob = OutFile { path: "a/b/tool".into(), mode: Mode::PROGRAM, content };
-        assert_eq!(target.write(&inline("a/b/c.txt", b"one")).unwrap(), Written::New);
-        assert_eq!(target.write(&inline("a/b/c.txt", b"two")).unwrap(), Written::New);
-        assert_eq!(target.write(&blob).unwrap(), Written::New);
-        assert_eq!(target.write(&blob).unwrap(), Written::Same);
-        assert_eq!(std::fs::read(out.join("a/b/c.txt")).unwrap(), b"two");
-        assert_eq!(std::fs::read(out.join("a/b/tool")).unwrap(), big);
-        let modes = ["a", "a/b", "a/b/c.txt", "a/b/tool"].map(|p| mode(&out.join(p)));
-        assert_eq!(modes, [0o755, 0o755, 0o644, 0o755]);
-        assert_eq!(
-            std::fs::read_dir(out.join("a/b")).unwrap().count(),
-            2,
-            "no temporary file is left"
-        );
-    }
-
-    #[test]
-    fn nobody_gets_more_rights_than_task_and_person_gave() {
-        let (_tmp, out, _, store) = setup();
-        let blob = store.put_bytes(&[7; 100_000]).unwrap();
-        for content in [Content::Inline(vec![1]), blob.into()] {
-            let _ = std::fs::remove_dir_all(out.join("d"));
-            let file = |mode: u16| OutFile {
-                path: "d/f".into(),
-                mode: mode.into(),
-                content: content.clone(),
-            };
-            let write = |umask, file: OutFile| {
-                let written = open(&out, umask, &store).write(&file).unwrap();
-                (written, mode(&out.join("d")), mode(&out.join("d/f")))
-            };
-            assert_eq!(write(0o077, file(0o755)), (Written::New, 0o700, 0o700));
-            assert_eq!(write(0o077, file(0o644)), (Written::New, 0o700, 0o600));
-            // The content is the same, and the owner has made the file private.
-            assert_eq!(write(0o002, file(0o664)), (Written::Same, 0o700, 0o600));
-            std::fs::remove_file(out.join("d/f")).unwrap();
-            assert_eq!(write(0o002, file(0o664)), (Written::New, 0o700, 0o664));
-            assert_eq!(write(0o002, file(0o600)), (Written::New, 0o700, 0o600));
-        }
-    }
-
-    #[test]
-    fn links_below_the_directory_are_not_followed() {
-        let (tmp, out, mut target, _store) = setup();
-        let outside = tmp.path().join("outside");
-        std::fs::create_dir(&outside).unwrap();
-        std::fs::write(outside.join("f"), "mine").unwrap();
-        std::os::unix::fs::symlink(&outside, out.join("link")).unwrap();
-        std::os::unix::fs::symlink(outside.join("f"), out.join("g")).unwrap();
-        let e = target.write(&inline("link/f", b"evil")).unwrap_err();
-        assert!(e.to_string().contains("`link` is a symbolic link"), "{e}");
-        assert!(target.write(&inline("../outside/f", b"evil")).is_err());
-        assert!(target.write(&inline("/etc/x", b"evil")).is_err());
-        target.write(&inline("g", b"new")).unwrap();
-        assert_eq!(std::fs::read(outside.join("f")).unwrap(), b"mine");
-        assert_eq!(std::fs::read(out.join("g")).unwrap(), b"new", "the link itself is replaced");
-        assert!(std::fs::symlink_metadata(out.join("g")).unwrap().is_file());
-    }
-
-    #[test]
-    fn who_watches_the_directory_hears_of_each_file_by_its_name() {
-        let (_tmp, out, mut target, _store) = setup();
-        let watcher = inotify::init(inotify::CreateFlags::NONBLOCK).unwrap();
-        let done = inotify::WatchFlags::CLOSE_WRITE | inotify::WatchFlags::MOVED_TO;
-        inotify::add_watch(&watcher, &out, done).unwrap();
-        let mut buffer = [std::mem::MaybeUninit::uninit(); 4096];
-        let mut events = inotify::Reader::new(&watcher, &mut buffer);
-        for content in [b"new", b"two"] {
-            target.write(&inline("f", content)).unwrap();
-            let mut is_named = false;
-            while let Ok(event) = events.next() {
-                is_named |= event.file_name() == Some(c"f");
-            }
-            assert!(is_named);
-        }
-    }
-
-    #[test]
-    fn a_directory_in_the_way_is_said() {
-        let (_tmp, out, mut target, _store) = setup();
-        std::fs::create_dir(out.join("d")).unwrap();
-        let e = target.write(&inline("d", b"x")).unwrap_err();
-        assert_eq!(e.to_string(), "`d`: there is a directory of this name");
-        assert_eq!(std::fs::read_dir(&out).unwrap().count(), 1);
-    }
-}
+mod tests;

@@ -1,0 +1,137 @@
+//! One file of the submitter's directory: it is made under a temporary name, and gets its own when it is complete.
+
+use std::fs::File;
+use std::io::{self, Read, Write};
+use std::os::fd::{AsFd, OwnedFd};
+
+use filch_types::result::OutFile;
+use filch_types::{BlobId, BlobRef, Content, Mode};
+use rustix::fs::{
+    AtFlags, FileType, Mode as Bits, OFlags, Stat, fstat, openat, renameat, statat, unlinkat,
+};
+use rustix::io::Errno;
+
+use super::{DeliverError, NEW, Written};
+use crate::delivery::rights::{Rights, mode_of};
+
+/// The place of a file in the directory, which may not exist yet.
+pub(super) struct TargetFile {
+    /// Normalised path of the file.
+    pub(super) path: String,
+    /// The open directory, and the name in it.
+    pub(super) dir: OwnedFd,
+    pub(super) name: Vec<u8>,
+    pub(super) rights: Rights,
+}
+
+impl TargetFile {
+    pub(super) fn failed(&self, e: impl std::fmt::Display) -> DeliverError {
+        DeliverError::new(&self.path, e)
+    }
+
+    /// Returns the error for a file that could not get its name.
+    pub(super) fn unnamed(&self, e: Errno) -> DeliverError {
+        match e {
+            Errno::ISDIR | Errno::NOTEMPTY | Errno::EXIST => {
+                DeliverError::new(&self.path, "there is a directory of this name")
+            }
+            e => self.failed(e),
+        }
+    }
+
+    /// Returns the place of a file whose name is longer by `ending`.
+    pub(super) fn beside(&self, ending: &str) -> Result<Self, DeliverError> {
+        let dir = self.dir.try_clone().map_err(|e| self.failed(e))?;
+        let name = [&self.name, ending.as_bytes()].concat();
+        Ok(Self { path: format!("{}{ending}", self.path), dir, name, rights: self.rights })
+    }
+
+    pub(super) fn stat(&self) -> Result<Stat, Errno> {
+        statat(&self.dir, &*self.name, AtFlags::SYMLINK_NOFOLLOW)
+    }
+
+    /// Makes a file under a temporary name, and removes it unless it gets its own. The same file
+    /// always has the same temporary name, so that a delivery after a crash finds what the one
+    /// before it left.
+    pub(super) fn make(
+        &self,
+        content: &Content,
+        make: impl FnOnce(&str) -> Result<Written, DeliverError>,
+    ) -> Result<Written, DeliverError> {
+        let hash = blake3::hash(format!("{}\0{}", self.path, id_of(content)).as_bytes());
+        let temp = format!(".filch-{}.part", &hash.to_hex()[..16]);
+        let _ = unlinkat(&self.dir, &*temp, AtFlags::empty());
+        let made = make(&temp);
+        if !matches!(made, Ok(Written::New)) {
+            let _ = unlinkat(&self.dir, &*temp, AtFlags::empty());
+        }
+        made
+    }
+
+    pub(super) fn create(&self, temp: &str, mode: Mode) -> Result<File, DeliverError> {
+        let made = openat(&self.dir, temp, NEW, Bits::from_raw_mode(self.rights.create(mode)));
+        Ok(File::from(made.map_err(|e| self.failed(e))?))
+    }
+
+    /// Sets the permissions and the name of a complete file.
+    pub(super) fn finish(
+        &self,
+        made: &File,
+        temp: &str,
+        file: &OutFile,
+    ) -> Result<Written, DeliverError> {
+        let replaced = mode_of(&self.dir, &self.name);
+        self.rights.finish(made.as_fd(), file.mode, replaced).map_err(|e| self.failed(e))?;
+        match renameat(&self.dir, temp, &self.dir, &*self.name) {
+            Ok(()) => Ok(Written::New),
+            // Another delivery of the same file was faster.
+            Err(Errno::NOENT) if self.has(file) => Ok(Written::Same),
+            Err(e) => Err(self.unnamed(e)),
+        }
+    }
+
+    /// Returns true if the file exists already: a regular file with the same content and
+    /// permissions.
+    pub(super) fn has(&self, file: &OutFile) -> bool {
+        self.stat().is_ok_and(|stat| self.rights.fits(stat.st_mode & 0o777, file.mode))
+            && self.holds(&file.content)
+    }
+
+    /// Returns true if there is a regular file with this content.
+    pub(super) fn holds(&self, content: &Content) -> bool {
+        let Ok(stat) = self.stat() else { return false };
+        let plain = FileType::from_raw_mode(stat.st_mode) == FileType::RegularFile;
+        if !plain || u64::try_from(stat.st_size) != Ok(content.len()) {
+            return false;
+        }
+        let flags = OFlags::RDONLY | OFlags::NOFOLLOW | OFlags::NONBLOCK | OFlags::CLOEXEC;
+        let Ok(fd) = openat(&self.dir, &*self.name, flags, Bits::empty()) else { return false };
+        if fstat(fd.as_fd()).is_ok_and(|s| s.st_ino != stat.st_ino) {
+            return false;
+        }
+        copy(&mut File::from(fd), &mut io::sink()).is_ok_and(|got| got.id == id_of(content))
+    }
+}
+
+pub(super) fn id_of(content: &Content) -> BlobId {
+    match content {
+        Content::Inline(bytes) => BlobId::of(bytes),
+        Content::Blob(blob) => blob.id,
+    }
+}
+
+/// Copies everything. Returns the hash and the length of the content.
+pub fn copy(from: &mut dyn Read, to: &mut dyn Write) -> io::Result<BlobRef> {
+    let mut hasher = blake3::Hasher::new();
+    let mut buffer = vec![0; 64 * 1024];
+    let mut len = 0;
+    loop {
+        let n = from.read(&mut buffer)?;
+        let Some(bytes) = buffer.get(..n).filter(|b| !b.is_empty()) else {
+            return Ok(BlobRef { id: BlobId(*hasher.finalize().as_bytes()), len });
+        };
+        hasher.update(bytes);
+        to.write_all(bytes)?;
+        len += n as u64;
+    }
+}

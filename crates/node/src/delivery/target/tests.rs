@@ -1,0 +1,112 @@
+use super::*;
+use rustix::fs::inotify;
+use std::os::unix::fs::PermissionsExt;
+use std::path::Path;
+
+fn setup() -> (tempfile::TempDir, PathBuf, Target, BlobStore) {
+    let tmp = tempfile::tempdir().unwrap();
+    let store =
+        BlobStore::open(&tmp.path().join("blobs"), filch_blobs::Options::default()).unwrap();
+    let out = tmp.path().join("out");
+    std::fs::create_dir(&out).unwrap();
+    (tmp, out.clone(), open(&out, 0o022, &store), store)
+}
+
+fn open(dir: &Path, umask: u16, store: &BlobStore) -> Target {
+    let (dir, umask) = (dir.to_owned(), umask.into());
+    let to = Destination { dir, umask, read_ms: u64::MAX, only_adds: false };
+    Target::open(&to, store.clone(), Arc::default()).unwrap()
+}
+
+fn inline(path: &str, bytes: &[u8]) -> OutFile {
+    let content = Content::Inline(bytes.to_vec());
+    OutFile { path: path.into(), mode: Mode::PLAIN, content }
+}
+
+fn mode(path: &Path) -> u32 {
+    std::fs::metadata(path).unwrap().permissions().mode() & 0o7777
+}
+
+#[test]
+fn files_appear_whole_with_parents_and_mode() {
+    let (_tmp, out, mut target, store) = setup();
+    let big = vec![7; 100_000];
+    let content = store.put_bytes(&big).unwrap().into();
+    let blob = OutFile { path: "a/b/tool".into(), mode: Mode::PROGRAM, content };
+    assert_eq!(target.write(&inline("a/b/c.txt", b"one")).unwrap(), Written::New);
+    assert_eq!(target.write(&inline("a/b/c.txt", b"two")).unwrap(), Written::New);
+    assert_eq!(target.write(&blob).unwrap(), Written::New);
+    assert_eq!(target.write(&blob).unwrap(), Written::Same);
+    assert_eq!(std::fs::read(out.join("a/b/c.txt")).unwrap(), b"two");
+    assert_eq!(std::fs::read(out.join("a/b/tool")).unwrap(), big);
+    let modes = ["a", "a/b", "a/b/c.txt", "a/b/tool"].map(|p| mode(&out.join(p)));
+    assert_eq!(modes, [0o755, 0o755, 0o644, 0o755]);
+    assert_eq!(std::fs::read_dir(out.join("a/b")).unwrap().count(), 2, "no temporary file is left");
+}
+
+#[test]
+fn nobody_gets_more_rights_than_task_and_person_gave() {
+    let (_tmp, out, _, store) = setup();
+    let blob = store.put_bytes(&[7; 100_000]).unwrap();
+    for content in [Content::Inline(vec![1]), blob.into()] {
+        let _ = std::fs::remove_dir_all(out.join("d"));
+        let file =
+            |mode: u16| OutFile { path: "d/f".into(), mode: mode.into(), content: content.clone() };
+        let write = |umask, file: OutFile| {
+            let written = open(&out, umask, &store).write(&file).unwrap();
+            (written, mode(&out.join("d")), mode(&out.join("d/f")))
+        };
+        assert_eq!(write(0o077, file(0o755)), (Written::New, 0o700, 0o700));
+        assert_eq!(write(0o077, file(0o644)), (Written::New, 0o700, 0o600));
+        // The content is the same, and the owner has made the file private.
+        assert_eq!(write(0o002, file(0o664)), (Written::Same, 0o700, 0o600));
+        std::fs::remove_file(out.join("d/f")).unwrap();
+        assert_eq!(write(0o002, file(0o664)), (Written::New, 0o700, 0o664));
+        assert_eq!(write(0o002, file(0o600)), (Written::New, 0o700, 0o600));
+    }
+}
+
+#[test]
+fn links_below_the_directory_are_not_followed() {
+    let (tmp, out, mut target, _store) = setup();
+    let outside = tmp.path().join("outside");
+    std::fs::create_dir(&outside).unwrap();
+    std::fs::write(outside.join("f"), "mine").unwrap();
+    std::os::unix::fs::symlink(&outside, out.join("link")).unwrap();
+    std::os::unix::fs::symlink(outside.join("f"), out.join("g")).unwrap();
+    let e = target.write(&inline("link/f", b"evil")).unwrap_err();
+    assert!(e.to_string().contains("`link` is a symbolic link"), "{e}");
+    assert!(target.write(&inline("../outside/f", b"evil")).is_err());
+    assert!(target.write(&inline("/etc/x", b"evil")).is_err());
+    target.write(&inline("g", b"new")).unwrap();
+    assert_eq!(std::fs::read(outside.join("f")).unwrap(), b"mine");
+    assert_eq!(std::fs::read(out.join("g")).unwrap(), b"new", "the link itself is replaced");
+    assert!(std::fs::symlink_metadata(out.join("g")).unwrap().is_file());
+}
+
+#[test]
+fn who_watches_the_directory_hears_of_each_file_by_its_name() {
+    let (_tmp, out, mut target, _store) = setup();
+    let watcher = inotify::init(inotify::CreateFlags::NONBLOCK).unwrap();
+    let done = inotify::WatchFlags::CLOSE_WRITE | inotify::WatchFlags::MOVED_TO;
+    inotify::add_watch(&watcher, &out, done).unwrap();
+    let mut buffer = [std::mem::MaybeUninit::uninit(); 4096];
+    let mut events = inotify::Reader::new(&watcher, &mut buffer);
+    for content in [b"new", b"two"] {
+        target.write(&inline("f", content)).unwrap();
+        let mut is_named = false;
+        while let Ok(event) = events.next() {
+            is_named |= event.file_name() == Some(c"f");
+        }
+        assert!(is_named);
+    }
+}
+
+#[test]
+fn a_directory_in_the_way_is_said() {
+    let (_tmp, out, mut target, _store) = setup();
+    std::fs::create_dir(out.join("d")).unwrap();
+    let e = target.write(&inline("d", b"x")).unwrap_err();
+    assert_eq!(e.to_string(), "`d`: there is a directory of this name");
+    assert_eq!(std::fs::read_dir(&out).unwrap().count(), 1);
+}
