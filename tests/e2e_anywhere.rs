@@ -212,7 +212,56 @@ fn a_retry_names_what_has_changed_and_takes_it_if_told_to() {
     let id = job_id(&job);
     n.filch(["wait", &id]).run().expect(1);
     std::fs::write(n.work().join("own.sh"), "echo private; exit 0").unwrap();
+    let fresh = n.filch(["retry", "--fresh", &id]).run().expect(1);
+    let fresh = fresh.tells(&["`own.sh` was not taken from this directory by that name"]);
+    assert!(!fresh.err.contains("no input file has changed"), "{fresh:?}");
+
+    std::fs::write(n.work().join("tool"), "#!/bin/sh\necho hi").unwrap();
+    let id = job_id(&n.filch(["submit", "-i", "tool", "--", "./tool"]).run().ok());
+    n.filch(["wait", &id]).run().expect(1);
     n.filch(["retry", "--fresh", &id]).run().expect(1).tells(&["no input file has changed"]);
+    n.shell("filch data put tool && chmod +x tool && filch data put tool").run().ok();
+    assert_eq!(n.filch(["retry", "--fresh", &id]).run().ok().text(), "hi\n");
+    n.filch(["run", "--no-files", "--data", "tool", "$FILCH_DATA/tool x"]).run().ok();
+    c.down();
+}
+
+#[test]
+fn a_job_follows_any_retry_that_has_done_all_that_came_first() {
+    let c = Cluster::start(1);
+    let n = &c.nodes[0];
+    let (script, flag) = (n.work().join("a.sh"), c.path("flag").display().to_string());
+    std::fs::write(&script, r#"until test -e "$1"; do sleep 0.05; done; exit 1"#).unwrap();
+    let first = job_id(&n.filch(["submit", "-i", "a.sh", "--", "sh", "a.sh", &flag]).run().ok());
+    let second = job_id(&n.filch(["submit", "--after", &first, "--", "echo", "2"]).run().ok());
+    std::fs::write(&flag, "").unwrap();
+    n.filch(["wait", &second]).run().expect(3);
+    n.filch(["retry", &first]).run().expect(1);
+    n.filch(["retry", &second]).run().expect(4).tells(&["which comes first, is failed"]);
+    std::fs::write(&script, "exit 0").unwrap();
+    n.filch(["retry", "--fresh", &first]).run().ok();
+    assert_eq!(n.filch(["retry", &second]).run().ok().text(), "2\n");
+    c.down();
+}
+
+#[test]
+fn files_of_an_earlier_step_are_never_taken_from_the_directory() {
+    let c = Cluster::start(1);
+    let n = &c.nodes[0];
+    let write = |name: &str, text: &str| std::fs::write(n.work().join(name), text).unwrap();
+    let one = "[step.one]\nrun = 'echo new > mid'\noutput = 'mid'\nkeep = false";
+    let two = "[step.two]\nneeds = 'one'\nrun = 'sh two.sh > all'\noutput = 'all'";
+    write("job.toml", &format!("{one}\n{two}"));
+    write("mid", "old\n");
+    write("two.sh", "exit 1");
+    let mut job = job_id(&n.filch(["submit", "job.toml"]).run().ok());
+    for next in ["exit 2", "cat mid"] {
+        n.filch(["wait", &job]).run().expect(1);
+        write("two.sh", next);
+        job = job_id(&n.filch(["retry", "--fresh", "--detach", &job]).run().ok());
+    }
+    n.filch(["wait", &job]).run().ok();
+    assert_eq!(std::fs::read_to_string(n.work().join("all")).unwrap(), "new\n");
     c.down();
 }
 

@@ -235,7 +235,8 @@ async fn put(
         Some((_, job)) => content(cx, job).await.ok(),
         None => None,
     };
-    let is_same = known.as_ref().is_some_and(|(known, _)| known.blob == file.blob);
+    let is_same =
+        known.as_ref().is_some_and(|(known, _)| (known.blob, known.mode) == (file.blob, file.mode));
     if is_same && !is_whole(cx, file.blob).await {
         cx.say("the copy that this node had was damaged");
         file = read(cx, format!("{path}{end}")).await?;

@@ -1,21 +1,20 @@
 //! `POST /v1/jobs/{id}/retry`.
 
+mod fresh;
 mod repeat;
 
-use std::collections::{BTreeMap, HashSet};
+use std::collections::{BTreeSet, HashSet};
 use std::sync::Arc;
 
 use axum::body::Body;
 use axum::extract::{Path, State};
 use axum::response::Response;
-use filch_api::{
-    Code, IngestedFile, JobState, Problem, RetryRequest, SeenDirectory, SubmitLine, SubmitRequest,
-};
+use filch_api::{Code, JobState, RetryRequest, SeenDirectory, SubmitLine, SubmitRequest};
 use filch_core::view::JobView;
-use filch_types::items::DATA;
 use filch_types::jobs::{Kept, MAX_LISTED, Wanted};
+use filch_types::manifest::InFile;
 use filch_types::ranges::{Range, RangeSet};
-use filch_types::{BlobId, JobId, JobSpec, Manifest, Mode, Nonce, text};
+use filch_types::{JobId, JobSpec, Manifest, Mode, Nonce};
 
 use super::problem::{Fail, fail, internal};
 use super::{App, SharedApp, files, find, input, ndjson, submit};
@@ -23,11 +22,9 @@ use crate::clock::Clock;
 use crate::delivery::collect;
 use crate::transfer::closure::item_lists;
 use crate::transfer::stage;
+use fresh::{Files, Had};
 pub use repeat::repeats;
 use repeat::{InputVisitor, Left, Retry};
-
-/// Input files that are no files of the user: standard input, and the data of a worker's task.
-const UNNAMED: [&str; 2] = ["stdin", DATA];
 
 /// The same route for the page, which must not name directories of this machine.
 pub async fn of_page(app: State<SharedApp>, id: Path<String>) -> Result<Response, Fail> {
@@ -105,17 +102,31 @@ async fn repeated(app: &App, old: &JobView, nonce: Nonce) -> Result<Option<JobId
     if here.is_some() {
         return Ok(here);
     }
-    let list = Wanted::list(None, None, MAX_LISTED as u16);
-    for Kept { summary: s, .. } in find::find(app, list).await?.jobs {
-        if s.name == old.name
-            && s.created_ms > old.created_ms
-            && let Ok((_, manifest)) = input::current_job(app, &s.job.to_string()).await
-            && manifest.nonce == nonce
-        {
-            return Ok(Some(s.job));
-        }
+    let all = retries(app, old).await?;
+    Ok(all.iter().find(|(_, manifest)| manifest.nonce == nonce).map(|(view, _)| view.job))
+}
+
+/// Returns the jobs that repeat tasks of an old one, whichever node took them.
+async fn retries(app: &App, old: &JobView) -> Result<Vec<(JobView, Arc<Manifest>)>, Fail> {
+    let job = old.job;
+    let here = move |n: &filch_core::Node| -> BTreeSet<JobId> {
+        n.nonces()
+            .filter(|nonce| repeats(nonce, job))
+            .filter_map(|nonce| n.submitted(&nonce))
+            .collect()
+    };
+    let mut jobs = app.driver.read(here).await?;
+    let listed = find::find(app, Wanted::list(None, None, MAX_LISTED as u16)).await?.jobs;
+    let later = listed.into_iter().map(|Kept { summary, .. }| summary);
+    jobs.extend(
+        later.filter(|s| s.name == old.name && s.created_ms > old.created_ms).map(|s| s.job),
+    );
+    let mut all = Vec::new();
+    for job in jobs {
+        let found = input::current_job(app, &job.to_string()).await.ok();
+        all.extend(found.filter(|(_, manifest)| repeats(&manifest.nonce, old.job)));
     }
-    Ok(None)
+    Ok(all)
 }
 
 /// Returns the last job that repeats tasks of an old one and was not cancelled, as far as this node knows.
@@ -148,36 +159,51 @@ pub fn of_kept_jobs(node: &filch_core::Node, going: &HashSet<JobId>) -> HashSet<
 /// Returns the jobs of `--after` that still run, or their retries. Refuses unless each runs or is known to have succeeded.
 async fn awaited(app: &App, spec: &JobSpec, old: &JobView) -> Result<Vec<JobId>, Fail> {
     let mut active = Vec::new();
-    for mut job in spec.after.iter().copied().filter(|_| !spec.after_any) {
+    for job in spec.after.iter().copied().filter(|_| !spec.after_any) {
         if old.after.contains(&(job, Some(JobState::Succeeded))) {
             continue;
         }
-        loop {
-            let (view, manifest) = match input::current_job(app, &job.to_string()).await {
-                Err(Fail(problem)) if problem.code == Code::JobDeleted => {
-                    let job = job.short();
-                    let why = format!(
-                        "job {job}, which comes first, is gone, and not known to have succeeded"
-                    );
-                    return Err(fail(Code::Refused, why).hint("submit this one anew"));
-                }
-                found => found?,
-            };
-            if matches!(view.state, JobState::Active | JobState::Succeeded) {
-                active.extend((view.state == JobState::Active).then_some(job));
-                break;
+        let first = match input::current_job(app, &job.to_string()).await {
+            Err(Fail(problem)) if problem.code == Code::JobDeleted => {
+                let job = job.short();
+                let why = format!(
+                    "job {job}, which comes first, is gone, and not known to have succeeded"
+                );
+                return Err(fail(Code::Refused, why).hint("submit this one anew"));
             }
-            let tasks = unsuccessful(app, &view, &manifest, false).await.unwrap_or_default();
-            job = repeated(app, &view, nonce_of(job, &tasks, &Files::new())).await?.ok_or_else(
-                || {
-                    let (job, state) = (job.short(), view.state.word());
-                    fail(Code::Refused, format_args!("job {job}, which comes first, is {state}"))
-                        .hint(format!("`filch retry {job}` before, or submit this one anew"))
-                },
-            )?;
+            found => found?,
+        };
+        let best = best_try(app, first).await?;
+        match best.state {
+            JobState::Succeeded => {}
+            JobState::Active => active.push(best.job),
+            state => {
+                let (job, state) = (best.job.short(), state.word());
+                let why = format_args!("job {job}, which comes first, is {state}");
+                let hint = format!("`filch retry {job}` before, or submit this one anew");
+                return Err(fail(Code::Refused, why).hint(hint));
+            }
         }
     }
     Ok(active)
+}
+
+/// Returns, of a job and the retries that repeat all that was left of it, one that has succeeded, else one that runs, else the last.
+async fn best_try(app: &App, first: (JobView, Arc<Manifest>)) -> Result<JobView, Fail> {
+    let rank = |v: &JobView| (v.state == JobState::Succeeded, !v.state.is_over(), v.created_ms);
+    let (mut best, mut seen) = (first.0.clone(), HashSet::from([first.0.job]));
+    let mut open = vec![first];
+    while let Some((view, manifest)) = open.pop() {
+        if view.state.is_over()
+            && let Ok(left) = unsuccessful(app, &view, &manifest, false).await
+        {
+            let is_whole = |manifest: &Manifest| u64::from(manifest.spec.total()) == left.len();
+            let all = retries(app, &view).await?.into_iter();
+            open.extend(all.filter(|(view, manifest)| is_whole(manifest) && seen.insert(view.job)));
+        }
+        best = std::cmp::max_by_key(best, view, rank);
+    }
+    Ok(best)
 }
 
 /// Returns true if somebody has chosen the names of the job's files who is not of this machine, or if it repeats such a job.
@@ -237,9 +263,6 @@ struct Old {
     foreign: bool,
 }
 
-/// Input files by their paths, as they are now.
-type Files = BTreeMap<String, IngestedFile>;
-
 impl Old {
     fn repeat(&self, left: &Left, look: &mut InputVisitor<'_>) -> Result<Retry, Fail> {
         let new = repeat::retry(&self.manifest.spec, &self.lists, &self.tasks, left, look);
@@ -264,64 +287,19 @@ impl Old {
         let Some(dir) = self.directory(request).filter(|_| !self.foreign) else {
             return Ok(Files::default());
         };
-        // A path that stands for different files in different tasks has none.
-        let mut was: BTreeMap<String, Option<BlobId>> = BTreeMap::new();
-        self.repeat(&Left::default(), &mut |file| {
-            // What had another path there is not looked for: that would be a file that nobody named.
-            let known = was.entry(file.path.clone()).or_insert(Some(file.blob));
-            *known = known.filter(|blob| *blob == file.blob && !file.moved);
-        })?;
-        was.retain(|path, _| !UNNAMED.contains(&path.as_str()));
         let (store, incoming, here) = (app.store.clone(), app.incoming.clone(), dir.to_owned());
-        let compare = move || {
-            let (mut changed, mut gone) = (Files::default(), None);
-            for (path, blob) in was.into_iter().filter_map(|(path, blob)| Some((path, blob?))) {
-                let at = format!("{here}/{path}");
-                let meta = std::fs::metadata(text::to_path(&at));
-                if !meta.is_ok_and(|meta| meta.is_dir() == path.ends_with('/')) {
-                    gone.get_or_insert(path);
-                    continue;
-                }
-                let file = files::read(&store, &incoming, &at)?;
-                if file.blob != blob {
-                    changed.insert(path, file);
-                }
-            }
-            Ok::<_, Problem>((changed, gone))
-        };
-        let (changed, gone) = tokio::task::spawn_blocking(compare).await.map_err(internal)??;
-        let what = match (changed.keys().next(), changed.len()) {
-            (Some(first), 1) => format!("`{first}` has changed"),
-            (Some(first), n) => {
-                format!("`{first}` and {} have changed", count(n as u64 - 1, "other input file"))
-            }
-            (None, _) if !request.fresh => return Ok(changed),
-            (None, _) => match gone {
-                None => "no input file has changed".to_owned(),
-                Some(gone) => {
-                    let why =
-                        format!("`{gone}` is not in {dir}, and no other input file has changed");
-                    return Err(fail(Code::FileMissing, why).hint(
-                        "run `filch retry --fresh` in the directory where the job was submitted",
-                    ));
-                }
-            },
-        };
+        let had = Had::of(|look| self.repeat(&Left::default(), look).map(drop))?;
+        let compare = move || had.compare(&here, |path| files::read(&store, &incoming, path));
+        let now = tokio::task::spawn_blocking(compare).await.map_err(internal)??;
+        now.tell(dir, request.fresh, notes)?;
         if !request.fresh {
-            notes.push(format!(
-                "{what} since the job was submitted: the tasks get what they had then; --fresh takes what is there now"
-            ));
             return Ok(Files::default());
         }
-        notes.push(what);
-        notes.extend(gone.map(|gone| {
-            format!("`{gone}` is not in this directory: the tasks get what was there then")
-        }));
         // Only steps of a job file have names.
         notes.extend(self.manifest.spec.step_name(0).map(|_| {
             "the job file is not read again, and tasks that have succeeded keep their results: `filch submit` runs all anew".into()
         }));
-        Ok(changed)
+        Ok(now.changed)
     }
 
     /// Returns the output files that tasks which do not run again have left for the others.
@@ -333,6 +311,8 @@ impl Old {
             match stage::left(&app.tools, job, span, &from).await {
                 Ok(files) => files
                     .into_iter()
+                    // A file of that name in the directory of the user is another one.
+                    .map(|(task, file)| (task, InFile { moved: true, ..file }))
                     .for_each(|(task, file)| left.entry(task).or_default().push(file)),
                 Err(_) if !self.view.state.is_over() => {
                     let why =
@@ -356,7 +336,7 @@ impl Old {
         files: &Files,
     ) -> Result<SubmitRequest, Fail> {
         let Retry { mut spec, lists } = self.repeat(&self.left(app).await?, &mut |file| {
-            if let Some(now) = files.get(&file.path) {
+            if let Some(now) = files.get(&file.path).filter(|_| !file.moved) {
                 (file.blob, file.len, file.mode) = (now.blob, now.len, now.mode);
             }
         })?;

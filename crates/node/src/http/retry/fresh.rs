@@ -1,0 +1,112 @@
+//! Compares the input files of an old job with those that are in the directory of the user now.
+
+use std::collections::BTreeMap;
+
+use filch_api::{Code, IngestedFile, Problem};
+use filch_types::items::DATA;
+use filch_types::manifest::{DATA_DIR, InFile};
+use filch_types::{BlobId, Mode, text};
+
+use super::count;
+use super::repeat::InputVisitor;
+use crate::http::problem::{Fail, fail};
+
+/// Input files that are no files of the user: standard input, and the data of a worker's task.
+const UNNAMED: [&str; 2] = ["stdin", DATA];
+
+/// Input files by their paths, as they are now.
+pub type Files = BTreeMap<String, IngestedFile>;
+
+/// What the tasks had at each path. `None` if that is not what the user had at this path, or not the same for all tasks.
+pub struct Had(BTreeMap<String, Option<(BlobId, Mode)>>);
+
+/// What has become of the input files.
+#[derive(Default)]
+pub struct Now {
+    /// Files with another content or other permission bits.
+    pub changed: Files,
+    /// First file that is not there any more.
+    gone: Option<String>,
+    /// Files that are not looked for: what is at their path is a file that nobody has named.
+    elsewhere: Vec<String>,
+}
+
+impl Had {
+    /// Collects the files that `visit` shows.
+    pub fn of(visit: impl FnOnce(&mut InputVisitor<'_>) -> Result<(), Fail>) -> Result<Self, Fail> {
+        let mut had = BTreeMap::new();
+        visit(&mut |file: &mut InFile| {
+            let this = Some((file.blob, file.mode)).filter(|_| !file.moved);
+            let known = had.entry(file.path.clone()).or_insert(this);
+            *known = known.filter(|_| *known == this);
+        })?;
+        had.retain(|path, _| !UNNAMED.contains(&path.as_str()) && !path.starts_with(DATA_DIR));
+        Ok(Self(had))
+    }
+
+    /// Reads the files below `dir`. Blocks.
+    pub fn compare(
+        self,
+        dir: &str,
+        read: impl Fn(&str) -> Result<IngestedFile, Problem>,
+    ) -> Result<Now, Problem> {
+        let mut now = Now::default();
+        for (path, had) in self.0 {
+            let Some((blob, mode)) = had else {
+                now.elsewhere.push(path);
+                continue;
+            };
+            let (at, is_dir) = (format!("{dir}/{path}"), path.ends_with('/'));
+            if !std::fs::metadata(text::to_path(&at)).is_ok_and(|meta| meta.is_dir() == is_dir) {
+                now.gone.get_or_insert(path);
+                continue;
+            }
+            let file = read(&at)?;
+            // The blob of a directory holds the permission bits of all that is in it.
+            if file.blob != blob || (!is_dir && file.mode != mode) {
+                now.changed.insert(path, file);
+            }
+        }
+        Ok(now)
+    }
+}
+
+impl Now {
+    /// Adds notes on what the tasks get. Fails if `fresh` files are wanted, and `dir` seems to be the wrong directory.
+    pub fn tell(&self, dir: &str, fresh: bool, notes: &mut Vec<String>) -> Result<(), Fail> {
+        let changed = subject(self.changed.keys(), ["has", "have"]).map(|s| format!("{s} changed"));
+        if !fresh {
+            notes.extend(changed.map(|what| {
+                format!("{what} since the job was submitted: the tasks get what they had then; --fresh takes what is there now")
+            }));
+            return Ok(());
+        }
+        if let (None, Some(gone)) = (&changed, &self.gone) {
+            let why = format!("`{gone}` is not in {dir}, and no other input file has changed");
+            let hint = "run `filch retry --fresh` in the directory where the job was submitted";
+            return Err(fail(Code::FileMissing, why).hint(hint));
+        }
+        let elsewhere = subject(self.elsewhere.iter(), ["was", "were"]);
+        let none = elsewhere.is_none().then(|| "no input file has changed".to_owned());
+        notes.extend(changed.or(none));
+        notes.extend(self.gone.as_ref().map(|gone| {
+            format!("`{gone}` is not in this directory: the tasks get what was there then")
+        }));
+        notes.extend(elsewhere.map(|what| {
+            format!("{what} not taken from this directory by that name: the tasks get what they had then; a new job reads all anew")
+        }));
+        Ok(())
+    }
+}
+
+/// Returns the first of some files, the number of the others, and the verb in the singular or the plural.
+fn subject<'p>(
+    mut paths: impl ExactSizeIterator<Item = &'p String>,
+    [one, many]: [&str; 2],
+) -> Option<String> {
+    let first = paths.next()?;
+    Some(match paths.len() {
+        0 => format!("`{first}` {one}"),
+        n => format!("`{first}` and {} {many}", count(n as u64, "other input file")),
+    })
+}
