@@ -403,3 +403,31 @@ fn a_node_that_starts_anew_keeps_its_programs_and_options() {
         "{nodes}"
     );
 }
+
+#[test]
+fn a_node_is_not_replaced_by_one_with_other_data_or_opened_in_vain() {
+    let Some(w) = World::new("a_node_is_not_replaced_by_one_with_other_data_or_opened_in_vain")
+    else {
+        return;
+    };
+    let [dir, socket] = ["big", "s"].map(|name| w.at("laptop").join(name).display().to_string());
+    let at = |args: &[&str]| w.at_machine(0, &[args, &["--socket", &socket]].concat()).run();
+    at(&["up", "--detach", "--data-dir", &dir, "--listen", "/ip4/127.0.0.1/tcp/0"]).ok();
+    let pid = || {
+        at(&["nodes", "--this", "--json"])
+            .ok()
+            .text()
+            .split(',')
+            .find(|f| f.contains("\"pid\""))
+            .map(str::to_owned)
+    };
+    let before = pid();
+    at(&["invite", "--for", "1s"])
+        .expect(2)
+        .tells(&["has its data in", &format!("--data-dir {dir}")]);
+    at(&["invite", "--for", "1s", "--data-dir", &dir])
+        .expect(2)
+        .tells(&["no other machine reaches it"]);
+    assert!(before.is_some() && pid() == before);
+    at(&["down"]).ok();
+}

@@ -71,9 +71,12 @@ fn hint(socket: &Path, global: &Global) -> Option<String> {
 /// could disturb a node that starts.
 pub(crate) fn holder(dir: &Path) -> Option<u32> {
     let lock = std::fs::canonicalize(dir.join("lock")).ok()?;
-    let text = std::fs::read_to_string(&lock).ok()?;
-    let pid: u32 = text.split_whitespace().next()?.parse().ok()?;
-    open_files(pid).any(|file| file == lock).then_some(pid)
+    locked_by(dir).filter(|pid| open_files(*pid).any(|file| file == lock))
+}
+
+/// Returns the process that has last locked the data directory. It may have ended.
+pub(crate) fn locked_by(dir: &Path) -> Option<u32> {
+    std::fs::read_to_string(dir.join("lock")).ok()?.split_whitespace().next()?.parse().ok()
 }
 
 /// Returns the nodes on this machine whose open files this user may see, with their data

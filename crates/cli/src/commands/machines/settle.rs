@@ -96,13 +96,29 @@ pub(crate) fn run(args: &SettleArgs, global: &Global) -> Result<u8, Error> {
     Ok(0)
 }
 
+/// Returns the configuration of this user's node. Fails if the node that answers has another data directory.
 pub(super) fn config(global: &Global) -> Result<Config, Error> {
     let over = Settings {
         data_dir: global.data_dir.clone(),
         socket: global.socket.clone(),
         ..Settings::default()
     };
-    Ok(Config::load(None, over)?)
+    let config = Config::load(None, over)?;
+    // Otherwise an empty node, with another key, would take the place of the one that runs.
+    match node(global) {
+        Some(NodeInfo { pid, data_dir: dir, .. })
+            if find_node::locked_by(&config.data_dir) != Some(pid) =>
+        {
+            Err(Error::usage(
+                format!(
+                    "the node that runs has its data in {dir}, not in {}",
+                    config.data_dir.display()
+                ),
+                &format!("give this command `--data-dir {}`", super::quoted(&dir)),
+            ))
+        }
+        _ => Ok(config),
+    }
 }
 
 /// Returns the file with the key of this user's node.
@@ -114,12 +130,13 @@ fn key_file(global: &Global) -> Result<PathBuf, Error> {
 /// Returns which node this user has or will have. Fails if it could not start with the options `up`: such a machine must not become a member.
 pub(super) fn guest(up: &[String], global: &Global) -> Result<Guest, Error> {
     let Config { name, .. } = check(&places(global), up)?;
+    let data_dir = config(global)?.data_dir;
     if let Some(node) = node(global) {
         may_open(&node, global)?;
         Start::new(up, global)?;
         return Ok(Guest { id: node.id, name: node.name });
     }
-    Ok(Guest { id: filch_node::identity(&config(global)?.data_dir)?, name })
+    Ok(Guest { id: filch_node::identity(&data_dir)?, name })
 }
 
 /// Returns the key of this user's cluster.
@@ -351,6 +368,7 @@ fn open() -> Result<(), Error> {
 
 /// Ends the node, and removes its key and what starts it.
 fn undo(global: &Global) -> Result<u8, Error> {
+    let key = key_file(global)?;
     start::undo(global)?;
     if let Some(path) = filch_node::default_file()
         && let Ok(text) = fs::read_to_string(&path)
@@ -358,7 +376,7 @@ fn undo(global: &Global) -> Result<u8, Error> {
     {
         if rest.is_empty() { fs::remove_file(&path)? } else { fs::write(&path, rest)? }
     }
-    if let Err(e) = fs::remove_file(key_file(global)?)
+    if let Err(e) = fs::remove_file(key)
         && e.kind() != std::io::ErrorKind::NotFound
     {
         return Err(e.into());

@@ -6,7 +6,7 @@ use std::fs;
 use std::os::unix::ffi::OsStrExt;
 use std::process::{Command, Stdio};
 
-use super::settle::{config, filch, filch_with, node};
+use super::settle::{config, filch, filch_with, is_far, node};
 use crate::args::Global;
 use crate::commands::service::{self, FOR_TASKS, check, lingers, places, starts_with_user};
 use crate::error::Error;
@@ -35,6 +35,16 @@ impl Start {
         }
         start.options = service::absolute(&start.options, ".".as_ref());
         let config = check(&places(global), &start.options)?;
+        let listen: Vec<String> = config.listen.iter().map(ToString::to_string).collect();
+        if up.is_empty() && !listen.is_empty() && !listen.iter().any(|address| is_far(address)) {
+            return Err(Error::usage(
+                format!(
+                    "the node is told to listen on {}, where no other machine reaches it",
+                    listen.join(" and ")
+                ),
+                "`filch down`, start it without --listen and without `listen` in its configuration, and give this command again",
+            ));
+        }
         // Such a node does not read the user's configuration, which opens it otherwise.
         if config.listen.is_empty() && start.has("--config") {
             start.options.push("--lan".into());
