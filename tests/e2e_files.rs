@@ -975,5 +975,8 @@ fn a_keeper_that_never_got_an_output_does_not_wait_for_it_when_all_copies_are_da
     let late = &c.nodes[2];
     late.filch(["fetch", &job]).run().tells(&["is damaged on every node", &first]);
     late.filch(["wait", &job]).run().ok();
+    late.filch(["cancel", &job]).run().tells(&["is damaged on every node"]);
+    let next = job_id(&late.filch(["submit", "--after", &job, "--", "true"]).run().ok());
+    late.filch(["wait", &next]).run().ok();
     c.down();
 }

@@ -105,7 +105,8 @@ impl JobArgs {
                     &format!("`filch retry {job}` runs its tasks again, as a new job"),
                 ));
             }
-            jobs.push(s.job);
+            // Nothing waits for a job that has succeeded: this node may have that news from another one only.
+            jobs.extend((s.state != JobState::Succeeded).then_some(s.job));
         }
         Ok(jobs)
     }

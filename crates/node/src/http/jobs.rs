@@ -263,6 +263,12 @@ pub async fn cancel(
     if view.state.is_over() {
         return Ok(Json(RevokeAnswer { job: view.job, state: view.state }));
     }
+    // It may have ended long ago, which this node never learns.
+    if view.lacks_final
+        && let Some((fail, _)) = super::relay::hindrance(&app, &view).await
+    {
+        return Err(fail);
+    }
     let job = view.job;
     let Some(task) = options.task else {
         let all = move |client| Input::Revoke { client, job, delete: false };

@@ -44,7 +44,7 @@ pub async fn hindrance(app: &App, view: &JobView) -> Option<(Fail, NodeRef)> {
     let (job, dir) = (view.job.short(), app.config.data_dir.display());
     if view.lacks_final {
         let why = format!("an output of job {job} is damaged on every node that had it");
-        let hint = format!("run the command on {} for the others", node.name);
+        let hint = format!("run the command on {}, which knows all else of the job", node.name);
         return Some((fail(Code::NoSuchBlob, why).hint(hint), node));
     }
     let why = format!("the results of job {job} do not fit into {dir}");
