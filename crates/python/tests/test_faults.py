@@ -359,6 +359,65 @@ class Faults(unittest.TestCase):
                 with self.assertRaises(CancelledError):
                     call.get(timeout=nodes.LIMIT)
 
+    def test_ctrl_c_that_is_caught_cancels_wherever_filch_waits(self):
+        node = nodes.Node(self, "--slots", "2")
+        waits = [
+            "result.get()", "result.future.result()", "result.future.exception()", "app.result(other).future.result()", "next(as_completed([result]))",
+            "next(app.as_completed([result], progress=True))", "futures[0].result()", "futures[0].exception()", "next(as_completed(futures))",
+            "next(pool.map(wait_for, [path]))", "pool.shutdown()", "kept.get()",
+        ]
+        other = node.app().task(wait_for, on="nowhere").delay(str(self.file))
+        for line in waits:
+            with self.subTest(line):
+                program = self.program(
+                    f"""
+                    import sys, threading, time
+                    from concurrent.futures import wait
+                    from filch import Executor, Filch, as_completed
+                    from test_faults import wait_for
+                    path, other, app, pool = {str(self.file)!r}, {other.id!r}, Filch(), Executor(1)
+                    result, futures = app.task(wait_for).delay(path), [pool.submit(wait_for, path) for _ in range(3)]
+                    kept = Filch(detached=True).task(wait_for, on="nowhere").delay(path)
+                    result.id, kept.id
+                    main, ready, heard = threading.get_ident(), threading.Event(), []
+                    def once(*_):
+                        if not heard:
+                            heard.append(True)
+                            raise KeyboardInterrupt
+                    def press():  # Python notices a signal that comes just before a wait only with the next one.
+                        ready.wait()
+                        while not heard:
+                            if sys._current_frames()[main].f_code is threading.Condition.wait.__code__:
+                                signal.pthread_kill(main, signal.SIGINT)
+                            time.sleep(0.01)
+                    signal.signal(signal.SIGINT, once)
+                    threading.Thread(target=press, daemon=True).start()
+                    try:
+                        ready.set()
+                        {line}
+                    except KeyboardInterrupt:
+                        calls = [result.future, *futures]
+                        wait(calls, {nodes.LIMIT})
+                        print([call.cancelled() for call in calls], kept.status, app.result(other).status, flush=True)
+                    """,
+                    node,
+                )
+                with program:
+                    said = program.stdout.readline()
+                    program.kill()
+                    self.assertEqual(said, "[True, True, True, True] PENDING PENDING\n", program.stderr.read())
+
+    def test_a_keyboard_interrupt_of_a_function_cancels_nothing(self):
+        def stop():
+            raise KeyboardInterrupt
+
+        app = nodes.Node(self, "--slots", "2").app()
+        other = app.task(wait_for).delay(str(self.file))
+        with self.assertRaises(KeyboardInterrupt):
+            app.task(stop).delay().get(timeout=nodes.LIMIT)
+        self.file.touch()
+        self.assertEqual(other.get(timeout=nodes.LIMIT), "over")
+
     def test_what_each_call_used_is_known(self):
         def work(seconds):
             memory, end = bytearray(50 << 20), time.process_time() + seconds

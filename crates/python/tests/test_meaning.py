@@ -16,9 +16,9 @@ import nodes
 class Meaning(unittest.TestCase):
     maxDiff = None
 
-    def run_program(self, text, socket=None, **files):
+    def run_program(self, text, socket=None, module=None, **files):
         """Runs a program beside other files, and returns how it ended. The name of a module has no suffix. Without `socket` it has a node of
-        its own."""
+        its own. `module` is run in its place, with `-m`."""
         with tempfile.TemporaryDirectory() as directory:
             for name, content in {"program": text, **files}.items():
                 path = pathlib.Path(directory, name if "." in name else name + ".py")
@@ -27,8 +27,8 @@ class Meaning(unittest.TestCase):
             env = {name: value for name, value in os.environ.items() if name != "FILCH_SOCKET"}
             if socket:
                 env["FILCH_SOCKET"] = str(socket)
-            program = [sys.executable, str(pathlib.Path(directory, "program.py"))]
-            return subprocess.run(program, capture_output=True, text=True, timeout=120, env=env)
+            program = ["-m", module] if module else [str(pathlib.Path(directory, "program.py"))]
+            return subprocess.run([sys.executable, *program], capture_output=True, text=True, timeout=120, env=env, cwd=directory if module else None)
 
     def check(self, text, output, **files):
         """Runs a program that must print this."""
@@ -97,6 +97,84 @@ class Meaning(unittest.TestCase):
         with futures.ThreadPoolExecutor() as threads:  # In one slot, at the same time.
             done = list(threads.map(lambda _: self.run_program(text, socket=socket), range(3)))
         self.assertEqual([(one.stdout, one.returncode) for one in done], [("True\n", 0)] * 3, done[0].stderr)
+
+    def test_a_script_that_runs_again_in_one_process(self):
+        page = """
+            model = None
+            def load(): global model; model = "resnet"
+            def price(x): return x * rate, model
+            def computed(): return eval("rate")
+            pool = cached(load)
+            print(pool.submit(computed).result() if rate > 1 else 1, pool.submit(price, 100).result())
+        """
+        socket = nodes.Node(self, "--slots", "1").socket
+        for place in "pages", "site-packages":  # The latter counts as installed.
+            with self.subTest(place):
+                self.check(
+                    f"""
+                    import os, runpy
+                    from filch import Executor
+                    pools = []
+                    def cached(load):
+                        if not pools: pools.append(Executor(initializer=load))
+                        return pools[0]
+                    for rate in 1, 2, 3:  # As Streamlit does.
+                        runpy.run_path(os.path.dirname(__file__) + "/{place}/page.py", dict(rate=rate, cached=cached), "__main__")
+                    """,
+                    """
+                    1 (100, 'resnet')
+                    2 (200, 'resnet')
+                    3 (300, 'resnet')
+                    """,
+                    socket=socket,
+                    **{f"{place}/page.py": page},
+                )
+
+    def test_modules_of_a_package_that_is_run_stay_in_it(self):
+        main = """
+            import config, multiprocessing, random
+            from filch import Executor
+            def rates():
+                import importlib.util, later
+                from . import config as own
+                return config.RATE, own.RATE, later.RATE, random.Random(1).randint(5, 5), importlib.util.find_spec("inner")
+            with Executor() as pool: print(pool.submit(rates).result())
+        """
+        files = {"shop/__init__.py": "", "shop/config.py": "RATE = 7", "shop/inner.py": "", "shop/random.py": main, "shop/__main__.py": main}
+        for module in "shop", "shop.random":
+            with self.subTest(module):
+                self.check("", "(19, 7, 3, 5, None)\n", module=module, config="RATE = 19", later="RATE = 3", **files)
+
+    def test_a_file_does_not_take_the_place_of_another_module_of_its_name(self):
+        self.check(
+            """
+            import importlib.util, os, sys
+            here = os.path.dirname(__file__)
+            sys.path.insert(0, here + "/first")
+            import config
+            from filch import Executor
+            sys.modules["plugin"] = importlib.util.module_from_spec(importlib.util.spec_from_file_location("plugin", here + "/plugins/colorsys.py"))
+            def look():
+                import colorsys
+                return config.RATE, hasattr(colorsys, "rgb_to_hsv")
+            with Executor() as pool: print(look(), pool.submit(look).result())
+            """,
+            "(19, True) (19, True)\n",
+            **{"config": "RATE = 7", "first/config.py": "RATE = 19", "plugins/colorsys.py": "", "config.first.py": ""},
+        )
+
+    def test_modules_whose_names_begin_with_filch(self):
+        self.check(
+            """
+            import os, sys
+            sys.path.append(os.path.dirname(__file__) + "/far")
+            import filch_tasks
+            from filch import Executor
+            with Executor() as pool: print(pool.submit(filch_tasks.double, 100).result())
+            """,
+            "200\n",
+            **{"far/filch_tasks.py": "def double(x): return 2 * x", "filch_sought": "raise SystemExit('a worker has its own')"},
+        )
 
     def test_each_run_imports_its_modules_anew(self):
         socket = nodes.Node(self, "--slots", "1").socket

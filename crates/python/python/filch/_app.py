@@ -533,10 +533,6 @@ class AsyncResult(Generic[R]):
             if self.future.done():
                 raise
             raise TimeoutError(f"no result after {timeout} s; {self._app.session.outlook()}") from None
-        except KeyboardInterrupt:
-            if not self._app.detached:
-                self._app.session.cancel_all()
-            raise
 
     wait = get
 

@@ -44,7 +44,7 @@ _TASKS = 256
 _callbacks = threading.local()
 
 
-class Future(futures.Future):
+class Future(_session.Interruptible):
     """The future of an executor's call."""
 
     #: `Session.withdraw` for the call, once it is sent.
@@ -170,10 +170,7 @@ class Executor(futures.Executor):
             if was_open and self._ends_round and all(one._closed or one._initializer for one in _alive()):
                 _round += 1
             if cancel_futures:
-                while self._queue:
-                    future, *_ = self._queue.popleft()
-                    if future.cancel():
-                        future.set_running_or_notify_cancel()
+                self._cancel_queue()
             pending = list(self._open)
         if cancel_futures:
             self._drop(pending)
@@ -191,10 +188,18 @@ class Executor(futures.Executor):
 
     terminate_workers = kill_workers
 
+    def _cancel_queue(self) -> None:
+        """Cancels the calls that `max_workers` holds back."""
+        with self._lock:
+            while self._queue:
+                future, *_ = self._queue.popleft()
+                if future.cancel():
+                    future.set_running_or_notify_cancel()
+
     def _wait(self) -> None:
         """Waits until all calls have ended, and what is called then."""
         if not getattr(_callbacks, "here", False):
-            with self._lock:
+            with _session.waiting(), self._lock:
                 self._lock.wait_for(lambda: not self._open)
 
     def _forget(self, future: Future) -> None:
@@ -221,7 +226,7 @@ class Executor(futures.Executor):
     def __exit__(self, kind, error, trace):
         if kind is not None and issubclass(kind, KeyboardInterrupt) and not self._app.detached:
             self.shutdown(wait=False, cancel_futures=True)
-            self._app.session.cancel_all()
+            _session.interrupt()
         return super().__exit__(kind, error, trace)
 
     def _options_of(self, fn: Callable[..., Any]) -> dict[str, Any]:
@@ -318,12 +323,20 @@ def _at_exit() -> None:
             one._wait()
 
 
+def _interrupt() -> None:
+    """Cancels what the executors have not sent, unless it is detached."""
+    for one in _alive():
+        if not one._app.detached:
+            one._cancel_queue()
+
+
 def _alive() -> list[Executor]:
     """Returns all executors, although other threads may make some meanwhile."""
     return [one for ref in _executors.valuerefs() if (one := ref()) is not None]
 
 
 _executors: weakref.WeakValueDictionary[int, Executor] = weakref.WeakValueDictionary()
+_session.before_interrupt.append(_interrupt)
 atexit.register(_at_exit)  # Before that of the sessions, which were there first.
 
 
@@ -359,7 +372,8 @@ def _send_measured(sent: collections.deque, send: Callable[..., futures.Future],
             if not alone:
                 return
             running.update(alone)
-        ended, running = futures.wait(running, _MORE if time.monotonic() < until else 0, futures.FIRST_COMPLETED)
+        with _session.waiting():
+            ended, running = futures.wait(running, _MORE if time.monotonic() < until else 0, futures.FIRST_COMPLETED)
         # Those that have imported modules took longer than others will.
         seconds = [took for future in ended if not future.cancelled() and not future.exception() and (took := future.result()[3]) is not None]
     send_all([*_shrinking(list(calls), max(min(seconds), 1e-6), slots)])

@@ -20,6 +20,7 @@ import warnings
 import zipfile
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from concurrent.futures import Future
+from importlib.machinery import PathFinder
 from typing import Any, NamedTuple
 
 import cloudpickle
@@ -34,6 +35,8 @@ MAX_BYTES = 64 * 1024 * 1024
 MAX_DATA = 16 * 1024 * 1024
 #: A file of a fixed date, so that equal modules are equal bytes: a worker is then used again.
 DATE = (1980, 1, 1, 0, 0, 0)
+#: The modules of a worker, by their names there.
+_WORKER = ("filch_worker", "filch_main", "filch_results", "filch_sought", "filch_install")
 
 
 def dumps(value: Any, what: str, uses: _pickler.Uses | None = None) -> bytes:
@@ -133,6 +136,8 @@ def _sources() -> dict[str, pathlib.Path]:
     found: dict[str, pathlib.Path] = {}
 
     def add(module: pathlib.Path, with_data: bool = True) -> None:
+        if _hides_another(module):
+            return
         if module.name == "__init__.py":
             files = _below(module.parent) if with_data else None
             if files is None:
@@ -142,17 +147,22 @@ def _sources() -> dict[str, pathlib.Path]:
         found.update((str(file.relative_to(module.parent.parent if module.name == "__init__.py" else module.parent)), file) for file in files)
 
     for name, module in sorted(sys.modules.items()):
-        if "." in name or name == "__main__" or name.startswith("filch"):
+        if "." in name or name in ("__main__", "filch", *_WORKER):
             continue
         file = getattr(module, "__file__", None)
         # A package without `__init__.py` is a list of directories.
         for path in [pathlib.Path(file)] if file else [pathlib.Path(place, "__init__.py") for place in getattr(module, "__path__", ())]:
             if path.suffix == ".py" and (path.is_file() or not file) and is_own(path):
                 add(path)
-    main = pathlib.Path(getattr(sys.modules.get("__main__"), "__file__", None) or "").resolve()
+    program = sys.modules.get("__main__")
+    main = pathlib.Path(getattr(program, "__file__", None) or "").resolve()
     if not main.is_file() or not is_own(main):
         return found
-    beside = {path.stem: path for path in main.parent.glob("*.py") if path != main} | {path.parent.name: path for path in main.parent.glob("*/__init__.py")}
+    home = main.parent
+    # With `python -m shop.report` it is what lies beside `shop`.
+    for _ in range(getattr(getattr(program, "__spec__", None), "name", "").count(".")):
+        home = home.parent
+    beside = {path.stem: path for path in home.glob("*.py") if path != main} | {path.parent.name: path for path in home.glob("*/__init__.py")}
     # A function may import these later. Their data go along only if a line that imports names them.
     seen: set[pathlib.Path] = set()
     while new := {main, *(path for path in found.values() if path.suffix == ".py")} - seen:
@@ -163,6 +173,15 @@ def _sources() -> dict[str, pathlib.Path]:
     for path in beside.values():
         add(path, with_data=False)
     return found
+
+
+def _hides_another(module: pathlib.Path) -> bool:
+    """Whether the name of a file means another module, here or for filch. In the archive, which comes first on workers, it would take its place."""
+    name = module.parent.name if module.name == "__init__.py" else module.stem
+    if "." in name:  # No import finds it.
+        return False
+    file = getattr(sys.modules[name], "__file__", None) if name in sys.modules else getattr(PathFinder.find_spec(name), "origin", None)
+    return name in _WORKER or file is not None and os.path.realpath(file) != os.path.realpath(module)
 
 
 def _below(directory: pathlib.Path) -> list[pathlib.Path] | None:
@@ -355,4 +374,4 @@ def initializer(first: Callable[..., Any], args: tuple) -> bytes:
 def worker() -> list[tuple[str, bytes]]:
     """The sources of the worker."""
     here = pathlib.Path(__file__)
-    return [(f"filch{name}.py", here.with_name(f"{name}.py").read_bytes()) for name in ("_worker", "_main", "_results", "_sought", "_install")]
+    return [(f"{name}.py", here.with_name(f"{name.removeprefix('filch')}.py").read_bytes()) for name in _WORKER]

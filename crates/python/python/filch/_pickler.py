@@ -102,10 +102,9 @@ class _Space:
         self.variables = variables
         file = self.variables.get("__file__")
         #: Whether it is the user's, who may change it at any time.
-        self.own = not file or is_own(file)
-        self.known: dict[str, _Known] = {}
-        #: Names of those that workers may have.
-        self.sent: set[str] = set()
+        self.own = not file or module.__name__ == "__main__" or is_own(file)
+        #: The variables as they were last, and the names of those that workers may have.
+        self.known, self.sent = _histories.setdefault(module.__name__, ({}, set()))
         attributes = {key: self.variables[key] for key in _ATTRIBUTES if key in self.variables}
         # A task that calls another one passes the variables of its program on as they have come: under its name, and in their versions.
         _, self.arrived, owner = variables.get(_main.STATE) or (None, None, program())
@@ -489,12 +488,15 @@ def program() -> str:
 
 #: The spaces of this process, by their module's dictionary.
 _spaces: dict[int, _Space] = {}
+#: Their `known` and `sent`, by their module's name. A script that runs again has another dictionary here, but the same one on workers.
+_histories: dict[str, tuple[dict[str, _Known], set[str]]] = {}
 
 
 def _after_fork() -> None:
     global _salt
     program.cache_clear()
     _spaces.clear()
+    _histories.clear()
     _seeds.clear()
     _salt = os.urandom(8)
 

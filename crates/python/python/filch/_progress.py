@@ -8,6 +8,8 @@ from collections.abc import Iterable, Iterator
 from concurrent import futures
 from typing import Any, TextIO
 
+from . import _session
+
 
 def as_completed(results: Iterable[Any], timeout: float | None = None) -> Iterator[Any]:
     """Yields the given results or futures as they end. Raises `TimeoutError` if some take longer than `timeout` seconds.
@@ -19,8 +21,9 @@ def as_completed(results: Iterable[Any], timeout: float | None = None) -> Iterat
     owners: dict[Any, list[Any]] = {}
     for item in dict.fromkeys(results):
         owners.setdefault(getattr(item, "future", item), []).append(item)
-    for future in futures.as_completed(owners, timeout):
-        yield from owners[future]
+    with _session.waiting():
+        for future in futures.as_completed(owners, timeout):
+            yield from owners[future]
 
 
 def progress(results: Iterable[Any], *, file: TextIO | None = None, timeout: float | None = None) -> Iterator[Any]:

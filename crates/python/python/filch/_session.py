@@ -20,7 +20,7 @@ import tempfile
 import threading
 import time
 import weakref
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from concurrent.futures import CancelledError, Future, wait
 from typing import Any, TextIO
 
@@ -113,7 +113,22 @@ class Pending:
         return self.job is not None
 
 
-class Call(Pending, Future):
+class Interruptible(Future):
+    """A future whose waits are those of `waiting`."""
+
+    def exception(self, timeout: float | None = None) -> BaseException | None:
+        if self.done():
+            return super().exception()
+        with waiting():
+            return super().exception(timeout)
+
+    def result(self, timeout: float | None = None) -> Any:
+        if self._state != "FINISHED":
+            self.exception(timeout)  # A `KeyboardInterrupt` that the function has raised is no Ctrl-C.
+        return super().result()
+
+
+class Call(Pending, Interruptible):
     """A call and its future in one. It runs from the beginning, and gets what lets threads wait for it when the first one does: most calls have
     ended before, and then each costs one object in place of eight."""
 
@@ -158,7 +173,8 @@ class Call(Pending, Future):
             super().result(timeout)
         read = self._read
         if read:
-            value = read()
+            with waiting():
+                value = read()
             with _sharing:
                 if self._read:  # Of two threads, the first one counts.
                     self._result, self._read = value, None
@@ -494,7 +510,7 @@ class Session:
         taken = self.taken.get((job, task))
         if taken is not None and not taken.lost:
             return taken
-        pending = Pending(Future())
+        pending = Pending(Interruptible())
         pending.future.set_running_or_notify_cancel()
         pending.job, pending.task = job, task
         pending.detached = pending.is_shared = pending.is_unseen = True
@@ -937,16 +953,38 @@ def is_interrupted() -> bool:
     return getattr(sys, "last_type", None) is KeyboardInterrupt
 
 
+#: Functions that cancel the calls which no session has yet.
+before_interrupt: list[Callable[[], None]] = []
+
+
+def interrupt() -> None:
+    """Cancels all calls of this program that are not detached."""
+    for cancel in before_interrupt:  # Else they would be sent in place of the others.
+        cancel()
+    for one in list(_sessions.values()):
+        one.cancel_all()
+
+
+@contextlib.contextmanager
+def waiting() -> Iterator[None]:
+    """Surrounds a wait for calls. Ctrl-C cancels them there, for the program may catch it."""
+    try:
+        yield
+    except KeyboardInterrupt:
+        interrupt()
+        raise
+
+
 def _at_exit() -> None:
     """Cancels what the program called if Ctrl-C ended it. Else waits for the calls that a private node still runs, as the standard
     library's executors do, then ends it."""
     global _exiting
     _exiting = True
     interrupted = is_interrupted()
+    if interrupted:
+        interrupt()
     for one in list(_sessions.values()):
-        if interrupted:
-            one.cancel_all()
-        else:
+        if not interrupted:
             one.send_all()
         if one.private is None or one.private.stdin is None:
             continue
