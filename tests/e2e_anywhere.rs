@@ -206,6 +206,12 @@ fn a_retry_names_what_has_changed_and_takes_it_if_told_to() {
     assert_eq!(fresh.text(), "new\n");
     fresh.tells(&["has repeated some of them before"]);
 
+    // Back to a script whose results another one has replaced.
+    for word in ["other", "new"] {
+        std::fs::write(&script, format!("echo {word}; exit 0")).unwrap();
+        assert_eq!(n.filch(["retry", "--fresh", &id]).run().ok().text(), format!("{word}\n"));
+    }
+
     // What the task calls `own.sh` is not the file of that name here, which nobody has named.
     std::fs::write(&script, "echo old; exit 1").unwrap();
     let job = n.filch(["submit", "-i", "job.sh=own.sh", "--", "sh", "own.sh"]).run().ok();

@@ -102,7 +102,9 @@ impl JobArgs {
                 let job = s.job.short();
                 return Err(Error::usage(
                     format!("job {job} is {}: nothing would ever start after it", s.state.word()),
-                    &format!("`filch retry {job}` runs its tasks again, as a new job"),
+                    &format!(
+                        "`filch retry {job}` runs its tasks again, as a new job; --after needs the id of that one"
+                    ),
                 ));
             }
             // Nothing waits for a job that has succeeded: this node may have that news from another one only.

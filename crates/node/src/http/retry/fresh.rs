@@ -87,7 +87,9 @@ impl Now {
             return Err(fail(Code::FileMissing, why).hint(hint));
         }
         let elsewhere = subject(self.elsewhere.iter(), ["was", "were"]);
-        let none = elsewhere.is_none().then(|| "no input file has changed".to_owned());
+        let none = elsewhere.is_none().then(|| {
+            "no input file has changed; files that the job did not have need a new one".to_owned()
+        });
         notes.extend(changed.or(none));
         notes.extend(self.gone.as_ref().map(|gone| {
             format!("`{gone}` is not in this directory: the tasks get what was there then")

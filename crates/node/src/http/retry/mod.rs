@@ -53,7 +53,7 @@ pub async fn retry(
             Old { lists: lists(&app, &view, &manifest).await?, view, manifest, tasks, foreign };
         let mut notes = vec![format!("{} again", count(old.tasks.len(), "task"))];
         let files = old.files(&app, &request, &mut notes).await?;
-        let nonce = nonce_of(old.view.job, &old.tasks, &files);
+        let nonce = old.nonce(&app, &files, request.fresh).await?;
         let Some(job) = repeated(&app, &old.view, nonce).await? else {
             notes.extend(other_retry(&app, old.view.job).await?.map(|other| {
                 format!(
@@ -90,10 +90,6 @@ pub async fn retry(
             lines.now(&last).await
         }));
     }
-}
-
-fn nonce_of(job: JobId, tasks: &RangeSet, files: &Files) -> Nonce {
-    repeat::nonce(job, &format!("{tasks:?} {files:?}"))
 }
 
 /// Returns the job with this nonce, which repeats tasks of an old one, whichever node took it.
@@ -267,6 +263,24 @@ impl Old {
     fn repeat(&self, left: &Left, look: &mut InputVisitor<'_>) -> Result<Retry, Fail> {
         let new = repeat::retry(&self.manifest.spec, &self.lists, &self.tasks, left, look);
         new.map_err(|e| Fail(internal(format_args!("the values of the tasks are damaged: {e}"))))
+    }
+
+    /// Returns the nonce of the new job, which is the same for the same tasks and files. But who goes back to `fresh` files that
+    /// an earlier retry had gets a new job: a later one has replaced its results.
+    async fn nonce(&self, app: &App, files: &Files, fresh: bool) -> Result<Nonce, Fail> {
+        let which = format!("{:?} {files:?}", self.tasks);
+        let plain = repeat::nonce(self.view.job, &which);
+        let after =
+            |other: &JobView| repeat::nonce(self.view.job, &format!("{which} {}", other.job));
+        let mut all = if fresh { retries(app, &self.view).await? } else { Vec::new() };
+        all.sort_by_key(|(view, _)| view.created_ms);
+        Ok(match &all[..] {
+            [.., (before, _), (_, last)] if last.nonce == after(before) => last.nonce,
+            [earlier @ .., (last, _)] if earlier.iter().any(|(_, m)| m.nonce == plain) => {
+                after(last)
+            }
+            _ => plain,
+        })
     }
 
     /// Returns the directory of the user that corresponds to that of a task.
