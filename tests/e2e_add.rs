@@ -103,7 +103,7 @@ impl Drop for World {
         for n in 0..MACHINES.len() {
             let pids = Command::new("ip").args(["netns", "pids", &self.lan.host(n)]).output();
             let pids = String::from_utf8(pids.unwrap().stdout).unwrap();
-            let _ = Command::new("kill").arg("-9").args(pids.split_whitespace()).status();
+            let _ = Command::new("kill").arg("-9").args(pids.split_whitespace()).output();
         }
         self.sshd.iter_mut().for_each(|sshd| _ = sshd.wait());
     }
@@ -149,6 +149,21 @@ fn machines_that_have_only_ssh_join_and_leave() {
     let again = w.with_ssh(&["add", "--json", "attic"]);
     assert!(again.text().contains(r#""state":"joined""#), "{again:?}");
 
+    // One option more leaves the others.
+    w.with_ssh(&["add", "attic", "--", "--label", "cold"]).ok();
+    let there = w.at_machine(2, &["nodes", "--this", "--json"]).run().ok().text();
+    assert!(there.contains(r#""slots":3"#) && there.contains("cold"), "{there}");
+
+    // A machine that says it is another member puts nobody out.
+    let (program, real) = (w.at("attic").join(".local/bin/filch"), w.at("real"));
+    let lie = w.at_machine(1, &["service", "settle", "--who"]).run().ok().text();
+    fs::rename(&program, &real).unwrap();
+    fs::write(&program, format!("#!/bin/sh\necho '{lie}'")).unwrap();
+    fs::set_permissions(&program, fs::Permissions::from_mode(0o755)).unwrap();
+    w.with_ssh(&["remove", "--uninstall", "attic"]).expect(2).tells(&["nothing was removed"]);
+    assert!(w.filch(&["members"]).text().contains("desktop"));
+    fs::rename(&real, &program).unwrap();
+
     w.with_ssh(&["remove", "--uninstall", "attic"]).ok();
     assert!(!key.exists() && !w.at("attic").join(".local/bin/filch").exists());
     until("it has left", LONG, || {
@@ -182,6 +197,9 @@ fn who_was_put_out_stays_out_until_somebody_lets_it_in_again() {
     assert!(["laptop", "desktop", "attic"].iter().all(|name| members.contains(name)), "{members}");
     let refused = w.at_machine(1, &["remove", "attic"]).run();
     assert!(refused.code() == 4 && refused.err.contains("may not let others in"), "{refused:?}");
+    let ssh = format!("ssh -F {}", w.at("ssh").display());
+    let refused = w.at_machine(1, &["remove", "--uninstall", "--ssh", &ssh, "attic"]).run();
+    refused.expect(4).tells(&["may not let others in"]);
     w.at_machine(1, &["invite"]).run().refused(2, &["may not let others in", "filch members"]);
     let unknown = w.filch(&["remove", "nobody"]);
     assert!(unknown.code() == 2 && unknown.err.contains("`filch members`"), "{unknown:?}");
@@ -430,4 +448,33 @@ fn a_node_is_not_replaced_by_one_with_other_data_or_opened_in_vain() {
         .tells(&["no other machine reaches it"]);
     assert!(before.is_some() && pid() == before);
     at(&["down"]).ok();
+    let config = w.at("laptop").join(".config/filch/config.toml");
+    assert!(!config.exists(), "what is refused opens nothing");
+
+    let [home, work] = ["home", "work"].map(|name| w.at(name).display().to_string());
+    [&home, &work].iter().for_each(|key| drop(w.filch(&["keygen", key]).ok()));
+    fs::create_dir_all(config.parent().unwrap()).unwrap();
+    fs::write(config, format!("cluster_key = '{home}'")).unwrap();
+    w.filch(&["up", "--detach", "--lan", "--cluster-key", &work]).ok();
+    w.filch(&["invite", "--for", "1s"]).expect(2).tells(&["runs with another key than", &home]);
+}
+
+#[test]
+fn a_full_disk_does_not_cost_the_configuration() {
+    let test = "a_full_disk_does_not_cost_the_configuration";
+    let Some(w) = World::new(test) else { return };
+    let dir = w.at("laptop").join(".config/filch");
+    fs::create_dir_all(&dir).unwrap();
+    if Cmd::new("mount").args(["-t", "tmpfs", "-o", "size=4k", "none"]).arg(&dir).run().code() != 0
+    {
+        return skip(test, "cannot mount");
+    }
+    // It fills the disk to the last byte.
+    let text = format!("#{}\n", "-".repeat(4094));
+    fs::write(dir.join("config.toml"), &text).unwrap();
+    let (said, left) =
+        (w.filch(&["invite", "--for", "1s"]), fs::read_to_string(dir.join("config.toml")));
+    disk::unmount(&dir);
+    said.tells(&["cannot write", "config.toml"]);
+    assert_eq!(left.unwrap(), text);
 }

@@ -59,9 +59,11 @@ fn hint(socket: &Path, global: &Global) -> Option<String> {
         )),
         None => {
             let (pid, dir) = nodes().into_iter().next()?;
+            // Another user may have chosen that name.
+            let mut word = String::new();
+            filch_types::template::push_quoted(&mut word, &dir.to_string_lossy());
             Some(format!(
-                "start one with `filch up --detach`, or use the one that is process {pid}: `filch --data-dir {} …`",
-                dir.display()
+                "start one with `filch up --detach`, or use the one that is process {pid}: `filch --data-dir {word} …`"
             ))
         }
     }

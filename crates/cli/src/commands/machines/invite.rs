@@ -233,9 +233,16 @@ fn serve(
     std::thread::scope(|scope| {
         let _closed = Closes(&strangers);
         while !guests.are_all_in() {
-            if Instant::now() > until {
+            // The first clock stands still while the machine sleeps.
+            if Instant::now() > until || line.over_since().is_some() {
+                let came = guests.came.lock().unwrap_or_else(PoisonError::into_inner).len();
+                let came = if came == 0 {
+                    "nobody".to_owned()
+                } else {
+                    format!("{came} of {}", args.uses)
+                };
                 return Err(Error::failed(
-                    "the invitation has ended, and nobody came",
+                    format!("the invitation has ended, and {came} came"),
                     "`filch invite` makes another one",
                 ));
             }
@@ -366,8 +373,8 @@ pub(crate) fn join(args: &JoinArgs, global: &Global) -> Result<u8, Error> {
     if let Some(minutes) = line.over_since() {
         let ago = words::span(u64::from(minutes) * 60_000);
         return Err(Error::usage(
-            format!("the invitation ended {ago} ago"),
-            "ask for another one: `filch invite`",
+            format!("the invitation ended {ago} ago, by the clock of this machine"),
+            "ask for another one: `filch invite`; if this one is new, set the clock",
         ));
     }
     let guest = guest(&args.up, global)?;

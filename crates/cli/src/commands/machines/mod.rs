@@ -14,7 +14,9 @@ use std::process::Stdio;
 use std::time::{Duration, Instant};
 
 use clap::Args;
-use filch_api::{Admissions, AdmitAnswer, AdmitRequest, Expelled, JobState, NodeInfo, routes};
+use filch_api::{
+    Admissions, AdmitAnswer, AdmitRequest, Admitted, Expelled, JobState, NodeInfo, routes,
+};
 use filch_client::Client;
 use serde::{Deserialize, Serialize};
 use tokio::runtime::Runtime;
@@ -142,17 +144,44 @@ pub(crate) fn remove(args: &RemoveArgs, global: &Global) -> Result<u8, Error> {
             return Ok(Row { host: host.to_owned(), state: "out".to_owned(), ..Row::default() });
         }
         let arch = look(&ssh, host)?.arch;
-        let id = who(&ssh, host, None, &[])?.id.to_string();
-        let out = door.expel(&id).and_then(|out| door.clear_up(&out));
+        let guest = who(&ssh, host, None, &[])?;
+        let members = door.members()?;
+        // In an open cluster, the key that is deleted is all that made it a member.
+        let state = match member(&members, host, &guest)? {
+            Some(member) => {
+                door.clear_up(&door.expel(&member.id.to_string())?)?;
+                format!("member {} is out", words::tame(&member.name, 200))
+            }
+            None if members.open => "removed".to_owned(),
+            None => "removed; it was no member".to_owned(),
+        };
         ssh.run(
             host,
             &format!("~/{PROGRAM} service settle --undo && rm ~/{PROGRAM}"),
             Stdio::null(),
         )?;
-        // In an open cluster, the key that was deleted is all that made it a member.
-        let state = if out.is_ok() { "out; its data stays" } else { "removed; its data stays" };
-        Ok(Row { host: host.to_owned(), arch, slots: 0, state: state.to_owned() })
+        Ok(Row { host: host.to_owned(), arch, slots: 0, state: format!("{state}; its data stays") })
     })
+}
+
+/// Returns the member that a machine says it is. Fails if another member has the name of that machine.
+fn member<'m>(
+    all: &'m Admissions,
+    host: &str,
+    says: &Guest,
+) -> Result<Option<&'m Admitted>, Error> {
+    let claimed = all.members.iter().find(|member| member.id == says.id);
+    let names = [host.rsplit('@').next().unwrap_or(host), &says.name];
+    let mut others = all.members.iter().filter(|m| claimed.is_none_or(|own| own.name != m.name));
+    let Some(other) = others.find(|m| names.contains(&m.name.as_str())) else { return Ok(claimed) };
+    let (name, id) = (words::tame(&other.name, 200), other.id.short());
+    Err(Error::usage(
+        format!(
+            "the machine says that it is node {}, but member {name} is {id}: nothing was removed",
+            says.id.short()
+        ),
+        &format!("`filch remove {id}` puts {name} out without asking the machine"),
+    ))
 }
 
 /// The node of this machine, which lets others in and puts them out.

@@ -3,7 +3,7 @@
 
 use std::ffi::OsString;
 use std::fs;
-use std::io::Read;
+use std::io::{Read, Write};
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
@@ -20,6 +20,7 @@ use super::start::{self, Start};
 use crate::args::Global;
 use crate::commands::as_root;
 use crate::commands::service::{check, places};
+use crate::context::say;
 use crate::error::Error;
 use crate::find_node;
 use crate::render::words;
@@ -121,16 +122,32 @@ pub(super) fn config(global: &Global) -> Result<Config, Error> {
     }
 }
 
-/// Returns the file with the key of this user's node.
+/// Returns the file with the key of this user's node. Fails if the node that runs has another key.
 fn key_file(global: &Global) -> Result<PathBuf, Error> {
     let config = config(global)?;
-    Ok(config.cluster_key.unwrap_or_else(|| config.data_dir.join("cluster.key")))
+    // A node keeps a copy of the key with which it was started.
+    let used = config.data_dir.join("cluster.key");
+    let Some(named) = config.cluster_key else { return Ok(used) };
+    let read =
+        |file: &Path| fs::read_to_string(file).ok().and_then(|key| ClusterKey::parse(key.trim()));
+    let bytes = |file: &Path| read(file).map(|key| key.as_bytes().to_vec());
+    if node(global).is_some() && bytes(&named) != bytes(&used) {
+        return Err(Error::usage(
+            format!(
+                "the node runs with another key than {}, which your configuration names",
+                named.display()
+            ),
+            "name the key of the node as `cluster_key` there, or remove that line",
+        ));
+    }
+    Ok(named)
 }
 
 /// Returns which node this user has or will have. Fails if it could not start with the options `up`: such a machine must not become a member.
 pub(super) fn guest(up: &[String], global: &Global) -> Result<Guest, Error> {
     let Config { name, .. } = check(&places(global), up)?;
     let data_dir = config(global)?.data_dir;
+    key_file(global)?;
     if let Some(node) = node(global) {
         may_open(&node, global)?;
         Start::new(up, global)?;
@@ -243,7 +260,9 @@ pub(super) fn settle(
     if let Some(welcome) = moves {
         write_key(&file, &welcome.key)?;
     }
-    open()?;
+    if start.as_ref().is_ok_and(|start| !start.has("--listen") && !start.has("--config")) {
+        open(global)?;
+    }
     let before = node(global);
     // A program that was replaced goes on until its end.
     let old = before.as_ref().is_some_and(|node| !runs_this(node.pid));
@@ -253,7 +272,7 @@ pub(super) fn settle(
         return Ok(Settled { node, opened: false, lasts: true, root });
     }
     let mut start = start?;
-    if moves.is_some() && up.is_empty() {
+    if moves.is_some() && !up.iter().any(|word| word.starts_with("--bootstrap")) {
         start = start.without(&["--bootstrap"]);
     }
     if moves.is_some() && start.has("--config") {
@@ -343,7 +362,7 @@ fn write_key(file: &Path, key: &str) -> Result<(), Error> {
 }
 
 /// Writes into the user's configuration that the node is open to others.
-fn open() -> Result<(), Error> {
+fn open(global: &Global) -> Result<(), Error> {
     let Some(path) = filch_node::default_file() else { return Ok(()) };
     let text = match fs::read_to_string(&path) {
         Err(e) if e.kind() == std::io::ErrorKind::NotFound => String::new(),
@@ -358,12 +377,37 @@ fn open() -> Result<(), Error> {
             "remove that line: others must reach the node",
         )),
         None => {
-            if let Some(dir) = path.parent() {
-                fs::create_dir_all(dir)?;
+            replace(&path, &format!("{OPEN}\n{text}"))?;
+            if !global.quiet {
+                say(format_args!(
+                    "{} says `{OPEN}` now, also for a later `filch up`",
+                    path.display()
+                ));
             }
-            Ok(fs::write(&path, format!("{OPEN}\n{text}"))?)
+            Ok(())
         }
     }
+}
+
+/// Gives a file of the user another text, or leaves it as it is. A link to it stays one.
+fn replace(path: &Path, text: &str) -> Result<(), Error> {
+    let write = |path: PathBuf| -> std::io::Result<()> {
+        let dir = path.parent().unwrap_or(Path::new("/"));
+        fs::create_dir_all(dir)?;
+        let mut new = tempfile::NamedTempFile::new_in(dir)?;
+        new.write_all(text.as_bytes())?;
+        if let Ok(old) = fs::metadata(&path) {
+            new.as_file().set_permissions(old.permissions())?;
+        }
+        new.as_file().sync_all()?;
+        new.persist(path).map(drop).map_err(|e| e.error)
+    };
+    write(fs::canonicalize(path).unwrap_or_else(|_| path.to_owned())).map_err(|e| {
+        Error::failed(
+            format!("cannot write {}: {e}", path.display()),
+            "it is as it was; mend that, and give this command again",
+        )
+    })
 }
 
 /// Ends the node, and removes its key and what starts it.
@@ -374,7 +418,7 @@ fn undo(global: &Global) -> Result<u8, Error> {
         && let Ok(text) = fs::read_to_string(&path)
         && let Some(rest) = text.strip_prefix(&format!("{OPEN}\n"))
     {
-        if rest.is_empty() { fs::remove_file(&path)? } else { fs::write(&path, rest)? }
+        if rest.is_empty() { fs::remove_file(&path)? } else { replace(&path, rest)? }
     }
     if let Err(e) = fs::remove_file(key)
         && e.kind() != std::io::ErrorKind::NotFound

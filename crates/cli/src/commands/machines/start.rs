@@ -26,17 +26,20 @@ pub(super) struct Start {
 }
 
 impl Start {
-    /// Returns how to start the node so that others reach it. What the person has chosen for a running node stays, unless there
-    /// are options in `up`. Fails if it could not start so.
+    /// Returns how to start the node so that others reach it. What the person has chosen for a running node stays, except
+    /// for the options that `up` names anew. Fails if it could not start so.
     pub(super) fn new(up: &[String], global: &Global) -> Result<Self, Error> {
-        let mut start = node(global).map(|node| Self::of_process(node.pid)).unwrap_or_default();
-        if !up.is_empty() {
-            start.options = up.to_vec();
-        }
-        start.options = service::absolute(&start.options, ".".as_ref());
+        let old = node(global).map(|node| Self::of_process(node.pid)).unwrap_or_default();
+        let named = up.iter().filter(|word| word.starts_with('-'));
+        let mut start =
+            old.without(&named.filter_map(|word| word.split('=').next()).collect::<Vec<_>>());
+        start.options.extend(service::absolute(up, ".".as_ref()));
         let config = check(&places(global), &start.options)?;
         let listen: Vec<String> = config.listen.iter().map(ToString::to_string).collect();
-        if up.is_empty() && !listen.is_empty() && !listen.iter().any(|address| is_far(address)) {
+        if !up.iter().any(|word| word.starts_with("--listen"))
+            && !listen.is_empty()
+            && !listen.iter().any(|address| is_far(address))
+        {
             return Err(Error::usage(
                 format!(
                     "the node is told to listen on {}, where no other machine reaches it",
@@ -73,13 +76,15 @@ impl Start {
         self.options.iter().any(|word| word.split('=').next() == Some(option))
     }
 
-    /// Leaves out these options, each with its value.
+    /// Leaves out these options, each with its value if it has one.
     pub(super) fn without(mut self, names: &[&str]) -> Self {
-        let mut words = std::mem::take(&mut self.options).into_iter();
+        let mut words = std::mem::take(&mut self.options).into_iter().peekable();
         while let Some(word) = words.next() {
             match word.split_once('=') {
                 Some((name, _)) if names.contains(&name) => {}
-                None if names.contains(&word.as_str()) => _ = words.next(),
+                None if names.contains(&word.as_str()) => {
+                    _ = words.next_if(|next| !next.starts_with('-'))
+                }
                 _ => self.options.push(word),
             }
         }
