@@ -407,6 +407,34 @@ class Faults(unittest.TestCase):
                     program.kill()
                     self.assertEqual(said, "[True, True, True, True] PENDING PENDING\n", program.stderr.read())
 
+    def test_ctrl_c_ends_a_program_whose_threads_wait(self):
+        node = nodes.Node(self, "--slots", "2")
+        # The thread of the pool goes on to further calls.
+        for line in "threading.Thread(target=work).start()", "pool = futures.ThreadPoolExecutor(1); [pool.submit(work) for _ in range(3)]":
+            with self.subTest(line):
+                program = self.program(
+                    f"""
+                    import threading
+                    from concurrent import futures
+                    from filch import Filch
+                    task, called = Filch().task(on="nowhere")(abs), threading.Event()
+                    def work():
+                        result = task.delay(1)
+                        called.set()
+                        try:
+                            result.get()
+                        except futures.CancelledError:
+                            print("cancelled")
+                    {line}
+                    called.wait()
+                    raise KeyboardInterrupt
+                    """,
+                    node,
+                )
+                self.addCleanup(program.kill)
+                output, errors = program.communicate(timeout=nodes.LIMIT)
+                self.assertEqual(set(output.split()), {"cancelled"}, errors)
+
     def test_a_keyboard_interrupt_of_a_function_cancels_nothing(self):
         def stop():
             raise KeyboardInterrupt

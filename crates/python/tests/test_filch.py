@@ -2,7 +2,7 @@
 
 import asyncio
 import contextlib
-import importlib
+import importlib.util
 import io
 import json
 import os
@@ -589,6 +589,123 @@ class Programs(unittest.TestCase):
             """
         )
         self.assertEqual((done.stdout, done.returncode), ("2\n4\n6\n", 0), done.stderr)
+
+    def test_a_call_is_not_kept_for_its_id(self):
+        done = self.run_program(
+            """
+            import gc, weakref
+            from filch import Filch
+            same = Filch().task(lambda n: n)
+            calls = weakref.WeakSet()
+            for n in range(50):
+                result = same.delay(n)
+                result.id, result.get()
+                calls.add(result.future)
+            gc.collect()
+            print(len(calls))
+            """
+        )
+        self.assertEqual(done.returncode, 0, done.stderr)
+        self.assertLess(int(done.stdout), 5)
+
+    MAKES_FILES = """
+        import pathlib
+        from filch import File, Filch
+
+        @Filch().task
+        def make(text):
+            pathlib.Path("made").write_text(text)
+            return File("made")
+        """
+
+    def test_each_process_removes_only_the_files_that_it_has_got(self):
+        done = self.run_program(
+            """
+            import os, sys
+            from tasks import make
+            first = make.delay("first").get()
+            if os.fork() == 0:
+                sys.exit()
+            os.wait()
+            print(first.read_bytes(), make.delay("second").get().read_bytes(), flush=True)
+            (got, has_got), (gone, is_there) = os.pipe(), os.pipe()
+            if os.fork():
+                os.close(has_got)
+                os.read(got, 1)
+                sys.exit(print(first.path, flush=True))
+            os.close(is_there)
+            own = make.delay("own").get()
+            os.write(has_got, b".")
+            os.read(gone, 1)
+            print(own.path, own.read_bytes(), sep="\\n")
+            """,
+            tasks=self.MAKES_FILES,
+        )
+        self.assertRegex(done.stdout, r"^b'first' b'second'\n/.*\n/.*\nb'own'\n$", done.stderr)
+        self.assertEqual([path for path in done.stdout.splitlines()[1:3] if os.path.exists(path)], [])
+
+    def test_a_returned_file_goes_with_its_object_unless_others_may_use_it(self):
+        done = self.run_program(
+            """
+            import gc, os, pickle
+            from tasks import make
+            file = make.delay("text").get()
+            home, packed = file.path.parent.parent, pickle.dumps(file)
+            uses = [
+                lambda file: (file.name, file.read_bytes(), file.save(home / "saved").unlink()),
+                lambda file: file.path, os.fspath, repr, lambda file: os.wait() if os.fork() else os._exit(0),
+            ]
+            for use in uses:
+                before = len(os.listdir(home))
+                use(pickle.loads(packed))  # As a result arrives.
+                gc.collect()
+                print(len(os.listdir(home)) - before, end="")
+            """,
+            tasks=self.MAKES_FILES,
+        )
+        self.assertEqual(done.stdout, "01111", done.stderr)
+
+    def test_a_module_that_calls_a_task_at_import_hears_what_to_do(self):
+        for call in "add.delay(1, 2).get()", "add.delay(1, 2)", "filch.Executor().submit(add, 1, 2).result()":
+            # A worker imports it before the function, or in the function.
+            for program in "import tasks; tasks.add.delay(1, 2).get()", "import filch\ndef late(): import tasks\nfilch.Filch().task(late).delay().get()":
+                with self.subTest(call=call, program=program):
+                    done = self.run_program(program, tasks=f"import filch\n@filch.Filch().task\ndef add(a, b): return a + b\n{call}")
+                    self.assertRegex(done.stderr, r"NodeError: the module tasks uses filch while it is imported.*__main__")
+
+    @unittest.skipUnless(importlib.util.find_spec("gevent"), "SKIP: gevent is not installed")
+    def test_greenlets_wait_for_calls(self):
+        done = self.run_program(
+            """
+            from gevent import monkey; monkey.patch_all()
+            import faulthandler, os, gevent
+            from filch import Executor, Filch
+            faulthandler.dump_traceback_later(60, exit=True)
+            add = Filch().task(lambda a, b: a + b)
+            def work(n):
+                first = add.delay(n, b=1)
+                return add.delay(first, b=1).get() + Executor().submit(abs, -1).result()
+            print([one.get() for one in [gevent.spawn(work, n) for n in range(3)]], flush=True)
+            if os.fork() == 0:
+                print(work(3), flush=True)
+                os._exit(0)
+            os.wait()
+            print(work(4))
+            """
+        )
+        self.assertEqual((done.stdout, done.returncode), ("[3, 4, 5]\n6\n7\n", 0), done.stderr)
+
+    @unittest.skipUnless(importlib.util.find_spec("gevent"), "SKIP: gevent is not installed")
+    def test_gevent_has_to_come_first(self):
+        done = self.run_program(
+            """
+            import faulthandler, filch
+            from gevent import monkey; monkey.patch_all()
+            faulthandler.dump_traceback_later(60, exit=True)
+            filch.Filch().task(abs).delay(1).get()
+            """
+        )
+        self.assertRegex(done.stderr, r"NodeError: gevent .* before filch is imported")
 
     def test_log_messages_have_the_level_of_the_program(self):
         done = self.run_program(

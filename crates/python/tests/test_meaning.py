@@ -22,7 +22,7 @@ class Meaning(unittest.TestCase):
         with tempfile.TemporaryDirectory() as directory:
             for name, content in {"program": text, **files}.items():
                 path = pathlib.Path(directory, name if "." in name else name + ".py")
-                path.parent.mkdir(exist_ok=True)
+                path.parent.mkdir(parents=True, exist_ok=True)
                 path.write_text(textwrap.dedent(content))
             env = {name: value for name, value in os.environ.items() if name != "FILCH_SOCKET"}
             if socket:
@@ -129,6 +129,173 @@ class Meaning(unittest.TestCase):
                     socket=socket,
                     **{f"{place}/page.py": page},
                 )
+
+    def test_a_program_that_is_run_in_variables_of_no_module(self):
+        script = """
+            from filch import Executor, Filch
+            model, table = None, {}
+            def load(): global model; model = "resnet"
+            def price(x): return x * rate, table["rate"]
+            def predict(): return model
+            class Register:
+                entries = 0
+                def enter(self): type(self).entries += 1; return self.entries
+            task = Filch().task(price)
+            with Executor(1, initializer=load) as pool:
+                for rate in 1, 2:
+                    table["rate"] = rate
+                    print(pool.submit(price, 10).result(), pool.submit(predict).result(), pool.submit(Register().enter).result())
+            for rate in 3, 4: print(task.delay(10).get())
+        """
+        socket = nodes.Node(self, "--slots", "1").socket
+        ways = {
+            "profiled": "import cProfile; sys.argv[1:] = '-o', os.devnull, file; cProfile.main()",
+            "module": "import runpy; runpy.run_module('script', run_name='__main__')",
+            "path": "import runpy; runpy.run_path(file)",
+            "displaced": "page = types.ModuleType('__main__'); page.__file__ = file; exec(compile(open(file).read(), file, 'exec'), vars(page))",
+        }
+        for way, text in ways.items():
+            with self.subTest(way):
+                program = f"import os, sys, types; file = os.path.dirname(__file__) + '/script.py'; {text}"
+                self.check(program, "(10, 1) resnet 1\n(20, 2) resnet 2\n(30, 2)\n(40, 2)\n", socket=socket, script=script)
+
+    def test_changes_arrive_in_variables_that_were_given_to_exec(self):
+        self.check(
+            """
+            from filch import Executor
+            rate, first, second = 7, {"table": {}}, {"__name__": "__main__", "table": {"rate": 0}, "rate": 5}
+            for variables in first, second:
+                exec("def price(x): return x * rate, table['rate']", variables)
+            def both(): return rate, other(10)
+            other = second["price"]
+            with Executor(1) as pool:
+                for first["rate"], first["table"]["rate"] in (1, 1), (2, 1), (2, 2):
+                    second["rate"] += 1
+                    print(pool.submit(first["price"], 10).result(), pool.submit(both).result())
+            """,
+            """
+            (10, 1) (7, (60, 0))
+            (20, 1) (7, (70, 0))
+            (20, 2) (7, (80, 0))
+            """,
+        )
+
+    def test_a_patch_is_undone_in_the_module_that_imports_filch_first(self):
+        tasks = """
+            from filch import Filch
+            def helper(): return "real"
+            @Filch().task
+            def ask(): return helper()
+        """
+        ways = {
+            "imported": "import tasks",
+            "loaded": "tasks = sys.modules['tasks'] = util.module_from_spec(util.find_spec('tasks')); tasks.__loader__.exec_module(tasks)",
+        }
+        socket = nodes.Node(self, "--slots", "1").socket
+        for way, text in ways.items():
+            with self.subTest(way):
+                program = f"""
+                    import sys
+                    from importlib import util
+                    from unittest import mock
+                    {text}
+                    with mock.patch.object(tasks, "helper", lambda: "fake"): print(tasks.ask.delay().get())
+                    print(tasks.ask.delay().get())
+                """
+                self.check(program, "fake\nreal\n", socket=socket, tasks=tasks)
+
+    def test_the_module_that_imports_filch_first_is_imported_anew_like_others(self):
+        self.check(
+            """
+            import os, tasks
+            with tasks.Executor(1) as pool: print(pool.submit(tasks.is_own).result())
+            """,
+            "True\n",
+            tasks="""
+            import os
+            from filch import Executor
+            process = os.getpid()
+            def is_own(): return process == os.getpid()
+            """,
+        )
+
+    def test_changes_arrive_in_modules_of_other_loaders(self):
+        rewrite = """
+            from importlib import machinery, util
+            class AssertionRewritingHook:
+                def find_spec(self, name, path=None, target=None):
+                    if name == "checks":
+                        return util.spec_from_file_location(name, machinery.PathFinder.find_spec(name).origin, loader=self)
+                def create_module(self, spec): return None
+                def exec_module(self, module): exec(compile(open(module.__file__).read(), module.__file__, "exec"), vars(module))
+        """
+        checks = """
+            factor, table = int("1"), {}
+            def scale(x): return x * factor, table
+        """
+        ways = {  # The latter as pytest does with `--import-mode=importlib`.
+            "hook": "import checks",
+            "_pytest.assertion.rewrite": "checks = sys.modules['checks'] = util.module_from_spec(util.find_spec('checks')); checks.__loader__.exec_module(checks)",
+        }
+        files = {"checks": checks, "hook": rewrite, "_pytest/__init__.py": "", "_pytest/assertion/rewrite.py": rewrite}
+        for hook, text in ways.items():
+            with self.subTest(hook):
+                program = f"""
+                    import sys, filch, {hook} as hook
+                    from importlib import util
+                    sys.meta_path.insert(0, hook.AssertionRewritingHook())
+                    {text}
+                    checks.factor, checks.table["a"] = 10, 1
+                    with filch.Executor(1) as pool: print(pool.submit(checks.scale, 2).result())
+                """
+                self.check(program, "(20, {'a': 1})\n", **files)
+
+    def test_classes_whose_module_is_no_text(self):
+        self.check(
+            """
+            import odd
+            from filch import Executor
+            with Executor(1) as pool: print(pool.submit(odd.count).result())
+            """,
+            "3\n",
+            odd="""
+            class Proxy: __module__ = property(lambda self: "other")
+            class Generator: __module__ = None
+            class Below(Proxy): pass
+            values = [Proxy(), Generator(), Below()]
+            proxy, generator, _ = values
+            def count(): return len(values) if Below else 0
+            """,
+        )
+
+    def test_a_folder_beside_the_program_that_only_a_function_imports(self):
+        self.check(
+            """
+            from filch import Executor
+            def rate():
+                import os, shop.rates
+                return shop.rates.RATE, os.path.exists(os.path.dirname(shop.rates.__file__) + "/../other")
+            with Executor(1) as pool: print(pool.submit(rate).result())
+            """,
+            "(19, False)\n",
+            **{"shop/rates.py": "RATE = 19", "other/rates.py": ""},
+        )
+
+    def test_a_subpackage_that_is_a_link(self):
+        self.check(
+            """
+            import os
+            here = os.path.dirname(__file__)
+            for link, place in {"shop/rates": "../else/where", "else/where/shop": "../../shop", "shop/itself": "."}.items():
+                os.symlink(place, f"{here}/{link}")
+            import shop.rates
+            from filch import Executor
+            def rate(): return shop.rates.RATE
+            with Executor(1) as pool: print(pool.submit(rate).result())
+            """,
+            "19\n",
+            **{"shop/__init__.py": "", "else/where/__init__.py": "RATE = 19"},
+        )
 
     def test_modules_of_a_package_that_is_run_stay_in_it(self):
         main = """

@@ -203,6 +203,8 @@ class Task(_habits.OfTasks, Generic[P, R]):
 
     def _delay(self, args: tuple, kwargs: dict[str, Any], has_changed: bool) -> AsyncResult[Any]:
         """Makes a call that `_quick` has not made: it has other arguments than plain values and results, or what the function uses may have changed."""
+        if _nested.worker:
+            _nested.refuse_in_import()
         known = self.known()
         given = [one._origin[2] for one in args if type(one) is AsyncResult and one._own and id(one._origin[2]) not in known.takes]
         if given and known.plain and not kwargs:

@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
+import atexit
 import contextlib
 import contextvars
 import errno
-import functools
 import mmap
 import os
 import pathlib
@@ -105,11 +105,21 @@ class File(os.PathLike[str]):
     >>> thumb = resize.delay(File("photo.jpg")).get()     # resize(photo) does Image.open(photo) and returns File("small.jpg")
     >>> thumb.save("thumbs/photo.jpg")
 
-    What came back is temporary until it is saved.
+    What came back is temporary until it is saved: it goes with this object or, once its path was asked for, with this process.
     """
 
     def __init__(self, path: str | os.PathLike[str]):
-        self.path = pathlib.Path(path)
+        self._path = pathlib.Path(path)
+
+    @property
+    def path(self) -> pathlib.Path:
+        """Where it is on this machine."""
+        _unasked.discard(self._path)
+        return self._path
+
+    @path.setter
+    def path(self, path: pathlib.Path) -> None:
+        self._path = path
 
     def __fspath__(self) -> str:
         return str(self.path)
@@ -120,23 +130,23 @@ class File(os.PathLike[str]):
     @property
     def name(self) -> str:
         """The last component of the path; it is the same on all sides."""
-        return self.path.name
+        return self._path.name
 
     def read_bytes(self) -> bytes:
         """Returns the contents."""
-        return self.path.read_bytes()
+        return self._path.read_bytes()
 
     def save(self, path: str | os.PathLike[str]) -> pathlib.Path:
         """Copies it to `path`, or into it if that ends with `/` or is `.`, and returns where it is. A file also goes into a directory that is
         there; a directory is written over it, so that it is in the same place each time."""
         to = pathlib.Path(path)
-        if os.path.basename(path) in ("", ".", "..") or to.is_dir() and not self.path.is_dir():
+        if os.path.basename(path) in ("", ".", "..") or to.is_dir() and not self._path.is_dir():
             to = to / self.name
         to.parent.mkdir(parents=True, exist_ok=True)
-        if self.path.is_dir():
-            shutil.copytree(self.path, to, dirs_exist_ok=True, copy_function=_copy)
+        if self._path.is_dir():
+            shutil.copytree(self._path, to, dirs_exist_ok=True, copy_function=_copy)
         else:
-            _copy(self.path, to)
+            _copy(self._path, to)
         return to
 
     def __reduce_ex__(self, protocol):
@@ -225,9 +235,23 @@ def _arrived(place: str, directories: list[str]) -> File:
     return _make(pathlib.Path.cwd() / place, directories)
 
 
-@functools.lru_cache(maxsize=1)
-def _results() -> tempfile.TemporaryDirectory:
-    return tempfile.TemporaryDirectory(prefix="filch-results-")
+#: The directories for returned files that this process has made: one, unless threads have made it at the same time.
+_homes: list[str] = []
+#: Returned files whose paths nobody knows. After a fork, another process may use any.
+_unasked: set[pathlib.Path] = set()
+os.register_at_fork(before=_unasked.clear, after_in_child=lambda: (_homes.clear(), _unasked.clear()))
+
+
+@atexit.register  # Before the sessions do, so it runs when the last results have come.
+def _remove_homes() -> None:
+    for home in _homes:
+        shutil.rmtree(home, ignore_errors=True)
+
+
+def _remove_unasked(path: pathlib.Path, place: str) -> None:
+    if path in _unasked:
+        _unasked.discard(path)
+        shutil.rmtree(place, ignore_errors=True)
 
 
 def _returned(name: str, directories: list[str], parts: list[tuple[str, bytes | memoryview, bool]]) -> File:
@@ -238,10 +262,15 @@ def _returned(name: str, directories: list[str], parts: list[tuple[str, bytes | 
         os.makedirs("filch-files", exist_ok=True)
         place = tempfile.mkdtemp(dir=os.path.abspath("filch-files"))
     else:
-        place = tempfile.mkdtemp(dir=_results().name)
+        if not _homes:
+            _homes.append(tempfile.mkdtemp(prefix="filch-results-"))
+        place = tempfile.mkdtemp(dir=_homes[0])
     file = _make(pathlib.Path(place, name), directories)
     for part, contents, runs in parts:
         file.path.joinpath(part).write_bytes(contents)
         if runs:
             _allow_to_run(file.path / part)
+    if not worker:
+        _unasked.add(file._path)
+        weakref.finalize(file, _remove_unasked, file._path, place).atexit = False
     return file

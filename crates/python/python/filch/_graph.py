@@ -66,7 +66,8 @@ class Graph:
 
     def hurry(self, calls: Iterable[Pending]) -> None:
         """Sends calls without waiting for the results that they need, and those on the way to them."""
-        self._ready.put(list(calls))
+        if wanted := [call for call in calls if call in self.held]:  # Before the first `hold`, nobody would take them.
+            self._ready.put(wanted)
 
     def drop(self, call: Pending) -> bool:
         """Forgets a call. Returns whether it was not sent yet."""
@@ -78,10 +79,13 @@ class Graph:
             try:
                 self._take(self._ready.get(timeout=_PACE if soon else None), soon)
             except queue.Empty:
-                for held in list(soon.values()):
-                    if all(call.job or call.future.done() for call in held.uses):
-                        del soon[held.pending]
-                        self._send(held)
+                self._look(soon)
+
+    def _look(self, soon: dict[Pending, Held]) -> None:
+        for held in list(soon.values()):
+            if all(call.job or call.future.done() for call in held.uses):
+                del soon[held.pending]
+                self._send(held)
 
     def _take(self, wanted: Held | list[Pending], soon: dict[Pending, Held]) -> None:
         if isinstance(wanted, Held):

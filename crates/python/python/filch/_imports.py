@@ -17,7 +17,7 @@ import sysconfig
 import types
 import weakref
 from collections.abc import Callable, Iterator
-from importlib.machinery import PathFinder, SourceFileLoader
+from importlib.machinery import ModuleSpec, PathFinder, SourceFileLoader
 from typing import Any, NamedTuple
 
 from ._inside import Inside, digest, has_identity
@@ -52,6 +52,8 @@ class Variable(NamedTuple):
 _known: dict[str, dict[str, Variable]] = {}
 #: Their functions and classes as they were imported. A pickle only names these, so one that was replaced and is put back gets version 0 again.
 _code: dict[str, dict[str, Any]] = {}
+#: The modules whose variables were noted when their import had ended.
+_ended: weakref.WeakValueDictionary[str, types.ModuleType] = weakref.WeakValueDictionary()
 #: Versions of variables. Processes of a program share workers, so each counts from a number of its own.
 _versions: Iterator[int]
 #: The texts of the modules as they were imported, by their real paths.
@@ -146,7 +148,12 @@ def defines(code: Any) -> bool:
 
 def was_wrapped(place: str, name: str, value: Any) -> bool:
     """Whether the program has replaced a function of one of them with another one of the same name. Its pickle would be only that name."""
-    return type(value) is types.FunctionType and (value.__module__, value.__qualname__) == (place, name) and _code[place].get(name, value) is not value
+    return _is_named(place, name, value) and _code[place].get(name, value) is not value
+
+
+def _is_named(place: str, name: str, value: Any) -> bool:
+    """Whether a value is a function that has the name of this variable of this module."""
+    return type(value) is types.FunctionType and (value.__module__, value.__qualname__) == (place, name)
 
 
 def made_by(value: Any) -> tuple[types.ModuleType, str] | None:
@@ -176,7 +183,10 @@ def look(module: types.ModuleType, name: str) -> Variable:
     """Returns a variable of one of them as it is now. Its version is another one if the program has changed it."""
     value, known = vars(module)[name], _known[module.__name__].get(name)
     if known is None or known.value() is not value or not known.same():
-        is_back = known is not None and value is not None and _code[module.__name__].get(name) is value
+        if name in _code[module.__name__]:
+            is_back = known is not None and _code[module.__name__][name] is value
+        else:  # A function that its module has defined after it was noted is as the file says, too.
+            is_back = _is_named(module.__name__, name, value)
         known = _known[module.__name__][name] = _variable(0 if is_back else next(_versions), value)
     return known
 
@@ -236,10 +246,15 @@ def _remember(module: types.ModuleType, is_new: bool = True) -> None:
     if module.__name__ == "IPython.extensions.deduperreload.deduperreload":
         with contextlib.suppress(AttributeError):
             module.DeduperReloader.maybe_reload_module = _patching(module.DeduperReloader.maybe_reload_module)
+    if module.__name__ == "_pytest.assertion.rewrite":  # With `--import-mode=importlib` pytest calls its loader itself.
+        with contextlib.suppress(AttributeError):
+            module.AssertionRewritingHook.exec_module = _remembering(module.AssertionRewritingHook.exec_module)
     file = getattr(module, "__file__", None) or ""
-    if module.__name__.partition(".")[0] in ("__main__", "__mp_main__", "filch", "filch_main") or not file.endswith(".py") or not is_own(file):
+    if module.__name__.partition(".")[0] in ("__main__", "__mp_main__", "<run_path>", "filch", "filch_main") or not file.endswith(".py") or not is_own(file):
         return
     _remember_text(file)
+    if is_new:
+        _ended[module.__name__] = module
     # A reload leaves variables as they are that the module does not set.
     before = _known.get(module.__name__, {})
     changed = {name for name, known in before.items() if known.version and known.value() is vars(module).get(name)}
@@ -281,9 +296,21 @@ def _remembering(execute: Any) -> Any:
     return exec_module
 
 
+def _set_in_spec(spec: ModuleSpec, name: str, value: Any) -> None:
+    """Notices the end of an import that `_remembering` does not see: one by another loader, or one that began before that of filch."""
+    object.__setattr__(spec, name, value)
+    if name == "_initializing" and not value:
+        module = sys.modules.get(spec.name)
+        # One of another type may be lazy, and a look would load it.
+        if type(module) is types.ModuleType and vars(module).get("__spec__") is spec and _ended.get(spec.name) is not module:
+            if isinstance(spec.origin, str) and spec.origin.endswith(".py") and is_own(spec.origin):
+                _remember(module)
+
+
 if "filch_worker" not in sys.modules:  # There, nobody asks.
     _foreign()  # It imports a module itself.
     SourceFileLoader.exec_module = _remembering(SourceFileLoader.exec_module)  # type: ignore[method-assign]
+    ModuleSpec.__setattr__ = _set_in_spec  # type: ignore[method-assign,assignment]
     for _module in list(sys.modules.values()):
         if isinstance(_module, types.ModuleType):
             _remember(_module, is_new=False)

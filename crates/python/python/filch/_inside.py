@@ -8,6 +8,7 @@ import io
 import operator
 import pickle
 import random
+import sys
 import threading
 import types
 import weakref
@@ -17,6 +18,7 @@ from typing import Any
 from cloudpickle import cloudpickle
 
 from ._files import File, states
+from ._main import STATE
 
 #: Types whose values cannot change inside.
 _FIXED = frozenset([int, float, complex, str, bytes, bool, type(None), type(...), range, types.ModuleType])
@@ -33,6 +35,36 @@ def contents(cell: Any) -> Any:
         return cell.cell_contents
     except ValueError:
         return ...
+
+
+def module_of(code: Any) -> str:
+    """Returns the name of the module of a class or a function. It is empty if `__module__` is something else, such as a property of a proxy."""
+    place = getattr(code, "__module__", None)
+    return place if isinstance(place, str) else ""
+
+
+def running() -> list[dict[str, Any]]:
+    """Returns the variables of the files that run as `__main__` now. Under cProfile, or in Streamlit with two users, that module has others."""
+    found = []
+    for frame in sys._current_frames().values():
+        while frame is not None:
+            code, variables = frame.f_code, frame.f_globals
+            if code.co_name == "<module>" and variables.get("__name__") == "__main__" and variables.get("__file__") == code.co_filename:
+                found.append(variables)
+            frame = frame.f_back
+    return found
+
+
+def module_with(variables: dict[str, Any]) -> types.ModuleType | None:
+    """Returns the module as whose variables those of a function count; `None` if they are neither those of one nor those of a program that runs."""
+    name = variables.get("__name__")
+    module = sys.modules.get(name) if isinstance(name, str) else None
+    if not isinstance(module, types.ModuleType):
+        return None
+    # In a process that multiprocessing has started the main program's module has a copy of them.
+    if vars(module) is variables or module.__name__ == "__mp_main__":
+        return module
+    return module if name == "__main__" and any(one is variables for one in running()) else None
 
 
 def _attributes(owner: Any) -> dict[str, Any]:
@@ -75,7 +107,7 @@ class _Same:
 
 class Inside:
     """Everything inside of a value that can change, as it was: data by a hash of its pickle, functions and classes by their parts. The global
-    variables of functions do not belong to it. With `most`, data of more bytes are left out, and those that cannot be pickled."""
+    variables of functions belong to it only if they are no module's. With `most`, data of more bytes are left out, and those that cannot be pickled."""
 
     def __init__(self, value: Any, most: int | None = None) -> None:
         self.most = most
@@ -85,6 +117,8 @@ class Inside:
         #: Those of functions and classes: the owner, their names, and their values.
         self.attributes: list[tuple[Any, tuple, tuple]] = []
         self.cells: list[tuple[Any, Any]] = []
+        #: Those global variables: all of a function, the name, and the value.
+        self.variables: list[tuple[dict[str, Any], str, Any]] = []
         self.files: list[tuple[File, list[tuple]]] = []
         self.data: list[tuple[Any, bytes | None, _Same | None, int | None]] = []
         #: By their `id`, which stays theirs as long as they are here.
@@ -113,7 +147,7 @@ class Inside:
             self.functions.append((value, value.__code__, value.__defaults__, value.__kwdefaults__, len(attributes)))
             cells = [(cell, contents(cell)) for cell in value.__closure__ or ()]
             self.cells += cells
-            return [*attributes.values(), value.__defaults__, value.__kwdefaults__, *(inside for _, inside in cells)]
+            return [*attributes.values(), value.__defaults__, value.__kwdefaults__, *(inside for _, inside in cells), *self._copied(value)]
         if type(value) in (tuple, frozenset):
             return value
         if isinstance(value, (staticmethod, classmethod)):
@@ -133,6 +167,15 @@ class Inside:
         self.data.append((value, found, quick, self.most))
         return apart
 
+    def _copied(self, function: types.FunctionType) -> list[Any]:
+        """Notes the global variables of which a function takes copies along, and returns their values."""
+        variables = function.__globals__
+        if STATE in variables or module_with(variables) is not None:
+            return []
+        found = [(variables, name, variables.get(name)) for name in cloudpickle._extract_code_globals(function.__code__)]
+        self.variables += found
+        return [value for _, _, value in found]
+
     def can_travel(self) -> bool:
         """Whether the data can be pickled."""
         return all(found is not None for _, found, *_ in self.data)
@@ -142,6 +185,7 @@ class Inside:
         self.functions += other.functions
         self.attributes += other.attributes
         self.cells += other.cells
+        self.variables += other.variables
         self.files += other.files
         self.data += other.data
 
@@ -158,6 +202,9 @@ class Inside:
                     return False
             for cell, value in self.cells:
                 if contents(cell) is not value:
+                    return False
+            for variables, name, value in self.variables:
+                if variables.get(name) is not value:
                     return False
             for owner, names, values in self.attributes:
                 now = _attributes(owner)
@@ -193,13 +240,13 @@ def _is_apart(value: Any) -> bool:
 @functools.lru_cache(maxsize=4096)
 def _does_something(kind: type) -> bool:
     """Whether to pickle values of this type does more than to read them: a query of Django asks the database, a proxy of Flask wants a request."""
-    return any(base.__module__.partition(".")[0] in ("filch", "django", "werkzeug") for base in kind.__mro__)
+    return any(module_of(base).partition(".")[0] in ("filch", "django", "werkzeug") for base in kind.__mro__)
 
 
 def is_random(value: Any) -> bool:
     """Whether a value is a generator of random numbers."""
     kind = type(value)
-    return isinstance(value, random.Random) or kind.__name__ in ("Generator", "RandomState") and kind.__module__.startswith(("numpy.random", "torch"))
+    return isinstance(value, random.Random) or kind.__name__ in ("Generator", "RandomState") and module_of(kind).startswith(("numpy.random", "torch"))
 
 
 class _Printer(pickle.Pickler):

@@ -107,12 +107,15 @@ def restore(imported: dict) -> None:
     for place, variables in imported.items():
         if any(version for version, _ in variables.values()):
             importlib.import_module(place)
+    # What is put back comes first, for the other values may name it.
+    for place, variables in imported.items():
+        for name, (version, _) in variables.items():
+            if not version:
+                replace(place, name, 0, None)
     for place, variables in imported.items():
         for name, (version, packed) in variables.items():
             known = replaced.get((place, name))
-            if not version:
-                replace(place, name, 0, None)
-            elif known is None or known[1] != packed:
+            if version and (known is None or known[1] != packed):
                 try:
                     value = pickle.loads(packed)  # Functions in it bring their variables along.
                 except ImportError:

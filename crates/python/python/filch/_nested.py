@@ -25,9 +25,22 @@ _ONLY_NAMED = "a task can call tasks that it names, as in `f.delay(1)`. Let the 
 worker: Any = sys.modules.get("filch_worker")
 
 
+def refuse_in_import() -> None:
+    """On a worker: raises an error while a module is imported. Each worker would make its calls again."""
+    frame = sys._getframe()
+    while frame.f_back:
+        if frame.f_code.co_name == "<module>" and frame.f_back.f_code.co_filename.startswith(("<frozen importlib", "<frozen zipimport")):
+            raise errors.NodeError(
+                f"the module {frame.f_globals.get('__name__')} uses filch while it is imported, and workers import it, too. Move that call into a "
+                'function that your program calls, or below `if __name__ == "__main__":`'
+            )
+        frame = frame.f_back
+
+
 def refuse_to_wait() -> None:
     """Raises an error on a worker."""
     if worker:
+        refuse_in_import()
         raise errors.NodeError(
             "a task cannot wait for other tasks, for they may need its slot. Call the function itself, as in `f(1)`, or let the program that "
             "called this task wait"
@@ -50,6 +63,9 @@ def brought(tasks: dict[str, Task], private: bool, words: frozenset[str]) -> lis
 
 def client() -> tuple[Any, str]:
     """On a worker: returns the native part of this package, and the socket of the node."""
+    refuse_in_import()
+    if worker.running is None:
+        raise errors.NodeError(_ONLY_NAMED)
     place, _ = worker.running
     spec = importlib.util.spec_from_file_location("filch._filch", os.path.join(place, _CLIENT))
     try:

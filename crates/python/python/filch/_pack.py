@@ -18,7 +18,7 @@ import threading
 import time
 import warnings
 import zipfile
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from concurrent.futures import Future
 from importlib.machinery import PathFinder
 from typing import Any, NamedTuple
@@ -141,7 +141,7 @@ def _sources() -> dict[str, pathlib.Path]:
         if module.name == "__init__.py":
             files = _below(module.parent) if with_data else None
             if files is None:
-                files = sorted(module.parent.rglob("*.py"))
+                files = sorted(pathlib.Path(place, name) for place, _, names in _walk(module.parent) for name in names if name.endswith(".py"))
         else:
             files = [module, *filter(pathlib.Path.is_file, _named(module, module.stat().st_mtime_ns) if with_data else ())]
         found.update((str(file.relative_to(module.parent.parent if module.name == "__init__.py" else module.parent)), file) for file in files)
@@ -167,12 +167,22 @@ def _sources() -> dict[str, pathlib.Path]:
     seen: set[pathlib.Path] = set()
     while new := {main, *(path for path in found.values() if path.suffix == ".py")} - seen:
         seen |= new
-        lines = (line for path in new for line in _imports.source(path).decode(errors="replace").splitlines() if "import" in line)
-        for name in beside.keys() & _words("\n".join(lines)):
+        lines = "\n".join(line for path in new for line in _imports.source(path).decode(errors="replace").splitlines() if "import" in line)
+        for name in beside.keys() & _words(lines):
             add(beside.pop(name))
+        # A folder without `__init__.py` may be anything, so it goes along only if such a line imports it, and if it is small.
+        for name in _first_names(lines) - sys.modules.keys():
+            if not os.path.exists(home / name / "__init__.py") and any(file.suffix == ".py" for file in _below(home / name) or ()):
+                add(home / name / "__init__.py")
     for path in beside.values():
         add(path, with_data=False)
     return found
+
+
+def _first_names(lines: str) -> set[str]:
+    """Returns the modules that lines import, without their submodules."""
+    found = re.findall(r"(?m)^\s*(?:from +(\w+)|import +([\w., ]+))", lines)
+    return {name for one, many in found for name in re.findall(r"(?:^|,) *(\w+)", one or many)}
 
 
 def _hides_another(module: pathlib.Path) -> bool:
@@ -184,10 +194,20 @@ def _hides_another(module: pathlib.Path) -> bool:
     return name in _WORKER or file is not None and os.path.realpath(file) != os.path.realpath(module)
 
 
+def _walk(directory: pathlib.Path) -> Iterator[tuple[str, list[str], list[str]]]:
+    """As `os.walk`, but it follows links to packages, unless they lead back to where it has come from."""
+    for place, inside, names in os.walk(directory, followlinks=True):
+        here = pathlib.Path(place)
+        for link in [here / name for name in inside if os.path.islink(here / name)]:
+            if not os.path.isfile(link / "__init__.py") or any(above.resolve().is_relative_to(link.resolve()) for above in link.parents):
+                inside.remove(link.name)
+        yield place, inside, names
+
+
 def _below(directory: pathlib.Path) -> list[pathlib.Path] | None:
     """Returns all files below a directory, but no hidden ones; `None` if they are too many, or too much data."""
     files, data = [], 0
-    for place, inside, names in os.walk(directory):
+    for place, inside, names in _walk(directory):
         inside[:] = sorted(name for name in inside if not name.startswith((".", "__pycache__")))
         new = [pathlib.Path(place, name) for name in sorted(names) if not name.startswith(".")]
         files += [file for file in new if file.is_file()]

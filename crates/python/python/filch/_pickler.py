@@ -25,7 +25,7 @@ from cloudpickle import cloudpickle
 
 from . import _frames, _imports, _main, _sharing, _worker
 from ._imports import is_own
-from ._inside import LOCAL, Inside, contents, is_random
+from ._inside import LOCAL, Inside, contents, is_random, module_of, module_with, running
 
 #: Longest text of sources that travels with a function, for its tracebacks.
 MAX_SOURCES = 1 << 20
@@ -37,8 +37,8 @@ _ANY = "*"
 #: The code of all functions with `functools.singledispatch`.
 _DISPATCH = functools.singledispatch(len).__code__
 _ATTRIBUTES = ("__name__", "__package__", "__path__", "__file__", "__doc__")
-# The main program in processes that multiprocessing has started.
-cloudpickle._PICKLE_BY_VALUE_MODULES.add("__mp_main__")
+# The main program in processes that multiprocessing has started, and a script under `runpy.run_path`.
+cloudpickle._PICKLE_BY_VALUE_MODULES.update(["__mp_main__", "<run_path>"])
 
 
 class _Known(NamedTuple):
@@ -52,6 +52,10 @@ class _Known(NamedTuple):
     #: Whether it can be pickled. Else it travels as the name that it has there.
     can_travel: bool
     cells: list[_Cell]
+
+
+#: Versions of variables. Threads that run the same script must not give two values the same one.
+_versions = itertools.count(1)
 
 
 class _Attribute:
@@ -132,7 +136,7 @@ class _Space:
             home, inside = _imports.home(self.module, name, value), Inside(value)
             can_travel = home is None or inside.can_travel()
             inside = inside if can_travel else Inside(None)
-            known = self.known[name] = _Known(known.version + 1 if known else 1, value, inside, home, can_travel, name_cells(inside))
+            known = self.known[name] = _Known(next(_versions), value, inside, home, can_travel, name_cells(inside))
         return known
 
 
@@ -280,7 +284,8 @@ class Uses:
         inside = self._inside
         if self._has_data or self._counted or inside.files:
             return [], [], [], [self.same], []
-        keys = [(variables, name) for variables, name, _ in self._checks] + [(vars(warnings), "filters"), *((sys.modules, name) for name in _USUAL)]
+        keys = [(variables, name) for variables, name, _ in (*self._checks, *inside.variables)]
+        keys += [(vars(warnings), "filters"), *((sys.modules, name) for name in _USUAL)]
         parts = [(one, type(one).__basicsize__) for one, *_ in (*inside.functions, *inside.cells)]
         wholes = [warnings.filters, *(vars(function) for function, *_ in inside.functions)]
         rest = [inside.same] * any(isinstance(owner, type) for owner, *_ in inside.attributes)
@@ -411,7 +416,7 @@ def _words(value: Any) -> tuple[set[str], set[str]]:
         if kind is types.CodeType:
             words.update(_names(one))
         elif issubclass(kind, type):
-            places.update(base.__module__ for base in one.__mro__)
+            places.update(map(module_of, one.__mro__))
         elif kind is types.FunctionType and _imports.defines(one):
             places.add(one.__module__)
         parts = itertools.islice(_parts(one), max(0, _REACH - len(left)))
@@ -505,15 +510,24 @@ os.register_at_fork(after_in_child=_after_fork)
 
 
 def _space(variables: dict[str, Any]) -> _Space | None:
-    """Returns the space of a function's variables; `None` if they are not those of a module."""
+    """Returns the space of a function's variables; `None` if they do not count as those of a module."""
     space = _spaces.get(id(variables))
     if space is None:
-        module = sys.modules.get(variables.get("__name__", ""))
-        # In a process that multiprocessing has started the main program's module has a copy of them.
-        if not isinstance(module, types.ModuleType) or vars(module) is not variables and module.__name__ != "__mp_main__":
+        module = module_with(variables)
+        if module is None:
             return None
         space = _spaces[id(variables)] = _Space(module, variables)
     return space
+
+
+def _space_of(cls: type) -> _Space | None:
+    """Returns the space in which a class is found by its name."""
+    module = sys.modules.get(module_of(cls))
+    space = _space(vars(module)) if module else None
+    if space and space.name_of(cls):
+        return space
+    others = map(_space, running() if cls.__module__ == "__main__" else ())
+    return next((space for space in others if space and space.name_of(cls)), None)
 
 
 def offered(method: Any) -> types.ModuleType | None:
@@ -587,14 +601,13 @@ class Pickler(cloudpickle.Pickler):
             sent_classes[obj.__module__, obj.__qualname__] = obj
         reduced = _main.of_enumeration(obj) or super().reducer_override(obj)
         if isinstance(obj, (type, types.FunctionType, types.ModuleType)):
-            names, place = ("", obj.__name__) if isinstance(obj, types.ModuleType) else (obj.__qualname__, obj.__module__ or "")
+            names, place = ("", obj.__name__) if isinstance(obj, types.ModuleType) else (obj.__qualname__, module_of(obj))
             self.uses.note(names.split("."), place)
             if reduced is NotImplemented or reduced[0] is cloudpickle.subimport:
                 self.uses.modules[place] = None
         if isinstance(reduced, tuple) and len(reduced) == 6 and reduced[5] is cloudpickle._class_setstate:
             reduced = _main.begun, _main.beginning(obj, reduced), _main.attributes(obj, reduced), None, None, _main.fill
-            module = sys.modules.get(obj.__module__)
-            space = _space(vars(module)) if module else None
+            space = _space_of(obj)
             name = space and space.name_of(obj)
             if space and name:
                 version = self.uses.add(space, name.partition(".")[0]).version  # A class inside of another one has the version of that.

@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+import _thread
 import atexit
 import base64
 import collections
 import contextlib
+import importlib
 import itertools
 import json
 import os
@@ -196,10 +198,24 @@ def refuse_in_callback() -> None:
 _sharing = threading.RLock()
 
 
+def _green() -> str:
+    """Returns the name of the library that has put greenlets in the place of threads, if one has."""
+    name = (getattr(_thread.get_ident, "__module__", None) or "").partition(".")[0]
+    return name if name in ("gevent", "eventlet") else ""
+
+
+#: Locks that were made before gevent came would stop all greenlets.
+_WAS_GREEN = _green()
+
+
 class Session:
     """Sends calls and completes their futures."""
 
     def __init__(self, socket: str | None, may_start: bool):
+        if _green() == "eventlet":
+            raise errors.NodeError("filch does not work with the threads of eventlet: use gevent or real threads, as with `gunicorn -k gthread`")
+        if _green() and not _WAS_GREEN:
+            raise errors.NodeError("gevent has to patch before filch is imported: begin the program with `monkey.patch_all()`, or start gunicorn without `--preload`")
         if _nested.worker:
             _filch, socket = _nested.client()
         else:
@@ -702,8 +718,12 @@ class Session:
                 self._end(number, what, value, text, more)
 
     def _collect(self) -> None:
+        # A greenlet that waits in the native part would stop all others.
+        pool = sys.modules["gevent"].get_hub().threadpool if _WAS_GREEN else None
         while True:
-            news = self.calling.news(_PACE)
+            news = pool.apply(self.calling.news, (_PACE,)) if pool is not None else self.calling.news(_PACE)
+            if self in _forked:  # Greenlets may survive a fork.
+                return
             before, self.returned = self.returned, []
             self._hear(news)
             # Who waits for the last value goes on when this thread does nothing more.
@@ -969,10 +989,20 @@ def interrupt() -> None:
 def waiting() -> Iterator[None]:
     """Surrounds a wait for calls. Ctrl-C cancels them there, for the program may catch it."""
     try:
+        if _is_broken_off and threading.current_thread() is not threading.main_thread():
+            interrupt()
         yield
     except KeyboardInterrupt:
         interrupt()
         raise
+
+
+def _before_threads_end() -> None:
+    """Cancels what the program called if Ctrl-C ended it, and what its threads wait for from now on: Python waits for them before `_at_exit`."""
+    global _is_broken_off
+    if is_interrupted():
+        _is_broken_off = True
+        interrupt()
 
 
 def _at_exit() -> None:
@@ -1000,9 +1030,12 @@ def _at_exit() -> None:
             shutil.rmtree(one.memory, ignore_errors=True)
 
 
-_exiting = False
+_exiting = _is_broken_off = False
 atexit.register(_tell_unread)  # The last one comes first.
 atexit.register(_at_exit)
+with contextlib.suppress(RuntimeError):  # The main thread has ended already.
+    importlib.import_module("concurrent.futures.thread")  # It waits for its threads in the same way, and has to do so later.
+    threading._register_atexit(_before_threads_end)  # type: ignore[attr-defined]
 
 
 def _after_fork() -> None:
