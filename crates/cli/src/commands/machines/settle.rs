@@ -108,7 +108,8 @@ pub(super) fn config(global: &Global) -> Result<Config, Error> {
     // Otherwise an empty node, with another key, would take the place of the one that runs.
     match node(global) {
         Some(NodeInfo { pid, data_dir: dir, .. })
-            if find_node::locked_by(&config.data_dir) != Some(pid) =>
+            if config.data_dir != Path::new(&dir)
+                && find_node::locked_by(&config.data_dir) != Some(pid) =>
         {
             Err(Error::usage(
                 format!(

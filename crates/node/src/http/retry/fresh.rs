@@ -18,11 +18,11 @@ const UNNAMED: [&str; 2] = ["stdin", DATA];
 pub type Files = BTreeMap<String, IngestedFile>;
 
 /// What the tasks had at each path. `None` if that is not what the user had at this path, or not the same for all tasks.
-pub struct Had(BTreeMap<String, Option<(BlobId, Mode)>>);
+pub struct OldInputs(BTreeMap<String, Option<(BlobId, Mode)>>);
 
 /// What has become of the input files.
 #[derive(Default)]
-pub struct Now {
+pub struct Comparison {
     /// Files with another content or other permission bits.
     pub changed: Files,
     /// First file that is not there any more.
@@ -31,7 +31,7 @@ pub struct Now {
     elsewhere: Vec<String>,
 }
 
-impl Had {
+impl OldInputs {
     /// Collects the files that `visit` shows.
     pub fn of(visit: impl FnOnce(&mut InputVisitor<'_>) -> Result<(), Fail>) -> Result<Self, Fail> {
         let mut had = BTreeMap::new();
@@ -49,8 +49,8 @@ impl Had {
         self,
         dir: &str,
         read: impl Fn(&str) -> Result<IngestedFile, Problem>,
-    ) -> Result<Now, Problem> {
-        let mut now = Now::default();
+    ) -> Result<Comparison, Problem> {
+        let mut now = Comparison::default();
         for (path, had) in self.0 {
             let Some((blob, mode)) = had else {
                 now.elsewhere.push(path);
@@ -71,7 +71,7 @@ impl Had {
     }
 }
 
-impl Now {
+impl Comparison {
     /// Adds notes on what the tasks get. Fails if `fresh` files are wanted, and `dir` seems to be the wrong directory.
     pub fn tell(&self, dir: &str, fresh: bool, notes: &mut Vec<String>) -> Result<(), Fail> {
         let changed = subject(self.changed.keys(), ["has", "have"]).map(|s| format!("{s} changed"));

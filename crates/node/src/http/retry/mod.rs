@@ -22,7 +22,7 @@ use crate::clock::Clock;
 use crate::delivery::collect;
 use crate::transfer::closure::item_lists;
 use crate::transfer::stage;
-use fresh::{Files, Had};
+use fresh::{Files, OldInputs};
 pub use repeat::repeats;
 use repeat::{InputVisitor, Left, Retry};
 
@@ -53,12 +53,14 @@ pub async fn retry(
             Old { lists: lists(&app, &view, &manifest).await?, view, manifest, tasks, foreign };
         let mut notes = vec![format!("{} again", count(old.tasks.len(), "task"))];
         let files = old.files(&app, &request, &mut notes).await?;
-        let nonce = old.nonce(&app, &files, request.fresh).await?;
-        let Some(job) = repeated(&app, &old.view, nonce).await? else {
-            notes.extend(other_retry(&app, old.view.job).await?.map(|other| {
+        let earlier = retries(&app, &old.view).await?;
+        let nonce = old.nonce(&files, if request.fresh { &earlier } else { &[] });
+        let same = earlier.iter().find(|(_, m)| m.nonce == nonce).map(|(view, _)| view.job);
+        let Some(job) = app.driver.read(move |n| n.submitted(&nonce)).await?.or(same) else {
+            notes.extend(earlier.last().map(|(other, _)| {
                 format!(
                     "job {} has repeated some of them before; they run once more",
-                    other.short()
+                    other.job.short()
                 )
             }));
             let mut submit = old.request(&app, request, nonce, &files).await?;
@@ -92,17 +94,7 @@ pub async fn retry(
     }
 }
 
-/// Returns the job with this nonce, which repeats tasks of an old one, whichever node took it.
-async fn repeated(app: &App, old: &JobView, nonce: Nonce) -> Result<Option<JobId>, Fail> {
-    let here = app.driver.read(move |n| n.submitted(&nonce)).await?;
-    if here.is_some() {
-        return Ok(here);
-    }
-    let all = retries(app, old).await?;
-    Ok(all.iter().find(|(_, manifest)| manifest.nonce == nonce).map(|(view, _)| view.job))
-}
-
-/// Returns the jobs that repeat tasks of an old one, whichever node took them.
+/// Returns the jobs that repeat tasks of an old one, whichever node took them, the oldest first.
 async fn retries(app: &App, old: &JobView) -> Result<Vec<(JobView, Arc<Manifest>)>, Fail> {
     let job = old.job;
     let here = move |n: &filch_core::Node| -> BTreeSet<JobId> {
@@ -122,17 +114,8 @@ async fn retries(app: &App, old: &JobView) -> Result<Vec<(JobView, Arc<Manifest>
         let found = input::current_job(app, &job.to_string()).await.ok();
         all.extend(found.filter(|(_, manifest)| repeats(&manifest.nonce, old.job)));
     }
+    all.sort_by_key(|(view, _)| view.created_ms);
     Ok(all)
-}
-
-/// Returns the last job that repeats tasks of an old one and was not cancelled, as far as this node knows.
-async fn other_retry(app: &App, old: JobId) -> Result<Option<JobId>, Fail> {
-    let read = move |n: &filch_core::Node| {
-        let retries = n.nonces().filter(|nonce| repeats(nonce, old));
-        let retries = retries.filter_map(|nonce| n.job(n.submitted(&nonce)?));
-        retries.max_by_key(|view| view.created_ms).map(|view| view.job)
-    };
-    Ok(app.driver.read(read).await?)
 }
 
 /// Returns the retries among `going` that repeat tasks of a job which stays, also by way of other retries.
@@ -265,22 +248,20 @@ impl Old {
         new.map_err(|e| Fail(internal(format_args!("the values of the tasks are damaged: {e}"))))
     }
 
-    /// Returns the nonce of the new job, which is the same for the same tasks and files. But who goes back to `fresh` files that
-    /// an earlier retry had gets a new job: a later one has replaced its results.
-    async fn nonce(&self, app: &App, files: &Files, fresh: bool) -> Result<Nonce, Fail> {
+    /// Returns the nonce of the new job, which is the same for the same tasks and files. But who goes back to the files that
+    /// one of these `retries` had gets a new job, if a later one has replaced its results.
+    fn nonce(&self, files: &Files, retries: &[(JobView, Arc<Manifest>)]) -> Nonce {
         let which = format!("{:?} {files:?}", self.tasks);
         let plain = repeat::nonce(self.view.job, &which);
         let after =
             |other: &JobView| repeat::nonce(self.view.job, &format!("{which} {}", other.job));
-        let mut all = if fresh { retries(app, &self.view).await? } else { Vec::new() };
-        all.sort_by_key(|(view, _)| view.created_ms);
-        Ok(match &all[..] {
+        match retries {
             [.., (before, _), (_, last)] if last.nonce == after(before) => last.nonce,
             [earlier @ .., (last, _)] if earlier.iter().any(|(_, m)| m.nonce == plain) => {
                 after(last)
             }
             _ => plain,
-        })
+        }
     }
 
     /// Returns the directory of the user that corresponds to that of a task.
@@ -302,7 +283,7 @@ impl Old {
             return Ok(Files::default());
         };
         let (store, incoming, here) = (app.store.clone(), app.incoming.clone(), dir.to_owned());
-        let had = Had::of(|look| self.repeat(&Left::default(), look).map(drop))?;
+        let had = OldInputs::of(|look| self.repeat(&Left::default(), look).map(drop))?;
         let compare = move || had.compare(&here, |path| files::read(&store, &incoming, path));
         let now = tokio::task::spawn_blocking(compare).await.map_err(internal)??;
         now.tell(dir, request.fresh, notes)?;
