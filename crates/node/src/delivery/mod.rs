@@ -456,6 +456,7 @@ fn write_all(
             return out;
         }
     };
+    target.read_by_now_ms = to.read_by_now_ms(&tools.passed);
     target.continues = manifest.spec.limits.as_ref().is_some_and(|limits| limits.with.is_some());
     let mut declarations = Checker::new(manifest, &*tools.host);
     for of_task in files.chunk_by(|a, b| a.task == b.task) {

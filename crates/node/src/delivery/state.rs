@@ -38,10 +38,15 @@ impl Note {
         Self { to, ..Self::default() }
     }
     pub fn encode(&self) -> Vec<u8> {
-        codec::encode(self, NOTE_BYTES).unwrap_or_default()
+        codec::encode(&(self, self.to.clock), NOTE_BYTES).unwrap_or_default()
     }
     pub fn decode(bytes: &[u8]) -> Option<Self> {
-        codec::decode(bytes, NOTE_BYTES).ok()
+        // Notes of earlier versions say nothing of the clock.
+        let Ok((mut note, clock)) = codec::decode::<(Self, _)>(bytes, NOTE_BYTES) else {
+            return codec::decode(bytes, NOTE_BYTES).ok();
+        };
+        note.to.clock = clock;
+        Some(note)
     }
     /// Adds files that were written and those that could not be.
     pub fn add(&mut self, outcome: &Outcome) {
@@ -172,6 +177,14 @@ mod tests {
         later.look_at(Range::new(0, 50));
         assert_eq!(later.open().collect::<Vec<_>>(), [Range::new(10, 20), Range::new(40, 50)]);
         assert_eq!((later.kept.view().files, later.kept.view().dir.as_str()), (3, "/d"));
+    }
+
+    #[test]
+    fn a_note_keeps_the_setting_of_the_clock_if_it_has_one() {
+        let note = |clock| Note::new(Destination { read_ms: 7, clock, ..Destination::default() });
+        assert_eq!(Note::decode(&note(Some(-5)).encode()), Some(note(Some(-5))));
+        let of_earlier_version = codec::encode(&note(None), NOTE_BYTES).unwrap();
+        assert_eq!(Note::decode(&of_earlier_version), Some(note(None)));
     }
 
     #[test]

@@ -44,6 +44,7 @@ pub async fn fetch(
         None => 0,
     };
     let mut to = destination(&app, request.dir, request.umask, Some(read_ms)).await?;
+    to.clock = own.as_ref().and_then(|own| own.clock);
     // The paths of a job with files from above its working directory begin there.
     let below = manifest.spec.steps.first().map_or("", |step| step.launch.below());
     if let Some(own) = own.as_ref().filter(|own| own.dir.join(below) == to.dir) {

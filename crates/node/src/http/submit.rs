@@ -166,7 +166,8 @@ pub async fn destination(
     read_ms: Option<u64>,
 ) -> Result<Destination, Fail> {
     let read_ms = read_ms.unwrap_or_else(|| Clock.wall_ms());
-    let to = Destination { dir: PathBuf::from(&dir), umask, read_ms, only_adds: false };
+    let clock = Some(app.passed.setting());
+    let to = Destination { dir: PathBuf::from(&dir), umask, read_ms, only_adds: false, clock };
     if !to.dir.is_absolute() {
         return Err(fail(Code::BadRequest, format_args!("`{dir}` is not an absolute path")));
     }

@@ -16,6 +16,8 @@ const NOTE: usize = 1024;
 /// Most time that counts between the last note and a start of the machine, when only the wall clock
 /// tells how long it was off. A clock that was wrong at one end ages nothing by more than that.
 const OFF: u64 = 24 * 3600 * 1000;
+/// Milliseconds by which the clocks may seem to drift apart though nobody sets one.
+const ROUNDING: u64 = 100;
 
 /// All clocks at one moment.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -63,6 +65,18 @@ impl Passed {
     /// Returns what the wall clock would have shown then if it had always been as it is now.
     pub fn wall_ms(&self, at: u64) -> u64 {
         Clock.wall_ms().saturating_sub(self.now_ms().saturating_sub(at))
+    }
+    /// Returns the setting of the wall clock: a number that changes only when somebody sets it.
+    pub fn setting(&self) -> i64 {
+        // A pause between the two readings must not look like a clock that is set back, here and below.
+        let wall = Clock.wall_ms();
+        wall.wrapping_sub(self.now_ms()).cast_signed()
+    }
+    /// Returns by how many milliseconds the wall clock was set back since it had this setting.
+    pub fn set_back_ms(&self, setting: i64) -> u64 {
+        let passed = self.now_ms();
+        let now = Clock.wall_ms().wrapping_sub(passed).cast_signed();
+        u64::try_from(setting.saturating_sub(now)).ok().filter(|ms| *ms > ROUNDING).unwrap_or(0)
     }
     /// Notes the time, for the next start.
     pub fn note(&self, disk: &Disk) {

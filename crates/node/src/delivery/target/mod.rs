@@ -25,6 +25,8 @@ use super::changed_ms;
 use super::rights::Rights;
 use super::sent::SentFiles;
 use super::stamps::Stamps;
+use crate::clock::Clock;
+use crate::process::elapsed::Passed;
 pub(super) use file::copy;
 use file::{TargetFile, id_of};
 
@@ -68,6 +70,21 @@ pub struct Destination {
     pub read_ms: u64,
     /// True if the inputs are from another directory: what has their names here is neither removed nor replaced for them.
     pub only_adds: bool,
+    /// Setting of the clock that `read_ms` is from ([`Passed::setting`]). The note has it behind all else.
+    #[serde(skip)]
+    pub clock: Option<i64>,
+}
+
+impl Destination {
+    /// Returns `read_ms` by the clock as it is now, if that was set back since.
+    pub fn read_by_now_ms(&self, passed: &Passed) -> u64 {
+        match self.clock {
+            Some(clock) if self.read_ms != u64::MAX => {
+                self.read_ms.saturating_sub(passed.set_back_ms(clock))
+            }
+            _ => self.read_ms,
+        }
+    }
 }
 
 /// What the job has said of the path that is written.
@@ -87,6 +104,8 @@ pub struct Target {
     dir: OwnedFd,
     umask: Mode,
     read_ms: u64,
+    /// See [`Destination::read_by_now_ms`]. Times of files are compared with this, and the job is known by the other.
+    pub(super) read_by_now_ms: u64,
     only_adds: bool,
     expected: Expected,
     /// True if the job goes on with an earlier one, as a retry does: it replaces what that has left.
@@ -115,7 +134,19 @@ impl Target {
             .map_err(|e| DeliverError::Failed(format!("{}: {}", to.dir.display(), e)))?;
         let Destination { umask, read_ms, only_adds, .. } = *to;
         let (expected, continues, last) = Default::default();
-        Ok(Self { dir, umask, read_ms, only_adds, expected, continues, stamps, last, store })
+        let read_by_now_ms = read_ms;
+        Ok(Self {
+            dir,
+            umask,
+            read_ms,
+            read_by_now_ms,
+            only_adds,
+            expected,
+            continues,
+            stamps,
+            last,
+            store,
+        })
     }
 
     /// Notes what the job has said of the path that is written next.
@@ -331,6 +362,9 @@ impl Target {
             return Some(match self.expected {
                 Expected::Addition => "was here, and the job neither got nor named it",
                 _ if self.read_ms == 0 => "was here already",
+                _ if changed_ms(&stat) > Clock.wall_ms() => {
+                    "may have changed here since the job was submitted (its time is in the future)"
+                }
                 _ => "has changed here since the job was submitted",
             });
         }
@@ -345,7 +379,10 @@ impl Target {
         let written = self.stamps.last(stat);
         let is_file = FileType::from_raw_mode(stat.st_mode) == FileType::RegularFile;
         let is_own = written.is_some_and(|ms| ms == self.read_ms || self.continues);
-        let is_later = written.unwrap_or(changed_ms(stat)) > self.read_ms;
+        let is_later = match written {
+            Some(read_ms) => self.is_later_job(read_ms),
+            None => changed_ms(stat) > self.read_by_now_ms,
+        };
         match self.expected {
             // Times do not tell if a directory on the way was replaced, and they change with each hard link that comes or goes.
             Expected::Sent(Some(got)) if is_file && !is_own => {
@@ -353,6 +390,16 @@ impl Target {
             }
             _ => is_later || self.is_foreign(stat),
         }
+    }
+
+    /// Returns true if the job that has read its inputs at this time may have done so after this one.
+    fn is_later_job(&self, other_ms: u64) -> bool {
+        // A time in the future is from before the clock was set back, and so before all times since.
+        let now_ms = Clock.wall_ms();
+        if other_ms > now_ms && self.read_ms != 0 {
+            return self.read_ms > now_ms && other_ms > self.read_ms;
+        }
+        other_ms != self.read_ms && other_ms > self.read_by_now_ms
     }
 
     /// Makes a symbolic link. Later writes do not go through it.

@@ -14,7 +14,7 @@ fn setup() -> (tempfile::TempDir, PathBuf, Target, BlobStore) {
 
 fn open(dir: &Path, umask: u16, store: &BlobStore) -> Target {
     let (dir, umask) = (dir.to_owned(), umask.into());
-    let to = Destination { dir, umask, read_ms: u64::MAX, only_adds: false };
+    let to = Destination { dir, umask, read_ms: u64::MAX, ..Destination::default() };
     Target::open(&to, store.clone(), Arc::default()).unwrap()
 }
 
@@ -109,4 +109,34 @@ fn a_directory_in_the_way_is_said() {
     let e = target.write(&inline("d", b"x")).unwrap_err();
     assert_eq!(e.to_string(), "`d`: there is a directory of this name");
     assert_eq!(std::fs::read_dir(&out).unwrap().count(), 1);
+}
+
+/// Writes `out` for a job that was submitted `ago` seconds before now, with a clock that was `fast` seconds ahead then.
+fn deliver(out: &Path, tools: (&BlobStore, &Arc<Stamps>), (ago, fast): (u64, u64)) -> String {
+    let passed = Passed::new(None);
+    let read_ms = Clock.wall_ms() + fast * 1000 - ago * 1000;
+    let clock = Some(passed.setting() + fast.cast_signed() * 1000);
+    let to = Destination { dir: out.to_owned(), read_ms, clock, ..Destination::default() };
+    let mut target = Target::open(&to, tools.0.clone(), tools.1.clone()).unwrap();
+    target.read_by_now_ms = to.read_by_now_ms(&passed);
+    let _ = target.write(&inline("out", format!("{ago} s ago").as_bytes()));
+    std::fs::read_to_string(out.join("out")).unwrap()
+}
+
+#[test]
+fn an_edit_stays_though_the_clock_was_set_back_before_it() {
+    let (_tmp, out, _, store) = setup();
+    std::fs::write(out.join("out"), "edited").unwrap();
+    assert_eq!(deliver(&out, (&store, &Arc::default()), (600, 86_400)), "edited");
+}
+
+#[test]
+fn the_later_job_has_the_last_word_though_the_clock_was_set_back() {
+    for (earlier, later) in [(86_400, 0), (86_400, 86_400), (0, 0)] {
+        for order in [[(1200, earlier), (600, later)], [(600, later), (1200, earlier)]] {
+            let ((_tmp, out, _, store), stamps) = (setup(), Arc::default());
+            let [_, last] = order.map(|job| deliver(&out, (&store, &stamps), job));
+            assert_eq!(last, "600 s ago", "{order:?}");
+        }
+    }
 }

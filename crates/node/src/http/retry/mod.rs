@@ -355,7 +355,7 @@ impl Old {
             // As with `filch fetch`, nothing of this machine gives way to files whose names come from elsewhere.
             _ if self.foreign => 0,
             // The tasks do not get what is there now, so what was edited since is newer. What the old job has written is not.
-            Some(old) if !is_fresh(&old.dir) => old.read_ms.saturating_add(1),
+            Some(old) if !is_fresh(&old.dir) => old.read_by_now_ms(&app.passed).saturating_add(1),
             _ => Clock.wall_ms(),
         });
         let elsewhere = old.is_some_and(|old| old.only_adds);
