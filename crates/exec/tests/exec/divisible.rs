@@ -102,7 +102,7 @@ impl Divisible for Part {
             self.gate.pass();
         }
         match self.wrong.as_str() {
-            "process" => panic!("in process"),
+            "process" => panic!("on purpose in process"),
             "error" => return Err("as it was told".into()),
             "idle" => return Ok(Progress::More(0)),
             _ => {}
@@ -116,7 +116,7 @@ impl Divisible for Part {
         Ok(if self.lo == self.hi { Progress::Done(n) } else { Progress::More(n) })
     }
     fn split(&mut self, least: u64) -> Option<Vec<u8>> {
-        assert!(self.wrong != "split", "in split");
+        assert!(self.wrong != "split", "on purpose in split");
         let half = (self.hi - self.lo) / 2;
         if half == 0 || half < least {
             return None;
@@ -126,11 +126,11 @@ impl Divisible for Part {
         Some(gift)
     }
     fn pack(&self) -> Vec<u8> {
-        assert!(self.wrong != "pack", "in pack");
+        assert!(self.wrong != "pack", "on purpose in pack");
         self.packed(self.lo, self.hi)
     }
     fn tally(&self) -> Vec<u64> {
-        assert!(self.wrong != "tally", "in tally");
+        assert!(self.wrong != "tally", "on purpose in tally");
         if self.wrong == "short" { vec![1] } else { self.seen.clone() }
     }
     fn left(&self) -> u64 {
@@ -147,14 +147,14 @@ impl DivisibleKind for Numbers {
     }
     fn start(&self, args: &[String]) -> Result<Box<dyn Divisible>, String> {
         let [n, wrong, padding] = args else { return Err("numbers: give three arguments".into()) };
-        assert!(wrong != "start", "in start");
+        assert!(wrong != "start", "on purpose in start");
         self.unpack(format!("0 {n} {wrong} {padding} ").as_bytes())
     }
     fn unpack(&self, part: &[u8]) -> Result<Box<dyn Divisible>, String> {
         let text = str::from_utf8(part).map_err(|e| e.to_string())?;
         let words: Vec<&str> = text.split_whitespace().collect();
         let [lo, hi, wrong, padding] = words[..] else { return Err("numbers: no part".into()) };
-        assert!(wrong != "unpack", "in unpack");
+        assert!(wrong != "unpack", "on purpose in unpack");
         let number = |w: &str| w.parse::<u64>().map_err(|e| e.to_string());
         let (lo, hi, padding) = (number(lo)?, number(hi)?, number(padding)? as usize);
         Ok(Box::new(Part {
@@ -367,7 +367,7 @@ fn a_panic_anywhere_fails_the_task_only() {
     gate.open();
     for wrong in ["start", "process", "tally", "unpack"] {
         start(&w, 1, &numbers(2, wrong, 0), 0, None);
-        assert_eq!(failure(w.report()), format!("panicked: in {wrong}"));
+        assert_eq!(failure(w.report()), format!("panicked: on purpose in {wrong}"));
     }
     let (w, gate) = world();
     start(&w, 2, &numbers(9, "split", 0), 0, None);
@@ -375,13 +375,13 @@ fn a_panic_anywhere_fails_the_task_only() {
     w.exec.split(2, 5, Duration::ZERO);
     gate.open();
     assert_eq!(split(w.report()), (2, 5, None), "answered all the same");
-    assert_eq!(failure(w.report()), "panicked: in split");
+    assert_eq!(failure(w.report()), "panicked: on purpose in split");
     let (w, gate) = world();
     start(&w, 3, &numbers(9, "pack", 0), 0, None);
     gate.reached();
     w.exec.checkpoint(3);
     gate.open();
-    assert_eq!(failure(w.report()), "panicked: in pack");
+    assert_eq!(failure(w.report()), "panicked: on purpose in pack");
     start(&w, 4, &numbers(9, "ok", 0), 0, None);
     assert_eq!(tally(w.report()).1, [9, 8], "the slot lives");
 }

@@ -26,6 +26,13 @@ fn main() {
         Some("__victim") => restart::victim(),
         _ => {}
     }
+    // Panics that functions cause on purpose would look like failures.
+    let usual = std::panic::take_hook();
+    std::panic::set_hook(Box::new(move |panic| {
+        if !panic.payload_as_str().is_some_and(|text| text.starts_with("on purpose")) {
+            usual(panic);
+        }
+    }));
     let mut args = Arguments::from_args();
     // Most of them wait for a program.
     args.test_threads.get_or_insert(8);
