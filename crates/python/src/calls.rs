@@ -13,7 +13,7 @@ use crate::arguments::{Arguments, new_result};
 use crate::graph::{Graph, Line, Ready};
 use crate::news::{line, receive};
 use crate::snapshot::{Places, Snapshot};
-use crate::ticket::{CallResult, Callee, Record, Ticket};
+use crate::ticket::{CallResult, Callee, Handle, Record, Ticket};
 use crate::{NodeError, Session, finish, id, lock, refused};
 
 /// What a call brings: its number, a line that says it to people, its data, the path of a file with long data, which the node may take,
@@ -37,12 +37,12 @@ impl Calling {
     /// Makes a call of a function, after the jobs `after` have ended. News about it carry its number.
     fn call(
         &self,
-        function: usize,
+        function: &Handle,
         given: CallParts,
         after: Vec<String>,
         future: Bound<'_, PyAny>,
     ) -> PyResult<Ticket> {
-        let (py, session, function) = (future.py(), self.0.get(), self.function(function)?);
+        let (py, session, function) = (future.py(), self.0.get(), &function.0);
         let CallParts(number, made, data, long, files, has_more) = given;
         let after = after.iter().map(|job| id(job)).collect::<PyResult<_>>()?;
         let new = Record::new(number, function.clone(), "");
@@ -66,12 +66,12 @@ impl Calling {
     fn quick(
         slf: Py<Self>,
         py: Python<'_>,
-        function: usize,
+        function: &Handle,
         places: Places,
         of_results: OfResults,
-    ) -> PyResult<Quick> {
-        let function = slf.get().function(function)?;
-        Ok(Quick { calling: slf, function, snapshot: Snapshot::new(py, places), of_results })
+    ) -> Quick {
+        let function = function.0.clone();
+        Quick { calling: slf, function, snapshot: Snapshot::new(py, places), of_results }
     }
 
     /// Notes that another call needs the result of one that is sent, so that a long one stays on the node.
@@ -238,11 +238,6 @@ impl Calling {
             self.send_ready();
         }
         Ok(is_held)
-    }
-
-    fn function(&self, number: usize) -> PyResult<Arc<Callee>> {
-        let found = lock(&self.0.get().functions).get(number).cloned();
-        found.ok_or_else(|| NodeError::new_err("the function is not known any more"))
     }
 
     /// Changes the graph while other threads of Python can run: a future that is dropped meanwhile runs no code before the graph is free.

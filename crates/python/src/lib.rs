@@ -35,7 +35,7 @@ use calls::Calling;
 use graph::Graph;
 use news::WAITING;
 use recent::RecentFiles;
-use ticket::Callee;
+use ticket::{Callee, Handle};
 
 import_exception!(filch.errors, NodeError);
 
@@ -148,7 +148,7 @@ impl Session {
         }
     }
 
-    /// Registers a function and returns its number. `files` are the files of its worker, with their
+    /// Registers a function. `files` are the files of its worker, with their
     /// contents. `names` are its own, that for lists of jobs, and that of the program. With `printed`, news tell what its calls write.
     ///
     /// `needs` are pairs of the name of a need and its text, such as `("memory", "8GB")`.
@@ -168,7 +168,7 @@ impl Session {
         printed: bool,
         detached: bool,
         needs: Vec<(String, String)>,
-    ) -> PyResult<usize> {
+    ) -> PyResult<Handle> {
         let (own_name, name, program) = names;
         let mut all = Needs::default();
         needs
@@ -204,10 +204,15 @@ impl Session {
             Ok(Calls::new(self.streams.clone(), function, self.sender.clone(), Arc::new(leaves)))
         };
         let calls = finish(py, &self.runtime, put)?;
-        let mut functions = lock(&self.functions);
-        let number = functions.len();
-        functions.push(Arc::new(Callee::new(number, own_name, calls)));
-        Ok(number)
+        let (new, mut functions) = (Arc::new(Callee::new(own_name, calls)), lock(&self.functions));
+        // Functions end only here: in a forked process, where Python may drop the last handle, nothing must touch the runtime.
+        if functions.len() == functions.capacity() {
+            functions.retain(|function| Arc::strong_count(function) > 1);
+            let used = functions.len();
+            functions.reserve(used);
+        }
+        functions.push(new.clone());
+        Ok(Handle(new))
     }
 
     /// Returns the path of the node's socket.

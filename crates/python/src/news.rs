@@ -14,7 +14,7 @@ use pyo3::types::{PyBytes, PyString, PyTuple};
 use tokio::sync::mpsc;
 
 use crate::graph::{self, Line};
-use crate::ticket::Ticket;
+use crate::ticket::{Handle, Ticket};
 
 /// Maximum number of news that wait to be read.
 pub const WAITING: usize = 65_536;
@@ -74,7 +74,7 @@ pub fn line<'py>(
         }
         Line::Back { record, uses, data, is_hurried } => {
             let uses: Vec<Ticket> = uses.into_iter().map(|record| Ticket { record }).collect();
-            let more = (record.function.number, PyBytes::new(py, &data), uses, is_hurried);
+            let more = (Handle(record.function.clone()), PyBytes::new(py, &data), uses, is_hurried);
             (record.number, intern!(py, "back"), Ticket { record }, empty, more).into_pyobject(py)
         }
         Line::Sent(id, (job, task)) => {

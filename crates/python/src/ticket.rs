@@ -13,7 +13,6 @@ pub type Place = (JobId, u32);
 
 /// A function that a session knows.
 pub struct Callee {
-    pub number: usize,
     pub name: String,
     /// Where the name begins without the functions around it.
     short: usize,
@@ -21,9 +20,9 @@ pub struct Callee {
 }
 
 impl Callee {
-    pub fn new(number: usize, name: String, queue: Calls) -> Self {
+    pub fn new(name: String, queue: Calls) -> Self {
         let short = name.len() - name.rsplit("<locals>.").next().map_or(0, str::len);
-        Self { number, name, short, queue }
+        Self { name, short, queue }
     }
 
     /// Returns the name as the text of a call has it.
@@ -31,6 +30,10 @@ impl Callee {
         self.name.get(self.short..).unwrap_or_default()
     }
 }
+
+/// What Python holds of a function. The session forgets one that neither this nor a call refers to.
+#[pyclass(frozen)]
+pub struct Handle(pub Arc<Callee>);
 
 /// One call. Nothing here is locked, so it can be read after a fork.
 pub struct Record {

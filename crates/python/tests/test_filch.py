@@ -734,6 +734,27 @@ class Programs(unittest.TestCase):
         self.assertEqual(done.returncode, 0, done.stderr)
         self.assertLess(int(done.stdout), 200, "MiB, most of it Python and its futures")
 
+    def test_functions_and_runs_of_a_script_that_are_gone_use_no_memory(self):
+        done = self.run_program(
+            """
+            import gc, pathlib, runpy, tempfile
+            from filch import Filch
+            app = Filch()
+            def used():
+                gc.collect()
+                return next(int(line.split()[1]) >> 10 for line in open("/proc/self/status") if line.startswith("RssAnon"))
+            with tempfile.TemporaryDirectory() as directory:
+                page = pathlib.Path(directory, "page.py")
+                page.write_text("table = b'x' * (1 << 20)\\nassert app.task(lambda: n).delay().get() == n")
+                for n in range(300):
+                    runpy.run_path(str(page), {"app": app, "n": n}, "__main__")
+                    before = used() if n == 50 else n > 50 and before
+            print(used() - before)
+            """
+        )
+        self.assertEqual(done.returncode, 0, done.stderr)
+        self.assertLess(int(done.stdout), 50, "MiB after 250 runs with 1 MiB each")
+
     def test_a_program_that_ends_waits_for_its_calls(self):
         with tempfile.TemporaryDirectory() as directory:
             mark = pathlib.Path(directory, "mark")

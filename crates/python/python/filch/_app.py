@@ -302,7 +302,7 @@ class Task(_habits.OfTasks, Generic[P, R]):
         # All workers have the same hashes of texts, as processes have that were forked.
         env = {"PYTHONHASHSEED": "0", **{name: os.environ[name] for name in at_start if name in os.environ}, **options["env"]}
         name, program = f"{self.app.name}.{self.name}" if self.app.name else self.name, _surroundings.program()
-        number = session.native.function(
+        handle = session.native.function(
             (self.name, name, program), [python, *_flags(), "-c", "import filch_worker; filch_worker.main()", program], sorted(env.items()), files,
             options["retries"], options["timeout"], options["priority"], options["copies"], self.prints, self.app.detached,
             list(_needs(options)),
@@ -311,7 +311,7 @@ class Task(_habits.OfTasks, Generic[P, R]):
             session.tell_of_packages()
         plain = not (uses.draws or self.app.detached or _nested.worker)
         classes = tuple({id(one): one for one in (*uses.classes(), *given)}.values())
-        return Declared(self.app, self.name, session, number, uses, data, plain, classes, max(1, sum(node.slots for node in nodes)), {})
+        return Declared(self.app, self.name, session, handle, uses, data, plain, classes, max(1, sum(node.slots for node in nodes)), {})
 
 
 @functools.lru_cache(maxsize=256)
@@ -326,7 +326,7 @@ class Declared(NamedTuple):
     app: Filch
     name: str
     session: _session.Session
-    number: int
+    handle: Any
     uses: _pickler.Uses
     data: _pack.DataFiles | None
     #: Whether its calls need nothing but their arguments.
@@ -343,7 +343,7 @@ class Declared(NamedTuple):
         keys, parts, wholes, rest, kept = self.uses.places()
         places = [*keys, (vars(self.session), "over")], parts, wholes, [*rest, self.data.rests] if self.data else rest, kept
         of_results = _session.numbers, (self.app, self.session, self.classes), "_own" if self.classes else "_ticket", self.takes
-        quick = self.session.calling.quick(self.number, places, of_results)
+        quick = self.session.calling.quick(self.handle, places, of_results)
         return quick.call, not self.session.over and (not keys or self.uses.same())
 
 

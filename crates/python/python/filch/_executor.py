@@ -272,7 +272,7 @@ class Executor(futures.Executor):
 
         def send() -> None:
             is_followed = has_more and self._limit == float("inf")
-            call, _ = known.session.call(known.number, data, luggage, future, self._app.detached, made, is_followed, is_gated=True)
+            call, _ = known.session.call(known.handle, data, luggage, future, self._app.detached, made, is_followed, is_gated=True)
             future.withdraw = functools.partial(known.session.withdraw, call.number)
 
         with self._lock:

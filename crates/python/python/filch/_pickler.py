@@ -17,6 +17,7 @@ import types
 import warnings
 import weakref
 from _locale import LC_ALL, setlocale  # Faster than that of `locale`.
+from collections import deque
 from collections.abc import Callable, Collection, Iterable
 from concurrent.futures import Future
 from typing import Any, NamedTuple
@@ -492,7 +493,10 @@ def program() -> str:
 
 
 #: The spaces of this process, by their module's dictionary.
-_spaces: dict[int, _Space] = {}
+_spaces: weakref.WeakValueDictionary[int, _Space] = weakref.WeakValueDictionary()
+#: Keeps the last `_RUNS` of each name, also when no function uses them. Streamlit runs a script again at each click, with a new dictionary.
+_latest: dict[str, deque[_Space]] = {}
+_RUNS = 8
 #: Their `known` and `sent`, by their module's name. A script that runs again has another dictionary here, but the same one on workers.
 _histories: dict[str, tuple[dict[str, _Known], set[str]]] = {}
 
@@ -501,6 +505,7 @@ def _after_fork() -> None:
     global _salt
     program.cache_clear()
     _spaces.clear()
+    _latest.clear()
     _histories.clear()
     _seeds.clear()
     _salt = os.urandom(8)
@@ -517,6 +522,7 @@ def _space(variables: dict[str, Any]) -> _Space | None:
         if module is None:
             return None
         space = _spaces[id(variables)] = _Space(module, variables)
+        _latest.setdefault(module.__name__, deque(maxlen=_RUNS)).append(space)
     return space
 
 

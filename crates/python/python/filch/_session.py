@@ -268,7 +268,7 @@ class Session:
             threading.Thread(target=_waits.watch, args=(self, _show), name="filch-waits", daemon=True).start()
 
     def call(
-        self, function: int, data: list[Any], luggage: _files.Luggage | None, future: Future, detached: bool = False, made: str = "",
+        self, function: Any, data: list[Any], luggage: _files.Luggage | None, future: Future, detached: bool = False, made: str = "",
         has_more: bool = False, is_gated: bool = False,
     ) -> tuple[Pending, Any]:
         """Makes a call with packed arguments, whose end completes `future`. `made` says it in a line. Returns it with its ticket, if it is sent."""
@@ -353,7 +353,7 @@ class Session:
                     self.told[line] = None
                     _show(f"{line}\n", sys.stderr)
 
-    def _send(self, function: int, given: tuple, pending: Pending, after: list[str]) -> Any:
+    def _send(self, function: Any, given: tuple, pending: Pending, after: list[str]) -> Any:
         """Gives a call to the node. The cluster begins it when the jobs `after` have ended. Returns its ticket."""
         number, made, data, long, luggage = given
         try:
@@ -374,7 +374,7 @@ class Session:
                 # The node took it away, if it could.
                 pathlib.Path(long).unlink(missing_ok=True)
 
-    def _hold(self, function: int, given: tuple, pending: Pending, found: Sequence[Any]) -> None:
+    def _hold(self, function: Any, given: tuple, pending: Pending, found: Sequence[Any]) -> None:
         """Sends a call when the results that its arguments name are there."""
         uses = [call for call in found if isinstance(call, Pending)]
         others = [place[0] for place in found if isinstance(place, tuple)]
