@@ -258,6 +258,7 @@ impl Inner {
         let outboard = Temp { path: self.layout.temp() };
         let id = self.hash_new(&outboard, lent.span(None), &lent.source.path)?;
         self.relieve()?;
+        self.drop_if_damaged(id);
         let mut state = self.state();
         // Looked at under the lock, so that what is lent is copied before somebody may write.
         if !lent.source.file.is_unchanged() {
@@ -274,7 +275,6 @@ impl Inner {
             .and_then(|()| std::fs::rename(&outboard.path, self.layout.outboard(id)))
             .and_then(|()| std::os::unix::fs::symlink(&lent.source.path, &note));
         moved.map_err(|e| self.put_error(&note, 0, e))?;
-        state.was_hashed(id);
         let (stored, due) = (minute(), Instant::now() + self.later);
         let entry = Entry { len: lent.len, stored, place: Place::File };
         let take = lent.take;
@@ -321,7 +321,7 @@ impl Inner {
         if state.lent.contains_key(&id) {
             std::fs::rename(&temp.path, self.layout.file(id))?;
             self.forget_lent(&mut state, id);
-            state.was_hashed(id);
+            state.was_hashed(id, self.layout.file(id).metadata());
             if lent.take == Take::Lend {
                 state.own(id);
             }

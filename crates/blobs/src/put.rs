@@ -139,7 +139,12 @@ impl Inner {
             return Err(PutError::Sync(SyncError::Fatal(why.clone())));
         }
         if self.refresh(&mut state, id, Take::Move) {
-            return Ok(());
+            drop(state);
+            self.drop_if_damaged(id);
+            state = self.state();
+            if self.refresh(&mut state, id, Take::Move) {
+                return Ok(());
+            }
         }
         disk.and_then(|()| self.check_quota(len))?;
         let place = self.append(&mut state, id, bytes)?;
@@ -243,6 +248,7 @@ impl Inner {
         take: Take,
     ) -> Result<(), PutError> {
         self.relieve()?;
+        self.drop_if_damaged(id);
         let mut state = self.state();
         if let Some(why) = &state.failed {
             return Err(PutError::Sync(SyncError::Fatal(why.clone())));
@@ -257,7 +263,7 @@ impl Inner {
         moved.map_err(|e| self.put_error(data, len, e))?;
         let stored = minute();
         let entry = Entry { len, stored, place: Place::File };
-        state.was_hashed(id);
+        state.was_hashed(id, self.layout.file(id).metadata());
         let due = Instant::now() + self.later;
         if take != Take::Later || filch_disk::is_brief() {
             state.add(id, entry);

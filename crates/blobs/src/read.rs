@@ -64,23 +64,15 @@ impl BlobStore {
     }
 
     /// Returns the path of a large blob's file after a check of its bytes, which is left out if they
-    /// were hashed within the last minute. `None` for a blob that shares a segment with others. The file
+    /// were hashed within the last minute and not written since. `None` for a blob that shares a segment with others. The file
     /// must not be changed, and may be removed at any time.
     pub fn file(&self, id: BlobId) -> Result<Option<PathBuf>, ReadError> {
         let entry = self.entry(id)?;
         if entry.place != Place::File {
             return Ok(None);
         }
-        let path = self.inner.layout.file(id);
-        let file = self.inner.open_file(id, &entry)?;
-        if !self.inner.state().is_trusted(id) {
-            let hashed = hash(&file).map_err(|e| ReadError::io(&path, e))?;
-            if hashed != (BlobRef { id, len: entry.len }) {
-                return Err(self.inner.damaged(id, &entry));
-            }
-            self.inner.state().was_hashed(id);
-        }
-        Ok(Some(path))
+        self.inner.check_file(id, &entry)?;
+        Ok(Some(self.inner.layout.file(id)))
     }
 
     /// Makes a new file with the content of the blob. It shares blocks with the store if the file
@@ -156,6 +148,36 @@ fn abandon(dest: &Path, e: io::Error) -> ReadError {
 }
 
 impl Inner {
+    /// Checks the file of a large blob, unless it is trusted.
+    fn check_file(&self, id: BlobId, entry: &Entry) -> Result<(), ReadError> {
+        let (file, io) = (self.open_file(id, entry)?, |e| ReadError::io(&self.layout.file(id), e));
+        let before = file.metadata().map_err(io)?;
+        if !self.state().is_trusted(id, &before) {
+            if hash(&file).map_err(io)? != (BlobRef { id, len: entry.len }) {
+                return Err(self.damaged(id, entry));
+            }
+            self.state().was_hashed(id, Ok(before));
+        }
+        Ok(())
+    }
+
+    /// Drops a blob if it is here and damaged. Who has its bytes once more calls this before they are thrown away.
+    pub(crate) fn drop_if_damaged(&self, id: BlobId) {
+        let Some(entry) = self.locate(id).filter(|_| !self.state().lent.contains_key(&id)) else {
+            return;
+        };
+        let checked = match entry.place {
+            Place::File => self.check_file(id, &entry),
+            Place::Segment { .. } => self.read_small(id, &entry).map(drop),
+        };
+        // Bytes that the disk does not give back are no better.
+        if let Err(ReadError::Io { source, .. }) = checked
+            && source.raw_os_error() == Some(rustix::io::Errno::IO.raw_os_error())
+        {
+            self.damaged(id, &entry);
+        }
+    }
+
     /// Copies a blob of `len` bytes to `dest`, and returns the hash of what is there. `None` if there were not as
     /// many bytes.
     fn copy_out(&self, source: &Bytes, len: u64, dest: &File) -> io::Result<Option<BlobId>> {

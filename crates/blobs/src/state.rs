@@ -1,7 +1,9 @@
 //! The state since the last sync, which is not in the index yet.
 
 use std::collections::{BTreeMap, HashMap, HashSet, VecDeque};
-use std::fs::File;
+use std::fs::{File, Metadata};
+use std::io;
+use std::os::unix::fs::MetadataExt;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
@@ -110,6 +112,13 @@ const TRUSTED: Duration = Duration::from_secs(60);
 /// Maximum number of blobs that count as correct.
 const MAX_TRUSTED: usize = 4096;
 
+/// Time of the last change of a file, in seconds and nanoseconds.
+type Changed = (i64, i64);
+
+fn changed(meta: &Metadata) -> Changed {
+    (meta.ctime(), meta.ctime_nsec())
+}
+
 /// Number of the change of a blob that was put with [`Take::Later`](crate::Take::Later), until its
 /// time has come. No sync gets that far.
 const LATE: u64 = u64::MAX;
@@ -155,8 +164,8 @@ pub(crate) struct State {
     pub(crate) relayed: HashSet<BlobId>,
     /// Length and number of verified bytes of unfinished transfers.
     pub(crate) leftovers: HashMap<BlobId, (u64, u64)>,
-    /// Large blobs whose bytes were hashed lately, with the time.
-    pub(crate) hashed: VecDeque<(Instant, BlobId)>,
+    /// Large blobs whose bytes were hashed lately, with the time, and that of the last change of their files.
+    pub(crate) hashed: VecDeque<(Instant, BlobId, Changed)>,
     /// Set if a blob was lent before this process, and its file was changed since.
     pub(crate) lost: bool,
     /// Set after a failure that must end the process.
@@ -253,19 +262,21 @@ impl State {
         }
     }
 
-    /// Notes that the bytes of a large blob match its id.
-    pub(crate) fn was_hashed(&mut self, id: BlobId) {
-        let now = Instant::now();
-        let old = |(at, _): &(Instant, BlobId)| now.saturating_duration_since(*at) > TRUSTED;
+    /// Notes that the bytes in the file of a large blob match its id.
+    pub(crate) fn was_hashed(&mut self, id: BlobId, file: io::Result<Metadata>) {
+        let (now, Ok(file)) = (Instant::now(), file) else { return };
+        let old = |(at, ..): &(Instant, _, _)| now.saturating_duration_since(*at) > TRUSTED;
         while self.hashed.len() >= MAX_TRUSTED || self.hashed.front().is_some_and(old) {
             self.hashed.pop_front();
         }
-        self.hashed.push_back((now, id));
+        self.hashed.push_back((now, id, changed(&file)));
     }
 
-    /// Returns true if the bytes of a large blob were hashed lately.
-    pub(crate) fn is_trusted(&self, id: BlobId) -> bool {
-        self.hashed.iter().rev().any(|(at, known)| *known == id && at.elapsed() <= TRUSTED)
+    /// Returns true if the bytes of a large blob were hashed lately, and nobody has written to its file since: a task
+    /// can do that by way of `/dev/stdin`.
+    pub(crate) fn is_trusted(&self, id: BlobId, file: &Metadata) -> bool {
+        let mut all = self.hashed.iter().rev();
+        all.any(|(at, known, was)| (*known, *was) == (id, changed(file)) && at.elapsed() <= TRUSTED)
     }
 
     /// Returns whether everything is synced.

@@ -1,9 +1,10 @@
 //! Tests that damage on disk is noticed before any wrong byte is returned.
 
 use std::io::Read;
+use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
-use filch_blobs::{BlobStore, ReadError, SMALL_MAX};
+use filch_blobs::{BlobStore, ReadError, SMALL_MAX, Take};
 use filch_types::BlobId;
 
 use crate::common::{Fixture, bytes};
@@ -177,4 +178,44 @@ fn the_file_of_a_blob_is_checked_before_others_may_read_it() {
     flip(&path, 7);
     assert!(matches!(f.store.file(id), Err(ReadError::Damaged(d)) if d == id));
     assert!(matches!(f.store.file(id), Err(ReadError::Missing(_))));
+}
+
+#[test]
+fn bytes_that_come_again_take_the_place_of_a_damaged_copy() {
+    for len in [5000, LARGE] {
+        for take in [None, Some(Take::Copy), Some(Take::Move), Some(Take::Lend)] {
+            let (f, data) = (Fixture::new(), bytes(1, len));
+            let id = f.store.put_bytes(&data).expect("put").id;
+            f.store.sync(&[id]).expect("sync");
+            let path = if len == LARGE { f.large(id) } else { f.segments()[0].clone() };
+            write_later(&path, 2000);
+            let again = f.dir.path().join("again");
+            std::fs::write(&again, &data).expect("write");
+            let put = match take {
+                Some(take) => f.store.put_file(&again, take),
+                None => f.store.put_bytes(&data),
+            };
+            assert_eq!(put.expect("put").id, id);
+            assert!(f.store.read(id, u64::MAX).is_ok_and(|read| read == data), "{len}, {take:?}");
+        }
+    }
+}
+
+#[test]
+fn a_file_that_was_written_since_it_was_hashed_is_not_handed_out() {
+    let f = Fixture::new();
+    let id = f.store.put_bytes(&bytes(1, LARGE)).expect("put").id;
+    write_later(&f.store.file(id).expect("whole").expect("large"), 2000);
+    assert!(matches!(f.store.file(id), Err(ReadError::Damaged(_))));
+}
+
+/// Damages a file, at another tick of the clock than its last change.
+fn write_later(path: &Path, at: usize) {
+    let time = || path.metadata().and_then(|meta| meta.modified()).expect("time");
+    let changed = || path.metadata().map(|meta| (meta.ctime(), meta.ctime_nsec())).expect("time");
+    let (file, before) = (std::fs::File::open(path).expect("open"), changed());
+    flip(path, at);
+    while changed() == before {
+        file.set_modified(time()).expect("touch");
+    }
 }
