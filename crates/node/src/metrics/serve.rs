@@ -6,8 +6,10 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
+use axum::body::Bytes;
 use axum::extract::{Request, State};
-use axum::http::{StatusCode, header};
+use axum::http::response::Parts;
+use axum::http::{Method, StatusCode, header};
 use axum::middleware::{self, Next};
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
@@ -26,6 +28,8 @@ use crate::process::rlimits;
 
 /// Shortest and longest rest after an answer. In between, it is four times as long as the answer took.
 const REST: Range<Duration> = Duration::from_millis(2)..Duration::from_millis(100);
+/// Rest for each request that gets the answer of another one.
+const SHARED: Duration = Duration::from_millis(1);
 
 /// Returns the listener for the metrics, if there is an address for them.
 pub(crate) async fn bind(address: Option<SocketAddr>) -> Result<Option<TcpListener>, UpError> {
@@ -50,24 +54,42 @@ pub(crate) fn serve(app: SharedApp, listener: TcpListener) {
 }
 
 /// Has a router answer one request at a time, with a rest after each, so that nobody can keep the node from its work by asking.
+/// Those that wait together get the same answer, so that nobody can keep Prometheus waiting either.
 fn one_by_one(router: Router) -> Router {
-    router.layer(middleware::from_fn_with_state(Arc::new(Mutex::new(Instant::now())), in_turn))
+    let turns = Turns { free: Instant::now(), last: BTreeMap::new() };
+    router.layer(middleware::from_fn_with_state(Arc::new(Mutex::new(turns)), in_turn))
 }
 
-/// Answers a request in its turn. `free` is the time at which the next one may begin.
-async fn in_turn(
-    State(free): State<Arc<Mutex<Instant>>>,
-    request: Request,
-    next: Next,
-) -> Response {
-    let mut free = free.lock().await;
-    tokio::time::sleep_until(*free).await;
+struct Turns {
+    /// Time at which the next answer may begin.
+    free: Instant,
+    /// The last good answer for each path, and when it was begun.
+    last: BTreeMap<String, (Instant, Parts, Bytes)>,
+}
+
+/// Answers a request in its turn.
+async fn in_turn(State(turns): State<Arc<Mutex<Turns>>>, request: Request, next: Next) -> Response {
+    if request.method() != Method::GET {
+        return StatusCode::METHOD_NOT_ALLOWED.into_response();
+    }
+    let (came, path) = (Instant::now(), request.uri().path().to_owned());
+    let mut turns = turns.lock().await;
+    if let Some((_, head, body)) = turns.last.get(&path).filter(|(began, ..)| *began > came) {
+        let answer = Response::from_parts(head.clone(), body.clone().into());
+        turns.free += SHARED;
+        return answer;
+    }
+    tokio::time::sleep_until(turns.free).await;
     let began = Instant::now();
     // This holds also if the client leaves before the answer.
-    *free = began + REST.start;
-    let response = next.run(request).await;
-    *free = Instant::now() + (began.elapsed() * 4).clamp(REST.start, REST.end);
-    response
+    turns.free = began + REST.start;
+    let (head, body) = next.run(request).await.into_parts();
+    let body = axum::body::to_bytes(body, usize::MAX).await.unwrap_or_default();
+    turns.free = Instant::now() + (began.elapsed() * 4).clamp(REST.start, REST.end);
+    if head.status.is_success() {
+        turns.last.insert(path, (began, head.clone(), body.clone()));
+    }
+    Response::from_parts(head, body.into())
 }
 
 /// `GET /metrics`, here and on the local API.
@@ -160,6 +182,25 @@ mod tests {
             |_| hyper::service::Service::call(&service, Request::<axum::body::Body>::default());
         let all: tokio::task::JoinSet<_> = (0..20).map(ask).collect();
         assert!(all.join_all().await.iter().flatten().all(|answer| answer.status().is_success()));
+    }
+
+    #[tokio::test]
+    async fn requests_that_wait_together_share_an_answer_and_later_ones_get_a_new_one() {
+        let made = Arc::new(Mutex::new(0));
+        let count = made.clone();
+        let router = one_by_one(Router::new().fallback(async move || *count.lock().await += 1));
+        let service = hyper_util::service::TowerToHyperService::new(router);
+        let ask =
+            |_| hyper::service::Service::call(&service, Request::<axum::body::Body>::default());
+        // The first one cannot end before all have come.
+        let closed = made.lock().await;
+        let all: tokio::task::JoinSet<_> = (0..20).map(ask).collect();
+        tokio::task::yield_now().await;
+        drop(closed);
+        all.join_all().await;
+        let together = *made.lock().await;
+        ask(0).await.unwrap();
+        assert!(together <= 2 && *made.lock().await == together + 1, "{together}");
     }
 
     #[test]
