@@ -327,6 +327,10 @@ fn old_files_do_not_lie_beside_new_results() {
         assert_eq!([tells(line), tells(line)], [false, true], "{line}");
     }
     assert!(!tells("filch run -i log -o 'l*' 'date >> log'"), "an input is no old result");
+    let plot =
+        || n.shell("mkdir -p plots; filch run -o 'plots/*.png' 'date > plots/a.png; ls plots'");
+    let tells = || plot().run().ok().err.contains("`plots/*.png` matches files that go along");
+    assert_eq!([tells(), tells()], [false, true]);
     std::fs::write(n.work().join("d.toml"), "[step.d]\nrun = 'mkdir out'\noutput = 'out'").unwrap();
     n.shell("filch submit d.toml").run().ok().tells(&["`out` is here already"]);
     // They are no values for the next run.
@@ -842,6 +846,11 @@ fn collect_replaces_only_what_the_task_got() {
     transcript(
         &c.nodes[0],
         &[
+            // What is behind a link is not removed, which is said.
+            (
+                "mkdir real; touch real/x; ln -s real inbox; filch run --collect 'mv inbox/x done'; echo $?; ls real",
+                "125\nx\n",
+            ),
             // The second job has not seen what the first one added.
             (&both("all", "all"), "4\n0\n1\n2\n"),
             (&format!("mkdir d; {}", both("d", "d/all")), "4\n0\n1\n2\n"),

@@ -99,6 +99,11 @@ impl FileArgs {
                 "filch: `{old}` is here already: files that are not made again stay beside the new ones"
             ));
         }
+        for pattern in steps.iter().filter_map(Plan::matches_inputs) {
+            cx.say(format_args!(
+                "filch: `{pattern}` matches files that go along: they count as results, also if no task makes them again; if they are old ones, remove them, or give their directory to -o"
+            ));
+        }
         if let Some((path, why)) = steps.iter().find_map(Plan::unreadable) {
             cx.warn(format_args!("filch: the tasks do not have `{path}`: it {why}"));
         }

@@ -86,6 +86,20 @@ impl Plan {
         self.step.outputs.iter().zip(&task.outputs).find(stays).map(|(_, path)| path.clone())
     }
 
+    /// Returns a pattern for outputs of the first task that matches files in a directory which goes along. They may be old results,
+    /// or inputs that the task changes: nothing tells.
+    pub fn matches_inputs(&self) -> Option<String> {
+        let task = self.task(0).ok()?;
+        let dirs = task.inputs.iter().filter(|(path, _)| text::to_path(path).is_dir());
+        let dirs: Vec<&str> = dirs.map(|(_, at)| at.trim_end_matches('/')).collect();
+        let is_input = |path: String| !dirs.contains(&path.as_str()) && is_covered(&path, &dirs);
+        let mut all = self.step.outputs.iter().zip(&task.outputs);
+        let found = all.find(|(output, path)| {
+            output.kind == OutputKind::Pattern && found(".", path).any(is_input)
+        });
+        found.map(|(_, path)| path.clone())
+    }
+
     /// Returns an output of an earlier run that is where a task would put its own, unless the task has
     /// it as an input.
     pub(super) fn old_output(&self) -> Result<Option<String>, JobError> {

@@ -53,8 +53,14 @@ pub async fn disk(app: &App, view: &JobView) -> Option<(NodeId, String)> {
         true => format!("in {}", app.config.data_dir.display()),
         false => "there".to_owned(),
     };
-    let why = format!(
+    let mut why = format!(
         "the disk is full: free some space {place}, or remove finished jobs with `filch prune` on the machines that submitted them; the node goes on by itself"
     );
+    if node == app.net.id() && view.replicas.len() > 1 {
+        let job = view.job.short();
+        why += &format!(
+            ". If the results are too large for it, `filch fetch {job}` on another node gets them"
+        );
+    }
     Some((node, why))
 }

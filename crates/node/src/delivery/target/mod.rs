@@ -308,8 +308,7 @@ impl Target {
     /// Removes what a task has removed, unless it has changed here or a directory is not empty.
     pub fn remove(&mut self, path: &str) -> Result<(), DeliverError> {
         let path = paths::normalise(path)?;
-        let parent = path.rsplit_once('/').map_or("", |(parent, _)| parent);
-        if self.only_adds || !self.leads_here(parent) {
+        if self.only_adds || !self.has(&path) {
             return Ok(());
         }
         let place = self.place(&path)?;
@@ -332,11 +331,16 @@ impl Target {
 
     /// Returns an error if there is something of this path, which a task has removed and which stays.
     pub fn spare(&self, path: &str) -> Result<(), DeliverError> {
-        if statat(&self.dir, &*text::to_path(path), AtFlags::SYMLINK_NOFOLLOW).is_err() {
+        if !self.has(path) {
             return Ok(());
         }
         let why = "a task removed it, but it stays here: not all files of that task were written";
         Err(DeliverError::new(path, why))
+    }
+
+    /// Returns true if there is something of this path, also by way of links.
+    fn has(&self, path: &str) -> bool {
+        statat(&self.dir, &*text::to_path(path), AtFlags::SYMLINK_NOFOLLOW).is_ok()
     }
 
     /// Returns true if this directory exists.
