@@ -85,15 +85,17 @@ class Environment(unittest.TestCase):
         node = nodes.Node(self, "--slots", "1", path="/usr/bin:/bin")
 
         def found():
+            import shutil
             import sys
 
             import joblib
 
-            return joblib.__file__, sys.executable
+            return joblib.__file__, os.readlink("/proc/self/exe"), sys.executable, shutil.which("pip")
 
-        place, python = node.app().task(found).delay().get(LIMIT)
+        place, python, *started = node.app().task(found).delay().get(LIMIT)
         self.assertTrue(pathlib.Path(place).is_relative_to(sys.prefix), place)
         self.assertEqual(os.path.dirname(python), "/usr/bin")
+        self.assertEqual(started, [sys.executable, os.path.join(sys.prefix, "bin/pip")], "what it starts has them, too")
 
     def test_another_machine_installs_them_once(self):
         wheel(self.dir, "filchtest", "1.5")
@@ -189,6 +191,10 @@ class Environment(unittest.TestCase):
         file.write_text(f"--no-index\n--find-links {self.dir}\nfilchtest\n")
         os.environ["FILCH_SOCKET"] = str(nodes.Node(self, "--slots", "1").socket)
         self.addCleanup(os.environ.pop, "FILCH_SOCKET")
+        # A process keeps the node that it has found first, and other tests share this one.
+        sessions = mock.patch.dict("filch._session._sessions", clear=True)
+        sessions.start()
+        self.addCleanup(sessions.stop)
 
         def version(_):
             import filchtest

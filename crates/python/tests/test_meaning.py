@@ -98,6 +98,51 @@ class Meaning(unittest.TestCase):
             done = list(threads.map(lambda _: self.run_program(text, socket=socket), range(3)))
         self.assertEqual([(one.stdout, one.returncode) for one in done], [("True\n", 0)] * 3, done[0].stderr)
 
+    def test_each_call_sees_classes_as_they_were_when_it_was_made(self):
+        self.check(
+            f"""
+            import os, hooks
+            from filch import Executor
+            os.environ["FILCH_SOCKET"] = {str(nodes.Node(self, "--slots", "1").socket)!r}
+            class Config:
+                rate = 1
+                class Net: depth = 1
+            def main():
+                class Local: rate, model = 1, None
+                def load(): Local.model = "loaded"
+                def train(): return Config.rate, Config.Net.depth, hasattr(Config, "more"), Local.rate, Local.model
+                def evaluate(): return train()
+                with Executor() as pool:
+                    pool.submit(load).result()
+                    print(pool.submit(train).result())
+                    Config.rate = Config.Net.depth = Config.more = Local.rate = 2
+                    print(pool.submit(evaluate).result())
+                    Config.rate = Config.Net.depth = Local.rate = 1
+                    del Config.more
+                    print(pool.submit(train).result())
+                    calls = []
+                    for Config.rate in 1, 2, 3:
+                        calls += [pool.submit(train) for _ in range(3)]
+                    print([call.result()[0] for call in calls])
+                    # So does one that reaches them through a module.
+                    hooks.rate = lambda: Config.rate
+                    def by_hook(): return hooks.rate()
+                    calls = []
+                    for Config.rate, function in (4, by_hook), (5, train), (4, by_hook):
+                        calls.append(pool.submit(function).result())
+                    print(calls[::2])
+            main()
+            """,
+            """
+            (1, 1, False, 1, 'loaded')
+            (2, 2, True, 2, 'loaded')
+            (1, 1, False, 1, 'loaded')
+            [1, 1, 1, 2, 2, 2, 3, 3, 3]
+            [4, 4]
+            """,
+            hooks="rate = None",
+        )
+
     def test_a_script_that_runs_again_in_one_process(self):
         page = """
             model = None
@@ -701,16 +746,16 @@ class Meaning(unittest.TestCase):
             "8\n",
             shop="""
             import django
-            class Sold(django.Query): pass
-            query, sold = django.Query(), [Sold()]
+            class Sold(django.QuerySet): pass
+            query, sold = django.QuerySet(), [Sold()]
             def double(x): return 2 * x if query and sold else None
             """,
             **{
                 "django/__init__": """
-                class Query:
+                class QuerySet:
                     def __reduce__(self):
                         print("asked")
-                        return Query, ()
+                        return QuerySet, ()
                 """
             },
         )

@@ -622,6 +622,48 @@ PROGRAMS = {
             for how in "fork", "spawn", "forkserver":
                 print(call(start, how))
     """,
+    "a process that a function forks, and that ends by itself": """
+        import os
+        def fork(code):
+            if not (child := os.fork()):
+                if sys.argv[1] == "fork": os._exit(code)
+                return sys.exit(code) if code else "of the child"
+            return os.waitstatus_to_exitcode(os.waitpid(child, 0)[1])
+        with Pool(1) as pool:
+            print([pool.submit(fork, code).result() for code in (3, 0, 4)], list(pool.map(fork, [5, 0, 6], chunksize=3)))
+    """,
+    "processes that need a cache, a lock, or what they cannot have": """
+        import functools, multiprocessing, sqlite3, threading
+        lock, own, db = threading.Lock(), threading.local(), None
+        @functools.lru_cache
+        def cached(x): return x * x
+        @functools.singledispatch
+        def kind(x): return "any"
+        kind.register(int, lambda x: "int")
+        def locked(x):
+            with lock: own.x = cached(x); return own.x, kind(x)
+        def ask(x): return db
+        def start():
+            global db
+            with multiprocessing.get_context("spawn").Pool(1) as pool: print(pool.map(cached, [2]), pool.map(locked, [3]))
+            db = sqlite3.connect(":memory:")
+            with multiprocessing.get_context("spawn").Pool(1) as pool:
+                try: return pool.map(ask, [1]) == [None]
+                except TypeError as error: return "ask cannot go to a process" in str(error)
+        if __name__ == "__main__":
+            print(call(start))
+    """,
+    "files in memory, the arguments of the program, and generators that a generator makes": """
+        import io, numpy
+        text, data, generator = io.StringIO("a"), io.BytesIO(b"a"), numpy.random.default_rng(1)
+        def look(): return text.getvalue(), data.getvalue()
+        def last(): return sys.argv[-1]
+        def child(_): return generator.spawn(1)[0].random()
+        for word in "one", "two":
+            text.write(word), data.write(word.encode()), sys.argv.append(word)
+            print([call(f) if sys.argv[1] == "fork" else first_pool.submit(f).result() for f in (look, last)])
+        print(sys.argv[1] == "fork" or len({call(child, n) for n in range(4)}) == 4)
+    """,
 }
 
 

@@ -9,24 +9,19 @@ import operator
 import pickle
 import random
 import sys
-import threading
 import types
 import weakref
-from collections.abc import Callable, Iterable
+from collections.abc import Iterable
 from typing import Any
 
 from cloudpickle import cloudpickle
 
 from ._files import File, states
-from ._main import STATE
+from ._main import STATE, local
 
 #: Types whose values cannot change inside.
 _FIXED = frozenset([int, float, complex, str, bytes, bool, type(None), type(...), range, types.ModuleType])
-#: What each process has for itself: the variables of a function get a new one of these.
-LOCAL: dict[type, Callable] = {
-    type(threading.Lock()): threading.Lock, type(threading.RLock()): threading.RLock, threading.local: threading.local,
-    random.SystemRandom: random.SystemRandom,
-}
+LOCAL = local()
 
 
 def contents(cell: Any) -> Any:
@@ -232,15 +227,22 @@ def has_identity(value: Any) -> bool:
 def _is_apart(value: Any) -> bool:
     """Whether a value is compared by itself, not as a part of the data that contain it, or never changes inside."""
     kind = type(value)
-    if isinstance(value, (type, types.FunctionType, functools._lru_cache_wrapper, io.IOBase)) or kind in LOCAL or is_random(value):
+    if isinstance(value, (type, types.FunctionType, functools._lru_cache_wrapper)) or kind in LOCAL or is_random(value):
         return True
+    if isinstance(value, io.IOBase):
+        return kind not in (io.StringIO, io.BytesIO)
     return _does_something(kind) or kind is types.BuiltinFunctionType and type(value.__self__) in _FIXED
+
+
+#: Classes of Django and Werkzeug that get their content when somebody looks at them.
+_LAZY = frozenset(["QuerySet", "RawQuerySet", "LazyObject", "Promise", "ConnectionProxy", "LocalProxy"])
 
 
 @functools.lru_cache(maxsize=4096)
 def _does_something(kind: type) -> bool:
     """Whether to pickle values of this type does more than to read them: a query of Django asks the database, a proxy of Flask wants a request."""
-    return any(module_of(base).partition(".")[0] in ("filch", "django", "werkzeug") for base in kind.__mro__)
+    bases = [(module_of(base).partition(".")[0], base.__name__) for base in kind.__mro__]
+    return any(package == "filch" or package in ("django", "werkzeug") and name in _LAZY for package, name in bases)
 
 
 def is_random(value: Any) -> bool:

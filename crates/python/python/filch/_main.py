@@ -24,8 +24,8 @@ __name__ = "filch_main"
 PROGRAMS = 32
 #: Module objects by the process and their name. The process that was served last is the last one.
 programs: dict = {}
-#: What the objects that are unpickled now bring along: (dictionary, versions, values).
-arrived: list = []
+#: While a function is unpickled: the steps that set what it shares with others, to be repeated when it has its turn again.
+arrived: "list | None" = None
 #: Key in the dictionaries, for their module, the versions of their variables, and their process.
 STATE = "__filch__"
 
@@ -61,19 +61,41 @@ class Started:
 
         found = {}
         for name, value in list(vars(sys.modules["__main__"]).items()):
-            if isinstance(value, (type, types.FunctionType)) and value.__module__ == "__main__":
+            if isinstance(value, (type, types.FunctionType, functools._lru_cache_wrapper)) and value.__module__ == "__main__":
                 try:
-                    dumps(value)
+                    dumps(value, is_of_program=True)
                     found[name] = value
-                except Exception:
-                    pass  # Another process cannot have it.
-        text = "import pickle\nglobals().update(pickle.loads(%r))\n" % dumps(found)
+                except Exception as error:  # Without it, a pool would start processes that end at once, for ever.
+                    found[name] = functools.partial(refuse, name, str(error))
+        text = "import pickle\nglobals().update(pickle.loads(%r))\n" % dumps(found, is_of_program=True)
         name = "filch_started_" + hashlib.blake2b(text.encode(), digest_size=16).hexdigest()
         path = os.path.join(os.path.dirname(__file__), name + ".py")
         with open("%s.%d" % (path, os.getpid()), "w") as file:
             file.write(text)
         os.replace(file.name, path)
         return name
+
+
+def refuse(name: str, why: str, /, *_, **__):
+    """Stands for a function that another process cannot have."""
+    raise TypeError('%s cannot go to a process that a function starts (%s): start that with "fork"' % (name, why))
+
+
+def _set(step, *args) -> None:
+    """Takes a step that sets what functions share."""
+    if arrived is not None:
+        arrived.append(functools.partial(step, *args))
+    step(*args)
+
+
+def with_steps(load, source) -> tuple:
+    """Returns what `load` unpickles, and the steps that it has taken."""
+    global arrived
+    before, arrived = arrived, []
+    try:
+        return load(source), arrived
+    finally:
+        arrived = before
 
 
 def take(variables: dict, versions: dict, values: dict) -> None:
@@ -95,6 +117,8 @@ def take(variables: dict, versions: dict, values: dict) -> None:
 
 #: Variables of the user's modules that the program has changed: their versions, what brought them, and their values after the import, by module and name.
 replaced: dict = {}
+#: The steps that set what functions in their values have brought along.
+brought: dict = {}
 #: Those that functions have named, changed or not.
 named: set = set()
 
@@ -115,9 +139,12 @@ def restore(imported: dict) -> None:
     for place, variables in imported.items():
         for name, (version, packed) in variables.items():
             known = replaced.get((place, name))
-            if version and (known is None or known[1] != packed):
+            if version and known and known[1] == packed:
+                for step in brought[place, name]:
+                    step()
+            elif version:
                 try:
-                    value = pickle.loads(packed)  # Functions in it bring their variables along.
+                    value, brought[place, name] = with_steps(pickle.loads, packed)
                 except ImportError:
                     raise
                 except Exception as error:
@@ -219,7 +246,7 @@ def draw(call: int) -> None:
         elif type(one).__name__ == "Generator":
             import numpy
 
-            one.bit_generator.state = type(one.bit_generator)(numpy.random.SeedSequence(words)).state
+            one.bit_generator.__init__(numpy.random.SeedSequence(words))  # Its state would not change what `spawn` makes.
         elif hasattr(one, "RandomState") or type(one).__name__ == "RandomState":
             one.seed(words)
         else:
@@ -260,8 +287,7 @@ def settle(function, state: tuple) -> None:
         empty = types.CellType()
         slots["__closure__"] = [sent if cell == empty else empty for cell, sent in zip(function.__closure__, slots["__closure__"])]
     cloudpickle._function_setstate(function, (state, slots))
-    arrived.append((function.__globals__, versions, values))
-    take(function.__globals__, versions, values)
+    _set(take, function.__globals__, versions, values)
 
 
 #: Classes that `begun` has made, and that lack their attributes.
@@ -391,15 +417,40 @@ def mark(program: str, number: int):
 
 
 def settle_class(cls: type, state: tuple) -> None:
-    """Completes an unpickled class, unless it is here in this version."""
+    """Completes an unpickled class that has a name in the program."""
     unsettled.discard(cls)
-    state, variables, name, version = state
+    _set(take_class, cls, *state)
+
+
+def take_class(cls: type, state: tuple, variables: dict, name: str, version: int) -> None:
+    """Gives a class its attributes, unless it is here in this version."""
     known, key = variables[STATE][1], (name,)
     if known.get(key) != (version, cls):
-        fill(cls, state)
+        refill(cls, state, True)
         known[key] = version, cls
     if "." not in name:
         take(variables, {name: version}, {name: cls})
+
+
+def settle_local(cls: type, state: tuple) -> None:
+    """Completes an unpickled class that has no name in the program, and so no versions."""
+    _set(refill, cls, state, False)
+
+
+#: The attributes that classes have got last: the text of `None`, `True` and `False`, and `...` for others.
+filled: "weakref.WeakKeyDictionary[type, dict]" = weakref.WeakKeyDictionary()
+
+
+def refill(cls: type, state: tuple, anew: bool) -> None:
+    """Gives a class the attributes of one pickle in place of those of another. Unless `anew`, a `None` or the like that both have is not set again: a function
+    may have put a model where the program has `None`."""
+    now = {key: repr(value) if type(value) in (type(None), bool) else ... for key, value in state[0].items()}
+    before, filled[cls] = filled.get(cls, {}), now
+    for key in (before.keys() - now.keys()) & vars(cls).keys():
+        if not key.startswith("__"):
+            type.__delattr__(cls, key)
+    found = {key: value for key, value in state[0].items() if anew or now[key] is ... or before.get(key) != now[key]}
+    fill(cls, (found, *state[1:]))
 
 
 def settle_returned(cls: type, state: tuple) -> None:
@@ -426,8 +477,37 @@ def writable(array) -> tuple:
     return array.copy("A").__reduce_ex__(5)
 
 
-def dumps(value, protocol=None, buffer_callback=None) -> bytes:
-    """Pickles a result for the caller."""
+@functools.lru_cache(maxsize=1)
+def local() -> dict:
+    """Returns the types of what each process has for itself, and what makes one: the variables of a function get a new one of these."""
+    import random
+    import threading
+
+    locks = {type(make()): make for make in (threading.Lock, threading.RLock)}
+    return {**locks, threading.local: threading.local, random.SystemRandom: random.SystemRandom}
+
+
+#: The code of all functions with `functools.singledispatch`.
+_DISPATCH = functools.singledispatch(len).__code__
+
+
+def of_wrapper(value) -> tuple | None:
+    """Reduces a function of the program that has a cache or is dispatched. cloudpickle would look for the former by its name, and fail at the latter."""
+    kind = type(value)
+    if kind is not functools._lru_cache_wrapper and not (kind is types.FunctionType and value.__code__ is _DISPATCH):
+        return None
+    from cloudpickle import cloudpickle
+
+    if cloudpickle._lookup_module_and_qualname(value) is not None:
+        return None
+    if kind is types.FunctionType:
+        return dispatching, (), (value.__wrapped__, dict(value.registry)), None, None, settle_dispatching
+    options = value.cache_parameters()
+    return cached, (options["maxsize"], options["typed"]), value.__wrapped__, None, None, settle_cached
+
+
+def dumps(value, protocol=None, buffer_callback=None, is_of_program: bool = False) -> bytes:
+    """Pickles a result for the caller, or what `is_of_program` for a process that does not have it."""
     from cloudpickle import cloudpickle
 
     class Pickler(cloudpickle.Pickler):
@@ -437,6 +517,8 @@ def dumps(value, protocol=None, buffer_callback=None) -> bytes:
             dispatch_table = cloudpickle.Pickler.dispatch_table.new_child(reducers())
 
         def reducer_override(self, obj):
+            if is_of_program and (reduced := (local()[type(obj)], ()) if type(obj) in local() else of_wrapper(obj)):
+                return reduced
             reduced = writable(obj) if is_read_only(obj) else of_enumeration(obj) or super().reducer_override(obj)
             if isinstance(reduced, tuple) and reduced[-1] is cloudpickle._class_setstate:
                 return begun, beginning(obj, reduced), attributes(obj, reduced), None, None, settle_returned

@@ -327,7 +327,7 @@ def setup(packages: _environment.Packages, requirements: Iterable[str], wheels: 
 
     It names the run, too. Nodes start another worker when these bytes differ, so nothing that a run has left in one reaches the next."""
     level = logging.root.level if logging.root.handlers else None
-    known = {"packages": packages.exact, "requirements": sorted({*packages.wanted, *requirements}), "here": _environment.here()}
+    known = {"packages": packages.exact, "requirements": sorted({*packages.wanted, *requirements}), "here": _environment.here(), "python": sys.executable or ""}
     return json.dumps({**known, "wheels": wheels, "unpack": unpack, "log": level, "memory": memory, "run": _surroundings.run()}).encode()
 
 

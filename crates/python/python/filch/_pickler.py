@@ -35,8 +35,6 @@ _INDIRECT = frozenset(["eval", "exec", "globals"])
 _BY_NAME = frozenset(["getattr", "vars"])
 #: Stands among the names in code for all others.
 _ANY = "*"
-#: The code of all functions with `functools.singledispatch`.
-_DISPATCH = functools.singledispatch(len).__code__
 _ATTRIBUTES = ("__name__", "__package__", "__path__", "__file__", "__doc__")
 # The main program in processes that multiprocessing has started, and a script under `runpy.run_path`.
 cloudpickle._PICKLE_BY_VALUE_MODULES.update(["__mp_main__", "<run_path>"])
@@ -223,7 +221,7 @@ class Uses:
 
     def close(self, function: Any) -> None:
         """Nothing more is used than what `function` has used so far."""
-        self._surroundings = _worker.most_digits(), sys.getrecursionlimit(), setlocale(LC_ALL), list(warnings.filters), dict(_ENVIRONMENT)
+        self._surroundings = _worker.most_digits(), sys.getrecursionlimit(), setlocale(LC_ALL), list(warnings.filters), dict(_ENVIRONMENT), list(sys.argv)
         named = self._settings = self.named_settings()
         self.settings = {name: _worker.SETTINGS[name][0](sys.modules[name]) for name in _ALWAYS if name in sys.modules} | named
         self._inside = Inside(function)
@@ -262,7 +260,7 @@ class Uses:
             if len(names) != count:
                 return False
         if self._surroundings:
-            if self._surroundings != (_worker.most_digits(), sys.getrecursionlimit(), setlocale(LC_ALL), warnings.filters, _ENVIRONMENT):
+            if self._surroundings != (_worker.most_digits(), sys.getrecursionlimit(), setlocale(LC_ALL), warnings.filters, _ENVIRONMENT, sys.argv):
                 return False
             if ("numpy" in sys.modules or "decimal" in sys.modules) and self._settings != self.named_settings():
                 return False
@@ -286,9 +284,9 @@ class Uses:
         if self._has_data or self._counted or inside.files:
             return [], [], [], [self.same], []
         keys = [(variables, name) for variables, name, _ in (*self._checks, *inside.variables)]
-        keys += [(vars(warnings), "filters"), *((sys.modules, name) for name in _USUAL)]
+        keys += [(vars(warnings), "filters"), (vars(sys), "argv"), *((sys.modules, name) for name in _USUAL)]
         parts = [(one, type(one).__basicsize__) for one, *_ in (*inside.functions, *inside.cells)]
-        wholes = [warnings.filters, *(vars(function) for function, *_ in inside.functions)]
+        wholes = [warnings.filters, sys.argv, *(vars(function) for function, *_ in inside.functions)]
         rest = [inside.same] * any(isinstance(owner, type) for owner, *_ in inside.attributes)
         rest += [lambda: self._settings == self.named_settings()] * any(name in sys.modules for name in _USUAL)
         rest += [lambda: self._surroundings[0] == _worker.most_digits()] * bool(self._surroundings)
@@ -577,9 +575,8 @@ class Pickler(cloudpickle.Pickler):
             if module:
                 self.uses.note((), module.__name__)
             return (getattr, (module, obj.__name__)) if module else NotImplemented
-        if kind is functools._lru_cache_wrapper and cloudpickle._lookup_module_and_qualname(obj) is None:
-            options = obj.cache_parameters()
-            return _main.cached, (options["maxsize"], options["typed"]), obj.__wrapped__, None, None, _main.settle_cached
+        if reduced := _main.of_wrapper(obj):
+            return reduced
         if kind is object:  # It means that it is the same wherever it is.
             home = _imports.made_by(obj)
             arrived = next((key for key, one in _main.marks.items() if one is obj), None)
@@ -600,8 +597,6 @@ class Pickler(cloudpickle.Pickler):
         if is_random(obj) and (self.uses.function or id(obj) in self.shared):
             self.uses.draws = True
             return _main.generator, (seed(obj), pickle.dumps(obj, 5))
-        if kind is types.FunctionType and obj.__code__ is _DISPATCH and cloudpickle._lookup_module_and_qualname(obj) is None:
-            return _main.dispatching, (), (obj.__wrapped__, dict(obj.registry)), None, None, _main.settle_dispatching
         if isinstance(obj, type) and (obj.__module__ == "__main__" or _imports.defines(obj)):
             self.uses.pickled[obj] = None
             sent_classes[obj.__module__, obj.__qualname__] = obj
@@ -612,7 +607,7 @@ class Pickler(cloudpickle.Pickler):
             if reduced is NotImplemented or reduced[0] is cloudpickle.subimport:
                 self.uses.modules[place] = None
         if isinstance(reduced, tuple) and len(reduced) == 6 and reduced[5] is cloudpickle._class_setstate:
-            reduced = _main.begun, _main.beginning(obj, reduced), _main.attributes(obj, reduced), None, None, _main.fill
+            reduced = _main.begun, _main.beginning(obj, reduced), _main.attributes(obj, reduced), None, None, _main.settle_local
             space = _space_of(obj)
             name = space and space.name_of(obj)
             if space and name:

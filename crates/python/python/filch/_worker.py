@@ -58,6 +58,8 @@ MAX_MAPPED = 128
 MAX_SPARE = 1 << 28
 #: Whether another process may have inherited mapped files.
 forked = False
+#: The process that answers the node.
+serving = os.getpid()
 #: Functions that are kept unpickled.
 KEPT = 32
 #: The files of the function that runs, and what is known of its surroundings.
@@ -98,13 +100,13 @@ printed_notes: set = set()
 asked: list = []
 
 
-def look_here(boot: str, places: list) -> None:
-    """Uses the packages of the calling program if it runs on this machine."""
+def look_here(boot: str, places: list) -> bool:
+    """Uses the packages of the calling program if it runs on this machine. Returns whether all of them are here."""
     import site
 
     with open("/proc/sys/kernel/random/boot_id") as file:
         if file.read() != boot:
-            return
+            return False
     known = len(sys.path)
     for place, number in places:
         if place not in sys.path and os.access(place, os.R_OK | os.X_OK) and os.stat(place).st_ino == number:
@@ -112,6 +114,16 @@ def look_here(boot: str, places: list) -> None:
     # Before those of the node's Python.
     sys.path[1:1] = found = sys.path[known:]
     del sys.path[known + len(found) :]
+    return bool(places) and all(place in sys.path for place, _ in places)
+
+
+def start_with(python: str) -> None:
+    """Lets the processes that functions start have the Python of the calling program, and the programs beside it."""
+    directory, name = os.path.split(python)
+    if name.startswith("python") and os.access(python, os.X_OK):  # That of uWSGI is no Python.
+        sys.executable, path = python, os.environ.get("PATH", os.defpath)
+        if directory not in path.split(os.pathsep):
+            os.environ["PATH"] = directory + os.pathsep + path
 
 
 #: Returns the most digits of a number that becomes a text. Before Python 3.10.7 there is no limit, which is 0.
@@ -221,6 +233,7 @@ class Functions:
         import filch_main
 
         if place != self.last:
+            self.last = None  # One that cannot be unpickled has set some variables all the same.
             known = self.known.pop(place, None)
             if known is None:
                 with open(os.path.join(place, "function"), "rb") as file:
@@ -233,15 +246,15 @@ class Functions:
                     for one in head["loggers"]:
                         set_logger(*one)
                     filch_main.restore(head["imported"])
-                    filch_main.arrived.clear()
                     filch_main.drawing.clear()
-                    known = self.load(file), head, tuple(filch_main.arrived), tuple(filch_main.drawing)
+                    function, steps = filch_main.with_steps(self.load, file)
+                    known = function, head, steps, tuple(filch_main.drawing)
                     self.versions = head["versions"]
             else:
                 self.prepare(known[1])
                 filch_main.restore(known[1]["imported"])
-                for variables in known[2]:
-                    filch_main.take(*variables)
+                for step in known[2]:
+                    step()
             head = known[1]
             self.known[place], self.last = known, place
             self.seeds = [(sys.modules[name], seed) for name, seed in head["seeds"].items() if found(name)]
@@ -297,7 +310,7 @@ class Functions:
             before = {name: read(sys.modules[name]) for name, (read, _) in SETTINGS.items() if name in sys.modules}
             states = filch_main.states() if may_seed else None
             directory, self.first = os.getcwd(), first  # Its cells last as long as it does.
-            first(*args)
+            finished(first, args, {})
             choose(directory)
             if may_seed:
                 filch_main.seeded = {key: now for key, now in filch_main.states().items() if states.get(key) != now}
@@ -615,13 +628,34 @@ def logged(description: tuple) -> tuple:
     return description
 
 
-def finished(result):
-    """Returns the result of a function, or of its coroutine."""
-    if isinstance(result, types.CoroutineType):
-        import asyncio
+def finished(function, args, kwargs):
+    """Returns the result of a function, or of its coroutine. A process that it has forked ends here: it would answer, too."""
+    try:
+        result = function(*args, **kwargs)
+        if isinstance(result, types.CoroutineType):
+            import asyncio
 
-        return asyncio.run(result)
+            result = asyncio.run(result)
+    except BaseException as error:
+        if os.getpid() != serving:
+            end_child(error)
+        raise
+    if os.getpid() != serving:
+        end_child(SystemExit())
     return result
+
+
+def end_child(error: BaseException) -> None:
+    """Ends this process as Python would, but leaves alone what belongs to the worker."""
+    code = error.code if isinstance(error, SystemExit) else "".join(traceback.format_exception(error))
+    try:
+        if not isinstance(code, (int, type(None))):
+            print(code, file=sys.stderr)
+            code = 1
+        sys.stdout.flush()
+        sys.stderr.flush()
+    finally:
+        os._exit(code & 255 if isinstance(code, int) else 0)
 
 
 def call(function, given, directory: str, dumps, draw):
@@ -633,7 +667,7 @@ def call(function, given, directory: str, dumps, draw):
     args, kwargs, *number = given
     if number:
         draw(*number)
-    return finished(function(*args, **kwargs))
+    return finished(function, args, kwargs)
 
 
 def call_each(function, given: list, directory: str, dumps, draw) -> tuple:
@@ -650,7 +684,7 @@ def call_each(function, given: list, directory: str, dumps, draw) -> tuple:
             args = frozen(args, True).thaw()
         began = clock()
         try:
-            value = finished(function(*args))
+            value = finished(function, args, {})
             took = clock() - began
             if last and type(value) not in PLAIN and not is_fixed(value):  # The next call may change it, or its files.
                 value = sendable(frozen, value)
@@ -876,11 +910,13 @@ def main() -> None:
     answers = open(os.environ["FILCH_ANSWERS"], "wb")
     tasks = os.fdopen(os.dup(0), "rb")
     os.dup2(os.open(os.devnull, os.O_RDONLY), 0)
-    look_here(**setup["here"])
+    is_here = look_here(**setup["here"])
     if setup["packages"] or setup["requirements"]:
         import filch_install
 
         filch_install.provide(setup)
+    if is_here:
+        start_with(setup["python"])
     modules = os.path.join(home, "modules.zip")
     if setup["unpack"]:
         import zipfile
