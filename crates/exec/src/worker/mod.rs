@@ -15,7 +15,7 @@ use std::time::Duration;
 
 use filch_types::manifest::{InFile, Launch, Program, Step};
 use filch_types::template::Template;
-use filch_types::{BlobId, Cause, Content, Outcome, Output, Resources, TaskOutput, items};
+use filch_types::{BlobId, Cause, Mode, Outcome, Output, Resources, TaskOutput, items};
 
 use crate::ExecConfig;
 use crate::collect::{self, CollectError};
@@ -37,6 +37,8 @@ use running::{Reply, Worker};
 const CALL: &str = "call/";
 /// Environment variables of a task that a worker does not have, because they differ between tasks.
 const OF_TASK: [&str; 4] = ["FILCH_JOB", "FILCH_TASK", "FILCH_INDEX", "FILCH_ATTEMPT"];
+/// Line for a task whose output may lack something.
+const EMPTIED: &str = "filch: in a worker, `> /dev/stdout` and `> /dev/stderr` erase what was printed before: write `>>`\n";
 
 pub(crate) struct WorkerExecutor {
     /// Versions of Python that this node has.
@@ -70,7 +72,7 @@ struct WorkerKind {
     launch: Launch,
     resources: Resources,
     gpus: Vec<u16>,
-    files: Vec<(String, BlobId)>,
+    files: Vec<(String, BlobId, Mode)>,
 }
 
 impl WorkerKind {
@@ -82,7 +84,7 @@ impl WorkerKind {
             launch: step.launch.clone(),
             resources: step.resources.clone(),
             gpus: gpus.to_vec(),
-            files: own.map(|f| (f.path.clone(), f.blob)).collect(),
+            files: own.map(|f| (f.path.clone(), f.blob, f.mode)).collect(),
         }
     }
 }
@@ -147,7 +149,7 @@ impl WorkerRunner {
                 Reply::Answer(answer, value) => {
                     return self.conclude(attempt, &paths, answer, value);
                 }
-                Reply::Broken(cause, why) => return self.broken(cause, why),
+                Reply::Broken(cause) => return self.broken(cause),
                 // Another worker gets the task.
                 Reply::Unread => sent = false,
             }
@@ -272,14 +274,9 @@ impl WorkerRunner {
     }
 
     /// Returns the result of a task during which the worker ended, with the output until then.
-    fn broken(&mut self, cause: Cause, why: Option<String>) -> Result<Outcome, Stop> {
-        let mut output = self.output()?;
+    fn broken(&mut self, cause: Cause) -> Result<Outcome, Stop> {
+        let output = self.output()?;
         self.worker = None;
-        if let (Some(why), Content::Inline(text)) = (why, &mut output.stderr.kept) {
-            let line = format!("filch: {}\n", clip(&why));
-            text.extend_from_slice(line.as_bytes());
-            output.stderr.total += line.len() as u64;
-        }
         Ok(Outcome::Failed(cause, output))
     }
 
@@ -288,8 +285,13 @@ impl WorkerRunner {
         let mut output = TaskOutput::default();
         let Some(worker) = &mut self.worker else { return Ok(output) };
         let host = &*self.info.host;
-        output.stdout = worker.process.stdout.take().map_err(unread)?.keep(host, &output)?;
-        output.stderr = worker.process.stderr.take().map_err(unread)?.keep(host, &output)?;
+        let (stdout, lost_out) = worker.process.stdout.take().map_err(unread)?;
+        output.stdout = stdout.keep(host, &output)?;
+        let (mut stderr, lost_err) = worker.process.stderr.take().map_err(unread)?;
+        if let (CapturedOutput::Bytes(text), true) = (&mut stderr, lost_out || lost_err) {
+            text.extend_from_slice(EMPTIED.as_bytes());
+        }
+        output.stderr = stderr.keep(host, &output)?;
         Ok(output)
     }
 }

@@ -2,12 +2,15 @@
 
 use std::fs::File;
 use std::io;
-use std::os::unix::fs::OpenOptionsExt;
+use std::os::unix::fs::{FileExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use crate::control::LiveFile;
 use crate::output_capture::{self, CapturedOutput, LONG};
+
+/// First bytes of each file. They are gone if somebody has emptied it, as `> /dev/stdout` does.
+const MARK: [u8; 8] = *b"\0filch\0\n";
 
 /// File for stdout or stderr.
 pub(super) struct Output {
@@ -25,7 +28,22 @@ impl Output {
     pub(super) fn create(path: &Path) -> io::Result<Self> {
         let file =
             File::options().read(true).write(true).create_new(true).mode(0o600).open(path)?;
-        Ok(Self { path: path.into(), file, from: 0, to: None, long: path.with_extension("task") })
+        let long = path.with_extension("task");
+        let mut output = Self { path: path.into(), file, from: 0, to: None, long };
+        output.begin()?;
+        Ok(output)
+    }
+
+    /// Makes an empty file ready for a task.
+    fn begin(&mut self) -> io::Result<()> {
+        self.from = MARK.len() as u64;
+        self.file.write_all_at(&MARK, 0)
+    }
+
+    /// Returns true if the worker has emptied the file, so that what it had printed before is lost.
+    pub(super) fn was_emptied(&self) -> bool {
+        let mut first = [0; MARK.len()];
+        self.file.read_exact_at(&mut first, 0).is_err() || first != MARK
     }
 
     /// Returns the file and the offset at which the running task's output can be followed.
@@ -42,25 +60,21 @@ impl Output {
         self.to = Some(end);
     }
 
-    /// Returns the output of the task and its total length. Of a very long output, returns the head
-    /// and the tail. The output of the next task begins here.
-    pub(super) fn take(&mut self) -> io::Result<CapturedOutput<'_>> {
-        let (len, to) = (self.len()?, self.to.take());
-        let end = to.filter(|to| *to >= self.from).map_or(len, |to| to.min(len));
-        // A program that truncates its own output writes from the beginning.
-        let from = if end < self.from { 0 } else { self.from };
-        let printed = if end - from > LONG {
-            output_capture::copy(&self.file, from, end - from, &self.long)?;
-            CapturedOutput::File(&self.long)
-        } else {
-            CapturedOutput::read(&self.file, from, end - from)?
+    /// Returns the output of the task, and whether it [`was_emptied`](Self::was_emptied). The output of the next task begins here.
+    pub(super) fn take(&mut self) -> io::Result<(CapturedOutput<'_>, bool)> {
+        let (len, to, was_emptied) = (self.len()?, self.to.take(), self.was_emptied());
+        let from = if was_emptied { 0 } else { self.from.min(len) };
+        let end = to.filter(|to| *to >= from).map_or(len, |to| to.min(len));
+        let short = match end - from > LONG {
+            true => output_capture::copy(&self.file, from, end - from, &self.long).map(|_| None)?,
+            false => Some(CapturedOutput::read(&self.file, from, end - from)?),
         };
         self.from = end;
         // What the next task has written already must stay.
-        if end > LONG && to.is_none() {
+        if (end > LONG || was_emptied) && to.is_none() {
             self.file.set_len(0)?;
-            self.from = 0;
+            self.begin()?;
         }
-        Ok(printed)
+        Ok((short.unwrap_or(CapturedOutput::File(&self.long)), was_emptied))
     }
 }

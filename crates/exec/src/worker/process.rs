@@ -165,6 +165,11 @@ impl Process {
         self.tasks.as_ref().is_some_and(|t| rustix::io::ioctl_fionread(t).is_ok_and(|n| n > 0))
     }
 
+    /// Fails if the worker has stopped its spawner, which then neither ends it nor tells of its end.
+    pub(super) fn check(&mut self) -> Result<(), LinkError> {
+        self.link.check()
+    }
+
     /// Returns true if the worker has ended without a task.
     pub(super) fn is_gone(&mut self) -> bool {
         self.ended || !matches!(self.next(&mut &[][..], Some(Instant::now())), Ok(Event::Late))

@@ -28,8 +28,9 @@ pub(super) struct Worker {
     pub key: WorkerKind,
     pub process: Process,
     greeted: bool,
+    has_answered: bool,
     /// Directories with files below `call/`, the newest one last.
-    calls: VecDeque<(Vec<BlobId>, PathBuf)>,
+    calls: VecDeque<PathBuf>,
     /// Memory after the first task, and the time of the last check.
     memory: Option<(u64, Instant)>,
     /// True if the memory has grown too much.
@@ -48,7 +49,7 @@ pub(super) struct Worker {
 
 pub(super) enum Reply {
     Answer(Answer, Vec<u8>),
-    Broken(Cause, Option<String>),
+    Broken(Cause),
     /// The worker ended after the task before, without reading this one.
     Unread,
 }
@@ -59,6 +60,7 @@ impl Worker {
             key,
             process,
             greeted: false,
+            has_answered: false,
             calls: VecDeque::new(),
             memory: None,
             grown: false,
@@ -102,12 +104,14 @@ impl Worker {
                     }
                 }
                 Event::Late if first => {
+                    self.process.check()?;
                     self.meter().map(Meter::look);
                     wake = Instant::now() + began.elapsed().min(LONGEST);
                 }
                 Event::Answer(_, _) if late || confused.is_some() => {}
                 Event::Answer(answer, _) if !self.greeted => confused = self.greet(&answer),
                 Event::Answer(answer, value) if answer.task == Some(attempt.task.index) => {
+                    self.has_answered = true;
                     self.go_on(&answer, next, attempt, info);
                     self.used = self.meter().map(Meter::task).unwrap_or_default();
                     return Ok(Reply::Answer(answer, value));
@@ -121,7 +125,10 @@ impl Worker {
                     until = None;
                     self.process.interrupt().stop(Some(grace));
                 }
-                Event::Ended(end) => return self.end(end, attempt, late, confused),
+                Event::Ended(end) => {
+                    let is_unread = !frame.is_empty() || self.process.has_unread();
+                    return self.end(end, attempt, (late, is_unread), confused);
+                }
             }
             if confused.is_some() && !late {
                 until = None;
@@ -175,23 +182,25 @@ impl Worker {
         &mut self,
         end: FromSpawner,
         attempt: &Attempt<'_>,
-        late: bool,
+        (late, is_unread): (bool, bool),
         confused: Option<String>,
     ) -> Result<Reply, Stop> {
         if let FromSpawner::Done(done) = &end {
             self.used = self.meter.as_ref().map_or(done.used, |meter| meter.since(&done.used));
         }
         if late {
-            return Ok(Reply::Broken(Cause::TimedOut, None));
+            return Ok(Reply::Broken(Cause::TimedOut));
         }
         if attempt.control.slot.is_stopped() {
             return Err(Fault::passing("stopped").into());
         }
-        if self.begun.take().is_some() && self.process.has_unread() {
+        // With a task ahead, what is unread may be that one.
+        let is_between = self.has_answered && self.ahead.is_none() && confused.is_none();
+        if (self.begun.take().is_some() || is_between) && is_unread {
             return Ok(Reply::Unread);
         }
         if let Some(why) = confused {
-            return Ok(Reply::Broken(Cause::Function(clip(&why).to_owned()), Some(why)));
+            return Ok(Reply::Broken(Cause::Function(clip(&why).to_owned())));
         }
         match end {
             FromSpawner::NotRun { code, message, .. } => {
@@ -200,11 +209,10 @@ impl Worker {
             FromSpawner::Fault { message, .. } => Err(Fault::lasting(message).into()),
             FromSpawner::Done(done) => Ok(match done.status {
                 Status::Exited(0) => {
-                    let why = "the worker ended without an answer".to_owned();
-                    Reply::Broken(Cause::Function(why.clone()), Some(why))
+                    Reply::Broken(Cause::Function("the worker ended without an answer".into()))
                 }
-                Status::Exited(code) => Reply::Broken(Cause::Exit(code), None),
-                Status::Signalled(signal) => Reply::Broken(Cause::Signal(signal), None),
+                Status::Exited(code) => Reply::Broken(Cause::Exit(code)),
+                Status::Signalled(signal) => Reply::Broken(Cause::Signal(signal)),
             }),
         }
     }
@@ -232,24 +240,28 @@ impl Worker {
         if files.is_empty() {
             return Ok(None);
         }
-        let blobs: Vec<BlobId> = files.iter().map(|f| f.blob).collect();
-        if let Some(at) = self.calls.iter().position(|(known, _)| *known == blobs) {
-            let found = self.calls.remove(at);
-            self.calls.extend(found);
-            return Ok(self.calls.back().map(|(_, dir)| dir.clone()));
+        let mut all = Vec::new();
+        for file in &files {
+            all.extend(
+                [file.path.as_bytes(), &[0], &file.blob.0, &file.mode.bits().to_le_bytes()]
+                    .concat(),
+            );
         }
-        if self.calls.len() >= CALLS
-            && let Some((_, old)) = self.calls.pop_front()
-            && let Err(e) = crate::dirs::remove_tree(&old)
-        {
-            tracing::debug!(error = %e, "cannot remove the files of an earlier call");
+        let dir = self.process.home.root.join(format!("call-{}", BlobId::of(&all)));
+        if let Some(at) = self.calls.iter().position(|known| *known == dir) {
+            self.calls.remove(at);
+        } else {
+            if self.calls.len() >= CALLS
+                && let Some(old) = self.calls.pop_front()
+                && let Err(e) = crate::dirs::remove_tree(&old)
+            {
+                tracing::debug!(error = %e, "cannot remove the files of an earlier call");
+            }
+            for file in files {
+                put(file, file.path.strip_prefix(CALL).unwrap_or(&file.path), &dir, info)?;
+            }
         }
-        let name = blobs.first().map_or_else(String::new, |b| b.to_string());
-        let dir = self.process.home.root.join(format!("call-{name}"));
-        for file in files {
-            put(file, file.path.strip_prefix(CALL).unwrap_or(&file.path), &dir, info)?;
-        }
-        self.calls.push_back((blobs, dir.clone()));
+        self.calls.push_back(dir.clone());
         Ok(Some(dir))
     }
 }

@@ -18,6 +18,10 @@ tests![
     batches_that_follow_each_other_stay_apart,
     a_task_that_follows_another_can_be_stopped,
     a_worker_may_end_between_two_tasks,
+    a_worker_that_ends_after_each_task_costs_no_attempt,
+    a_worker_that_stops_its_spawner_costs_one_attempt,
+    output_that_is_opened_anew_stays_apart,
+    files_of_calls_differ_by_their_names,
     the_time_limit_is_the_tasks,
     what_breaks_the_protocol_fails_with_a_reason,
     files_are_the_tasks_own,
@@ -179,7 +183,8 @@ fn what_breaks_the_protocol_fails_with_a_reason() {
         let outcome = w.one(&worker(script).job());
         let Outcome::Failed(got, _) = &outcome else { panic!("{script}: {outcome:?}") };
         assert_eq!(std::mem::discriminant(got), std::mem::discriminant(&cause), "{script}");
-        assert!(w.stderr(&outcome).contains(why), "{script}: {}", w.stderr(&outcome));
+        let said = format!("{got} {}", w.stderr(&outcome));
+        assert_eq!(said.matches(why).count(), 1, "{script}: {said}");
     }
     let nowhere = vec!["no-such-program".to_owned()];
     let outcome = w.one(&Step::new(Program::Worker { argv: nowhere, args: vec![] }).job());
@@ -230,4 +235,45 @@ fn a_worker_that_grows_is_replaced() {
         let next = w.one(&job);
         value(&w, &next) != first
     });
+}
+
+fn a_worker_that_ends_after_each_task_costs_no_attempt() {
+    // It ends when the next task has come, without reading it.
+    let once = SHELL.replace("\ndone", "\nuntil read -t 0; do sleep 0.01; done; exit\ndone");
+    let argv = ["bash", "-c", &once].map(str::to_owned).to_vec();
+    let mut w = World::new();
+    let step = Step::new(Program::Worker { argv, args: vec![] });
+    let job = step.items(&w.store, &tasks(&["echo 0", "echo 1", "echo 2"])).job();
+    let all: Vec<String> = w.run(&job).iter().map(|r| value(&w, r.as_ref().unwrap())).collect();
+    assert_eq!(all, ["0", "1", "2"]);
+}
+
+fn a_worker_that_stops_its_spawner_costs_one_attempt() {
+    let mut w = World::new();
+    let scripts = ["kill -STOP $PPID; kill $$", "echo 1"];
+    let all = w.run(&worker(SHELL).items(&w.store, &tasks(&scripts)).job());
+    assert!(matches!(&all[0], Ok(Outcome::Failed(Cause::Fault(_), _))), "{all:?}");
+    assert_eq!(value(&w, all[1].as_ref().unwrap()), "1");
+}
+
+fn output_that_is_opened_anew_stays_apart() {
+    let mut w = World::new();
+    let scripts = ["echo a >&2", "echo b > /dev/stderr", "echo cccc > /dev/stderr", "echo d >&2"];
+    let all = w.run(&worker(SHELL).items(&w.store, &tasks(&scripts)).job());
+    let said: Vec<String> = all.iter().map(|r| w.stderr(r.as_ref().unwrap())).collect();
+    let first = said.iter().map(|text| (text.lines().next(), text.contains("erase")));
+    let want = [("a", false), ("b", true), ("cccc", true), ("d", false)];
+    assert!(first.eq(want.map(|(line, told)| (Some(line), told))), "{said:?}");
+}
+
+fn files_of_calls_differ_by_their_names() {
+    let mut w = World::new();
+    let sets = [[("call/a", "1"), ("call/b", "2")], [("call/a", "1"), ("call/c", "2")]];
+    let seen = sets.map(|files| {
+        let mut step = worker(SHELL).items(&w.store, &tasks(&["echo $$ $(ls $(field call))"]));
+        step.inputs = files.map(|(path, text)| w.store.input(path, text.as_bytes(), false)).into();
+        let outcome = w.one(&step.job());
+        value(&w, &outcome)
+    });
+    assert!(seen[0].ends_with(" a b") && seen[1] == seen[0].replace(" b", " c"), "{seen:?}");
 }
