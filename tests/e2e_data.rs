@@ -98,6 +98,9 @@ fn data_of_a_node_that_runs_no_tasks_can_be_had() {
     transcript(&c.nodes[0], &[(put, "")]);
     let get = "filch data get ref there >/dev/null; filch data get tool there >/dev/null; cat there/ref/link/x; there/tool";
     c.nodes.iter().for_each(|node| transcript(node, &[(get, "1\n2\n")]));
+    // A new version replaces what an earlier one has written.
+    let again = "echo 3 > ref/sub/x; filch data put ref >/dev/null; filch data get ref there >/dev/null; cat there/ref/sub/x";
+    transcript(&c.nodes[0], &[(again, "3\n")]);
     c.down();
 }
 

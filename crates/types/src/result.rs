@@ -210,7 +210,7 @@ impl std::fmt::Display for Cause {
             Cause::Function(error) | Cause::Fault(error) => f.write_str(error),
             Cause::OutputUnusable(why) => write!(f, "declared output {why}"),
             Cause::NodeLost => {
-                f.write_str("nodes were lost while it ran, and it may be the reason")
+                f.write_str("nodes were lost while it ran (`filch nodes` shows which), and it may be the reason; so it was given up")
             }
             Cause::Cancelled => f.write_str("cancelled"),
         }

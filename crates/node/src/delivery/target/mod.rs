@@ -237,7 +237,9 @@ impl Target {
             let mut made = place.create(temp, mode)?;
             let blob = copy(bytes, &mut made).map_err(|e| place.failed(e))?;
             let file = OutFile { path: place.path.clone(), mode, content: blob.into() };
-            may(blob.id, self.is_own(&place) && !place.holds(&file.content))?;
+            // Jobs from elsewhere all have the time 0, so another one may have written it.
+            let is_own = self.read_ms != 0 && self.is_own(&place);
+            may(blob.id, is_own && !place.holds(&file.content))?;
             if place.has(&file) {
                 return Ok(self.same(&place));
             }
