@@ -299,6 +299,24 @@ const LINES: &[(&str, &str)] = &[
         job --resume-failed; cat a.made; echo out.tsv*; rm mended a.made",
         "2\na\nout.tsv\n",
     ),
+    // Nor does it know what else tasks get.
+    (
+        "for more in '--array 10-12' '--env SEED={} -a numbers' --pipe; do seq 2 > numbers
+            filch map --joblog more.tsv $more 'exit 1' < numbers; filch map --joblog more.tsv --retry-failed; echo $?; rm more.tsv* numbers
+        done; filch map --joblog typo.tsv --retry-failed; echo $?",
+        "2\n2\n2\n2\n",
+    ),
+    // Pieces have no values that keep their results apart.
+    (
+        "seq 4 | filch map --pipe -N2 --results pieces cat 2>&1 | grep -c 'only the last one stays'; rm -r pieces",
+        "1\n",
+    ),
+    // Lines that a task prints twice are announced.
+    (
+        "filch map --line-buffer --retries 2 \"test -e $PWD/second && exec echo {}; echo {}; until test -e $PWD/second; do sleep 0.1; done; exit 1\" ::: a 2> said |
+            { read line; touch second; cat; }; grep -c 'begun anew' said; rm said second",
+        "a\n1\n",
+    ),
     // The tasks of a command have different numbers, also if they are in several jobs.
     (
         "mkfifo seen; { echo a; read _ < seen; echo b; } | filch map -k 'echo {} $FILCH_INDEX' |

@@ -37,17 +37,23 @@ pub(crate) struct JobArgs {
 }
 
 impl JobArgs {
-    /// Returns true if the tasks have files of -i or -o, or if all that they make comes back.
-    pub(crate) fn has_files(&self) -> bool {
-        self.task.has_outputs() || !self.task.all_options().inputs.is_empty()
+    /// Returns true if the tasks get or give back something that their commands in a log do not show.
+    pub(crate) fn exceeds_log(&self) -> bool {
+        let task = self.task.all_options();
+        let lists = [&task.inputs, &task.outputs, &task.env, &self.task.data];
+        let is_command = task.worker.is_none() && task.function.is_none();
+        lists.iter().any(|list| !list.is_empty())
+            || !is_command
+            || self.pipe.pipe
+            || self.source.is_array()
     }
 
-    /// Takes the lines of this file as commands, whatever was given. They end with a NUL byte. `had_files` is true if
-    /// they had files of -i or -o when they were logged.
-    pub(crate) fn take_commands(&mut self, file: &Path, had_files: bool) -> Result<(), Error> {
-        if self.has_files() || had_files {
+    /// Takes the lines of this file as commands, whatever was given. They end with a NUL byte. `exceeded` is what
+    /// [`JobArgs::exceeds_log`] said when they were logged.
+    pub(crate) fn take_commands(&mut self, file: &Path, exceeded: bool) -> Result<(), Error> {
+        if self.exceeds_log() || exceeded {
             return Err(Error::usage(
-                "--retry-failed takes the commands from --joblog, which does not know the files of -i and -o",
+                "--retry-failed takes the commands from --joblog, which does not know -i, -o, --data, --env, --array, --pipe and --worker",
                 "give the whole command again, with --resume-failed",
             ));
         }

@@ -122,7 +122,7 @@ async fn send(
     while let Some((plan, names)) = next {
         let continued = planner.args.task.limited_with.is_some();
         let options = Options { continued, ..output.options(&names, continued, &command)? };
-        if planner.args.has_files() {
+        if planner.args.exceeds_log() {
             options.keep.joblog.iter().try_for_each(|log| log.note_files())?;
         }
         let submitted = submit(cx, plan, after.clone()).await?;

@@ -31,6 +31,10 @@ impl OutputArgs {
         let Some(path) = self.joblog.as_deref().filter(|_| self.retry_failed) else {
             return Ok(None);
         };
+        if !path.exists() {
+            let why = format!("--retry-failed: there is no log {}", path.display());
+            return Err(Error::usage(why, "give --joblog the file of the first run"));
+        }
         let mut file = NamedTempFile::new()?;
         file.write_all(&Joblog::failed(path)?)?;
         job.take_commands(file.path(), Joblog::has_files(path))?;

@@ -75,6 +75,11 @@ pub(crate) struct SourceArgs {
 }
 
 impl SourceArgs {
+    /// Returns true if the numbers of the tasks are their values.
+    pub(crate) fn is_array(&self) -> bool {
+        self.array.is_some()
+    }
+
     /// Returns the options for a file of commands that end with a NUL byte.
     pub(crate) fn commands(file: &Path) -> Self {
         Self { files: vec![file.to_owned()], null: true, ..Self::default() }

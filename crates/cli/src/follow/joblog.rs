@@ -243,7 +243,7 @@ impl Joblog {
             .map_err(|e| unwritten(&path, &e))
     }
 
-    /// Notes that the tasks have files of -i or -o, which the commands in the log do not show.
+    /// Notes that the tasks have files, variables or the like, which the commands in the log do not show.
     pub(crate) fn note_files(&self) -> Result<(), Error> {
         let path = mark(&self.path);
         let made = self.has_jobs.then(|| File::create(&path));

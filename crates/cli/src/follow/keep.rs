@@ -102,13 +102,7 @@ impl ResultsDir {
         };
         let top = text::to_path(begin).into_owned();
         std::fs::create_dir_all(&top).map_err(|e| unwritten(&top, &e))?;
-        Ok(Self {
-            path,
-            named,
-            top,
-            names: names.columns.clone(),
-            written: named.then(HashMap::new),
-        })
+        Ok(Self { path, named, top, names: names.columns.clone(), written: Some(HashMap::new()) })
     }
 
     /// Writes the output of the task with this number, from 1.
@@ -139,7 +133,7 @@ impl ResultsDir {
             ));
         }
         let path = path.split('/').map(fitting).collect::<Vec<_>>().join("/");
-        if self.clashes(&path, values) {
+        if (self.named || values.is_empty()) && self.clashes(&path, (seq, values)) {
             cx.warn(format_args!(
                 "filch: --results: several tasks have the path `{path}`, and only the last one stays; {{#}} in it keeps them apart"
             ));
@@ -162,12 +156,13 @@ impl ResultsDir {
         written.map_err(|e| unwritten(number, &e))
     }
 
-    /// Notes the path of a task. Returns true for the first one that a task with other values had before.
-    fn clashes(&mut self, path: &str, values: &[String]) -> bool {
+    /// Notes the path of a task. Returns true for the first one that a task with other values had before. Pieces of --pipe
+    /// have no values, and all differ.
+    fn clashes(&mut self, path: &str, (seq, values): (u32, &[String])) -> bool {
         let Some(all) = self.written.as_mut().filter(|all| all.len() < REMEMBERED) else {
             return false;
         };
-        let of = digest(values.join("\0").as_bytes());
+        let of = if values.is_empty() { seq.into() } else { digest(values.join("\0").as_bytes()) };
         let is_other = all.insert(digest(path.as_bytes()), of).is_some_and(|before| before != of);
         self.written.take_if(|_| is_other).is_some()
     }

@@ -228,7 +228,10 @@ impl Following<'_> {
                 Event::Update(None) => {
                     return Err(ClientError::Lost("before the job's end".into()).into());
                 }
-                Event::Output(Shown { task, stderr, bytes, .. }) => {
+                Event::Output(Shown { task, stderr, bytes, again }) => {
+                    if again {
+                        self.tell_of_repeat(task);
+                    }
                     self.printer.live(task, stderr, &bytes).await?;
                 }
                 Event::Submit(line) => {
@@ -262,6 +265,12 @@ impl Following<'_> {
                 Event::Unread => return Err(Error::Stdout(std::io::ErrorKind::BrokenPipe.into())),
             }
         }
+    }
+
+    fn tell_of_repeat(&self, task: u32) {
+        self.cx.warn(format_args!(
+            "filch: task {task} has begun anew: what it had printed comes again"
+        ));
     }
 
     /// Writes the collected output, and then the log of the tasks that it came from. A task in the log is
@@ -334,6 +343,9 @@ impl Following<'_> {
                 }
                 if self.of_program {
                     result.value = Data::default();
+                }
+                if self.running.as_ref().is_some_and(|running| running.repeats(&result)) {
+                    self.tell_of_repeat(result.task);
                 }
                 let shown = self.running.as_mut().map_or([0; 2], |running| running.end(&result));
                 self.printer.result(&result, shown).await?;

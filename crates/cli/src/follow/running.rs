@@ -94,6 +94,8 @@ impl ShownStream {
 #[derive(Default)]
 struct Followed {
     attempt: u64,
+    /// True if an earlier attempt was shown, and nothing of this one yet.
+    again: bool,
     /// Stdout and stderr.
     streams: [ShownStream; 2],
     /// Their readers, as long as these are at work. One may have asked just before the task began, and the other one after.
@@ -189,12 +191,13 @@ impl Running {
             }
             News::Piece { task, attempt, stderr, at, bytes } => {
                 let followed = self.tasks.get_mut(&task).filter(|f| f.attempt <= attempt)?;
-                let again = followed.attempt != attempt && followed.attempt > 0;
                 if followed.attempt != attempt {
+                    followed.again |= followed.attempt > 0;
                     (followed.attempt, followed.streams) = (attempt, Default::default());
                 }
                 let stream = &mut followed.streams[usize::from(stderr)];
                 let bytes = stream.take(at, &bytes, self.flow);
+                let again = !bytes.is_empty() && std::mem::take(&mut followed.again);
                 (!bytes.is_empty()).then_some(Shown { task, stderr, bytes, again })
             }
         }
@@ -213,6 +216,14 @@ impl Running {
         for stderr in [false, true].into_iter().filter(|stderr| self.wanted[usize::from(*stderr)]) {
             followed.readers[usize::from(stderr)].get_or_insert_with(|| tokio::spawn(read(stderr)));
         }
+    }
+
+    /// Returns true if a result repeats what another attempt has shown, and no [`Shown`] has said so.
+    pub(crate) fn repeats(&self, r: &TaskResult) -> bool {
+        let is_other =
+            |f: &Followed| f.attempt != r.attempt && f.streams.iter().any(|s| s.shown() > 0);
+        r.state != TaskState::Cancelled
+            && self.tasks.get(&r.task).is_some_and(|f| f.again || is_other(f))
     }
 
     /// Notes the result of a task. Returns how many bytes of its stdout and of its stderr were

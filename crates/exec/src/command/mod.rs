@@ -98,7 +98,11 @@ impl CommandRunner {
             FromSpawner::NotRun { code, message, .. } => {
                 return Err(Stop::Failed(Cause::Exit(code), Some(message)));
             }
-            FromSpawner::Fault { message, .. } => return Err(Fault::lasting(message).into()),
+            FromSpawner::Fault { message, .. } => {
+                // An earlier task may have made them read-only.
+                self.logs = None;
+                return Err(Fault::lasting(message).into());
+            }
         };
         *attempt.used = done.used;
         if done.altered {

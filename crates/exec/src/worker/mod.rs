@@ -38,7 +38,7 @@ const CALL: &str = "call/";
 /// Environment variables of a task that a worker does not have, because they differ between tasks.
 const OF_TASK: [&str; 4] = ["FILCH_JOB", "FILCH_TASK", "FILCH_INDEX", "FILCH_ATTEMPT"];
 /// Line for a task whose output may lack something.
-const EMPTIED: &str = "filch: in a worker, `> /dev/stdout` and `> /dev/stderr` erase what was printed before: write `>>`\n";
+const EMPTIED: &str = "filch: in a worker, `> /dev/stdout` and `> /dev/stderr` erase what was printed before, maybe by another task: write `>>`\n";
 
 pub(crate) struct WorkerExecutor {
     /// Versions of Python that this node has.
