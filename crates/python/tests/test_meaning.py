@@ -175,6 +175,52 @@ class Meaning(unittest.TestCase):
                     **{f"{place}/page.py": page},
                 )
 
+    def test_what_an_earlier_run_of_a_script_has_left_keeps_its_own_values(self):
+        page = """
+            model = None
+            def load(): global model; model = "resnet"
+            class Order:
+                def price(self): return rate
+            def quote(order): return rate, order and order.price(), model
+            if not kept: kept.extend([Executor(initializer=load), Order()])
+            pool, order = kept
+            print(pool.submit(abs, 0).result() if rate == first else [pool.submit(quote, one).result() for one in (order, None)] if rate > 1 else 0)
+        """
+        for first in 0, 1:  # The run with the first call.
+            self.check(
+                f"""
+                import os, runpy
+                from filch import Executor
+                kept = []
+                for rate in 1, 2, 3:
+                    runpy.run_path(os.path.dirname(__file__) + "/pages/page.py", dict(rate=rate, kept=kept, Executor=Executor, first={first}), "__main__")
+                """,
+                """
+                0
+                [(2, 1, 'resnet'), (2, None, 'resnet')]
+                [(3, 1, 'resnet'), (3, None, 'resnet')]
+                """,
+                **{"pages/page.py": page},
+            )
+
+    def test_a_worker_keeps_few_copies_of_a_large_variable_that_changes(self):
+        self.check(
+            f"""
+            import gc, os
+            from filch import Executor
+            os.environ["FILCH_SOCKET"] = {str(nodes.Node(self, "--slots", "1").socket)!r}
+            class Table: data = None
+            def copies(): return table and sum(type(one) is Table for one in gc.get_objects())
+            with Executor() as pool:
+                for n in range(12):
+                    table = Table()
+                    table.data = bytes([n]) * (12 << 20)
+                    found = pool.submit(lambda: gc.collect() * 0 + copies()).result()
+            print(found <= 4 or found)
+            """,
+            "True\n",
+        )
+
     def test_a_program_that_is_run_in_variables_of_no_module(self):
         script = """
             from filch import Executor, Filch

@@ -622,6 +622,47 @@ PROGRAMS = {
             for how in "fork", "spawn", "forkserver":
                 print(call(start, how))
     """,
+    "what an initializer puts into classes that the program changes elsewhere, or that have no name": """
+        def make():
+            class Made: table, scale = {}, 1
+            return Made
+        import collections, threading
+        Settings, lock = make(), threading.Lock()
+        class Store: name = None
+        class Job:
+            count, table, factor, store, lock = 0, {}, 1, Store(), threading.Lock()
+            counts = collections.defaultdict(lambda: 0)
+            def __init__(self): Job.count += 1
+        def load():
+            with lock: Job.table["a"] = Settings.table["a"] = Job.factor = Settings.scale = Job.store.name = Job.counts[1] = 10
+        def look(job): return Job.store.name, Job.counts[1], Job.table, Job.factor, Settings.table, Settings.scale
+        with Pool(1, initializer=load) as pool:
+            print([pool.submit(look, Job()).result() for _ in range(3)])
+    """,
+    "processes have the settings of the program, and random numbers of their own": """
+        import decimal, multiprocessing, random, settings, work
+        decimal.getcontext().prec, settings.rate, settings.options["add"], generator = 5, 3, 1, random.Random()
+        def look(): return str(decimal.Decimal(1) / 3), work.price(2)
+        def child(queue): queue.put((look(), generator.random()))
+        def start():
+            spawn = multiprocessing.get_context("spawn")
+            queue = spawn.Queue()
+            for _ in range(2): spawn.Process(target=child, args=(queue,)).start()
+            (seen, first), (_, second) = queue.get(), queue.get()
+            return seen, first != second
+        if __name__ == "__main__":
+            print(call(start))
+    """,
+    "functions among the arguments and inner classes go on to further processes": """
+        import dataclasses, multiprocessing
+        class Model:
+            @dataclasses.dataclass
+            class Options: rate: int
+        def square(x): return repr(Model.Options(x.rate**2))
+        def run(function):
+            with multiprocessing.Pool(1) as pool: return pool.map(function, [Model.Options(3)])
+        with Pool(1) as pool: print([pool.submit(run, square).result() for _ in range(5)])
+    """,
     "a process that a function forks, and that ends by itself": """
         import os
         def fork(code):
@@ -642,14 +683,14 @@ PROGRAMS = {
         kind.register(int, lambda x: "int")
         def locked(x):
             with lock: own.x = cached(x); return own.x, kind(x)
-        def ask(x): return db
+        def ask(x): return db and db.execute("select 1").fetchone()
+        def connect(): global db; db = db or sqlite3.connect(":memory:")
         def start():
             global db
             with multiprocessing.get_context("spawn").Pool(1) as pool: print(pool.map(cached, [2]), pool.map(locked, [3]))
             db = sqlite3.connect(":memory:")
-            with multiprocessing.get_context("spawn").Pool(1) as pool:
-                try: return pool.map(ask, [1]) == [None]
-                except TypeError as error: return "ask cannot go to a process" in str(error)
+            with multiprocessing.get_context("spawn").Pool(1) as pool: print(pool.map(ask, [1]))
+            with multiprocessing.get_context("spawn").Pool(1, connect) as pool: return pool.map(ask, [1])
         if __name__ == "__main__":
             print(call(start))
     """,
@@ -698,6 +739,14 @@ class Same(unittest.TestCase):
     def prints(self, text, expected):
         for env in {}, {"FILCH_SOCKET": str(self.node.socket)}:
             self.assertEqual(self.run_program(text, "filch", **env), expected)
+
+    def test_functions_start_processes_as_the_program_does(self):
+        text = """
+            import multiprocessing
+            multiprocessing.set_start_method("spawn")
+            print(call(lambda: multiprocessing.get_start_method()), end="")
+        """
+        self.prints(text, "spawn")
 
     def test_what_c_code_prints_arrives(self):
         text = """

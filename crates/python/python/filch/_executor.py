@@ -100,6 +100,8 @@ class Executor(futures.Executor):
         self._app = app or Filch(environment=environment)
         self._options = options
         self._initializer = (initializer, initargs) if initializer else None
+        #: Keeps its variables those of the program, also if the first call is made in a later run of the script.
+        self._space = _pickler.space_with(getattr(initializer, "__globals__", {}))
         #: Files that make its workers others than those of earlier executors. That of an initializer is made at the first call.
         self._files: list[tuple[str, bytes]] = [("round", b"%d" % _round)] if _round and not initializer else []
         #: Those of the initializer, which it may share with other functions.

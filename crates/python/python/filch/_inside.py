@@ -5,6 +5,7 @@ from __future__ import annotations
 import functools
 import hashlib
 import io
+import itertools
 import operator
 import pickle
 import random
@@ -297,3 +298,34 @@ def digest(value: Any, apart: list[Any], most: int | None = None) -> bytes | Non
     except Exception:
         return b"" if file.left is not None and file.left < 0 else None
     return file.hash.digest() if file.hash else file.first
+
+
+def data_hash(value: Any) -> bytes | None:
+    """Returns a hash of the attribute of a class; `None` if it is a method, or has something whose changes no hash shows."""
+    if type(value) is types.FunctionType:
+        return None
+    apart: list[Any] = []
+    found = digest(value, apart)
+    try:
+        numbers = [*map(_number, apart)]
+    except TypeError:
+        return None
+    return hashlib.sha1(found + repr(numbers).encode(), usedforsecurity=False).digest() if found else None
+
+
+#: What `_number` has returned. An `id` would be that of another object later.
+_numbers: weakref.WeakKeyDictionary[Any, int] = weakref.WeakKeyDictionary()
+_next_number = itertools.count(1)
+
+
+def _number(value: Any) -> Any:
+    """Returns what tells a class, a lock or a plain function from all others. Raises a `TypeError` for anything else: it may have changed inside.
+    The attributes of a class and the global variables of a function travel by themselves."""
+    kind = type(value)
+    if kind is types.BuiltinFunctionType or kind is types.FunctionType and cloudpickle._should_pickle_by_reference(value):
+        return 0
+    if isinstance(value, type) or kind in LOCAL:
+        return _numbers.setdefault(value, next(_next_number))
+    if kind is not types.FunctionType or value.__closure__ or value.__defaults__ or value.__kwdefaults__ or vars(value) or not module_with(value.__globals__):
+        raise TypeError
+    return _numbers.setdefault(value, next(_next_number)), hash(value.__code__)

@@ -59,21 +59,53 @@ class Started:
         import hashlib
         import os
 
-        found = {}
-        for name, value in list(vars(sys.modules["__main__"]).items()):
-            if isinstance(value, (type, types.FunctionType, functools._lru_cache_wrapper)) and value.__module__ == "__main__":
-                try:
-                    dumps(value, is_of_program=True)
-                    found[name] = value
-                except Exception as error:  # Without it, a pool would start processes that end at once, for ever.
-                    found[name] = functools.partial(refuse, name, str(error))
-        text = "import pickle\nglobals().update(pickle.loads(%r))\n" % dumps(found, is_of_program=True)
+        text = "import filch_main\nglobals().update(filch_main.inherit(*%r))\n" % (bequest(),)
         name = "filch_started_" + hashlib.blake2b(text.encode(), digest_size=16).hexdigest()
         path = os.path.join(os.path.dirname(__file__), name + ".py")
         with open("%s.%d" % (path, os.getpid()), "w") as file:
             file.write(text)
         os.replace(file.name, path)
         return name
+
+
+def bequest() -> tuple:
+    """Returns what such a process gets of the program: the variables that it has changed in its modules, its functions and classes, its settings, and
+    the level of its log."""
+    found, changed, logging = {}, {}, sys.modules.get("logging")
+    for name, value in list(vars(sys.modules["__main__"]).items()):
+        if isinstance(value, (type, types.FunctionType, functools._lru_cache_wrapper)) and value.__module__ == "__main__":
+            try:
+                dumps(value, is_of_program=True)
+                found[name] = value
+            except Exception as error:  # Without it, a pool would start processes that end at once, for ever.
+                found[name] = functools.partial(refuse, name, str(error))
+    for place, name in replaced:
+        try:
+            changed[place, name] = dumps(getattr(sys.modules[place], name), is_of_program=True)
+        except Exception:
+            pass  # It stays as the import makes it, as on a worker.
+    worker = sys.modules.get("filch_worker")
+    settings = worker.functions.settings if worker and worker.functions else {}
+    level = logging.root.level if logging and logging.root.handlers else None
+    return changed, dumps(found, is_of_program=True), dumps(settings), level
+
+
+def inherit(changed: dict, found: bytes, settings: bytes, level) -> dict:
+    """Gives this process what `bequest` has returned. Returns the variables of its main module."""
+    import logging
+    import multiprocessing
+    import zlib
+
+    import filch_worker
+
+    if level is not None:
+        logging.basicConfig(level=level)
+    filch_worker.functions = filch_worker.Functions(os.path.dirname(__file__))
+    filch_worker.functions.set(pickle.loads(settings))
+    restore({place: {name: (1, packed) for (at, name), packed in changed.items() if at == place} for place, _ in changed})
+    variables = pickle.loads(found)
+    draw(zlib.crc32(repr((multiprocessing.current_process().name, multiprocessing.current_process()._identity)).encode()))
+    return variables
 
 
 def refuse(name: str, why: str, /, *_, **__):
@@ -277,12 +309,28 @@ def closure(names: dict, make, *args):
     return function
 
 
+#: Functions that `kept` has found, until their state has arrived.
+found_here: weakref.WeakSet = weakref.WeakSet()
+
+
+def kept(variables: dict, name: str, version: int, code: types.CodeType, make, *args):
+    """Returns the beginning of a function of the program, or the function itself if it is here in this version: pickle wants the one of that name."""
+    function = variables.get(name)
+    if variables[STATE][1].get(name) != version or type(function) is not types.FunctionType or function.__code__ != code:
+        return make(*args)
+    found_here.add(function)
+    return function
+
+
 def settle(function, state: tuple) -> None:
     """Completes an unpickled function."""
     from cloudpickle import cloudpickle
 
     state, slots, versions = state
     values, slots["__globals__"] = slots["__globals__"], {}
+    if function in found_here:
+        found_here.remove(function)
+        return _set(take, function.__globals__, versions, values)
     if function in held:  # A cell that is here keeps what functions have made of it.
         empty = types.CellType()
         slots["__closure__"] = [sent if cell == empty else empty for cell, sent in zip(function.__closure__, slots["__closure__"])]
@@ -332,10 +380,12 @@ def of_enumeration(value) -> tuple | None:
 
 
 def beginning(cls: type, reduced: tuple) -> tuple:
-    """Returns what `begun` needs, from what cloudpickle makes of a class. That leaves out `__slots__`, and the aliases of an enumeration."""
+    """Returns what `begun` needs, from what cloudpickle makes of a class. That leaves out `__qualname__`, `__slots__`, and the aliases of an enumeration."""
     from cloudpickle import cloudpickle
 
     make, args = reduced[:2]
+    if make is cloudpickle._make_skeleton_class and types.FunctionType not in map(type, args[2]):
+        args[3]["__qualname__"] = cls.__qualname__
     # `typing.NamedTuple` is a function that sets them itself.
     if make is cloudpickle._make_skeleton_class and "__slots__" in vars(cls) and types.FunctionType not in map(type, args[2]):
         args[3]["__slots__"] = cls.__slots__
@@ -426,7 +476,7 @@ def take_class(cls: type, state: tuple, variables: dict, name: str, version: int
     """Gives a class its attributes, unless it is here in this version."""
     known, key = variables[STATE][1], (name,)
     if known.get(key) != (version, cls):
-        refill(cls, state, True)
+        refill(cls, state)
         known[key] = version, cls
     if "." not in name:
         take(variables, {name: version}, {name: cls})
@@ -434,23 +484,22 @@ def take_class(cls: type, state: tuple, variables: dict, name: str, version: int
 
 def settle_local(cls: type, state: tuple) -> None:
     """Completes an unpickled class that has no name in the program, and so no versions."""
-    _set(refill, cls, state, False)
+    _set(refill, cls, state)
 
 
-#: The attributes that classes have got last: the text of `None`, `True` and `False`, and `...` for others.
+#: The hashes of the attributes that classes have got last.
 filled: "weakref.WeakKeyDictionary[type, dict]" = weakref.WeakKeyDictionary()
 
 
-def refill(cls: type, state: tuple, anew: bool) -> None:
-    """Gives a class the attributes of one pickle in place of those of another. Unless `anew`, a `None` or the like that both have is not set again: a function
-    may have put a model where the program has `None`."""
-    now = {key: repr(value) if type(value) in (type(None), bool) else ... for key, value in state[0].items()}
+def refill(cls: type, state: tuple) -> None:
+    """Gives a class the attributes of one pickle in place of those of another. One that the program has not changed keeps what functions have made
+    of it, as a variable does."""
+    (found, *others), now = state
     before, filled[cls] = filled.get(cls, {}), now
     for key in (before.keys() - now.keys()) & vars(cls).keys():
         if not key.startswith("__"):
             type.__delattr__(cls, key)
-    found = {key: value for key, value in state[0].items() if anew or now[key] is ... or before.get(key) != now[key]}
-    fill(cls, (found, *state[1:]))
+    fill(cls, ({key: value for key, value in found.items() if now[key] is None or before.get(key) != now[key]}, *others))
 
 
 def settle_returned(cls: type, state: tuple) -> None:
@@ -506,6 +555,23 @@ def of_wrapper(value) -> tuple | None:
     return cached, (options["maxsize"], options["typed"]), value.__wrapped__, None, None, settle_cached
 
 
+def of_program(value, known) -> tuple | None:
+    """Reduces what a process that a function starts does not get as a copy. `known`: the types that the pickler reduces itself."""
+    if type(value) in local():
+        return local()[type(value)], ()
+    if any(value is one for one in generators.values()):  # Each process draws its own numbers, which follow from those of the call.
+        import hashlib
+
+        packed = pickle.dumps(value, 5)
+        return generator, (int.from_bytes(hashlib.blake2b(packed, digest_size=16).digest(), "little"), packed)
+    if not isinstance(value, (type, types.FunctionType)) and type(value) not in known:
+        try:
+            value.__reduce_ex__(4)
+        except Exception:  # Such as a connection that a function has opened. The process opens its own.
+            return type(None), ()
+    return of_wrapper(value)
+
+
 def dumps(value, protocol=None, buffer_callback=None, is_of_program: bool = False) -> bytes:
     """Pickles a result for the caller, or what `is_of_program` for a process that does not have it."""
     from cloudpickle import cloudpickle
@@ -517,7 +583,7 @@ def dumps(value, protocol=None, buffer_callback=None, is_of_program: bool = Fals
             dispatch_table = cloudpickle.Pickler.dispatch_table.new_child(reducers())
 
         def reducer_override(self, obj):
-            if is_of_program and (reduced := (local()[type(obj)], ()) if type(obj) in local() else of_wrapper(obj)):
+            if is_of_program and (reduced := of_program(obj, self.dispatch_table)):
                 return reduced
             reduced = writable(obj) if is_read_only(obj) else of_enumeration(obj) or super().reducer_override(obj)
             if isinstance(reduced, tuple) and reduced[-1] is cloudpickle._class_setstate:

@@ -346,7 +346,7 @@ def function(call: Callable[..., Any], name: str, head: Callable[[_pickler.Uses]
     imported = uses.imported()
     # Code may count on a submodule that another part of the program has imported.
     below = [name for name in list(sys.modules) if "." in name and uses.reaches(name)]
-    own = {"imported": imported, "modules": [*uses.modules, *below], "sources": uses.sources(), "seeds": uses.seeds()}
+    own = {"name": name, "imported": imported, "modules": [*uses.modules, *below], "sources": uses.sources(), "seeds": uses.seeds()}
     uses.close((call, *classes) if classes else call)
     # With the classes of warnings that the program defines.
     return dumps({**(head if isinstance(head, dict) else head(uses)), **own}, "the settings of this program") + packed, uses
@@ -362,10 +362,17 @@ def head(private: bool, env: Mapping[str, str], words: frozenset[str]) -> Callab
         return {
             "argv": sys.argv, "environment": {**environment, **env}, "zone": zone,
             "near": _surroundings.near(), "umask": _surroundings.umask(), "settings": uses.settings, "versions": uses.versions(),
-            "loggers": _loggers(), "withheld": sorted(_surroundings.variables(os.environ).keys() - environment.keys() - env.keys()),
+            "start": _start_method(), "loggers": _loggers(), "withheld": sorted(_surroundings.variables(os.environ).keys() - environment.keys() - env.keys()),
         }
 
     return head
+
+
+def _start_method() -> str | None:
+    """Returns how the program starts processes, unless that is the usual way."""
+    processes = sys.modules.get("multiprocessing")
+    method = processes and processes.get_start_method(allow_none=True)
+    return method if method and method != processes.get_all_start_methods()[0] else None
 
 
 def _loggers() -> list[tuple[str, int, bool]]:

@@ -26,7 +26,7 @@ from cloudpickle import cloudpickle
 
 from . import _frames, _imports, _main, _sharing, _worker
 from ._imports import is_own
-from ._inside import LOCAL, Inside, contents, is_random, module_of, module_with, running
+from ._inside import LOCAL, Inside, contents, data_hash, is_random, module_of, module_with, running
 
 #: Longest text of sources that travels with a function, for its tracebacks.
 MAX_SOURCES = 1 << 20
@@ -115,6 +115,10 @@ class _Space:
 
     def __reduce__(self) -> tuple:
         return _main.space, self.place
+
+    def is_over(self) -> bool:
+        """Whether its module has other variables by now."""
+        return self.arrived is None and module_with(self.variables) is None
 
     def name_of(self, cls: type) -> str | None:
         """Returns the name by which a class is found here, such as `Shop.Order`."""
@@ -512,7 +516,7 @@ def _after_fork() -> None:
 os.register_at_fork(after_in_child=_after_fork)
 
 
-def _space(variables: dict[str, Any]) -> _Space | None:
+def space_with(variables: dict[str, Any]) -> _Space | None:
     """Returns the space of a function's variables; `None` if they do not count as those of a module."""
     space = _spaces.get(id(variables))
     if space is None:
@@ -527,10 +531,10 @@ def _space(variables: dict[str, Any]) -> _Space | None:
 def _space_of(cls: type) -> _Space | None:
     """Returns the space in which a class is found by its name."""
     module = sys.modules.get(module_of(cls))
-    space = _space(vars(module)) if module else None
+    space = space_with(vars(module)) if module else None
     if space and space.name_of(cls):
         return space
-    others = map(_space, running() if cls.__module__ == "__main__" else ())
+    others = map(space_with, running() if cls.__module__ == "__main__" else ())
     return next((space for space in others if space and space.name_of(cls)), None)
 
 
@@ -561,6 +565,8 @@ class Pickler(cloudpickle.Pickler):
         self.is_of_call = buffer_callback is not None
         #: By their `id`: values of global variables.
         self.shared: set[int] = set()
+        #: The global variables of the function that is sent by itself.
+        self.first: dict[str, Any] | None = {} if self.is_of_call else None
 
     def reducer_override(self, obj: Any) -> Any:
         kind = type(obj)
@@ -592,7 +598,7 @@ class Pickler(cloudpickle.Pickler):
             raise TypeError("a future cannot travel. A result that is still to come can: pass what `f.delay(…)` returns, or wait with `.result()`")
         if (kind.__module__, kind.__name__) == ("filch._app", "Task"):
             self.uses.tasks[obj.key] = obj
-        if kind in LOCAL and self.uses.function:
+        if kind in LOCAL and (self.uses.function or id(obj) in self.shared):
             return LOCAL[kind], ()
         if is_random(obj) and (self.uses.function or id(obj) in self.shared):
             self.uses.draws = True
@@ -607,7 +613,10 @@ class Pickler(cloudpickle.Pickler):
             if reduced is NotImplemented or reduced[0] is cloudpickle.subimport:
                 self.uses.modules[place] = None
         if isinstance(reduced, tuple) and len(reduced) == 6 and reduced[5] is cloudpickle._class_setstate:
-            reduced = _main.begun, _main.beginning(obj, reduced), _main.attributes(obj, reduced), None, None, _main.settle_local
+            attributes = _main.attributes(obj, reduced)
+            self.shared.update(id(value) for value in attributes[0].values() if type(value) in LOCAL)
+            hashes = {key: None if key.startswith("__") else data_hash(value) for key, value in attributes[0].items()}
+            reduced = _main.begun, _main.beginning(obj, reduced), (attributes, hashes), None, None, _main.settle_local
             space = _space_of(obj)
             name = space and space.name_of(obj)
             if space and name:
@@ -622,8 +631,11 @@ class Pickler(cloudpickle.Pickler):
         return _main.sharing(self, func, super()._function_getnewargs(func))
 
     def _dynamic_function_reduce(self, func: types.FunctionType) -> tuple:
-        space = _space(func.__globals__)
-        if space is None:
+        space = space_with(func.__globals__)
+        if self.first is None:
+            self.first = func.__globals__
+        # An object from an earlier run of a script must not bring the values of that run in place of the present ones.
+        if space is None or space.variables is not self.first and space.is_over():
             return super()._dynamic_function_reduce(func)
         self._shared(space)
         make, args, (state, slots), *_ = super()._dynamic_function_reduce(func)
@@ -654,6 +666,8 @@ class Pickler(cloudpickle.Pickler):
         names = {index: one.name() for index, cell in enumerate(func.__closure__ or ()) if (one := _cells.get(id(cell)))}
         if names:
             make, args = _main.closure, (names, make, *args)
+        if values.get(func.__qualname__) is func:
+            make, args = _main.kept, (space, func.__qualname__, versions[func.__qualname__], func.__code__, make, *args)
         return make, args, (state, slots, versions), None, None, _main.settle
 
 

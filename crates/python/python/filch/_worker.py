@@ -62,6 +62,8 @@ forked = False
 serving = os.getpid()
 #: Functions that are kept unpickled.
 KEPT = 32
+#: Bytes of earlier versions of one function that are kept. Each has its own copy of a variable that has changed.
+OUTDATED = 1 << 25
 #: The files of the function that runs, and what is known of its surroundings.
 running = None
 #: The `Functions` of this worker.
@@ -248,7 +250,8 @@ class Functions:
                     filch_main.restore(head["imported"])
                     filch_main.drawing.clear()
                     function, steps = filch_main.with_steps(self.load, file)
-                    known = function, head, steps, tuple(filch_main.drawing)
+                    known = function, head, steps, tuple(filch_main.drawing), file.tell()
+                    self.drop_outdated(head["name"])
                     self.versions = head["versions"]
             else:
                 self.prepare(known[1])
@@ -262,9 +265,17 @@ class Functions:
             running = place, head
             if len(self.known) > KEPT:
                 self.known.pop(next(iter(self.known)))
-        function, _, _, drawing = self.known[place]
+        function, _, _, drawing, _ = self.known[place]
         filch_main.drawing[:] = *drawing, *self.seeds
         return function
+
+    def drop_outdated(self, name: str) -> None:
+        """Forgets the earlier versions of a function, as far as they are large. The last one stays: it may have calls left."""
+        size, same = 0, [place for place, known in self.known.items() if known[1]["name"] == name]
+        for place in reversed(same[:-1]):
+            size += self.known[place][4]
+            if size > OUTDATED:
+                del self.known[place]
 
     def load(self, file):
         """Unpickles what serves many calls."""
@@ -298,6 +309,8 @@ class Functions:
 
         sys.argv = head["argv"]
         os.umask(head["umask"])
+        if head["start"]:
+            __import__("multiprocessing").set_start_method(head["start"], force=True)
         self.set_environment(head, {})
         self.set(head["settings"])
         if self.initializer:
