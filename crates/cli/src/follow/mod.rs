@@ -18,7 +18,7 @@ use std::path::Path;
 use std::pin::Pin;
 use std::time::Duration;
 
-use filch_api::{Counts, Data, Delivery, JobDetail, JobState, SubmitLine};
+use filch_api::{Counts, Data, Delivery, JobDetail, JobState, SubmitLine, TaskResult};
 use filch_client::{ClientError, Follow, Update, Updates, Values};
 use filch_types::JobId;
 use filch_types::halt::Counted;
@@ -267,6 +267,14 @@ impl Following<'_> {
         }
     }
 
+    /// Stops showing what a task prints. Returns how many bytes of its stdout and of its stderr were shown.
+    fn end_live(&mut self, result: &TaskResult) -> [u64; 2] {
+        if self.running.as_ref().is_some_and(|running| running.repeats(result)) {
+            self.tell_of_repeat(result.task);
+        }
+        self.running.as_mut().map_or([0; 2], |running| running.end(result))
+    }
+
     fn tell_of_repeat(&self, task: u32) {
         self.cx.warn(format_args!(
             "filch: task {task} has begun anew: what it had printed comes again"
@@ -344,10 +352,7 @@ impl Following<'_> {
                 if self.of_program {
                     result.value = Data::default();
                 }
-                if self.running.as_ref().is_some_and(|running| running.repeats(&result)) {
-                    self.tell_of_repeat(result.task);
-                }
-                let shown = self.running.as_mut().map_or([0; 2], |running| running.end(&result));
+                let shown = self.end_live(&result);
                 self.printer.result(&result, shown).await?;
                 if self.log().is_some_and(|log| log.is_full()) {
                     self.printer.flush_all().await?;
