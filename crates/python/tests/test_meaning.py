@@ -203,6 +203,17 @@ class Meaning(unittest.TestCase):
                 **{"pages/page.py": page},
             )
 
+    def test_an_initializer_of_a_script_that_has_ended_is_named(self):
+        done = self.run_program(
+            """
+            import os, runpy
+            from filch import Executor
+            Executor(initializer=runpy.run_path(os.path.dirname(__file__) + "/helpers.py", None, "__main__")["load"])
+            """,
+            helpers="def load(): pass",
+        )
+        self.assertIn("the initializer is of a script that has ended", done.stderr)
+
     def test_a_worker_keeps_few_copies_of_a_large_variable_that_changes(self):
         self.check(
             f"""

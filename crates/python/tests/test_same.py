@@ -639,6 +639,18 @@ PROGRAMS = {
         with Pool(1, initializer=load) as pool:
             print([pool.submit(look, Job()).result() for _ in range(3)])
     """,
+    "a cache of a class that the program empties, and parts of a class that are the same object": """
+        class Missing: pass
+        class Pricing:
+            rate, cache, UNSET = 0, {}, Missing()
+            all = [UNSET]
+            def price(self, default=UNSET): return self.cache.setdefault(10, 10 * self.rate), default is self.UNSET, self.UNSET in self.all
+        def price(): return Pricing().price()
+        for rate in 1, 2, 3, 4:
+            Pricing.rate, Pricing.cache = rate, None
+            Pricing.cache = {}
+            print([call(price) if sys.argv[1] == "fork" else first_pool.submit(price).result() for _ in range(3)])
+    """,
     "processes have the settings of the program, and random numbers of their own": """
         import decimal, multiprocessing, random, settings, work
         decimal.getcontext().prec, settings.rate, settings.options["add"], generator = 5, 3, 1, random.Random()

@@ -11,6 +11,7 @@ import os
 import threading
 import time
 import types
+import warnings
 import weakref
 from collections.abc import Callable, Iterable, Iterator
 from concurrent import futures
@@ -102,6 +103,8 @@ class Executor(futures.Executor):
         self._initializer = (initializer, initargs) if initializer else None
         #: Keeps its variables those of the program, also if the first call is made in a later run of the script.
         self._space = _pickler.space_with(getattr(initializer, "__globals__", {}))
+        if self._space is None and inspect.isfunction(initializer) and initializer.__module__ == "__main__" and _main.STATE not in initializer.__globals__:
+            warnings.warn("the initializer is of a script that has ended, so functions do not see the variables that it sets: import the file, or use `%run -i`", stacklevel=2)
         #: Files that make its workers others than those of earlier executors. That of an initializer is made at the first call.
         self._files: list[tuple[str, bytes]] = [("round", b"%d" % _round)] if _round and not initializer else []
         #: Those of the initializer, which it may share with other functions.

@@ -12,6 +12,7 @@ import random
 import sys
 import types
 import weakref
+from collections import deque
 from collections.abc import Iterable
 from typing import Any
 
@@ -300,8 +301,13 @@ def digest(value: Any, apart: list[Any], most: int | None = None) -> bytes | Non
     return file.hash.digest() if file.hash else file.first
 
 
-def data_hash(value: Any) -> bytes | None:
-    """Returns a hash of the attribute of a class; `None` if it is a method, or has something whose changes no hash shows."""
+#: The last values of the attributes of classes, each with a number, by the names of module, class and attribute.
+_last: dict[tuple[str, str, str], deque[tuple[Any, int]]] = {}
+
+
+def attribute_version(cls: type, key: str, value: Any) -> bytes | None:
+    """Returns a hash that is another one if the attribute of a class is another object, or has changed inside. Returns `None` if it is a method, or
+    has something whose changes no hash shows."""
     if type(value) is types.FunctionType:
         return None
     apart: list[Any] = []
@@ -310,6 +316,11 @@ def data_hash(value: Any) -> bytes | None:
         numbers = [*map(_number, apart)]
     except TypeError:
         return None
+    if type(value) not in _FIXED:
+        last = _last.setdefault((module_of(cls), cls.__qualname__, key), deque(maxlen=2))
+        numbers.append(next((number for one, number in list(last) if one is value), None) or next(_next_number))
+        if all(one is not value for one, _ in list(last)):
+            last.append((value, numbers[-1]))
     return hashlib.sha1(found + repr(numbers).encode(), usedforsecurity=False).digest() if found else None
 
 
@@ -322,7 +333,7 @@ def _number(value: Any) -> Any:
     """Returns what tells a class, a lock or a plain function from all others. Raises a `TypeError` for anything else: it may have changed inside.
     The attributes of a class and the global variables of a function travel by themselves."""
     kind = type(value)
-    if kind is types.BuiltinFunctionType or kind is types.FunctionType and cloudpickle._should_pickle_by_reference(value):
+    if is_random(value) or kind is types.BuiltinFunctionType or kind is types.FunctionType and cloudpickle._should_pickle_by_reference(value):
         return 0
     if isinstance(value, type) or kind in LOCAL:
         return _numbers.setdefault(value, next(_next_number))

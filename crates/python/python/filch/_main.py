@@ -65,7 +65,27 @@ class Started:
         with open("%s.%d" % (path, os.getpid()), "w") as file:
             file.write(text)
         os.replace(file.name, path)
+        tidy(path)
         return name
+
+
+#: The files of `Started`, with the time at which each was written last. The oldest one is first.
+started: dict = {}
+
+
+def tidy(path: str) -> None:
+    """Notes a file of `Started`, and removes earlier ones that their processes have read long ago: each may have all data of the program."""
+    import contextlib
+    import importlib.util
+    import time
+
+    started.pop(path, None)
+    now = started[path] = time.monotonic()
+    for old in [old for old, at in list(started.items())[:-2] if now - at > 30]:
+        started.pop(old, None)
+        for name in old, importlib.util.cache_from_source(old):
+            with contextlib.suppress(OSError):
+                os.unlink(name)
 
 
 def bequest() -> tuple:
@@ -487,19 +507,32 @@ def settle_local(cls: type, state: tuple) -> None:
     _set(refill, cls, state)
 
 
-#: The hashes of the attributes that classes have got last.
+#: For the attributes that classes have got last: their versions, and the `id` of their values, or `None` once a function has changed one.
 filled: "weakref.WeakKeyDictionary[type, dict]" = weakref.WeakKeyDictionary()
 
 
 def refill(cls: type, state: tuple) -> None:
-    """Gives a class the attributes of one pickle in place of those of another. One that the program has not changed keeps what functions have made
-    of it, as a variable does."""
-    (found, *others), now = state
-    before, filled[cls] = filled.get(cls, {}), now
-    for key in (before.keys() - now.keys()) & vars(cls).keys():
+    """Gives a class the attributes of one pickle in place of those of another. One that a function has changed stays until the program changes it, as
+    a variable does. All others are set together, for they may have objects in common."""
+    (found, *others), versions = state
+    before, here, now = filled.get(cls, {}), vars(cls), {}
+    for key in (before.keys() - found.keys()) & here.keys():
         if not key.startswith("__"):
             type.__delattr__(cls, key)
-    fill(cls, ({key: value for key, value in found.items() if now[key] is None or before.get(key) != now[key]}, *others))
+    for key, value in found.items():
+        version, number = before.get(key) or (None, None)
+        stays = version is not None and version == versions[key] and key in here and (number != id(here[key]) or differ(here[key], value))
+        now[key] = versions[key], None if stays else id(value)
+    fill(cls, ({key: value for key, value in found.items() if now[key][1] is not None}, *others))
+    filled[cls] = now
+
+
+def differ(one, other) -> bool:
+    """Whether two values are known to have other data."""
+    try:
+        return one is not other and Frozen(one).data != Frozen(other).data
+    except Exception:
+        return True
 
 
 def settle_returned(cls: type, state: tuple) -> None:

@@ -26,7 +26,7 @@ from cloudpickle import cloudpickle
 
 from . import _frames, _imports, _main, _sharing, _worker
 from ._imports import is_own
-from ._inside import LOCAL, Inside, contents, data_hash, is_random, module_of, module_with, running
+from ._inside import LOCAL, Inside, attribute_version, contents, is_random, module_of, module_with, running
 
 #: Longest text of sources that travels with a function, for its tracebacks.
 MAX_SOURCES = 1 << 20
@@ -117,8 +117,9 @@ class _Space:
         return _main.space, self.place
 
     def is_over(self) -> bool:
-        """Whether its module has other variables by now."""
-        return self.arrived is None and module_with(self.variables) is None
+        """Whether its file has run again since, with other variables."""
+        runs = [one for one in list(_latest.get(self.place[1], ())) if one.place[2].get("__file__") == self.place[2].get("__file__")]
+        return self.arrived is None and runs[-1:] != [self] and module_with(self.variables) is None
 
     def name_of(self, cls: type) -> str | None:
         """Returns the name by which a class is found here, such as `Shop.Order`."""
@@ -615,8 +616,8 @@ class Pickler(cloudpickle.Pickler):
         if isinstance(reduced, tuple) and len(reduced) == 6 and reduced[5] is cloudpickle._class_setstate:
             attributes = _main.attributes(obj, reduced)
             self.shared.update(id(value) for value in attributes[0].values() if type(value) in LOCAL)
-            hashes = {key: None if key.startswith("__") else data_hash(value) for key, value in attributes[0].items()}
-            reduced = _main.begun, _main.beginning(obj, reduced), (attributes, hashes), None, None, _main.settle_local
+            versions = {key: None if key.startswith("__") else attribute_version(obj, key, value) for key, value in attributes[0].items()}
+            reduced = _main.begun, _main.beginning(obj, reduced), (attributes, versions), None, None, _main.settle_local
             space = _space_of(obj)
             name = space and space.name_of(obj)
             if space and name:

@@ -216,6 +216,8 @@ class Functions:
     def __init__(self, home: str):
         self.home = home
         self.known = {}
+        #: How the program starts processes, unless that is the usual way.
+        self.start = None
         self.last = None
         #: Variables of the caller's environment that were set here. The node sets these three for all who do not say.
         self.environment = {"LC_CTYPE": "", "TZ": "", "HOME": ""}
@@ -309,8 +311,9 @@ class Functions:
 
         sys.argv = head["argv"]
         os.umask(head["umask"])
-        if head["start"]:
-            __import__("multiprocessing").set_start_method(head["start"], force=True)
+        if head["start"] != self.start:
+            self.start = head["start"]
+            __import__("multiprocessing").set_start_method(self.start, force=True)
         self.set_environment(head, {})
         self.set(head["settings"])
         if self.initializer:
