@@ -392,6 +392,8 @@ fn results_that_reached_nobody_are_not_fetched() {
     }
     n.shell(&format!("filch wait {long} | head -n 1")).run().ok();
     n.shell(&format!("filch wait {file} > /dev/full")).run().tells(&["No space left"]);
+    n.shell(&format!("filch logs {long} | head -n 1")).run().ok();
+    n.shell(&format!("filch logs {file} > /dev/full")).run().tells(&["No space left"]);
     n.shell("filch run echo lost > /dev/full").run().expect(125);
     n.filch(["prune", "--yes"]).run().ok();
     assert_eq!(n.jobs().unwrap().len(), 3);

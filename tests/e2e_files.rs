@@ -309,7 +309,7 @@ fn old_files_do_not_lie_beside_new_results() {
     let run = "filch wait $(filch submit p.toml)";
     n.shell(&format!("mkdir in; echo v1 > in/a; printf '{conv}' > p.toml; {run}")).run().ok();
     let renewed = n.shell(&format!("echo v2 > in/a; printf '{sum}' >> p.toml; {run}")).run().ok();
-    assert!(renewed.err.contains("`res-a` is here from an earlier run"), "{renewed:?}");
+    assert!(renewed.err.contains("`res-a` is here, perhaps from an earlier run"), "{renewed:?}");
     assert_eq!(n.shell("cat res-a sum").run().ok().text(), "v2\nv2\n");
     // Files that were not here before stay in the cluster, and so does whatever is not to be kept.
     n.shell(&format!("rm res-a; {run}; ! test -e res-a")).run().ok();
@@ -337,6 +337,19 @@ fn old_files_do_not_lie_beside_new_results() {
     let copy = "filch map --glob 'in/**/*' --output-dir in/done -o '{/}.2' 'cp {} {out}'";
     let twice = n.shell(&format!("{copy} && {copy} && ls in/done")).run().ok();
     assert_eq!(twice.text(), "a.2\n");
+    // Nor is what is in the directory of a task. Of a shared one nobody knows, which is said.
+    let own = "filch map --glob 'g/**/*.txt' -o '{.}.d' 'mkdir {.}.d; cp {} {.}.d; echo {}'";
+    let twice = n.shell(&format!("mkdir g; touch g/a.txt; {own} && {own}")).run().ok();
+    assert_eq!(twice.text(), "g/a.txt\ng/a.txt\n");
+    let shared = "filch map --glob 's/**/*.txt' -o s/out/ 'cp {} s/out/{/.}.x.txt'";
+    let twice = n.shell(&format!("mkdir s; touch s/a.txt; {shared} && {shared}")).run().ok();
+    assert_eq!(twice.err.matches("`s/out/a.x.txt` gets a task").count(), 1, "{twice:?}");
+    // A pattern of inputs does not take what another step makes.
+    let steps = "[step.a]\nrun = 'cp raw a.csv'\noutput = 'a.csv'\nkeep = true
+        [step.b]\nneeds = 'a'\ninput = '*.csv'\nrun = 'cat *.csv > all'\noutput = 'all'";
+    std::fs::write(n.work().join("p.toml"), steps).unwrap();
+    let both = format!("echo mine > m.csv; for v in 1 2; do echo $v > raw; {run}; cat all; done");
+    assert_eq!(n.shell(&both).run().ok().text(), "1\nmine\n2\nmine\n");
     c.down();
 }
 

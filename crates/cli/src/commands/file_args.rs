@@ -104,6 +104,11 @@ impl FileArgs {
                 "filch: `{pattern}` matches files that go along: they count as results, also if no task makes them again; if they are old ones, remove them, or give their directory to -o"
             ));
         }
+        for value in steps.iter().filter_map(Plan::value_among_outputs) {
+            cx.say(format_args!(
+                "filch: `{value}` gets a task, though it is where the outputs go; if it is an old result, remove it, or choose values that leave it out"
+            ));
+        }
         if let Some((path, why)) = steps.iter().find_map(Plan::unreadable) {
             cx.warn(format_args!("filch: the tasks do not have `{path}`: it {why}"));
         }

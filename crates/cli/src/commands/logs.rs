@@ -56,7 +56,11 @@ pub(crate) async fn run(args: LogsArgs, cx: &mut Context) -> Result<u8, Error> {
         if args.follow || args.stderr {
             of_task(cx, job, only_task(cx, job).await?, &args).await?;
         } else {
-            of_job(cx, job, &args).await?;
+            let printed = of_job(cx, job, &args).await;
+            if matches!(printed, Err(Error::Stdout(_))) {
+                let _ = cx.client.unread(job).await;
+            }
+            printed?;
         }
     }
     Ok(0)

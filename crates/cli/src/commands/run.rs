@@ -137,7 +137,7 @@ async fn to_its_end(
             }
             () = &mut look, if !looked => {
                 looked = true;
-                capabilities::look(cx, job).await.iter().for_each(|why| cx.say(format_args!("filch: {why}")));
+                capabilities::look(cx, job).await.iter().for_each(|why| cx.warn(format_args!("filch: {why}")));
                 continue;
             }
             update = updates.next() => update?,

@@ -63,7 +63,7 @@ async fn file(mut args: JobArgs, cx: &mut Context) -> Result<u8, Error> {
     let plan = job_file::load(path, &args.task)?;
     for (step, path) in &plan.renewed {
         cx.say(format_args!(
-            "filch: `{path}` is here from an earlier run, so the files of {step} come back, too"
+            "filch: `{path}` is here, perhaps from an earlier run, so the files of {step} come back, too"
         ));
     }
     if args.dry_run {
@@ -99,7 +99,7 @@ pub(crate) async fn accepted(pending: Pending, cx: &mut Context) -> Result<u8, E
     let answer = json!({ "job": job.to_string(), "holders": holders });
     cx.print(&answer, |_| format!("{job}\n"))?;
     if let Some(why) = capabilities::look_at_needs(cx, job).await {
-        cx.say(format_args!("filch: {why}"));
+        cx.warn(format_args!("filch: {why}"));
     }
     Ok(0)
 }

@@ -259,7 +259,8 @@ impl Following<'_> {
                 Event::Look => {
                     self.look = None;
                     if let Some(why) = capabilities::look(self.cx, self.job).await {
-                        self.note(format_args!("filch: {why}"));
+                        let warn = || self.cx.warn(format_args!("filch: {why}"));
+                        self.printer.progress.suspend(warn);
                     }
                 }
                 Event::Unread => return Err(Error::Stdout(std::io::ErrorKind::BrokenPipe.into())),

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use filch_client::{JobError, find};
 use filch_types::paths::normalise;
 use filch_types::template::Context;
-use filch_types::{Output, limits, text};
+use filch_types::{Output, OutputKind, limits, text};
 
 use super::PlanError;
 use super::array::Array;
@@ -240,21 +240,30 @@ pub(crate) fn matches(
     let dirs = dirs || patterns.iter().all(|pattern| pattern.ends_with('/'));
     // The task of a link to nothing fails, and so somebody hears of it.
     found.retain(|path| dirs || text::to_path(path).metadata().map_or(true, |meta| meta.is_file()));
-    for output in outputs.iter().filter_map(|text| Output::parse(text).ok()) {
+    // Tasks only add to a shared directory, so what is in it may be anybody's.
+    let outputs = outputs.iter().filter_map(|text| Output::parse(text).ok());
+    for output in outputs.filter(|output| output.kind != OutputKind::Directory || dirs) {
         for one in found.chunks(1) {
             let name = output.path.expand_path(&Context {
                 values: one,
                 inputs: one,
                 ..Context::default()
             });
-            let is_own =
-                |made: &String| output.path.varies() && normalise(&one[0]).as_ref() == Ok(made);
+            let own = normalise(&one[0]).unwrap_or_default();
+            let is_own = |made: &String| match own == *made {
+                true => output.path.varies(),
+                false => Path::new(&own).starts_with(made),
+            };
             made.extend(normalise(&name).ok().filter(|made| !is_own(made)));
             let there = below.iter().filter_map(|dir| normalise(&format!("{dir}/{name}")).ok());
             made.extend(there.filter(|made| !is_own(made)));
         }
     }
-    found.retain(|path| normalise(path).map_or(true, |path| !made.contains(&path)));
+    let is_made = |path: &str| {
+        let mut above = path.match_indices('/').filter_map(|(at, _)| path.get(..at));
+        made.contains(path) || !dirs && above.any(|dir| made.contains(dir))
+    };
+    found.retain(|path| normalise(path).map_or(true, |path| !is_made(&path)));
     if found.is_empty() {
         return Err(PlanError::NoMatch(patterns.join("` or `")));
     }

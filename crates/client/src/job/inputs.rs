@@ -75,9 +75,12 @@ impl Plan {
 
     /// Returns true if the job makes what a task names, so that what is here is an old result.
     pub(super) fn is_made(&self, task: &Task<'_>, name: &Name) -> bool {
-        let may_be = !name.is_declared && self.settings.is_step;
-        self.writes(task, &name.place)
-            || may_be && self.made.has(&name.place, name.is_found, self.index)
+        let is_of_other = |&(step, how): &(usize, Match)| step != self.index && how == Match::File;
+        let is_of_step = || match name.is_declared {
+            true => name.is_found && self.made.makers(&name.place).iter().any(is_of_other),
+            false => self.made.has(&name.place, name.is_found, self.index),
+        };
+        self.writes(task, &name.place) || self.settings.is_step && is_of_step()
     }
 
     /// Returns true if a task declares this place as an output, or a directory above it.

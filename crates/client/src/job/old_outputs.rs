@@ -11,7 +11,7 @@ use super::JobError;
 use super::files::whole;
 use super::implicit_inputs::is_covered;
 use super::outputs::Match;
-use super::plan::Plan;
+use super::plan::{Plan, Task};
 
 impl Plan {
     /// Returns the directory for output files.
@@ -98,6 +98,27 @@ impl Plan {
             output.kind == OutputKind::Pattern && found(".", path).any(is_input)
         });
         found.map(|(_, path)| path.clone())
+    }
+
+    /// Returns a file that is the value of a task, and lies in a shared directory of the step's outputs or matches a pattern of them.
+    pub fn value_among_outputs(&self) -> Option<String> {
+        let is_open = |o: &Output| matches!(o.kind, OutputKind::Directory | OutputKind::Pattern);
+        let is_made = |value: &&String| {
+            let is_own =
+                |&(step, how): &(usize, Match)| step == self.index && how >= Match::Pattern;
+            self.made.makers(value).iter().any(is_own) && text::to_path(value).is_file()
+        };
+        // If all are, the job works on them in place.
+        let (mut found, mut has_others) = (None, false);
+        let look = &mut |task: &Task<'_>| {
+            match task.cx.values.iter().find(is_made) {
+                Some(value) => _ = found.get_or_insert_with(|| value.clone()),
+                None => has_others = true,
+            }
+            Ok(found.is_none() || !has_others)
+        };
+        self.step.outputs.iter().any(is_open).then(|| self.walk(look))?.ok()?;
+        found.filter(|_| has_others)
     }
 
     /// Returns an output of an earlier run that is where a task would put its own, unless the task has

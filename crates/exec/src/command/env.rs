@@ -45,13 +45,6 @@ pub(crate) fn build(
             cpus.into()
         }
     };
-    if !attempt.gpus.is_empty() {
-        let names = attempt.gpus.iter().filter_map(|n| config.gpus.names.get(usize::from(*n)));
-        let list = names.map(String::as_str).collect::<Vec<_>>().join(",");
-        config.gpus.variables.iter().for_each(|name| env.set(name, &list));
-        // Otherwise CUDA counts the fastest GPU as the first one.
-        env.set("CUDA_DEVICE_ORDER", "PCI_BUS_ID");
-    }
     for (name, value) in &step.env {
         let value = attempt.task.text(value, paths)?;
         if name.is_empty() || name.contains(['=', '\0']) || value.contains('\0') {
@@ -61,6 +54,14 @@ pub(crate) fn build(
             )));
         }
         env.set(name, &*text::to_path(&value));
+    }
+    // After those of the job, which may come from the submitter's shell.
+    if !attempt.gpus.is_empty() {
+        let names = attempt.gpus.iter().filter_map(|n| config.gpus.names.get(usize::from(*n)));
+        let list = names.map(String::as_str).collect::<Vec<_>>().join(",");
+        config.gpus.variables.iter().for_each(|name| env.set(name, &list));
+        // Otherwise CUDA counts the fastest GPU as the first one.
+        env.set("CUDA_DEVICE_ORDER", "PCI_BUS_ID");
     }
     env.set("FILCH_DIR", dir);
     if attempt.task.inputs().any(|file| file.path.starts_with(DATA_DIR)) {

@@ -70,7 +70,10 @@ fn environment_is_exact() {
 fn gpus_are_named() {
     let gpus = Gpus { variables: &["CUDA_VISIBLE_DEVICES"], names: vec!["0".into(), "4".into()] };
     let w = World::with(|config| config.gpus = gpus);
-    let (manifest, all) = (shell("echo $CUDA_VISIBLE_DEVICES").job(), Range::new(0, 1));
+    let mut step = shell("echo $CUDA_VISIBLE_DEVICES");
+    // That of the submitter's shell.
+    step.env.push(("CUDA_VISIBLE_DEVICES".into(), Template::literal("0")));
+    let (manifest, all) = (step.job(), Range::new(0, 1));
     w.exec.start(Batch { gpus: vec![1], ..batch(1, &manifest, all) });
     let outcome = w.gather(&[(1, all)]).remove(&1).unwrap().remove(0).unwrap();
     assert_eq!(w.stdout(&outcome), "4\n");
