@@ -48,6 +48,13 @@ fn a_job_waits_for_a_node_that_has_what_it_needs() {
     let id = job_id(&job);
     let why = c.nodes[0].filch(["explain", &id]).run().ok().text();
     assert!(why.contains("1 task waits"), "{why}");
+    // That is no progress, so -q does not hide it.
+    for command in ["run -q --on typo true", "map -q --on typo echo ::: a"] {
+        let line = format!(
+            "rm -f said; filch {command} 2> said & until grep -qs 'name .typo' said; do sleep 0.05; done; kill $!; wait"
+        );
+        c.nodes[0].shell(&line).run().ok();
+    }
     c.add(labelled("late")).restart();
     c.nodes[0].succeeded(&id, LONG);
     c.down();

@@ -111,7 +111,7 @@ async fn to_its_end(
     let mut left = std::pin::pin!(cx.signals.left());
     let mut printer = Printer::new(cx, job, Some(values), None, Progress::silent());
     let mut look = std::pin::pin!(tokio::time::sleep(capabilities::LOOK));
-    let mut looked = cx.quiet;
+    let mut looked = false;
     // Functions, and results as JSON, have their output only at the end.
     let program = args.task.options.function.is_none() && !cx.json;
     let wanted = [program && (args.live || std::io::stdout().is_terminal()), program];

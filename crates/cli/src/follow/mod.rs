@@ -176,7 +176,7 @@ pub(crate) async fn follow(
         pending: pending.map(Pending::silent),
         left: Box::pin(cx.signals.left()),
         deadline: options.timeout.and_then(|t| Instant::now().checked_add(t)),
-        look: (!cx.quiet).then(|| Instant::now() + capabilities::LOOK),
+        look: Some(Instant::now() + capabilities::LOOK),
         unread: Box::pin(hangup::reader_gone()),
         keep: options.keep,
         continued: options.continued,
