@@ -127,6 +127,10 @@ def begin() -> None:
     for functions in os.supports_dir_fd, os.supports_fd, os.supports_follow_symlinks:
         functions.add(stat)  # type: ignore[arg-type]
     os.stat = stat  # type: ignore[assignment]
+    if sys.version_info < (3, 11):  # There pathlib keeps it in a class, where a function that is written in Python becomes a method.
+        import pathlib
+
+        pathlib._NormalAccessor.stat = staticmethod(stat)  # type: ignore[attr-defined]
     type(os.environ).__getitem__ = variable  # type: ignore[method-assign]
     sys.addaudithook(hear)
 
