@@ -165,8 +165,9 @@ fn a_node_goes_on_when_its_task_sends_sigterm_to_it() {
         let line = format!("kill -{signal} {node} $PPID; echo sent");
         assert_eq!(c.filch(["run", "--", "sh", "-c", &line]).run().ok().text(), "sent\n");
     }
-    // As `pkill -u`: a program of its own, which ends the task's shell, too, and is gone at once.
-    let line = format!("sh -c \"kill {node} $PPID $$\"; sleep 60");
+    // As `pkill -u`: a program of its own, which ends the task's shell, too, and is gone at once. The shell does not wait
+    // for it: on a busy machine it could reap the sender before the node looks, and such a one counts as somebody else.
+    let line = format!("sh -c \"kill {node} $PPID $$\" & exec sleep 60");
     c.filch(["run", "--", "sh", "-c", &line]).run().expect(128 + 15);
     assert_eq!(c.filch(["run", "echo", "there"]).run().ok().text(), "there\n");
     assert!(!c.nodes[0].info().unwrap().draining);
