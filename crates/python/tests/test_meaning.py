@@ -1226,6 +1226,20 @@ class Meaning(unittest.TestCase):
         self.assertEqual((done.stdout, done.returncode), ("ZeroDivisionError\n", 0), done.stderr)
         self.assertIn("3 calls of bad() have failed", done.stderr)
 
+    def test_modules_of_spawned_processes_go_when_they_are_old(self):
+        self.check(
+            """
+            import os, pathlib
+            from filch import _main, _spawned
+            os.chdir(os.path.dirname(__file__))
+            for name, now in ("a", 0), ("b", 1), ("c", 2), ("d", 3), ("b", 20), ("e", 40), ("f", 41), ("g", 200):
+                pathlib.Path(name).touch()
+                _spawned.tidy(name, now)
+                print("".join(one for one in "abcdefg" if os.path.exists(one)), end=" ")
+            """,
+            "a ab abc abcd abcd be bef fg ",
+        )
+
 
 if __name__ == "__main__":
     unittest.main()

@@ -10,7 +10,6 @@ import copyreg
 import enum
 import functools
 import io
-import os
 import pickle
 import sys
 import types
@@ -56,81 +55,9 @@ class Started:
     def name(self) -> str:
         if sys._getframe(1).f_code.co_name != "get_preparation_data":  # Of multiprocessing, and of loky.
             return "__main__"
-        import hashlib
-        import os
+        import filch_spawned
 
-        text = "import filch_main\nglobals().update(filch_main.inherit(*%r))\n" % (bequest(),)
-        name = "filch_started_" + hashlib.blake2b(text.encode(), digest_size=16).hexdigest()
-        path = os.path.join(os.path.dirname(__file__), name + ".py")
-        with open("%s.%d" % (path, os.getpid()), "w") as file:
-            file.write(text)
-        os.replace(file.name, path)
-        tidy(path)
-        return name
-
-
-#: The files of `Started`, with the time at which each was written last. The oldest one is first.
-started: dict = {}
-
-
-def tidy(path: str) -> None:
-    """Notes a file of `Started`, and removes earlier ones that their processes have read long ago: each may have all data of the program."""
-    import contextlib
-    import importlib.util
-    import time
-
-    started.pop(path, None)
-    now = started[path] = time.monotonic()
-    for old in [old for old, at in list(started.items())[:-2] if now - at > 30]:
-        started.pop(old, None)
-        for name in old, importlib.util.cache_from_source(old):
-            with contextlib.suppress(OSError):
-                os.unlink(name)
-
-
-def bequest() -> tuple:
-    """Returns what such a process gets of the program: the variables that it has changed in its modules, its functions and classes, its settings, and
-    the level of its log."""
-    found, changed, logging = {}, {}, sys.modules.get("logging")
-    for name, value in list(vars(sys.modules["__main__"]).items()):
-        if isinstance(value, (type, types.FunctionType, functools._lru_cache_wrapper)) and value.__module__ == "__main__":
-            try:
-                dumps(value, is_of_program=True)
-                found[name] = value
-            except Exception as error:  # Without it, a pool would start processes that end at once, for ever.
-                found[name] = functools.partial(refuse, name, str(error))
-    for place, name in replaced:
-        try:
-            changed[place, name] = dumps(getattr(sys.modules[place], name), is_of_program=True)
-        except Exception:
-            pass  # It stays as the import makes it, as on a worker.
-    worker = sys.modules.get("filch_worker")
-    settings = worker.functions.settings if worker and worker.functions else {}
-    level = logging.root.level if logging and logging.root.handlers else None
-    return changed, dumps(found, is_of_program=True), dumps(settings), level
-
-
-def inherit(changed: dict, found: bytes, settings: bytes, level) -> dict:
-    """Gives this process what `bequest` has returned. Returns the variables of its main module."""
-    import logging
-    import multiprocessing
-    import zlib
-
-    import filch_worker
-
-    if level is not None:
-        logging.basicConfig(level=level)
-    filch_worker.functions = filch_worker.Functions(os.path.dirname(__file__))
-    filch_worker.functions.set(pickle.loads(settings))
-    restore({place: {name: (1, packed) for (at, name), packed in changed.items() if at == place} for place, _ in changed})
-    variables = pickle.loads(found)
-    draw(zlib.crc32(repr((multiprocessing.current_process().name, multiprocessing.current_process()._identity)).encode()))
-    return variables
-
-
-def refuse(name: str, why: str, /, *_, **__):
-    """Stands for a function that another process cannot have."""
-    raise TypeError('%s cannot go to a process that a function starts (%s): start that with "fork"' % (name, why))
+        return filch_spawned.module()
 
 
 def _set(step, *args) -> None:
@@ -588,25 +515,8 @@ def of_wrapper(value) -> tuple | None:
     return cached, (options["maxsize"], options["typed"]), value.__wrapped__, None, None, settle_cached
 
 
-def of_program(value, known) -> tuple | None:
-    """Reduces what a process that a function starts does not get as a copy. `known`: the types that the pickler reduces itself."""
-    if type(value) in local():
-        return local()[type(value)], ()
-    if any(value is one for one in generators.values()):  # Each process draws its own numbers, which follow from those of the call.
-        import hashlib
-
-        packed = pickle.dumps(value, 5)
-        return generator, (int.from_bytes(hashlib.blake2b(packed, digest_size=16).digest(), "little"), packed)
-    if not isinstance(value, (type, types.FunctionType)) and type(value) not in known:
-        try:
-            value.__reduce_ex__(4)
-        except Exception:  # Such as a connection that a function has opened. The process opens its own.
-            return type(None), ()
-    return of_wrapper(value)
-
-
-def dumps(value, protocol=None, buffer_callback=None, is_of_program: bool = False) -> bytes:
-    """Pickles a result for the caller, or what `is_of_program` for a process that does not have it."""
+def dumps(value, protocol=None, buffer_callback=None, first=None) -> bytes:
+    """Pickles a result for the caller. `first` may reduce a value in another way; it also gets the types that the pickler reduces itself."""
     from cloudpickle import cloudpickle
 
     class Pickler(cloudpickle.Pickler):
@@ -616,7 +526,7 @@ def dumps(value, protocol=None, buffer_callback=None, is_of_program: bool = Fals
             dispatch_table = cloudpickle.Pickler.dispatch_table.new_child(reducers())
 
         def reducer_override(self, obj):
-            if is_of_program and (reduced := of_program(obj, self.dispatch_table)):
+            if first and (reduced := first(obj, self.dispatch_table)):
                 return reduced
             reduced = writable(obj) if is_read_only(obj) else of_enumeration(obj) or super().reducer_override(obj)
             if isinstance(reduced, tuple) and reduced[-1] is cloudpickle._class_setstate:

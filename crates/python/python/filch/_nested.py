@@ -17,7 +17,7 @@ if TYPE_CHECKING:
 
 _CLIENT, _TASKS = "client.so", "tasks"
 #: Files that the node gives to every worker.
-_WORKER = ("filch_worker.py", "filch_main.py", "filch_results.py", "filch_sought.py", "filch_install.py", "modules.zip")
+_WORKER = (*(f"{name}.py" for name in _pack.WORKER), "modules.zip")
 _ONLY_NAMED = "a task can call tasks that it names, as in `f.delay(1)`. Let the program do everything else with its app"
 
 

@@ -36,7 +36,7 @@ MAX_DATA = 16 * 1024 * 1024
 #: A file of a fixed date, so that equal modules are equal bytes: a worker is then used again.
 DATE = (1980, 1, 1, 0, 0, 0)
 #: The modules of a worker, by their names there.
-_WORKER = ("filch_worker", "filch_main", "filch_results", "filch_sought", "filch_install")
+WORKER = ("filch_worker", "filch_main", "filch_results", "filch_sought", "filch_install", "filch_spawned")
 
 
 def dumps(value: Any, what: str, uses: _pickler.Uses | None = None) -> bytes:
@@ -147,7 +147,7 @@ def _sources() -> dict[str, pathlib.Path]:
         found.update((str(file.relative_to(module.parent.parent if module.name == "__init__.py" else module.parent)), file) for file in files)
 
     for name, module in sorted(sys.modules.items()):
-        if "." in name or name in ("__main__", "filch", *_WORKER):
+        if "." in name or name in ("__main__", "filch", *WORKER):
             continue
         file = getattr(module, "__file__", None)
         # A package without `__init__.py` is a list of directories.
@@ -191,7 +191,7 @@ def _hides_another(module: pathlib.Path) -> bool:
     if "." in name:  # No import finds it.
         return False
     file = getattr(sys.modules[name], "__file__", None) if name in sys.modules else getattr(PathFinder.find_spec(name), "origin", None)
-    return name in _WORKER or file is not None and os.path.realpath(file) != os.path.realpath(module)
+    return name in WORKER or file is not None and os.path.realpath(file) != os.path.realpath(module)
 
 
 def _walk(directory: pathlib.Path) -> Iterator[tuple[str, list[str], list[str]]]:
@@ -401,4 +401,4 @@ def initializer(first: Callable[..., Any], args: tuple) -> bytes:
 def worker() -> list[tuple[str, bytes]]:
     """The sources of the worker."""
     here = pathlib.Path(__file__)
-    return [(f"{name}.py", here.with_name(f"{name.removeprefix('filch')}.py").read_bytes()) for name in _WORKER]
+    return [(f"{name}.py", here.with_name(f"{name.removeprefix('filch')}.py").read_bytes()) for name in WORKER]

@@ -1,0 +1,105 @@
+"""The main module of processes that a function starts with "spawn" or "forkserver", on its worker. It has what the worker has of the program."""
+
+import contextlib
+import functools
+import hashlib
+import importlib.util
+import os
+import pickle
+import sys
+import time
+import types
+import zlib
+
+import filch_main
+
+
+def module() -> str:
+    """Writes such a module, and returns its name."""
+    text = "import filch_spawned\nglobals().update(filch_spawned.inherit(*%r))\n" % (bequest(),)
+    name = "filch_started_" + hashlib.blake2b(text.encode(), digest_size=16).hexdigest()
+    path = os.path.join(os.path.dirname(__file__), name + ".py")
+    with open("%s.%d" % (path, os.getpid()), "w") as file:
+        file.write(text)
+    os.replace(file.name, path)
+    tidy(path, time.monotonic())
+    return name
+
+
+#: The files of `module`, with the time at which each was written last. The oldest one is first.
+started: dict = {}
+
+
+def tidy(path: str, now: float) -> None:
+    """Notes a file of `module`, and removes earlier ones that their processes have read long ago: each may have all data of the program."""
+    started.pop(path, None)
+    started[path] = now
+    for old in [old for old, at in list(started.items())[:-2] if now - at > 30]:
+        started.pop(old, None)
+        for name in old, importlib.util.cache_from_source(old):
+            with contextlib.suppress(OSError):
+                os.unlink(name)
+
+
+def bequest() -> tuple:
+    """Returns what such a process gets of the program: the variables that it has changed in its modules, its functions and classes, its settings, and
+    the level of its log."""
+    found, changed, logging = {}, {}, sys.modules.get("logging")
+    for name, value in list(vars(sys.modules["__main__"]).items()):
+        if isinstance(value, (type, types.FunctionType, functools._lru_cache_wrapper)) and value.__module__ == "__main__":
+            try:
+                dumps(value)
+                found[name] = value
+            except Exception as error:  # Without it, a pool would start processes that end at once, for ever.
+                found[name] = functools.partial(refuse, name, str(error))
+    for place, name in filch_main.replaced:
+        try:
+            changed[place, name] = dumps(getattr(sys.modules[place], name))
+        except Exception:
+            pass  # It stays as the import makes it, as on a worker.
+    worker = sys.modules.get("filch_worker")
+    settings = worker.functions.settings if worker and worker.functions else {}
+    level = logging.root.level if logging and logging.root.handlers else None
+    return changed, dumps(found), filch_main.dumps(settings), level
+
+
+def inherit(changed: dict, found: bytes, settings: bytes, level) -> dict:
+    """Gives this process what `bequest` has returned. Returns the variables of its main module."""
+    import logging
+    import multiprocessing
+
+    import filch_worker
+
+    if level is not None:
+        logging.basicConfig(level=level)
+    filch_worker.functions = filch_worker.Functions(os.path.dirname(__file__))
+    filch_worker.functions.set(pickle.loads(settings))
+    filch_main.restore({place: {name: (1, packed) for (at, name), packed in changed.items() if at == place} for place, _ in changed})
+    variables = pickle.loads(found)
+    filch_main.draw(zlib.crc32(repr((multiprocessing.current_process().name, multiprocessing.current_process()._identity)).encode()))
+    return variables
+
+
+def refuse(name: str, why: str, /, *_, **__):
+    """Stands for a function that another process cannot have."""
+    raise TypeError('%s cannot go to a process that a function starts (%s): start that with "fork"' % (name, why))
+
+
+def of_program(value, known) -> tuple | None:
+    """Reduces what a process that a function starts does not get as a copy. `known`: the types that the pickler reduces itself."""
+    if type(value) in filch_main.local():
+        return filch_main.local()[type(value)], ()
+    if any(value is one for one in filch_main.generators.values()):  # Each process draws its own numbers, which follow from those of the call.
+        packed = pickle.dumps(value, 5)
+        return filch_main.generator, (int.from_bytes(hashlib.blake2b(packed, digest_size=16).digest(), "little"), packed)
+    if not isinstance(value, (type, types.FunctionType)) and type(value) not in known:
+        try:
+            value.__reduce_ex__(4)
+        except Exception:  # Such as a connection that a function has opened. The process opens its own.
+            return type(None), ()
+    return filch_main.of_wrapper(value)
+
+
+def dumps(value) -> bytes:
+    """Pickles a part of the program for such a process."""
+    return filch_main.dumps(value, first=of_program)
