@@ -123,7 +123,7 @@ async fn send(
         let continued = planner.args.task.limited_with.is_some();
         let options = Options { continued, ..output.options(&names, continued, &command)? };
         if planner.args.exceeds_log() {
-            options.keep.joblog.iter().try_for_each(|log| log.note_files())?;
+            options.keep.joblog.iter().try_for_each(|log| log.mark_incomplete())?;
         }
         let submitted = submit(cx, plan, after.clone()).await?;
         let id = submitted.pending.submission.job;

@@ -37,7 +37,7 @@ impl OutputArgs {
         }
         let mut file = NamedTempFile::new()?;
         file.write_all(&Joblog::failed(path)?)?;
-        job.take_commands(file.path(), Joblog::has_files(path))?;
+        job.take_commands(file.path(), Joblog::is_incomplete(path))?;
         Ok(Some(file))
     }
 
@@ -230,7 +230,7 @@ impl OutputArgs {
             }
         }
         Joblog::forget(path, |job| !open.contains(&job));
-        Joblog::forget_files(path);
+        Joblog::unmark(path);
         code
     }
 }

@@ -68,7 +68,7 @@ fn beside(log: &Path) -> PathBuf {
     path.into()
 }
 
-/// Returns the path of the empty file which says that tasks of a log have files of -i or -o.
+/// Returns the path of the empty file which says that the commands in a log are not all of their tasks.
 fn mark(log: &Path) -> PathBuf {
     beside(log).with_extension("filch-files")
 }
@@ -138,7 +138,7 @@ impl Joblog {
         if meta.len() == 0 {
             if has_jobs {
                 Self::forget(path, |_| true);
-                Self::forget_files(path);
+                Self::unmark(path);
             }
             to.write_all(HEADER.as_bytes()).map_err(|e| bad(path, e))?;
         }
@@ -244,21 +244,21 @@ impl Joblog {
     }
 
     /// Notes that the tasks have files, variables or the like, which the commands in the log do not show.
-    pub(crate) fn note_files(&self) -> Result<(), Error> {
+    pub(crate) fn mark_incomplete(&self) -> Result<(), Error> {
         let path = mark(&self.path);
         let made = self.has_jobs.then(|| File::create(&path));
         made.transpose().map(drop).map_err(|e| unwritten(&path, &e))
     }
 
-    /// Returns whether [`Joblog::note_files`] was called for a log.
-    pub(crate) fn has_files(log: &Path) -> bool {
+    /// Returns whether [`Joblog::mark_incomplete`] was called for a log.
+    pub(crate) fn is_incomplete(log: &Path) -> bool {
         mark(log).exists()
     }
 
     /// Forgets that, unless the log has failed tasks.
-    pub(crate) fn forget_files(log: &Path) {
+    pub(crate) fn unmark(log: &Path) {
         let is_good = |logged: Logged| logged.tasks.values().all(|good| *good);
-        if Self::has_files(log) && Self::read(log).is_ok_and(is_good) {
+        if Self::is_incomplete(log) && Self::read(log).is_ok_and(is_good) {
             let _ = std::fs::remove_file(mark(log));
         }
     }
