@@ -115,6 +115,12 @@ pub(crate) fn family(root: u32) -> Vec<i32> {
     found
 }
 
+/// Returns the ids of the threads of a process. Each has its own priority.
+pub(crate) fn threads(pid: i32) -> impl Iterator<Item = Pid> {
+    let entries = fs::read_dir(format!("/proc/{pid}/task")).into_iter().flatten().flatten();
+    entries.filter_map(|entry| Pid::from_raw(entry.file_name().to_str()?.parse().ok()?))
+}
+
 /// Returns true if the process has this file open for writing.
 pub(crate) fn writes(pid: i32, fd: i32) -> bool {
     let info = fs::read_to_string(format!("/proc/{pid}/fdinfo/{fd}")).unwrap_or_default();

@@ -5,6 +5,7 @@ use std::os::fd::{AsFd, AsRawFd, BorrowedFd, OwnedFd};
 use std::os::unix::net::UnixStream;
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
@@ -44,6 +45,8 @@ pub(crate) struct Link {
     stopped: Option<Instant>,
     /// Control group of the spawner, which is removed after its end.
     group: Option<Group>,
+    /// True once [`Stopper::lower`] was called.
+    lowered: Arc<AtomicBool>,
 }
 
 /// The reason why a task could not be passed to a spawner or got no answer.
@@ -93,14 +96,19 @@ impl Link {
         }
         tracing::debug!(pid = child.id(), fd = ours.as_raw_fd(), "spawner started");
         let frames = Frames::default();
-        let (reader, serial, stopped) = (ours, 0, None);
-        Ok(Self { child, pid, handle, reader, writer, frames, serial, stopped, group })
+        let (reader, serial, stopped, lowered) = (ours, 0, None, Arc::default());
+        Ok(Self { child, pid, handle, reader, writer, frames, serial, stopped, group, lowered })
     }
 
     /// Returns a handle that ends the task with this serial number.
     pub(crate) fn interrupt(&self, serial: u64) -> Stopper {
         let (writer, handle) = (self.writer.clone(), self.handle.clone());
-        Stopper { serial, spawner: self.id(), writer, handle }
+        Stopper { serial, spawner: self.id(), writer, handle, lowered: self.lowered.clone() }
+    }
+
+    /// Returns whether a task of this spawner has got the lowest priority.
+    pub(crate) fn was_lowered(&self) -> bool {
+        self.lowered.load(Ordering::Relaxed)
     }
 
     /// Runs a task and waits for its end.
@@ -199,13 +207,15 @@ pub(crate) struct Stopper {
     spawner: u32,
     writer: Arc<Mutex<UnixStream>>,
     handle: Arc<Handle>,
+    lowered: Arc<AtomicBool>,
 }
 
 impl Stopper {
-    /// Gives the processes of the task the lowest priority.
+    /// Gives the threads of the task the lowest priority. Only root could raise it again, so a worker is replaced after this.
     pub(crate) fn lower(&self) {
-        for pid in procs::family(self.spawner).into_iter().filter_map(Pid::from_raw) {
-            let _ = setpriority_process(Some(pid), 19);
+        self.lowered.store(true, Ordering::Relaxed);
+        for thread in procs::family(self.spawner).into_iter().flat_map(procs::threads) {
+            let _ = setpriority_process(Some(thread), 19);
         }
     }
     /// Returns the resident memory of all processes of the task in bytes.

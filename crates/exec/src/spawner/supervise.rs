@@ -256,11 +256,13 @@ impl Supervised<'_> {
             return;
         }
         self.stands_back = true;
-        for pid in procs::family(std::process::id()).into_iter().filter_map(Pid::from_raw) {
-            let _ = getpriority_process(Some(pid))
-                .and_then(|nice| setpriority_process(Some(pid), nice + NICER));
-            procs::lower_io(pid);
-            let _ = std::fs::write(format!("/proc/{}/oom_score_adj", pid.as_raw_pid()), "500");
+        for pid in procs::family(std::process::id()) {
+            for thread in procs::threads(pid) {
+                let _ = getpriority_process(Some(thread))
+                    .and_then(|nice| setpriority_process(Some(thread), nice + NICER));
+                procs::lower_io(thread);
+            }
+            let _ = std::fs::write(format!("/proc/{pid}/oom_score_adj"), "500");
         }
     }
 

@@ -203,6 +203,7 @@ impl WorkerRunner {
         if let Some(worker) = &mut self.worker
             && worker.key == key
             && !worker.has_grown(self.info.config.worker_growth)
+            && !worker.process.was_lowered()
             && !worker.process.is_gone()
         {
             return Ok(());

@@ -85,6 +85,7 @@ impl Next {
         // Only between tasks can the files with their output become shorter.
         let sent = process.printed().iter().all(|len| *len <= LONG)
             && !(process.stdout.was_emptied() || process.stderr.was_emptied())
+            && !process.was_lowered()
             && attempt.control.slot.give_next(self.launch)
             && process.send(&self.frame);
         if sent {

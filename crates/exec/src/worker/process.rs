@@ -124,6 +124,11 @@ impl Process {
         self.link.interrupt(self.serial)
     }
 
+    /// Returns whether the worker has got the lowest priority for a pause of its node.
+    pub(super) fn was_lowered(&self) -> bool {
+        self.link.was_lowered()
+    }
+
     /// Returns the places at which the output of the worker can be followed.
     pub(super) fn live(&self) -> Live {
         Live { stdout: self.stdout.live(), stderr: self.stderr.live() }

@@ -27,6 +27,7 @@ tests![
     files_are_the_tasks_own,
     an_idle_worker_ends,
     a_worker_that_grows_is_replaced,
+    a_worker_with_the_lowest_priority_is_replaced,
     long_data_comes_in_a_file,
 ];
 
@@ -144,6 +145,29 @@ fn a_task_that_follows_another_can_be_stopped() {
         assert!(all[0].as_ref().is_ok_and(Outcome::is_success), "{all:?}");
         assert_eq!(all[1], Err("stopped".to_owned()));
         assert_eq!(value(&w, all[2].as_ref().unwrap()), "3");
+    }
+}
+
+fn a_worker_with_the_lowest_priority_is_replaced() {
+    for shell in shells() {
+        let mut w = World::new();
+        let [begun, go] = ["begun", "go"].map(|name| w.dir.path().join(name).display().to_string());
+        let wait = format!("touch {begun}; until test -e {go}; do sleep 0.01; done; echo $$");
+        let job = worker(&shell).items(&w.store, &tasks(&[&wait, "echo $$", "echo $$"])).job();
+        let pid = |w: &World, n, launch| {
+            let done = w.gather(&[(launch, Range::new(n, n + 1))]).into_values().flatten().next();
+            value(w, &done.unwrap().unwrap())
+        };
+        let first = w.start(&job, Range::new(0, 1));
+        world::eventually("the first one begins", || Path::new(&begun).exists());
+        w.exec.lower();
+        std::fs::write(&go, "").unwrap();
+        let lowered = pid(&w, 0, first);
+        let [second, third] = [1, 2].map(|n| {
+            let launch = w.start(&job, Range::new(n, n + 1));
+            pid(&w, n, launch)
+        });
+        assert!(lowered != second && second == third, "{lowered} {second} {third}");
     }
 }
 
