@@ -64,6 +64,16 @@ FILES = {
         total = multiprocessing.Value("i")
         def add(): total.value += 1
     """,
+    "units.py": """
+        import enum, types
+        class Unit: pass
+        INCH = Unit()
+        class Config:
+            rate, layers, options, _hidden = 1, [1], types.SimpleNamespace(depth=1), 1
+            def scaled(self): return 10 * self.rate
+        class Small(Config): pass
+        class Kind(enum.Flag): A, B = 1, 2
+    """,
     "plans.py": "rate, names = 1, []",
     "early.py": "import plans; plans.rate = 3; plans.names.append('a')",
     "settings.py": "rate, options, names, nothing = 1, {'add': 0}, [], object()",
@@ -99,6 +109,56 @@ FILES = {
 }
 
 PROGRAMS = {
+    "attributes of the classes of modules": """
+        import multiprocessing, units
+        from unittest import mock
+        from units import Config, Kind, Small
+        def read(_=0): return Config.rate, Small.rate, Small().scaled(), Config.layers, Config.options.depth, Config._hidden, Kind.A | Kind.B
+        def show():
+            with Pool() as pool: print({repr(one) for one in pool.map(read, range(8))}, pool.submit(Small().scaled).result())
+        def spawned():
+            with multiprocessing.get_context("fork" if sys.argv[1] == "fork" else "spawn").Pool(1) as pool: return pool.apply(read)
+        show()
+        Config.rate = Config._hidden = 2; show()
+        with mock.patch.object(Small, "rate", 3): show()
+        show()
+        Config.layers.append(2); Config.options.depth = 5; show()
+        print(call(spawned))
+    """,
+    "objects that are keys in other variables": """
+        from units import INCH
+        class Unit:
+            def __init__(self, name): self.name, self.base, self.used = name, self, 0
+        class Slim:
+            __slots__ = "size", "__weakref__"
+        KM, MILE, SLIM = Unit("km"), Unit("mile"), Slim()
+        Unit.USUAL, SLIM.size = KM, 4
+        FACTOR, ALL = {KM: 1000, MILE: 1609, INCH: 0.025, SLIM: 3}, [KM, MILE]
+        def label(_): return MILE.name, SLIM.size
+        def count(_): return len(FACTOR), len(ALL)
+        def metres(_, unit=KM): return *map(FACTOR.get, (MILE, KM, INCH, SLIM, unit, Unit.USUAL, MILE.base)), ALL.index(MILE), MILE.used
+        for _ in range(2):
+            with Pool() as pool: print([set(pool.map(f, range(8))) for f in (label, count, metres)])
+            MILE.used += 1
+    """,
+    "what libraries have only once": """
+        import http.client, random
+        from dataclasses import MISSING, dataclass, field, fields
+        from http.client import responses
+        import numpy as np
+        from scipy import stats
+        @dataclass
+        class Row:
+            id: int
+            tags: list = field(default_factory=list)
+        def required(): return [one.name for one in fields(Row) if one.default is MISSING and one.default_factory is MISSING]
+        noise = stats.norm()
+        def trial(seed): np.random.seed(seed); return float(noise.rvs())
+        def fetch(_): return http.client.OK.value
+        def text(_): return responses.get(499)
+        responses[499] = "closed"
+        with Pool() as pool: print(call(required), list(pool.map(trial, (1, 1, 2))), set(pool.map(fetch, range(8))), set(pool.map(text, range(8))))
+    """,
     "settings for code that is reached in other ways than by its name": """
         import far, ways
         ways.A = ways.B = ways.C = ways.D = far.F = 2
@@ -1050,6 +1110,25 @@ class Same(unittest.TestCase):
             print({"RecursionError" not in repr(one.exception()) and one.exception() is not None for one in later})
         """
         self.prints(text, "{True}\n")
+
+    def test_each_batch_of_joblib_begins_with_the_variables_of_the_program(self):
+        text = """
+            import filch
+            from joblib import Parallel, delayed, parallel_config
+            sizes = dict(a=1, b=10, c=100, d=1000)
+            def without(name): sizes[name] = 0; return sum(sizes.values())
+            with parallel_config(backend="filch"): print(Parallel(2, batch_size=1)(map(delayed(without), "abcdab")))
+        """
+        self.prints(text, "[1110, 1101, 1011, 111, 1110, 1101]\n")
+
+    def test_a_distribution_of_scipy_draws_other_numbers_in_each_call(self):
+        text = """
+            from scipy import stats
+            noise = stats.norm()
+            def draw(_): return float(noise.rvs())
+            with Pool() as pool: print(len(set(pool.map(draw, range(20)))))
+        """
+        self.prints(text, "20\n")
 
     def test_functions_may_use_joblib(self):
         text = """

@@ -5,6 +5,7 @@ from __future__ import annotations
 
 import ast
 import contextlib
+import enum
 import functools
 import itertools
 import os
@@ -20,7 +21,7 @@ from collections.abc import Callable, Iterator
 from importlib.machinery import ModuleSpec, PathFinder, SourceFileLoader
 from typing import Any, NamedTuple
 
-from ._inside import Inside, digest, has_identity
+from ._inside import Inside, digest, has_identity, module_of
 from ._install import plain
 
 #: Values up to this size are compared part by part, larger ones as a whole.
@@ -156,13 +157,14 @@ def _is_named(place: str, name: str, value: Any) -> bool:
     return type(value) is types.FunctionType and (value.__module__, value.__qualname__) == (place, name)
 
 
-def made_by(value: Any) -> tuple[types.ModuleType, str] | None:
-    """Returns one of them that has had a value since its import, and the name of the variable."""
+def made() -> dict[int, tuple[types.ModuleType, str]]:
+    """Returns the values that they have had since their import, by their `id`: the first module that has each, and the name of the variable."""
+    found: dict[int, tuple[types.ModuleType, str]] = {}
     for module in own():
         for name, known in list(_known[module.__name__].items()):
-            if not known.version and known.value() is value and vars(module).get(name) is value:
-                return module, name
-    return None
+            if not known.version and known.value() is vars(module).get(name):
+                found.setdefault(id(known.value()), (module, name))
+    return found
 
 
 def source(file: pathlib.Path) -> bytes:
@@ -189,6 +191,32 @@ def look(module: types.ModuleType, name: str) -> Variable:
             is_back = _is_named(module.__name__, name, value)
         known = _known[module.__name__][name] = _variable(0 if is_back else next(_versions), value)
     return known
+
+
+def classes(module: types.ModuleType) -> dict[str, type]:
+    """Returns the classes that one of them has defined, by their names, without enumerations."""
+    found = _code[module.__name__].items()
+    own = {name: one for name, one in found if issubclass(type(one), type) and vars(module).get(name) is one and module_of(one) == module.__name__}
+    return {name: one for name, one in own.items() if not isinstance(one, enum.EnumMeta)}
+
+
+def data(cls: type) -> dict[str, Any]:
+    """Returns the attributes of a class that are no methods, properties or the like, and not Python's."""
+    return {name: value for name, value in vars(cls).items() if not name.startswith("__") and not hasattr(type(value), "__get__")}
+
+
+def look_into(place: str, name: str, value: Any) -> Variable:
+    """As `look`, for the value of an attribute of such a class, which has a name like `Config.rate`."""
+    known = _known[place].get(name)
+    if known is None or known.value() is not value or not known.same():
+        known = _known[place][name] = _attribute(next(_versions), name, value)
+    return known
+
+
+def _attribute(version: int, name: str, value: Any) -> Variable:
+    """Notes such a value. Private objects are not looked into: libraries keep all their state there, as Django does in `_meta`."""
+    is_closed = "._" in name and type(value) not in (list, dict, set)
+    return Variable(version, lambda: value, Inside(None), None) if is_closed else _variable(version, value)
 
 
 def version(module: types.ModuleType, name: str) -> int:
@@ -264,6 +292,8 @@ def _remember(module: types.ModuleType, is_new: bool = True) -> None:
         name: _variable(next(_versions) if name in changed else 0, value)
         for name, value in vars(module).items() if not name.startswith("__") and not isinstance(value, types.ModuleType)
     }
+    attributes = {f"{owner}.{name}": value for owner, cls in classes(module).items() for name, value in data(cls).items()}
+    _known[module.__name__].update({name: _attribute(0, name, value) for name, value in attributes.items()})
 
 
 def _remember_text(file: str) -> None:

@@ -77,12 +77,25 @@ def with_steps(load, source) -> tuple:
         arrived = before
 
 
+#: The version of a variable that the next function sets again, though the program has not changed it.
+SPENT = -1
+
+
+def batch(calls):
+    """Runs a batch of joblib. Its own workers begin each one with the variables of the main program as they were sent."""
+    try:
+        return calls()
+    finally:
+        _, known, _ = getattr(sys.modules["__main__"], STATE, (None, {}, None))
+        known.update({name: SPENT for name in known if isinstance(name, str)})
+
+
 def take(variables: dict, versions: dict, values: dict) -> None:
     """Sets the variables of which another version arrived."""
     module, known, _ = variables[STATE]
     if module.__name__ in ("__main__", "__mp_main__"):  # The latter in processes that multiprocessing has started.
         sys.modules["__main__"] = sys.modules[module.__name__] = module
-    if any(known.get(name, version) != version for name, version in versions.items()):
+    if any(known.get(name, version) not in (version, SPENT) for name, version in versions.items()):
         forget()
     for name, version in versions.items():
         if known.get(name) != version:
@@ -100,6 +113,8 @@ replaced: dict = {}
 brought: dict = {}
 #: Those that functions have named, changed or not.
 named: set = set()
+#: Stands for the value of an attribute that a class does not have itself.
+INHERITED = object()
 
 
 def restore(imported: dict) -> None:
@@ -134,18 +149,23 @@ def restore(imported: dict) -> None:
 
 
 def replace(place: str, name: str, version: int, value, packed=None) -> None:
-    """Sets a variable of an imported module, unless it is here in this version. Version 0 is what the import has made."""
+    """Sets a variable of an imported module, or an attribute of its class such as `Config.rate`, unless it is here in this version. Version 0 is what the import has made."""
     key, module = (place, name), sys.modules.get(place)
     # Before a function has named it, no cache follows from it. One that an initializer has filled stays.
     is_used = key in named
     named.add(key)
     if not version and key not in replaced:
         return
-    known, _, first = replaced.pop(key, None) or (0, None, getattr(module, name, None))
+    cls, _, name = name.rpartition(".")
+    owner = getattr(module, cls) if cls else module
+    known, _, first = replaced.pop(key, None) or (0, None, vars(owner).get(name, INHERITED if cls else None))
     if version:
         replaced[key] = version, packed, first
     if known != version:
-        setattr(module, name, value if version else first)
+        if version or first is not INHERITED:
+            setattr(owner, name, value if version else first)
+        elif name in vars(owner):
+            delattr(owner, name)
         if is_used:
             forget()
 
@@ -158,6 +178,15 @@ def attribute(place: str, name: str, version: int, value):
         return value
     replace(place, name, version, value)
     return getattr(module, name, value)
+
+
+def of_library(place: str, name: str, value):
+    """Returns a list, dictionary or set that the program has imported from a library: the library's own one, unless that has another content."""
+    here = getattr(sys.modules.get(place), name, value)
+    try:
+        return here if here == value else value
+    except Exception:  # Such as arrays in it.
+        return here
 
 
 def forget() -> None:
@@ -279,8 +308,8 @@ def settle(function, state: tuple) -> None:
         found_here.remove(function)
         return _set(take, function.__globals__, versions, values)
     if function in held:  # A cell that is here keeps what functions have made of it.
-        empty = types.CellType()
-        slots["__closure__"] = [sent if cell == empty else empty for cell, sent in zip(function.__closure__, slots["__closure__"])]
+        unset = types.CellType()
+        slots["__closure__"] = [sent if cell == unset else unset for cell, sent in zip(function.__closure__, slots["__closure__"])]
     cloudpickle._function_setstate(function, (state, slots))
     _set(take, function.__globals__, versions, values)
 
@@ -411,6 +440,43 @@ marks: dict = {}
 def mark(program: str, number: int):
     """Returns such a value."""
     return marks.setdefault((program, number), object())
+
+
+#: Objects that are the values of global variables, by program and version.
+instances: weakref.WeakValueDictionary = weakref.WeakValueDictionary()
+#: Those that lack their attributes.
+empty: weakref.WeakSet = weakref.WeakSet()
+
+
+def instance(key: tuple, make, *args):
+    """Returns the beginning of such an object, or the object itself if it is here."""
+    found = instances.get(key)
+    if found is None:
+        found = instances[key] = make(*args)
+        empty.add(found)
+    return found
+
+
+def settle_instance(one, state) -> None:
+    """Completes it as pickle would, unless it was here before."""
+    if one not in empty:
+        return
+    if hasattr(type(one), "__setstate__"):
+        one.__setstate__(state)
+    else:
+        state, slots = state if type(state) is tuple else (state, {})
+        for name, value in slots.items():
+            setattr(one, name, value)
+        if state:
+            vars(one).update(state)
+    empty.discard(one)
+
+
+def only_one(value) -> tuple | None:
+    """Returns the module of a value's class and a name, if that module has the value itself, as `dataclasses` has `MISSING`."""
+    module = sys.modules.get(type(value).__module__)
+    is_known = module and module.__name__ in ("dataclasses", "random", "numpy.random.mtrand")
+    return next(((module, name) for name, one in vars(module).items() if one is value), None) if is_known else None
 
 
 def settle_class(cls: type, state: tuple) -> None:

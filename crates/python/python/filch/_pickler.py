@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import dis
+import enum
 import functools
 import hashlib
 import io
@@ -18,7 +19,7 @@ import warnings
 import weakref
 from _locale import LC_ALL, setlocale  # Faster than that of `locale`.
 from collections import deque
-from collections.abc import Callable, Collection, Iterable
+from collections.abc import Callable, Collection, Iterable, Mapping
 from concurrent.futures import Future
 from typing import Any, NamedTuple
 
@@ -67,6 +68,8 @@ class _Attribute:
         if not self.can_travel:  # Such as a connection: each worker has that of its own module.
             return getattr, (self.home, self.name)
         key = self.home.__name__, self.name
+        if type(self.value) in (list, dict, set) and not is_own(getattr(self.home, "__file__", None) or ".") and self.home is not sys:
+            return _main.of_library, (*key, self.value)
         version = _main.replaced[key][0] if key in _main.replaced else _imports.version(self.home, self.name)  # The former on a worker.
         return _main.attribute, (*key, version, self.value)
 
@@ -192,6 +195,8 @@ class Uses:
         self._names: dict[int, tuple[_Space, dict[str, _Known]]] = {}
         #: Variables of modules: all of the module, the name, and the value.
         self._checks: list[tuple[dict[str, Any], str, Any]] = []
+        #: The same for attributes of their classes.
+        self._of_classes: list[tuple[Mapping[str, Any], str, Any]] = []
         #: Names of variables that must not become more, with their number.
         self._counted: list[tuple[Collection[str], int]] = []
         self._inside = Inside(None)
@@ -261,6 +266,8 @@ class Uses:
         for variables, name, value in self._checks:
             if variables.get(name) is not value:
                 return False
+        if self._of_classes and not self._same_classes():
+            return False
         for names, count in self._counted:
             if len(names) != count:
                 return False
@@ -293,6 +300,7 @@ class Uses:
         parts = [(one, type(one).__basicsize__) for one, *_ in (*inside.functions, *inside.cells)]
         wholes = [warnings.filters, sys.argv, *(vars(function) for function, *_ in inside.functions)]
         rest = [inside.same] * any(isinstance(owner, type) for owner, *_ in inside.attributes)
+        rest += [self._same_classes] * bool(self._of_classes)
         rest += [lambda: self._settings == self.named_settings()] * any(name in sys.modules for name in _USUAL)
         rest += [lambda: self._surroundings[0] == _worker.most_digits()] * bool(self._surroundings)
         return keys, parts, wholes, rest, [inside, *wholes]
@@ -322,7 +330,13 @@ class Uses:
             near = [module for module in _imports.own() if not self.words.isdisjoint(module.__name__.split("."))]
             new = {(module.__name__, name) for module in near for name in self._named(module)} - seen
             if not new:
-                return found
+                new = {one for module in near for one in self._attributes(module)} - seen
+                if not new:
+                    return found
+                seen |= new
+                for place, name in sorted(new):
+                    found.setdefault(place, {}).update(self._attribute(place, name))
+                continue
             seen |= new
             for place, name in sorted(new):
                 module = sys.modules[place]
@@ -355,6 +369,34 @@ class Uses:
                         pass
                 else:  # A worker may have had a later call before.
                     found.setdefault(place, {})[name] = 0, b""
+
+    def _attributes(self, module: types.ModuleType) -> Iterable[tuple[str, str]]:
+        """Returns the data in the classes of a module that the functions may read, also inherited ones, as the module's name and one like `Config.rate`."""
+        for owner, cls in _imports.classes(module).items():
+            names = {name for base in cls.__mro__ if _imports.defines(base) for name in _imports.data(base)}
+            is_any = _ANY in self.names or _ANY + owner in self.names
+            yield from ((module.__name__, f"{owner}.{name}") for name in (names if is_any else names & self.names))
+
+    def _attribute(self, place: str, name: str) -> dict[str, tuple[int, bytes]]:
+        """Returns what `imported` has for one of these."""
+        owner, _, key = name.partition(".")
+        cls = vars(sys.modules[place])[owner]
+        self._of_classes.append((vars(cls), key, vars(cls).get(key, _main.INHERITED)))
+        if key not in _imports.data(cls):
+            return {name: (0, b"")}
+        value = vars(cls)[key]
+        known = _imports.look_into(place, name, value)
+        self._modules.add(known.inside)
+        if known.whole:
+            self._large[name] = known
+        try:
+            return {name: (known.version, dumps(value, uses=self) if known.version else b"")}
+        except Exception:
+            return {}
+
+    def _same_classes(self) -> bool:
+        """Whether these have the same values."""
+        return all(attributes.get(name, _main.INHERITED) is value for attributes, name, value in self._of_classes)
 
     def _named(self, module: types.ModuleType) -> set[str]:
         """Returns the variables of a module that the functions may read."""
@@ -585,7 +627,7 @@ class Pickler(cloudpickle.Pickler):
         if reduced := _main.of_wrapper(obj):
             return reduced
         if kind is object:  # It means that it is the same wherever it is.
-            home = _imports.made_by(obj)
+            home = self._made.get(id(obj))
             arrived = next((key for key, one in _main.marks.items() if one is obj), None)
             return (getattr, home) if home else (_main.mark, arrived or (program(), _marks.setdefault(id(obj), (len(_marks), obj))[0]))
         if kind.__name__ == "memmap" and getattr(obj, "mode", None) in ("r+", "w+"):
@@ -603,7 +645,14 @@ class Pickler(cloudpickle.Pickler):
             return LOCAL[kind], ()
         if is_random(obj) and (self.uses.function or id(obj) in self.shared):
             self.uses.draws = True
+            if home := _main.only_one(obj):  # That of a module, which a function may seed. The distributions of SciPy have it.
+                self.uses.note((), home[0].__name__)
+                return getattr, home
             return _main.generator, (seed(obj), pickle.dumps(obj, 5))
+        if kind.__module__ == "dataclasses" and (home := _main.only_one(obj)):
+            return getattr, home
+        if not self.is_of_call and kind.__eq__ is object.__eq__ and (reduced := self._of_variable(obj)):
+            return reduced
         if isinstance(obj, type) and (obj.__module__ == "__main__" or _imports.defines(obj)):
             self.uses.pickled[obj] = None
             sent_classes[obj.__module__, obj.__qualname__] = obj
@@ -624,6 +673,33 @@ class Pickler(cloudpickle.Pickler):
                 version = self.uses.add(space, name.partition(".")[0]).version  # A class inside of another one has the version of that.
                 return (*reduced[:2], (reduced[2], self._shared(space), name, version), None, None, _main.settle_class)
         return reduced
+
+    @functools.cached_property
+    def _made(self) -> dict[int, tuple[types.ModuleType, str]]:
+        return _imports.made()
+
+    @functools.cached_property
+    def _variables(self) -> dict[int, tuple[_Space, str]]:
+        """The variables of the function that is sent by itself, by the `id` of their values."""
+        space = space_with(self.first or {})
+        is_programs = space and space.own and space.arrived is None
+        return {id(value): (space, name) for name, value in reversed(list(space.variables.items()))} if space and is_programs else {}
+
+    def _of_variable(self, obj: Any) -> tuple | None:
+        """Reduces an object of the user's classes that is equal only to itself, if it is the value of a global variable. It is one object on a worker,
+        too, in whichever other variables it is."""
+        kind = type(obj)
+        if kind.__module__ != "__main__" and not _imports.defines(kind) or isinstance(obj, (type, enum.Enum)):
+            return None
+        home = self._made.get(id(obj))
+        if home and not _imports.version(*home):
+            self.uses.note([home[1]], home[0].__name__)
+            return getattr, home
+        is_plain = all(getattr(kind, name) is getattr(object, name) for name in ("__reduce_ex__", "__reduce__", "__hash__"))
+        if home or id(obj) not in self._variables or not is_plain or not kind.__weakrefoffset__ or kind in self.dispatch_table:
+            return None
+        make, args, state, *_ = obj.__reduce_ex__(5)
+        return _main.instance, ((program(), self.uses.add(*self._variables[id(obj)]).version), make, *args), state, None, None, _main.settle_instance
 
     def _shared(self, space: _Space) -> Any:
         return self.globals_ref.setdefault(id(space.variables), space)

@@ -4,6 +4,7 @@ import contextlib
 import functools
 import hashlib
 import importlib.util
+import operator
 import os
 import pickle
 import sys
@@ -54,7 +55,7 @@ def bequest() -> tuple:
                 found[name] = functools.partial(refuse, name, str(error))
     for place, name in filch_main.replaced:
         try:
-            changed[place, name] = dumps(getattr(sys.modules[place], name))
+            changed[place, name] = dumps(operator.attrgetter(name)(sys.modules[place]))
         except Exception:
             pass  # It stays as the import makes it, as on a worker.
     worker = sys.modules.get("filch_worker")
@@ -89,6 +90,8 @@ def of_program(value, known) -> tuple | None:
     """Reduces what a process that a function starts does not get as a copy. `known`: the types that the pickler reduces itself."""
     if type(value) in filch_main.local():
         return filch_main.local()[type(value)], ()
+    if home := filch_main.only_one(value):
+        return getattr, home
     if any(value is one for one in filch_main.generators.values()):  # Each process draws its own numbers, which follow from those of the call.
         packed = pickle.dumps(value, 5)
         return filch_main.generator, (int.from_bytes(hashlib.blake2b(packed, digest_size=16).digest(), "little"), packed)

@@ -8,12 +8,14 @@
 
 from __future__ import annotations
 
+import functools
 from collections.abc import Callable
 from concurrent.futures import Future
 from typing import Any
 
 from joblib.parallel import AutoBatchingMixin, ParallelBackendBase
 
+from . import _main
 from ._app import Filch
 from ._executor import Executor
 
@@ -43,7 +45,7 @@ class FilchBackend(AutoBatchingMixin, ParallelBackendBase):
             self._pool = Executor(app=self._app, **self._options)
             self._pool._ends_round = False  # joblib's own workers serve all calls of `Parallel`, too.
         try:
-            future = self._pool.submit(func)
+            future = self._pool.submit(func if "initializer" in self._options else functools.partial(_main.batch, func))
         except Exception as error:  # Later batches are sent in callbacks, whose errors nobody sees.
             future = Future()
             future.set_exception(error)
