@@ -423,6 +423,33 @@ fn that_results_were_fetched_outlasts_a_full_disk_and_a_restart() {
 }
 
 #[test]
+fn results_of_a_cancelled_job_count_as_fetched_only_when_they_are() {
+    let c = Cluster::start(1);
+    let n = &c.nodes[0];
+    let [found, empty] = ["0", "600"].map(|first| {
+        let id =
+            job_id(&n.filch(["submit", "sleep {}; echo found", ":::", first, "600"]).run().ok());
+        until("the short task has ended", LONG, || {
+            let counts = n.job(&id)?.summary.counts;
+            check(first != "0" || counts.finals == 1, counts)
+        });
+        n.filch(["cancel", &id]).run().ok();
+        id
+    });
+    let fetched = || {
+        let listed = n.filch(["prune", "-n", "--all", "--json"]).run().ok().text();
+        let all: Vec<serde_json::Value> =
+            listed.lines().map(|line| serde_json::from_str(line).unwrap()).collect();
+        [&found, &empty].map(|id| all.iter().find(|job| job["job"] == **id)?["fetched"].as_bool())
+    };
+    until("both have ended", LONG, || check(!fetched().contains(&None), fetched()));
+    assert_eq!(fetched(), [Some(false), Some(true)]);
+    assert_eq!(n.filch(["wait", &found]).run().expect(3).text(), "found\n");
+    until("it counts as fetched", LONG, || check(fetched() == [Some(true); 2], fetched()));
+    c.down();
+}
+
+#[test]
 fn a_prune_spares_what_somebody_may_still_want() {
     let c = Cluster::start(1);
     let n = &c.nodes[0];

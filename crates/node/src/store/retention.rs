@@ -4,7 +4,7 @@
 //! nodes, too.
 //!
 //! When the disk is full, the copies of finished jobs go whose results were fetched or delivered, then those of other nodes' jobs. Others go
-//! on keeping theirs; only a job that no other node keeps is removed.
+//! on keeping theirs; only a job that no other node keeps, or that was cancelled, is removed.
 
 use std::cmp::Reverse;
 use std::collections::{HashMap, HashSet};
@@ -240,13 +240,13 @@ impl Keeper {
     }
 
     /// Returns true if nobody needs the job's results from here any more: all files were delivered,
-    /// or the job was cancelled.
+    /// or the job was cancelled before it had any.
     fn has_delivered(&self, job: &JobView) -> bool {
         let done = job.counts.succeeded + job.counts.failed;
         let all = job.counts.finals >= done && self.deliveries.idle(job.job);
         let files = self.deliveries.view(job.job);
         let files = files.is_some_and(|d| d.files > 0 && d.pending == 0 && d.failed == 0);
-        (all && files) || job.state == JobState::Cancelled
+        (all && files) || (job.state == JobState::Cancelled && done == 0)
     }
 
     /// Has the core give up a job, and removes its blobs. Returns whether it did.
@@ -392,7 +392,7 @@ impl Keeper {
         let soon = Instant::now() + READING;
         found.retain(|f| f.in_use <= soon);
         let in_use: HashMap<JobId, Instant> = found.iter().map(|f| (f.job.job, f.in_use)).collect();
-        // Nobody needs anything of a cancelled one.
+        // A cancelled one cannot be left to others, and what it has of results was fetched.
         let stays = |f: &&Finished| f.elsewhere && f.job.state != JobState::Cancelled;
         let elsewhere: HashSet<JobId> = found.iter().filter(stays).map(|f| f.job.job).collect();
         let mut jobs: Vec<Prunable> = found.into_iter().map(|f| f.job).collect();
@@ -422,8 +422,11 @@ impl Keeper {
                     }
                 }
                 if !elsewhere.contains(&job.job) {
+                    let is_cancelled = job.state == JobState::Cancelled;
+                    let why =
+                        if is_cancelled { "it was cancelled" } else { "no other node keeps it" };
                     if self.remove(job).await {
-                        tracing::info!(job = ?job.job, name, %freed, "removed: the disk is full, and no other node keeps it");
+                        tracing::info!(job = ?job.job, name, %freed, "removed: the disk is full, and {why}");
                     }
                 } else if self.leave(job.job).await {
                     // Whether the jobs of others were fetched is known there.
