@@ -468,6 +468,21 @@ fn a_node_ends_when_its_directory_is_removed() {
     assert!(log.contains("data/lock was removed"), "{log}");
 }
 
+/// A soft limit on processor time is for tasks. The node says that a hard one will end it.
+#[test]
+fn a_node_raises_its_limit_on_processor_time() {
+    let limited = ["sh", "-c", "ulimit -St 500; ulimit -Ht 900; exec \"$@\"", "sh"];
+    let wrap = limited.map(Into::into).to_vec();
+    let c = Cluster::of(&[NodeOptions { wrap, ..NodeOptions::default() }]);
+    let node = &c.nodes[0];
+    let pid = node.pid().as_raw_nonzero();
+    let line = format!("ulimit -St; grep 'cpu time' /proc/{pid}/limits | tr -s ' '");
+    let limits = node.filch(["run", "--", "sh", "-c", &line]).run().ok().text();
+    assert_eq!(limits, "500\nMax cpu time 900 900 seconds \n");
+    let log = std::fs::read_to_string(&node.log).unwrap();
+    assert!(log.contains("900 s of processor time (ulimit -t)"), "{log}");
+}
+
 /// A limit that cannot be raised (`ulimit -f`) costs what does not fit, and not the node.
 #[test]
 fn a_limit_on_the_size_of_files_does_not_end_the_node() {

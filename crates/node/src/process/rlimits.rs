@@ -11,11 +11,19 @@ use tokio::signal::unix::{SignalKind, signal};
 /// Maximum number of connections to a port, whatever the system allows.
 const MOST: usize = 1024;
 
-/// Limits that are raised, as they were before.
-static BEFORE: OnceLock<[(Resource, Rlimit); 2]> = OnceLock::new();
+/// Limits that a node may reach in its normal work.
+const RAISED: [Resource; 6] = [
+    Resource::Nofile,
+    Resource::Fsize,
+    Resource::Cpu,
+    Resource::Nproc,
+    Resource::As,
+    Resource::Data,
+];
+/// These as they were before.
+static BEFORE: OnceLock<[(Resource, Rlimit); RAISED.len()]> = OnceLock::new();
 
-/// Raises the limits on open files and on the size of a file. Returns the earlier ones. Needs a tokio
-/// runtime.
+/// Raises the limits on files, processor time, threads and memory. Returns the earlier ones. Needs a tokio runtime.
 pub fn raise() -> &'static [(Resource, Rlimit)] {
     BEFORE.get_or_init(|| {
         // A file that would become too long is an error, like a full disk, and does not end the node.
@@ -28,7 +36,12 @@ pub fn raise() -> &'static [(Resource, Rlimit)] {
                 "files of this node can have {most} (ulimit -f); longer ones are refused"
             );
         }
-        [Resource::Nofile, Resource::Fsize].map(|which| {
+        if let Some(seconds) = getrlimit(Resource::Cpu).maximum {
+            tracing::warn!(
+                "the system ends this node when it has used {seconds} s of processor time (ulimit -t)"
+            );
+        }
+        RAISED.map(|which| {
             let before = getrlimit(which);
             let raised = Rlimit { current: before.maximum, ..before };
             if let Err(error) = setrlimit(which, raised) {
