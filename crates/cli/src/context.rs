@@ -153,6 +153,10 @@ pub(crate) fn say(text: impl std::fmt::Display) {
 
 /// Prints a message with colours.
 pub(crate) fn say_styled(text: impl std::fmt::Display) {
+    if cfg!(test) {
+        // Only this is kept back while a test passes.
+        return eprintln!("{text}");
+    }
     let mut err = anstream::stderr().lock();
     if OPEN.swap(false, Ordering::Relaxed) {
         let _ = writeln!(err);
