@@ -56,6 +56,25 @@ const LINES: &[(&str, &str)] = &[
         filch map 'bash ../up.sh {} < ../logs/a2.log' ::: x; filch map --collect 'echo {} > ../logs/new' ::: 1; cat ../logs/new",
         "100\n100\n100\n100\na1.log\na2.log\n./logs/a1.log\n100 ../logs/a1.log\nx\n100\n1\n",
     ),
+    // Patterns and braces stand for what they do in bash.
+    (
+        r#"mkdir -p p/d/e/f; cd p; for f in d/a d/e/b d/e/f/c x1 x2 x3 s_R1 s_R2 n01 n02; do echo $f > $f.t; done
+        for line in 'shopt -s globstar; cat d/**/*.t' 'cat x[^1].t' 'cat x[[:digit:]].t' 'cat x{1,2}.t' 'cat n{01..02}.{t,t}'; do
+        SHELL=/bin/bash filch run "$line | wc -l"; done; SHELL=/bin/bash filch map 'cat {}_R{1,2}.t; ls' ::: s"#,
+        "3\n2\n3\n2\n4\ns_R1\ns_R2\ns_R1.t\ns_R2.t\n",
+    ),
+    // However much a pattern matches, the working directory does not go along for it.
+    (
+        "mkdir p; cd p; touch .env $(seq -f %g.t 1001); filch run 'echo *.t | wc -w; ls -A | wc -l'
+        touch $(seq -f %g.t 4001); filch run 'echo *.t' 2>&1 | grep -c 'more than 4000\\|-i [.]'; filch run -i . 'echo *.t | wc -w'",
+        "1001\n1001\n2\n4001\n",
+    ),
+    // What failed tasks have not made is said, and links clash as files do.
+    (
+        "job=$(filch submit -q -o 'made/{}' 'test {} != 2 && echo new > {out}' ::: 1 2); filch fetch -q $job 2>&1 | grep -c '1 of 2 tasks failed'
+        filch map -o links/ 'echo {} > links/t{}; ln -s t{} links/latest' ::: 1 2 2> said; echo $?; grep -c 'both made' said",
+        "1\n4\n1\n",
+    ),
     // With a file from above, all else holds as without.
     (
         r#"mkdir -p p/w; cd p/w; echo old > ../t; echo g > g; echo 1 > k

@@ -3,6 +3,7 @@
 
 use std::path::Path;
 
+use filch_types::template::plain_pattern;
 use filch_types::text;
 use glob::{MatchOptions, Pattern as Name};
 
@@ -34,7 +35,7 @@ impl Pattern {
     pub(crate) fn new(pattern: &str, literal: &str) -> Self {
         let part = |text: &str| match text {
             "**" => Ok(Component::Any),
-            _ => Name::new(text).map(Component::Name),
+            _ => Name::new(&plain_pattern(text)).map(Component::Name),
         };
         let parts = pattern.split('/').map(part).collect::<Result<_, _>>().unwrap_or_default();
         Self { parts, literal: literal.to_owned() }
@@ -97,6 +98,8 @@ mod tests {
             ("**/*.log", "d/.e/a.log", Pick::Skip),
             ("d/**", "d/x", Pick::Take),
             ("x[12]", "x1", Pick::Take),
+            ("x[^1]", "x1", Pick::Skip),
+            ("x[[:digit:]]", "x1", Pick::Take),
             ("x[1].csv", "x[1].csv", Pick::Take),
             ("d/x[", "d", Pick::Enter),
             ("d/x[", "d/x[", Pick::Take),

@@ -3,7 +3,7 @@
 
 mod scan;
 
-pub use scan::{is_line, joined, may_have_pipe, pieces, quote, variables};
+pub use scan::{alternatives, is_line, joined, may_have_pipe, pieces, quote, variables};
 
 use crate::paths;
 use crate::template::{Context, Part, Template, is_wild, push_quoted};

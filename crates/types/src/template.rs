@@ -443,6 +443,20 @@ pub fn is_wild(c: char) -> bool {
     matches!(c, '*' | '?' | '[')
 }
 
+/// Returns a pattern of a shell in the notation that the `glob` library knows: `[!0-9]` for `[^[:digit:]]`.
+pub fn plain_pattern(pattern: &str) -> String {
+    const SPELLINGS: [(&str, &str); 7] = [
+        ("[^", "[!"),
+        ("[:digit:]", "0-9"),
+        ("[:xdigit:]", "0-9A-Fa-f"),
+        ("[:lower:]", "a-z"),
+        ("[:upper:]", "A-Z"),
+        ("[:alpha:]", "A-Za-z"),
+        ("[:alnum:]", "0-9A-Za-z"),
+    ];
+    SPELLINGS.iter().fold(pattern.to_owned(), |text, (shell, plain)| text.replace(shell, plain))
+}
+
 fn nth(all: &[String], n: u8) -> &str {
     all.get(usize::from(n)).map_or("", String::as_str)
 }

@@ -11,7 +11,7 @@ use super::{find, warn_not_final};
 use crate::context::Context;
 use crate::error::Error;
 use crate::follow::{code, unwritten};
-use crate::render::text;
+use crate::render::{text, words};
 use crate::submit::delivery_dir;
 
 /// Write a job's output files into a directory
@@ -49,12 +49,20 @@ impl FetchArgs {
     }
 }
 
-/// Says where further files are: in the cluster if only later steps need them, or in an earlier job of
+/// Says which tasks have made no files, and where further files are: in the cluster if only later steps need them, or in an earlier job of
 /// which this one is a part or has repeated some tasks.
 async fn say_more(cx: &Context, job: JobId, all: bool, none: bool) {
     let Ok(detail) = cx.client.job(&job.to_string()).await else { return };
+    let (job, counts) = (job.short(), detail.summary.counts);
+    for (count, how) in [(counts.failed, "failed"), (counts.cancelled, "cancelled")] {
+        if count > 0 {
+            cx.warn(format_args!(
+                "filch: {count} of {} {how}: their files may be missing here, or be older ones; `filch show {job} --tasks` lists them",
+                words::count(counts.total, "task")
+            ));
+        }
+    }
     let Some(spec) = detail.spec else { return };
-    let job = job.short();
     if none && !all && spec.steps.iter().any(|g| g.internal && !g.outputs.is_empty()) {
         cx.say(format_args!(
             "its files are for later steps and stay in the cluster: `filch fetch --all {job}` writes them"

@@ -27,6 +27,9 @@ pub(crate) fn hint(error: &JobError) -> Option<&'static str> {
         Kind::NoMatch => {
             "nothing was sent; a ? in front, as in `-i '?*.bai'`, is for what may be missing"
         }
+        Kind::TooManyMatches => {
+            "nothing was sent; `-i .` sends this whole directory, hidden files too; or put them into a directory of their own"
+        }
         Kind::Input => "nothing was sent; correct the path or -i",
         Kind::OfOtherStep => "a step that `needs` another one has its files, without an `input`",
         Kind::TooManyTasks => "split it into several jobs",

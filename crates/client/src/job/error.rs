@@ -43,6 +43,8 @@ pub enum JobErrorKind {
     Input,
     /// The pattern of an input matches nothing.
     NoMatch,
+    /// A pattern matches more files of the working directory than can go along one by one.
+    TooManyMatches,
     /// Two inputs would have the same place in the task's directory.
     InputPlace,
     /// A step takes a file from here that another one makes.

@@ -17,6 +17,10 @@ use super::plan::Task;
 
 /// Maximum number of files that a pattern stands for. If more match, their directory goes along.
 const MATCHES: usize = 1000;
+/// The same for a pattern that names no directory. The working directory does not go along in its place: it has `.env` and `.git`.
+pub(super) const MATCHES_HERE: usize = 4000;
+/// Maximum length in bytes of a word whose braces are expanded.
+const NAME: usize = 256;
 /// Maximum size in bytes of a script that is searched for those that it reads into itself.
 const MAX_SCRIPT: u64 = 256 * 1024;
 /// Maximum number of tasks of an array whose files are looked for.
@@ -141,6 +145,12 @@ impl Implicit {
         {
             self.add(piece.clone(), false);
         }
+        // No path is longer, and a program in quotes may have many braces.
+        if word.text.to_string().len() <= NAME {
+            shell::alternatives(&word.text)
+                .into_iter()
+                .for_each(|one| self.add(one, word.is_pattern));
+        }
         self.add(word.text, word.is_pattern);
     }
 
@@ -206,16 +216,27 @@ impl Implicit {
     /// Returns what a path or a pattern stands for in a task.
     fn expand(&self, path: &Template, is_pattern: bool, cx: &Context<'_>) -> Vec<Name> {
         let text = if is_pattern { path.expand_pattern(cx) } else { path.expand_path(cx) };
-        let mut all = match is_pattern {
-            // For the shell of a task, `**` is no more than `*`.
-            true => self.listings.find(&text.replace("**", "*"), MATCHES).unwrap_or_default(),
-            false => vec![text.clone()],
-        };
-        if all.len() > MATCHES {
-            let known = text.split(is_wild).next().unwrap_or_default();
-            all = vec![known.rsplit_once('/').map_or(".", |(dir, _)| dir).to_owned()];
-        }
+        let all = if is_pattern { self.matches(&text) } else { vec![text] };
         all.iter().filter_map(|text| self.name(text, path.varies(), is_pattern)).collect()
+    }
+
+    /// Returns what matches a pattern. If that is too much, returns the directory that it names, or else `.`.
+    fn matches(&self, pattern: &str) -> Vec<String> {
+        if pattern.starts_with('/') {
+            return Vec::new();
+        }
+        let known = pattern.split(is_wild).next().unwrap_or_default();
+        let dir = known.rsplit_once('/').map(|(dir, _)| dir).filter(|dir| !is_only_dots(dir));
+        let most = if dir.is_some() { MATCHES } else { MATCHES_HERE };
+        let find = |pattern: &str| self.listings.find(pattern, most).unwrap_or_default();
+        // Options of the task's shell decide whether `**` is more than `*`.
+        let mut all = find(&pattern.replace("**", "*"));
+        if pattern.contains("**") {
+            all.extend(find(pattern));
+            all.sort_unstable();
+            all.dedup();
+        }
+        if all.len() > most { vec![dir.unwrap_or(".").to_owned()] } else { all }
     }
 
     /// Returns a name with its place, unless it is known at once that nothing here has it.
@@ -308,7 +329,11 @@ fn sourced(path: &Path) -> Vec<Template> {
 /// Returns how many directories up a path leads to name something there. `..` alone names nothing, as in `cd ..`.
 pub(super) fn above(path: &str) -> usize {
     let up = path.split('/').take_while(|part| *part == "..").count();
-    if up > 0 && path.split('/').all(|part| ["", ".", ".."].contains(&part)) { 0 } else { up }
+    if is_only_dots(path) { 0 } else { up }
+}
+
+fn is_only_dots(path: &str) -> bool {
+    path.split('/').all(|part| ["", ".", ".."].contains(&part))
 }
 
 fn up(word: &Template) -> usize {

@@ -6,7 +6,7 @@ use std::path::Path;
 use filch_types::OutputKind;
 
 use super::files::{Files, InputFile};
-use super::implicit_inputs::{Name, is_covered};
+use super::implicit_inputs::{MATCHES_HERE, Name, is_covered};
 use super::outputs::Match;
 use super::plan::{Plan, Task};
 use super::{JobError, JobErrorKind};
@@ -25,7 +25,10 @@ impl Plan {
                 self.error(JobErrorKind::NoMatch, task.index, &path, &why)
             })?;
             for name in names.iter().filter(|name| !is_covered(&name.place, &task.places)) {
-                if self.is_made(task, name) {
+                if name.is_found && name.text == "." {
+                    let why = format!("a pattern matches more than {MATCHES_HERE} files here");
+                    return Err(JobErrorKind::TooManyMatches.error(".", why));
+                } else if self.is_made(task, name) {
                     // Another task may read what this one writes.
                     own |= !name.varies && self.count() > 1 && self.writes(task, &name.place);
                 } else if name.is_declared {

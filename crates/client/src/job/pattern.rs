@@ -4,7 +4,7 @@
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, PoisonError};
 
-use filch_types::template::is_wild;
+use filch_types::template::{is_wild, plain_pattern};
 use filch_types::text;
 use glob::{MatchOptions, Pattern, PatternError};
 
@@ -58,7 +58,7 @@ impl Listings {
             return Ok(());
         };
         let (names, begin, any_depth) = (self.entries(dir), &part[..wild], part == "**");
-        let pattern = Pattern::new(if any_depth { "*" } else { part })?;
+        let pattern = Pattern::new(&plain_pattern(if any_depth { "*" } else { part }))?;
         to.extend(any_depth.then(|| dir.to_owned()));
         let from = names.partition_point(|name| name.as_str() < begin);
         let names = names[from..].iter().take_while(|name| name.starts_with(begin));
@@ -118,6 +118,8 @@ mod tests {
         assert_eq!(found("*"), ["a.fq", "b.fq", "d"]);
         assert_eq!(found("**/*.fq"), ["a.fq", "b.fq", "d/c.fq", &odd, "d/e/x.fq"]);
         assert_eq!(found("*/"), ["d"]);
+        assert_eq!(found("[^a].fq"), ["b.fq"]);
+        assert_eq!(found("[[:lower:]].fq"), ["a.fq", "b.fq"]);
         assert_eq!(found("*/c.fq"), ["d/c.fq"]);
         assert!(found("*/no").is_empty() && find("a[").is_err());
     }

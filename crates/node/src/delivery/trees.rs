@@ -108,7 +108,9 @@ pub(super) fn write(target: &mut Target, from: &TaskOutputs<'_>, out: &mut Outco
         let made = match node {
             _ if !declared.has_entry(&at, inner, &node) => Err(from.undeclared(path)),
             Node::Directory => target.directory(path, Mode::of(mode)).map(|()| None),
-            Node::Link(to) => target.link(path, &to).map(Some),
+            Node::Link(to) => makers
+                .note(path, *task, BlobId::of(to.as_os_str().as_encoded_bytes()), false)
+                .and_then(|()| target.link(path, &to).map(Some)),
             // What a task made of a file that it removed may be among what could not be written.
             Node::Removed if makers.has(path) || declared.is_from_elsewhere(&place) => Ok(None),
             Node::Removed if out.problems.len() > before => target.spare(path).map(|()| None),

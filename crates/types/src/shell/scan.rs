@@ -53,6 +53,45 @@ pub fn pieces(word: &Template) -> Vec<Template> {
     all
 }
 
+/// Returns the words that bash makes of one with `{a,b}` or `{1..3}` in it, up to 1,000; none for other words.
+pub fn alternatives(word: &Template) -> Vec<Template> {
+    const MOST: usize = 1000;
+    let (mut all, mut left) = (Vec::new(), first_braces(word));
+    while let Some(one) = left.pop().filter(|_| all.len() < MOST) {
+        match first_braces(&one) {
+            inner if inner.is_empty() => all.push(one),
+            inner => left.extend(inner.into_iter().take(MOST.saturating_sub(left.len()))),
+        }
+    }
+    all
+}
+
+/// Returns the words for the first such braces that have no others inside.
+fn first_braces(word: &Template) -> Vec<Template> {
+    let choices = |inside: &str| -> Option<Vec<String>> {
+        if inside.contains(',') {
+            return Some(inside.split(',').map(str::to_owned).collect());
+        }
+        let (from, to) = inside.split_once("..")?;
+        let width = if from.len() > 1 && from.starts_with('0') { from.len() } else { 0 };
+        let numbers = from.parse::<u32>().ok()?..=to.parse().ok()?;
+        Some(numbers.take(1000).map(|n| format!("{n:0width$}")).collect())
+    };
+    let found = word.0.iter().enumerate().find_map(|(at, part)| {
+        let Part::Text(text) = part else { return None };
+        text.match_indices('}').find_map(|(end, _)| {
+            let (before, inside) = text[..end].rsplit_once('{')?;
+            let with = |choice: String| {
+                let mut parts = word.0.clone();
+                parts[at] = Part::Text([before, &choice, &text[end + 1..]].concat());
+                Template(parts)
+            };
+            Some(choices(inside).filter(|_| !inside.contains('}'))?.into_iter().map(with).collect())
+        })
+    });
+    found.unwrap_or_default()
+}
+
 /// Returns the variables that a text names, as `$REF` or `${REF}`.
 pub fn variables(text: &str) -> impl Iterator<Item = &str> {
     text.split('$').skip(1).filter_map(|text| {
