@@ -153,8 +153,8 @@ pub(crate) fn say(text: impl std::fmt::Display) {
 
 /// Prints a message with colours.
 pub(crate) fn say_styled(text: impl std::fmt::Display) {
+    #[allow(clippy::print_stderr, reason = "only this is kept back while a test passes")]
     if cfg!(test) {
-        // Only this is kept back while a test passes.
         return eprintln!("{text}");
     }
     let mut err = anstream::stderr().lock();
