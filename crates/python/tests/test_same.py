@@ -65,14 +65,21 @@ FILES = {
         def add(): total.value += 1
     """,
     "units.py": """
-        import enum, types
-        class Unit: pass
-        INCH = Unit()
+        import os, sqlite3
+        class Net:
+            def __init__(self): self.weights = os.urandom(8)
+        net = Net()
+        class Store:
+            _one, _is_open = None, False
+            def __new__(cls): cls._one = cls._one or super().__new__(cls); return cls._one
+            def __init__(self):
+                if not self._is_open: self.db, Store._is_open = sqlite3.connect(":memory:", check_same_thread=False), True
+            def count(self): return self.db.execute("select 1").fetchone()
         class Config:
-            rate, layers, options, _hidden = 1, [1], types.SimpleNamespace(depth=1), 1
+            rate, depth, unused = 1, 1, 1
+            class Server: host = "here"
             def scaled(self): return 10 * self.rate
         class Small(Config): pass
-        class Kind(enum.Flag): A, B = 1, 2
     """,
     "plans.py": "rate, names = 1, []",
     "early.py": "import plans; plans.rate = 3; plans.names.append('a')",
@@ -109,34 +116,24 @@ FILES = {
 }
 
 PROGRAMS = {
-    "attributes of the classes of modules": """
-        import multiprocessing, units
-        from unittest import mock
-        from units import Config, Kind, Small
-        def read(_=0): return Config.rate, Small.rate, Small().scaled(), Config.layers, Config.options.depth, Config._hidden, Kind.A | Kind.B
-        def show():
-            with Pool() as pool: print({repr(one) for one in pool.map(read, range(8))}, pool.submit(Small().scaled).result())
-        def spawned():
-            with multiprocessing.get_context("fork" if sys.argv[1] == "fork" else "spawn").Pool(1) as pool: return pool.apply(read)
-        show()
-        Config.rate = Config._hidden = 2; show()
-        with mock.patch.object(Small, "rate", 3): show()
-        show()
-        Config.layers.append(2); Config.options.depth = 5; show()
-        print(call(spawned))
+    "what a program does to the classes and objects of its modules by using them": """
+        import units
+        def use(weights): return units.Store().count(), given.weights == weights
+        def keep(net): global given; given = net
+        units.Store()
+        with Pool(initializer=keep, initargs=(units.net,)) as pool: print(pool.submit(use, units.net.weights).result())
     """,
     "objects that are keys in other variables": """
-        from units import INCH
         class Unit:
             def __init__(self, name): self.name, self.base, self.used = name, self, 0
         class Slim:
             __slots__ = "size", "__weakref__"
         KM, MILE, SLIM = Unit("km"), Unit("mile"), Slim()
         Unit.USUAL, SLIM.size = KM, 4
-        FACTOR, ALL = {KM: 1000, MILE: 1609, INCH: 0.025, SLIM: 3}, [KM, MILE]
+        FACTOR, ALL = {KM: 1000, MILE: 1609, SLIM: 3}, [KM, MILE]
         def label(_): return MILE.name, SLIM.size
         def count(_): return len(FACTOR), len(ALL)
-        def metres(_, unit=KM): return *map(FACTOR.get, (MILE, KM, INCH, SLIM, unit, Unit.USUAL, MILE.base)), ALL.index(MILE), MILE.used
+        def metres(_, unit=KM): return *map(FACTOR.get, (MILE, KM, SLIM, unit, Unit.USUAL, MILE.base)), ALL.index(MILE), MILE.used
         for _ in range(2):
             with Pool() as pool: print([set(pool.map(f, range(8))) for f in (label, count, metres)])
             MILE.used += 1
@@ -1111,15 +1108,42 @@ class Same(unittest.TestCase):
         """
         self.prints(text, "{True}\n")
 
-    def test_each_batch_of_joblib_begins_with_the_variables_of_the_program(self):
+    def test_a_program_hears_that_what_it_sets_in_the_classes_of_its_modules_stays_here(self):
+        text = """
+            import warnings
+            from units import Config, Small
+            warnings.showwarning = lambda text, *_: print(str(text).split()[4])
+            def read(): return Small().scaled(), Small.depth, Config.Server.host
+            with Pool() as pool:
+                print(pool.submit(read).result())
+                Config.unused = Config.rate = 2; pool.submit(read).result()
+                Config.rate = Small.depth = 3; pool.submit(read).result()
+                Config.Server.host = "there"; print(pool.submit(read).result())
+        """
+        self.prints(text, "(10, 1, 'here')\nunits.Config.rate,\nunits.Small.depth,\nunits.Config.Server.host,\n(10, 1, 'here')\n")
+
+    def test_joblib_may_have_an_initializer(self):
         text = """
             import filch
             from joblib import Parallel, delayed, parallel_config
-            sizes = dict(a=1, b=10, c=100, d=1000)
-            def without(name): sizes[name] = 0; return sum(sizes.values())
-            with parallel_config(backend="filch"): print(Parallel(2, batch_size=1)(map(delayed(without), "abcdab")))
+            def load(name): global model; model = name
+            def use(_): return model
+            with parallel_config(backend="filch"): print(set(Parallel(2, initializer=load, initargs=("m",))(map(delayed(use), range(4)))))
         """
-        self.prints(text, "[1110, 1101, 1011, 111, 1110, 1101]\n")
+        self.prints(text, "{'m'}\n")
+
+    def test_caches_of_static_methods_follow_the_variables(self):
+        text = """
+            import functools
+            class Price:
+                @staticmethod
+                @functools.cache
+                def of(x): return x * RATE
+            def price(_): return Price.of(10)
+            with Pool() as pool:
+                for RATE in 1, 2, 3: print(set(pool.map(price, range(8))), end="")
+        """
+        self.prints(text, "{10}{20}{30}")
 
     def test_a_distribution_of_scipy_draws_other_numbers_in_each_call(self):
         text = """

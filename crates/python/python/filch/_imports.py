@@ -5,7 +5,6 @@ from __future__ import annotations
 
 import ast
 import contextlib
-import enum
 import functools
 import itertools
 import os
@@ -17,7 +16,7 @@ import sys
 import sysconfig
 import types
 import weakref
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Mapping
 from importlib.machinery import ModuleSpec, PathFinder, SourceFileLoader
 from typing import Any, NamedTuple
 
@@ -53,6 +52,8 @@ class Variable(NamedTuple):
 _known: dict[str, dict[str, Variable]] = {}
 #: Their functions and classes as they were imported. A pickle only names these, so one that was replaced and is put back gets version 0 again.
 _code: dict[str, dict[str, Any]] = {}
+#: Their classes, also those inside of others, each with its attributes as they were imported.
+_classes: dict[str, list[tuple[type, dict[str, Any]]]] = {}
 #: The modules whose variables were noted when their import had ended.
 _ended: weakref.WeakValueDictionary[str, types.ModuleType] = weakref.WeakValueDictionary()
 #: Versions of variables. Processes of a program share workers, so each counts from a number of its own.
@@ -141,6 +142,18 @@ def own() -> list[types.ModuleType]:
     return [sys.modules[name] for name in list(_known) if name in sys.modules]
 
 
+def classes(module: types.ModuleType) -> list[tuple[type, dict[str, Any]]]:
+    """Returns the classes of one of them, each with its attributes as they were imported."""
+    return _classes.get(module.__name__, [])
+
+
+def _classes_in(variables: Mapping[str, Any], place: str, outer: str = "") -> Iterator[tuple[type, dict[str, Any]]]:
+    for name, one in list(variables.items()):
+        if issubclass(type(one), type) and (module_of(one), one.__qualname__) == (place, outer + str(name)):
+            yield one, dict(vars(one))
+            yield from _classes_in(vars(one), place, f"{outer}{name}.")
+
+
 def defines(code: Any) -> bool:
     """Whether a function or a class is of one of them."""
     place = getattr(code, "__module__", None)
@@ -157,14 +170,13 @@ def _is_named(place: str, name: str, value: Any) -> bool:
     return type(value) is types.FunctionType and (value.__module__, value.__qualname__) == (place, name)
 
 
-def made() -> dict[int, tuple[types.ModuleType, str]]:
-    """Returns the values that they have had since their import, by their `id`: the first module that has each, and the name of the variable."""
-    found: dict[int, tuple[types.ModuleType, str]] = {}
+def made_by(value: Any) -> tuple[types.ModuleType, str] | None:
+    """Returns one of them that has had a value since its import, and the name of the variable."""
     for module in own():
         for name, known in list(_known[module.__name__].items()):
-            if not known.version and known.value() is vars(module).get(name):
-                found.setdefault(id(known.value()), (module, name))
-    return found
+            if not known.version and known.value() is value and vars(module).get(name) is value:
+                return module, name
+    return None
 
 
 def source(file: pathlib.Path) -> bytes:
@@ -191,32 +203,6 @@ def look(module: types.ModuleType, name: str) -> Variable:
             is_back = _is_named(module.__name__, name, value)
         known = _known[module.__name__][name] = _variable(0 if is_back else next(_versions), value)
     return known
-
-
-def classes(module: types.ModuleType) -> dict[str, type]:
-    """Returns the classes that one of them has defined, by their names, without enumerations."""
-    found = _code[module.__name__].items()
-    own = {name: one for name, one in found if issubclass(type(one), type) and vars(module).get(name) is one and module_of(one) == module.__name__}
-    return {name: one for name, one in own.items() if not isinstance(one, enum.EnumMeta)}
-
-
-def data(cls: type) -> dict[str, Any]:
-    """Returns the attributes of a class that are no methods, properties or the like, and not Python's."""
-    return {name: value for name, value in vars(cls).items() if not name.startswith("__") and not hasattr(type(value), "__get__")}
-
-
-def look_into(place: str, name: str, value: Any) -> Variable:
-    """As `look`, for the value of an attribute of such a class, which has a name like `Config.rate`."""
-    known = _known[place].get(name)
-    if known is None or known.value() is not value or not known.same():
-        known = _known[place][name] = _attribute(next(_versions), name, value)
-    return known
-
-
-def _attribute(version: int, name: str, value: Any) -> Variable:
-    """Notes such a value. Private objects are not looked into: libraries keep all their state there, as Django does in `_meta`."""
-    is_closed = "._" in name and type(value) not in (list, dict, set)
-    return Variable(version, lambda: value, Inside(None), None) if is_closed else _variable(version, value)
 
 
 def version(module: types.ModuleType, name: str) -> int:
@@ -288,12 +274,11 @@ def _remember(module: types.ModuleType, is_new: bool = True) -> None:
     changed = {name for name, known in before.items() if known.version and known.value() is vars(module).get(name)}
     changed = changed if is_new else _set_before(module)
     _code[module.__name__] = {name: value for name, value in vars(module).items() if type(value) is types.FunctionType or issubclass(type(value), type)}
+    _classes[module.__name__] = list(_classes_in(vars(module), module.__name__))
     _known[module.__name__] = {
         name: _variable(next(_versions) if name in changed else 0, value)
         for name, value in vars(module).items() if not name.startswith("__") and not isinstance(value, types.ModuleType)
     }
-    attributes = {f"{owner}.{name}": value for owner, cls in classes(module).items() for name, value in data(cls).items()}
-    _known[module.__name__].update({name: _attribute(0, name, value) for name, value in attributes.items()})
 
 
 def _remember_text(file: str) -> None:
@@ -311,6 +296,7 @@ def _patching(patch: Any) -> Any:
         is_patched = patch(self, module)
         if is_patched and module.__name__ in _known:
             _remember_text(module.__file__ or "")
+            _classes[module.__name__] = list(_classes_in(vars(module), module.__name__))
         return is_patched
 
     return maybe_reload_module

@@ -77,25 +77,12 @@ def with_steps(load, source) -> tuple:
         arrived = before
 
 
-#: The version of a variable that the next function sets again, though the program has not changed it.
-SPENT = -1
-
-
-def batch(calls):
-    """Runs a batch of joblib. Its own workers begin each one with the variables of the main program as they were sent."""
-    try:
-        return calls()
-    finally:
-        _, known, _ = getattr(sys.modules["__main__"], STATE, (None, {}, None))
-        known.update({name: SPENT for name in known if isinstance(name, str)})
-
-
 def take(variables: dict, versions: dict, values: dict) -> None:
     """Sets the variables of which another version arrived."""
     module, known, _ = variables[STATE]
     if module.__name__ in ("__main__", "__mp_main__"):  # The latter in processes that multiprocessing has started.
         sys.modules["__main__"] = sys.modules[module.__name__] = module
-    if any(known.get(name, version) not in (version, SPENT) for name, version in versions.items()):
+    if any(known.get(name, version) != version for name, version in versions.items()):
         forget()
     for name, version in versions.items():
         if known.get(name) != version:
@@ -113,8 +100,6 @@ replaced: dict = {}
 brought: dict = {}
 #: Those that functions have named, changed or not.
 named: set = set()
-#: Stands for the value of an attribute that a class does not have itself.
-INHERITED = object()
 
 
 def restore(imported: dict) -> None:
@@ -149,23 +134,18 @@ def restore(imported: dict) -> None:
 
 
 def replace(place: str, name: str, version: int, value, packed=None) -> None:
-    """Sets a variable of an imported module, or an attribute of its class such as `Config.rate`, unless it is here in this version. Version 0 is what the import has made."""
+    """Sets a variable of an imported module, unless it is here in this version. Version 0 is what the import has made."""
     key, module = (place, name), sys.modules.get(place)
     # Before a function has named it, no cache follows from it. One that an initializer has filled stays.
     is_used = key in named
     named.add(key)
     if not version and key not in replaced:
         return
-    cls, _, name = name.rpartition(".")
-    owner = getattr(module, cls) if cls else module
-    known, _, first = replaced.pop(key, None) or (0, None, vars(owner).get(name, INHERITED if cls else None))
+    known, _, first = replaced.pop(key, None) or (0, None, getattr(module, name, None))
     if version:
         replaced[key] = version, packed, first
     if known != version:
-        if version or first is not INHERITED:
-            setattr(owner, name, value if version else first)
-        elif name in vars(owner):
-            delattr(owner, name)
+        setattr(module, name, value if version else first)
         if is_used:
             forget()
 
@@ -195,6 +175,7 @@ def forget() -> None:
     left = [vars(module) for own in programs.values() for module in own.values()] + [vars(module) for module in modules]
     for variables in left:
         for value in list(variables.values()):
+            value = value.__func__ if type(value) in (staticmethod, classmethod) else value
             if isinstance(value, functools._lru_cache_wrapper):
                 value.cache_clear()
             elif isinstance(value, type) and value.__module__ == variables.get("__name__") and "__name__" in variables:

@@ -157,6 +157,8 @@ _USUAL: dict[str, Callable[[Any], bool]] = {
     "numpy": lambda numpy: numpy.geterr() == {"divide": "warn", "over": "warn", "under": "ignore", "invalid": "warn"},
 }
 _unusual: set[str] = set()
+#: Attributes of classes that the program has set, and has heard of.
+_told: set[str] = set()
 #: The variables of the environment, in the form that is compared most quickly.
 _ENVIRONMENT = getattr(os.environ, "_data", os.environ)
 
@@ -330,13 +332,9 @@ class Uses:
             near = [module for module in _imports.own() if not self.words.isdisjoint(module.__name__.split("."))]
             new = {(module.__name__, name) for module in near for name in self._named(module)} - seen
             if not new:
-                new = {one for module in near for one in self._attributes(module)} - seen
-                if not new:
-                    return found
-                seen |= new
-                for place, name in sorted(new):
-                    found.setdefault(place, {}).update(self._attribute(place, name))
-                continue
+                for module in near:
+                    self._watch_classes(module)
+                return found
             seen |= new
             for place, name in sorted(new):
                 module = sys.modules[place]
@@ -370,33 +368,27 @@ class Uses:
                 else:  # A worker may have had a later call before.
                     found.setdefault(place, {})[name] = 0, b""
 
-    def _attributes(self, module: types.ModuleType) -> Iterable[tuple[str, str]]:
-        """Returns the data in the classes of a module that the functions may read, also inherited ones, as the module's name and one like `Config.rate`."""
-        for owner, cls in _imports.classes(module).items():
-            names = {name for base in cls.__mro__ if _imports.defines(base) for name in _imports.data(base)}
-            is_any = _ANY in self.names or _ANY + owner in self.names
-            yield from ((module.__name__, f"{owner}.{name}") for name in (names if is_any else names & self.names))
-
-    def _attribute(self, place: str, name: str) -> dict[str, tuple[int, bytes]]:
-        """Returns what `imported` has for one of these."""
-        owner, _, key = name.partition(".")
-        cls = vars(sys.modules[place])[owner]
-        self._of_classes.append((vars(cls), key, vars(cls).get(key, _main.INHERITED)))
-        if key not in _imports.data(cls):
-            return {name: (0, b"")}
-        value = vars(cls)[key]
-        known = _imports.look_into(place, name, value)
-        self._modules.add(known.inside)
-        if known.whole:
-            self._large[name] = known
-        try:
-            return {name: (known.version, dumps(value, uses=self) if known.version else b"")}
-        except Exception:
-            return {}
+    def _watch_classes(self, module: types.ModuleType) -> None:
+        """Says which attributes that the functions may read the program has set in the classes of a module. They do not travel: next to a setting there may
+        be a flag for something that was done here, and not there."""
+        is_any = _ANY in self.names or not _BY_NAME.isdisjoint(self.names)
+        for cls, before in _imports.classes(module):
+            names = {name for base in cls.__mro__ if _imports.defines(base) for name in vars(base) if not name.startswith("_")}
+            for name in sorted(names if is_any else names & self.names):
+                value, whole = vars(cls).get(name), f"{module.__name__}.{cls.__qualname__}.{name}"
+                if value is before.get(name):
+                    self._of_classes += [(vars(cls), name, value)] * (not hasattr(type(value), "__get__"))
+                elif whole not in _told and (callable(value) or not hasattr(type(value), "__get__")):  # Django adds such ones for relations.
+                    _told.add(whole)
+                    warnings.warn(
+                        f"this program has set {whole}, but functions see the class as its file says: set that in an initializer, too, or pass "
+                        "the value as an argument",
+                        stacklevel=8,
+                    )
 
     def _same_classes(self) -> bool:
-        """Whether these have the same values."""
-        return all(attributes.get(name, _main.INHERITED) is value for attributes, name, value in self._of_classes)
+        """Whether the program has set none of them since."""
+        return all(attributes.get(name) is value for attributes, name, value in self._of_classes)
 
     def _named(self, module: types.ModuleType) -> set[str]:
         """Returns the variables of a module that the functions may read."""
@@ -627,7 +619,7 @@ class Pickler(cloudpickle.Pickler):
         if reduced := _main.of_wrapper(obj):
             return reduced
         if kind is object:  # It means that it is the same wherever it is.
-            home = self._made.get(id(obj))
+            home = _imports.made_by(obj)
             arrived = next((key for key, one in _main.marks.items() if one is obj), None)
             return (getattr, home) if home else (_main.mark, arrived or (program(), _marks.setdefault(id(obj), (len(_marks), obj))[0]))
         if kind.__name__ == "memmap" and getattr(obj, "mode", None) in ("r+", "w+"):
@@ -675,10 +667,6 @@ class Pickler(cloudpickle.Pickler):
         return reduced
 
     @functools.cached_property
-    def _made(self) -> dict[int, tuple[types.ModuleType, str]]:
-        return _imports.made()
-
-    @functools.cached_property
     def _variables(self) -> dict[int, tuple[_Space, str]]:
         """The variables of the function that is sent by itself, by the `id` of their values."""
         space = space_with(self.first or {})
@@ -691,12 +679,8 @@ class Pickler(cloudpickle.Pickler):
         kind = type(obj)
         if kind.__module__ != "__main__" and not _imports.defines(kind) or isinstance(obj, (type, enum.Enum)):
             return None
-        home = self._made.get(id(obj))
-        if home and not _imports.version(*home):
-            self.uses.note([home[1]], home[0].__name__)
-            return getattr, home
         is_plain = all(getattr(kind, name) is getattr(object, name) for name in ("__reduce_ex__", "__reduce__", "__hash__"))
-        if home or id(obj) not in self._variables or not is_plain or not kind.__weakrefoffset__ or kind in self.dispatch_table:
+        if id(obj) not in self._variables or not is_plain or not kind.__weakrefoffset__ or kind in self.dispatch_table:
             return None
         make, args, state, *_ = obj.__reduce_ex__(5)
         return _main.instance, ((program(), self.uses.add(*self._variables[id(obj)]).version), make, *args), state, None, None, _main.settle_instance

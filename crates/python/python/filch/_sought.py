@@ -156,7 +156,8 @@ def fitting(path: str, directory: str, near: list) -> list:
     import glob
 
     here = os.path.normpath(os.path.join(directory, path))
-    for place, names in [(directory, near[0][1]), *near, (MODULES, near[-1][1]), (MODULES + ".zip", near[-1][1])]:
+    # The worker's directories may be below those of the program.
+    for place, names in [(directory, near[0][1]), (MODULES, near[-1][1]), (MODULES + ".zip", near[-1][1]), *near]:
         if here == directory == place:
             return names
         if here.startswith(place + os.sep):

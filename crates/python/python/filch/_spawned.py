@@ -4,7 +4,6 @@ import contextlib
 import functools
 import hashlib
 import importlib.util
-import operator
 import os
 import pickle
 import sys
@@ -55,7 +54,7 @@ def bequest() -> tuple:
                 found[name] = functools.partial(refuse, name, str(error))
     for place, name in filch_main.replaced:
         try:
-            changed[place, name] = dumps(operator.attrgetter(name)(sys.modules[place]))
+            changed[place, name] = dumps(getattr(sys.modules[place], name))
         except Exception:
             pass  # It stays as the import makes it, as on a worker.
     worker = sys.modules.get("filch_worker")

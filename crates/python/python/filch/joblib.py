@@ -8,14 +8,12 @@
 
 from __future__ import annotations
 
-import functools
 from collections.abc import Callable
 from concurrent.futures import Future
 from typing import Any
 
 from joblib.parallel import AutoBatchingMixin, ParallelBackendBase
 
-from . import _main
 from ._app import Filch
 from ._executor import Executor
 
@@ -30,7 +28,13 @@ class FilchBackend(AutoBatchingMixin, ParallelBackendBase):
         super().__init__(nesting_level=nesting_level, inner_max_num_threads=inner_max_num_threads)
         self._app = options.pop("app", None) or Filch(environment=options.pop("environment", None))
         self._options = options
+        self._first: dict[str, Any] = {}
         self._pool: Executor | None = None
+
+    def configure(self, n_jobs: int = 1, parallel: Any = None, **options: Any) -> int:
+        """Takes the initializer that `Parallel` has got."""
+        self._first = {name: options[name] for name in ("initializer", "initargs") if name in options}
+        return super().configure(n_jobs, parallel, **options)
 
     def effective_n_jobs(self, n_jobs: int) -> int:
         """All slots of the cluster for -1."""
@@ -42,10 +46,10 @@ class FilchBackend(AutoBatchingMixin, ParallelBackendBase):
     def submit(self, func: Callable[[], Any], callback: Callable[[Future], None] | None = None) -> Future:
         """Sends a batch."""
         if self._pool is None:
-            self._pool = Executor(app=self._app, **self._options)
+            self._pool = Executor(app=self._app, **{**self._options, **self._first})
             self._pool._ends_round = False  # joblib's own workers serve all calls of `Parallel`, too.
         try:
-            future = self._pool.submit(func if "initializer" in self._options else functools.partial(_main.batch, func))
+            future = self._pool.submit(func)
         except Exception as error:  # Later batches are sent in callbacks, whose errors nobody sees.
             future = Future()
             future.set_exception(error)
