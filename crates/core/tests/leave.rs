@@ -3,7 +3,8 @@
 use filch_core::io::ClientId;
 use filch_core::view::Role;
 use filch_core::{Input, Reply};
-use filch_types::{JobId, Load, NodeId};
+use filch_types::wire::JobState;
+use filch_types::{JobId, Load, NodeId, Outcome, TaskOutput};
 
 use crate::common::*;
 
@@ -57,6 +58,25 @@ fn a_copy_goes_from_one_node_only_and_another_node_replaces_it() {
     w.pass_ms(400_000);
     let after = keepers(&w, job);
     assert!(after.len() == 3 && !after.contains(&id(1)), "{after:?}");
+}
+
+#[test]
+fn a_cancelled_job_is_left_to_others_too() {
+    for (ended, leaver) in [(0, 1), (0, 3), (2, 1), (2, 3)] {
+        let mut w = World::new(3, 2);
+        let job = w.submit(1, spec(20));
+        w.pass_ms(1000);
+        (0..ended)
+            .for_each(|_| assert!(w.finish_one(1000, Outcome::Success(TaskOutput::default()))));
+        w.pass_ms(1000);
+        w.input(id(2), Input::Revoke { client: ClientId(7), job, delete: false });
+        w.run_all(1000);
+        w.pass_ms(10_000);
+        assert_eq!(w.node(1).job(job).unwrap().state, JobState::Cancelled);
+        assert!(leaves(&mut w, leaver, job), "{ended} {leaver}");
+        w.pass_ms(400_000);
+        assert!(keepers(&w, job).len() == 2 && !keepers(&w, job).contains(&id(leaver)));
+    }
 }
 
 /// Lets a node say that so much of its disk of 1,000 MB is free.

@@ -4,7 +4,7 @@
 //! nodes, too.
 //!
 //! When the disk is full, the copies of finished jobs go whose results were fetched or delivered, then those of other nodes' jobs. Others go
-//! on keeping theirs; only a job that no other node keeps, or that was cancelled, is removed.
+//! on keeping theirs; only a job that no other node keeps is removed.
 
 use std::cmp::Reverse;
 use std::collections::{HashMap, HashSet};
@@ -392,9 +392,8 @@ impl Keeper {
         let soon = Instant::now() + READING;
         found.retain(|f| f.in_use <= soon);
         let in_use: HashMap<JobId, Instant> = found.iter().map(|f| (f.job.job, f.in_use)).collect();
-        // A cancelled one cannot be left to others, and what it has of results was fetched.
-        let stays = |f: &&Finished| f.elsewhere && f.job.state != JobState::Cancelled;
-        let elsewhere: HashSet<JobId> = found.iter().filter(stays).map(|f| f.job.job).collect();
+        let elsewhere: HashSet<JobId> =
+            found.iter().filter(|f| f.elsewhere).map(|f| f.job.job).collect();
         let mut jobs: Vec<Prunable> = found.into_iter().map(|f| f.job).collect();
         jobs.sort_by_key(|job| (!job.is_done_with(), in_use.get(&job.job)));
         let of_others = self.of_others().await;
@@ -422,11 +421,8 @@ impl Keeper {
                     }
                 }
                 if !elsewhere.contains(&job.job) {
-                    let is_cancelled = job.state == JobState::Cancelled;
-                    let why =
-                        if is_cancelled { "it was cancelled" } else { "no other node keeps it" };
                     if self.remove(job).await {
-                        tracing::info!(job = ?job.job, name, %freed, "removed: the disk is full, and {why}");
+                        tracing::info!(job = ?job.job, name, %freed, "removed: the disk is full, and no other node keeps it");
                     }
                 } else if self.leave(job.job).await {
                     // Whether the jobs of others were fetched is known there.

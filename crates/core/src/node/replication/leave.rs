@@ -82,7 +82,7 @@ impl Job {
     pub(super) fn is_settled_here(&self) -> bool {
         let fold = self.facts.fold();
         let mut done = fold.done().overlapping(Range::new(0, fold.total()));
-        matches!(self.state, JobState::Succeeded | JobState::Failed)
+        matches!(self.state, JobState::Succeeded | JobState::Failed | JobState::Cancelled)
             && done.all(|r| fold.pins().gaps(r).is_empty())
             && self.outbox.is_empty()
             && self.work.is_idle()
