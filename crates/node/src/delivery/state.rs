@@ -38,14 +38,17 @@ impl Note {
         Self { to, ..Self::default() }
     }
     pub fn encode(&self) -> Vec<u8> {
-        codec::encode(&(self, self.to.clock), NOTE_BYTES).unwrap_or_default()
+        codec::encode(&(self, self.to.clock, &self.to.owners), NOTE_BYTES).unwrap_or_default()
     }
     pub fn decode(bytes: &[u8]) -> Option<Self> {
-        // Notes of earlier versions say nothing of the clock.
-        let Ok((mut note, clock)) = codec::decode::<(Self, _)>(bytes, NOTE_BYTES) else {
-            return codec::decode(bytes, NOTE_BYTES).ok();
-        };
-        note.to.clock = clock;
+        // Notes of earlier versions end sooner.
+        let (mut note, clock, owners): (Self, _, _) = codec::decode(bytes, NOTE_BYTES)
+            .or_else(|_| {
+                codec::decode(bytes, NOTE_BYTES).map(|(note, clock)| (note, clock, Vec::new()))
+            })
+            .or_else(|_| codec::decode(bytes, NOTE_BYTES).map(|note| (note, None, Vec::new())))
+            .ok()?;
+        (note.to.clock, note.to.owners) = (clock, owners);
         Some(note)
     }
     /// Adds files that were written and those that could not be.
@@ -185,6 +188,10 @@ mod tests {
         assert_eq!(Note::decode(&note(Some(-5)).encode()), Some(note(Some(-5))));
         let of_earlier_version = codec::encode(&note(None), NOTE_BYTES).unwrap();
         assert_eq!(Note::decode(&of_earlier_version), Some(note(None)));
+        let without_owners = codec::encode(&(note(None), Some(3i64)), NOTE_BYTES).unwrap();
+        assert_eq!(Note::decode(&without_owners), Some(note(Some(3))));
+        let owned = Note::new(Destination { owners: vec![0, 1000], ..Destination::default() });
+        assert_eq!(Note::decode(&owned.encode()), Some(owned));
     }
 
     #[test]

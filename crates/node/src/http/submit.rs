@@ -167,17 +167,20 @@ pub async fn destination(
 ) -> Result<Destination, Fail> {
     let read_ms = read_ms.unwrap_or_else(|| Clock.wall_ms());
     let clock = Some(app.passed.setting());
-    let to = Destination { dir: PathBuf::from(&dir), umask, read_ms, only_adds: false, clock };
+    let mut to =
+        Destination { dir: PathBuf::from(&dir), umask, read_ms, clock, ..Destination::default() };
     if !to.dir.is_absolute() {
         return Err(fail(Code::BadRequest, format_args!("`{dir}` is not an absolute path")));
     }
-    let (deliveries, checked) = (app.deliveries.clone(), to.clone());
-    let check = move || deliveries.check(&checked);
+    let deliveries = app.deliveries.clone();
+    let check = move || {
+        to.owners = to.owners();
+        deliveries.check(&to).map(|()| to)
+    };
     tokio::task::spawn_blocking(check).await.map_err(internal)?.map_err(|e| {
         fail(Code::DirectoryUnusable, e)
             .hint("make it, or give the node's user the right to write there")
-    })?;
-    Ok(to)
+    })
 }
 
 /// Waits for the first reply of the core and makes the checks that depend on it.

@@ -41,6 +41,10 @@ pub fn raise() -> &'static [(Resource, Rlimit)] {
                 "the system ends this node when it has used {seconds} s of processor time (ulimit -t)"
             );
         }
+        if let Some(most) = getrlimit(Resource::As).maximum {
+            let most = Size(most);
+            tracing::warn!("this node ends if it needs more than {most} of addresses (ulimit -v)");
+        }
         RAISED.map(|which| {
             let before = getrlimit(which);
             let raised = Rlimit { current: before.maximum, ..before };

@@ -7,6 +7,7 @@ use std::borrow::Cow;
 use std::fs::File;
 use std::io::{self, Read, Write};
 use std::os::fd::{AsFd, AsRawFd, BorrowedFd, OwnedFd};
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -73,9 +74,30 @@ pub struct Destination {
     /// Setting of the clock that `read_ms` is from ([`Passed::setting`]). The note has it behind all else.
     #[serde(skip)]
     pub clock: Option<i64>,
+    /// What [`Destination::owners`] returned when the directory was named, unless that is unknown. The note has it behind the clock.
+    #[serde(skip)]
+    pub owners: Vec<u32>,
 }
 
 impl Destination {
+    /// Returns the users who own the directory and all on the way to it. If it is removed below `/tmp`, anybody can put another one there, or a link.
+    pub fn owners(&self) -> Vec<u32> {
+        let real = self.dir.canonicalize().unwrap_or_default();
+        let way = self.dir.ancestors().chain(real.ancestors());
+        let mut all: Vec<u32> =
+            way.filter_map(|dir| Some(dir.symlink_metadata().ok()?.uid())).collect();
+        all.sort_unstable();
+        all.dedup();
+        all
+    }
+
+    /// Returns a user who has come to own a part of the way since, other than root and this node's.
+    fn stranger(&self) -> Option<u32> {
+        let me = rustix::process::geteuid().as_raw();
+        let is_new = |user: &u32| ![0, me].contains(user) && !self.owners.contains(user);
+        self.owners.first().and_then(|_| self.owners().into_iter().find(is_new))
+    }
+
     /// Returns `read_ms` by the clock as it is now, if that was set back since.
     pub fn read_by_now_ms(&self, passed: &Passed) -> u64 {
         match self.clock {
@@ -132,6 +154,12 @@ impl Target {
     ) -> Result<Self, DeliverError> {
         let dir = open(&to.dir, DIR, Bits::empty())
             .map_err(|e| DeliverError::Failed(format!("{}: {}", to.dir.display(), e)))?;
+        if let Some(user) = to.stranger() {
+            return Err(DeliverError::Failed(format!(
+                "{}: since the job was submitted, another user ({user}) has come to own this directory or one above it",
+                to.dir.display()
+            )));
+        }
         let Destination { umask, read_ms, only_adds, .. } = *to;
         let (expected, continues, last) = Default::default();
         let read_by_now_ms = read_ms;

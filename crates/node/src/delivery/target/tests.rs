@@ -67,6 +67,23 @@ fn nobody_gets_more_rights_than_task_and_person_gave() {
 }
 
 #[test]
+fn a_directory_that_another_user_has_made_again_gets_nothing() {
+    let (tmp, out, _, store) = setup();
+    let mut to = Destination { dir: out.join("run"), ..Destination::default() };
+    std::fs::create_dir(&to.dir).unwrap();
+    to.owners = to.owners();
+    std::fs::remove_dir(&to.dir).unwrap();
+    std::os::unix::fs::symlink(tmp.path(), &to.dir).unwrap();
+    let opens = |to: &Destination| Target::open(to, store.clone(), Arc::default()).is_ok();
+    assert!(opens(&to), "the user's own link");
+    if std::os::unix::fs::chown(&out, Some(54_321), None).is_err() {
+        return println!("SKIP: only root can give a directory to another user");
+    }
+    assert!(!opens(&to));
+    assert!(opens(&Destination { owners: to.owners(), ..to }), "it was so at the submit");
+}
+
+#[test]
 fn links_below_the_directory_are_not_followed() {
     let (tmp, out, mut target, _store) = setup();
     let outside = tmp.path().join("outside");
