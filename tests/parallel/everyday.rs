@@ -59,15 +59,24 @@ const LINES: &[(&str, &str)] = &[
     // Patterns and braces stand for what they do in bash.
     (
         r#"mkdir -p p/d/e/f; cd p; for f in d/a d/e/b d/e/f/c x1 x2 x3 s_R1 s_R2 n01 n02; do echo $f > $f.t; done
-        for line in 'shopt -s globstar; cat d/**/*.t' 'cat x[^1].t' 'cat x[[:digit:]].t' 'cat x{1,2}.t' 'cat n{01..02}.{t,t}'; do
-        SHELL=/bin/bash filch run "$line | wc -l"; done; SHELL=/bin/bash filch map 'cat {}_R{1,2}.t; ls' ::: s"#,
-        "3\n2\n3\n2\n4\ns_R1\ns_R2\ns_R1.t\ns_R2.t\n",
+        for line in 'shopt -s globstar; cat d/**/*.t' 'cat x[^1].t' 'cat x[[:digit:]].t' 'cat x{1,2}.t' 'cat n{1..02}.{t,t}' 'cat x{3..1..2}.t d/{a..c}.t'; do
+        SHELL=/bin/bash filch run "$line | wc -l"; done; SHELL=/bin/bash filch map 'cat {}_R{1,2}.t; ls' ::: s
+        filch map 'ls -A; : {} ".{80,}" "x{1,2}.t"' ::: x3.t; filch run ls -AI '.{,3}' -I 'x{1,2}.t'"#,
+        "3\n2\n3\n2\n4\n3\ns_R1\ns_R2\ns_R1.t\ns_R2.t\nx3.t\n",
     ),
     // However much a pattern matches, the working directory does not go along for it.
     (
         "mkdir p; cd p; touch .env $(seq -f %g.t 1001); filch run 'echo *.t | wc -w; ls -A | wc -l'
-        touch $(seq -f %g.t 4001); filch run 'echo *.t' 2>&1 | grep -c 'more than 4000\\|-i [.]'; filch run -i . 'echo *.t | wc -w'",
-        "1001\n1001\n2\n4001\n",
+        touch $(seq -f %g.t 4001); filch run 'ls -A; : *.t' 2>&1 | grep -v accepted | cut -c-34
+        filch run -i '*.t' true 2>&1 | grep -c 'more than 4000\\|-i [.]'; filch run -i . 'echo *.t | wc -w'",
+        "1001\n1001\nfilch: the tasks do not have `*.t`\n2\n4001\n",
+    ),
+    // Directories on the way are no matches, and that in which a task runs is nothing that it has made.
+    (
+        "mkdir -p p/d; cd p; mkdir $(seq -f d/%g 1001); touch .env d/.env d/7/done
+        filch run -i 'd/*/done' find -type f; filch run -i 'd/*/typo' true; echo $?; filch run ': **/done ./**/x; ls -A'
+        filch map echo ::: ../x 2>&1 | grep -c 'a task made' || true",
+        "./d/7/done\n2\nd\n0\n",
     ),
     // What failed tasks have not made is said, and links clash as files do.
     (

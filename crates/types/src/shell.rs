@@ -91,6 +91,8 @@ pub struct Word {
     pub text: Template,
     /// True if it has wildcards outside of quotes.
     pub is_pattern: bool,
+    /// True if it has a brace outside of quotes, as in `{a,b}`.
+    pub has_braces: bool,
     /// True if it begins in the home directory; `text` is the path there.
     pub in_home: bool,
     /// True if output goes there: `> word`.
@@ -449,6 +451,7 @@ struct OpenWord {
     pattern: Vec<Part>,
     begun: bool,
     is_wild: bool,
+    has_braces: bool,
     is_unknown: bool,
     in_home: bool,
 }
@@ -483,6 +486,7 @@ impl Words {
 
     fn letter(&mut self, c: char, quoted: bool) {
         self.open.begun = true;
+        self.open.has_braces |= c == '{' && !quoted;
         push(&mut self.open.text, c);
         if is_wild(c) && quoted {
             ['[', c, ']'].into_iter().for_each(|c| push(&mut self.open.pattern, c));
@@ -493,7 +497,7 @@ impl Words {
     }
 
     fn end(&mut self) {
-        let OpenWord { text, pattern, begun, is_wild, is_unknown, in_home } =
+        let OpenWord { text, pattern, begun, is_wild, has_braces, is_unknown, in_home } =
             std::mem::take(&mut self.open);
         if !begun {
             return;
@@ -509,7 +513,14 @@ impl Words {
         let sets = matches!(text.0.first(), Some(Part::Text(text)) if text.contains('='));
         let is_program = !sets && !std::mem::replace(&mut self.has_program, true);
         if !is_unknown && !is_language && !text.0.is_empty() {
-            self.found.push(Word { text, is_pattern: is_wild, in_home, is_written, is_program });
+            self.found.push(Word {
+                text,
+                is_pattern: is_wild,
+                has_braces,
+                in_home,
+                is_written,
+                is_program,
+            });
         }
     }
 

@@ -55,7 +55,7 @@ pub(super) struct Implicit {
 }
 
 /// Relative path that may be that of a file or directory here.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Name {
     pub(super) text: String,
     /// The path in the directory of a task.
@@ -66,6 +66,8 @@ pub(super) struct Name {
     pub(super) is_found: bool,
     /// True if the job declares it.
     pub(super) is_declared: bool,
+    /// True if it is a pattern that stands for nothing, because it matches too much.
+    pub(super) is_too_many: bool,
 }
 
 impl Name {
@@ -145,8 +147,7 @@ impl Implicit {
         {
             self.add(piece.clone(), false);
         }
-        // No path is longer, and a program in quotes may have many braces.
-        if word.text.to_string().len() <= NAME {
+        if word.has_braces && word.text.to_string().len() <= NAME {
             shell::alternatives(&word.text)
                 .into_iter()
                 .for_each(|one| self.add(one, word.is_pattern));
@@ -187,7 +188,8 @@ impl Implicit {
                 found
                     .into_iter()
                     .filter(|name| {
-                        name.exists() && (!optional || text::to_path(&name.text).exists())
+                        name.is_too_many
+                            || name.exists() && (!optional || text::to_path(&name.text).exists())
                     })
                     .map(|name| Name { is_declared: true, ..name }),
             );
@@ -216,27 +218,32 @@ impl Implicit {
     /// Returns what a path or a pattern stands for in a task.
     fn expand(&self, path: &Template, is_pattern: bool, cx: &Context<'_>) -> Vec<Name> {
         let text = if is_pattern { path.expand_pattern(cx) } else { path.expand_path(cx) };
-        let all = if is_pattern { self.matches(&text) } else { vec![text] };
+        let all = if is_pattern { self.matches(&text) } else { Some(vec![text.clone()]) };
+        let Some(all) = all else {
+            let place = self.place(&text).unwrap_or_default();
+            return vec![Name { text, place, is_too_many: true, ..Name::default() }];
+        };
         all.iter().filter_map(|text| self.name(text, path.varies(), is_pattern)).collect()
     }
 
-    /// Returns what matches a pattern. If that is too much, returns the directory that it names, or else `.`.
-    fn matches(&self, pattern: &str) -> Vec<String> {
+    /// Returns what matches a pattern. If that is too much, returns the directory that it names, if it does.
+    fn matches(&self, pattern: &str) -> Option<Vec<String>> {
         if pattern.starts_with('/') {
-            return Vec::new();
+            return Some(Vec::new());
         }
-        let known = pattern.split(is_wild).next().unwrap_or_default();
-        let dir = known.rsplit_once('/').map(|(dir, _)| dir).filter(|dir| !is_only_dots(dir));
-        let most = if dir.is_some() { MATCHES } else { MATCHES_HERE };
-        let find = |pattern: &str| self.listings.find(pattern, most).unwrap_or_default();
+        let find = |pattern: &str| self.listings.find(pattern).unwrap_or_default();
         // Options of the task's shell decide whether `**` is more than `*`.
         let mut all = find(&pattern.replace("**", "*"));
         if pattern.contains("**") {
-            all.extend(find(pattern));
+            all.extend(find(pattern).into_iter().filter(|path| !is_only_dots(path)));
             all.sort_unstable();
             all.dedup();
         }
-        if all.len() > most { vec![dir.unwrap_or(".").to_owned()] } else { all }
+        let known = pattern.split(is_wild).next().unwrap_or_default();
+        match known.rsplit_once('/').filter(|(dir, _)| !is_only_dots(dir)) {
+            Some((dir, _)) if all.len() > MATCHES => Some(vec![dir.to_owned()]),
+            _ => Some(all).filter(|all| all.len() <= MATCHES_HERE),
+        }
     }
 
     /// Returns a name with its place, unless it is known at once that nothing here has it.
@@ -248,7 +255,7 @@ impl Implicit {
         let is_above =
             || place != self.base.join("/") && is_covered(&self.base.join("/"), &[&place]);
         let may_be = if self.base.is_empty() { first == "." || is_here() } else { !is_above() };
-        may_be.then(|| Name { text: text.to_owned(), place, varies, is_found, is_declared: false })
+        may_be.then(|| Name { text: text.to_owned(), place, varies, is_found, ..Name::default() })
     }
 
     /// Returns the path of a name in the directory of a task.

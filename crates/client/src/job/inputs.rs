@@ -25,9 +25,11 @@ impl Plan {
                 self.error(JobErrorKind::NoMatch, task.index, &path, &why)
             })?;
             for name in names.iter().filter(|name| !is_covered(&name.place, &task.places)) {
-                if name.is_found && name.text == "." {
-                    let why = format!("a pattern matches more than {MATCHES_HERE} files here");
-                    return Err(JobErrorKind::TooManyMatches.error(".", why));
+                if name.is_too_many && name.is_declared {
+                    let why = format!("`{}` matches more than {MATCHES_HERE} files", name.text);
+                    return Err(JobErrorKind::TooManyMatches.error(&name.text, why));
+                } else if name.is_too_many {
+                    files.too_large.insert(name.text.clone());
                 } else if self.is_made(task, name) {
                     // Another task may read what this one writes.
                     own |= !name.varies && self.count() > 1 && self.writes(task, &name.place);

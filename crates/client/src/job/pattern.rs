@@ -16,7 +16,7 @@ const OPTIONS: MatchOptions = MatchOptions {
 
 /// Returns the files and directories that match a pattern, sorted by name within each directory.
 pub fn find(pattern: &str) -> Result<Vec<String>, PatternError> {
-    Listings::default().find(pattern, usize::MAX)
+    Listings::default().find(pattern)
 }
 
 /// Names in the directories that were read. Each is read once, even if every task has a pattern for it.
@@ -24,16 +24,13 @@ pub fn find(pattern: &str) -> Result<Vec<String>, PatternError> {
 pub(super) struct Listings(Arc<Mutex<HashMap<String, Arc<Vec<String>>>>>);
 
 impl Listings {
-    /// Returns what matches a pattern. Gives up with more than `most` paths if a part of it matches so many.
-    pub(super) fn find(&self, pattern: &str, most: usize) -> Result<Vec<String>, PatternError> {
+    /// Returns what matches a pattern.
+    pub(super) fn find(&self, pattern: &str) -> Result<Vec<String>, PatternError> {
         let mut found = vec![if pattern.starts_with('/') { "/" } else { "" }.to_owned()];
         for part in pattern.split('/').filter(|part| !part.is_empty()) {
             let mut inner = Vec::new();
             for dir in &found {
-                self.add(dir, part, most, &mut inner)?;
-                if inner.len() > most {
-                    return Ok(inner);
-                }
+                self.add(dir, part, &mut inner)?;
             }
             found = inner;
         }
@@ -46,13 +43,7 @@ impl Listings {
     }
 
     /// Adds what one part of a pattern matches in a directory, each with a `/` at its end. `**` follows no links.
-    fn add(
-        &self,
-        dir: &str,
-        part: &str,
-        most: usize,
-        to: &mut Vec<String>,
-    ) -> Result<(), PatternError> {
+    fn add(&self, dir: &str, part: &str, to: &mut Vec<String>) -> Result<(), PatternError> {
         let Some(wild) = part.find(is_wild) else {
             to.push(format!("{dir}{part}/"));
             return Ok(());
@@ -64,12 +55,10 @@ impl Listings {
         let names = names[from..].iter().take_while(|name| name.starts_with(begin));
         for name in names.filter(|name| pattern.matches_with(name, OPTIONS)) {
             let path = format!("{dir}{name}");
-            if to.len() > most {
-                break;
-            } else if !any_depth {
+            if !any_depth {
                 to.push(path + "/");
             } else if text::to_path(&path).symlink_metadata().is_ok_and(|meta| meta.is_dir()) {
-                self.add(&(path + "/"), part, most, to)?;
+                self.add(&(path + "/"), part, to)?;
             }
         }
         Ok(())

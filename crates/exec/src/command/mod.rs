@@ -113,6 +113,11 @@ impl CommandRunner {
             (&mut outcome, self.loses_changes(attempt))
         {
             output.unclaimed = attempt.workspace.examples();
+            // The directory to run in is made for the task.
+            let inside = attempt.task.workdir(&paths).ok().flatten().unwrap_or_default() + "/";
+            output
+                .unclaimed
+                .retain(|one| !(one.path.ends_with('/') && inside.starts_with(&one.path)));
             if !output.unclaimed.is_empty() {
                 let times = self.told.filter(|(job, _)| *job == attempt.job).map_or(0, |(_, n)| n);
                 self.told = Some((attempt.job, times + 1));
@@ -256,11 +261,15 @@ impl CommandRunner {
         if done.ended == Some(Ended::Full) {
             // The output is not kept, because its space is needed.
             let printed = [done.stdout.bytes, done.stderr.bytes];
-            let limit = getrlimit(Resource::Fsize).current;
+            let of_tasks =
+                self.info.config.limits.iter().find(|(which, _)| *which == Resource::Fsize);
+            let limit =
+                of_tasks.map_or_else(|| getrlimit(Resource::Fsize), |(_, limit)| *limit).current;
             let why = match printed.iter().sum::<u64>() / 1_000_000 {
-                mb if limit.is_some_and(|limit| printed.iter().any(|bytes| *bytes >= limit)) => {
+                _ if limit.is_some_and(|limit| printed.iter().any(|bytes| *bytes >= limit)) => {
                     format!(
-                        "the task printed {mb} MB, and files of this node can have no more (ulimit -f)"
+                        "the task printed {}, and files of this node can have no more (ulimit -f)",
+                        filch_disk::Size(printed.iter().sum())
                     )
                 }
                 0 => "the disk is full: no room for what the task printed".to_owned(),

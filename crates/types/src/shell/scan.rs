@@ -53,9 +53,11 @@ pub fn pieces(word: &Template) -> Vec<Template> {
     all
 }
 
-/// Returns the words that bash makes of one with `{a,b}` or `{1..3}` in it, up to 1,000; none for other words.
+/// Maximum number of words for one with braces. It is more than a task can have files.
+const MOST: usize = 5000;
+
+/// Returns the words that bash makes of one with `{a,b}` or `{1..3}` in it, up to 5,000; none for other words.
 pub fn alternatives(word: &Template) -> Vec<Template> {
-    const MOST: usize = 1000;
     let (mut all, mut left) = (Vec::new(), first_braces(word));
     while let Some(one) = left.pop().filter(|_| all.len() < MOST) {
         match first_braces(&one) {
@@ -72,10 +74,7 @@ fn first_braces(word: &Template) -> Vec<Template> {
         if inside.contains(',') {
             return Some(inside.split(',').map(str::to_owned).collect());
         }
-        let (from, to) = inside.split_once("..")?;
-        let width = if from.len() > 1 && from.starts_with('0') { from.len() } else { 0 };
-        let numbers = from.parse::<u32>().ok()?..=to.parse().ok()?;
-        Some(numbers.take(1000).map(|n| format!("{n:0width$}")).collect())
+        sequence(inside)
     };
     let found = word.0.iter().enumerate().find_map(|(at, part)| {
         let Part::Text(text) = part else { return None };
@@ -90,6 +89,23 @@ fn first_braces(word: &Template) -> Vec<Template> {
         })
     });
     found.unwrap_or_default()
+}
+
+/// Returns the words of a sequence: `1..3`, `10..00..5` or `a..c`.
+fn sequence(text: &str) -> Option<Vec<String>> {
+    let (from, rest) = text.split_once("..")?;
+    let (to, step) = rest.split_once("..").unwrap_or((rest, "1"));
+    let letter = |end: &str| end.parse().ok().filter(char::is_ascii_alphabetic).map(u32::from);
+    let letters = letter(from).zip(letter(to));
+    let (first, last) = letters.or_else(|| from.parse().ok().zip(to.parse().ok()))?;
+    let is_padded = [from, to].iter().any(|end| end.len() > 1 && end.starts_with('0'));
+    let width = if is_padded { from.len().max(to.len()) } else { 0 };
+    let step = step.trim_start_matches('-').parse::<usize>().ok()?.max(1);
+    let numbers = (0..=first.abs_diff(last)).step_by(step).take(MOST);
+    let numbers = numbers.map(|n| if first <= last { first + n } else { first - n });
+    let word =
+        |n| letters.and(char::from_u32(n)).map_or_else(|| format!("{n:0width$}"), String::from);
+    Some(numbers.map(word).collect())
 }
 
 /// Returns the variables that a text names, as `$REF` or `${REF}`.
