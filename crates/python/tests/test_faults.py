@@ -279,6 +279,15 @@ class Faults(unittest.TestCase):
             self.assertRaises(CancelledError, call.get, nodes.LIMIT)
             self.assertEqual((app.result(call.id).status, app.result(call.id).traceback), ("REVOKED", None))
 
+    def test_a_call_that_has_succeeded_by_its_id_has_a_result_while_that_is_on_its_way(self):
+        app = nodes.Node(self, "--slots", "1").app()
+        call = app.task(abs).delay(-3)
+        self.assertEqual(call.get(nodes.LIMIT), 3)
+        found = app.result(call.id)
+        # As when an earlier poll has asked for the value, and it has not come.
+        with mock.patch.object(AsyncResult, "ready", lambda _: False):
+            self.assertEqual((found.status, found.result), ("SUCCESS", 3))
+
     def test_the_node_restarts_while_get_waits(self):
         node = nodes.Node(self, "--slots", "1")
         task = node.app().task(wait_for)

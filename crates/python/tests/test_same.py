@@ -123,20 +123,16 @@ PROGRAMS = {
         units.Store()
         with Pool(initializer=keep, initargs=(units.net,)) as pool: print(pool.submit(use, units.net.weights).result())
     """,
-    "objects that are keys in other variables": """
-        class Unit:
-            def __init__(self, name): self.name, self.base, self.used = name, self, 0
-        class Slim:
-            __slots__ = "size", "__weakref__"
-        KM, MILE, SLIM = Unit("km"), Unit("mile"), Slim()
-        Unit.USUAL, SLIM.size = KM, 4
-        FACTOR, ALL = {KM: 1000, MILE: 1609, SLIM: 3}, [KM, MILE]
-        def label(_): return MILE.name, SLIM.size
-        def count(_): return len(FACTOR), len(ALL)
-        def metres(_, unit=KM): return *map(FACTOR.get, (MILE, KM, SLIM, unit, Unit.USUAL, MILE.base)), ALL.index(MILE), MILE.used
-        for _ in range(2):
-            with Pool() as pool: print([set(pool.map(f, range(8))) for f in (label, count, metres)])
-            MILE.used += 1
+    "a list that has changed arrives as a whole": """
+        class Account: balance = 100
+        accounts = [Account() for _ in range(3)]
+        for last in accounts: pass
+        def charge(_):
+            for one in accounts: one.balance -= 10
+        def read(_): return tuple(one.balance for one in accounts)
+        with Pool() as pool: list(pool.map(charge, range(8)))
+        accounts[0].balance = 500
+        with Pool() as pool: print(set(pool.map(read, range(8))))
     """,
     "what libraries have only once": """
         import http.client, random

@@ -545,7 +545,8 @@ class AsyncResult(Generic[R]):
     @property
     def result(self) -> R | BaseException | None:
         """The value or the exception; `None` while there is neither."""
-        if not self.ready():
+        # The node may have said that it is over while the value is on its way.
+        if not self.ready() and (self._call is not None or self.status not in _OVER.values()):
             return None
         try:
             return self.future.exception() or self.future.result()

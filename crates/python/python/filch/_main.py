@@ -289,8 +289,8 @@ def settle(function, state: tuple) -> None:
         found_here.remove(function)
         return _set(take, function.__globals__, versions, values)
     if function in held:  # A cell that is here keeps what functions have made of it.
-        unset = types.CellType()
-        slots["__closure__"] = [sent if cell == unset else unset for cell, sent in zip(function.__closure__, slots["__closure__"])]
+        empty = types.CellType()
+        slots["__closure__"] = [sent if cell == empty else empty for cell, sent in zip(function.__closure__, slots["__closure__"])]
     cloudpickle._function_setstate(function, (state, slots))
     _set(take, function.__globals__, versions, values)
 
@@ -421,36 +421,6 @@ marks: dict = {}
 def mark(program: str, number: int):
     """Returns such a value."""
     return marks.setdefault((program, number), object())
-
-
-#: Objects that are the values of global variables, by program and version.
-instances: weakref.WeakValueDictionary = weakref.WeakValueDictionary()
-#: Those that lack their attributes.
-empty: weakref.WeakSet = weakref.WeakSet()
-
-
-def instance(key: tuple, make, *args):
-    """Returns the beginning of such an object, or the object itself if it is here."""
-    found = instances.get(key)
-    if found is None:
-        found = instances[key] = make(*args)
-        empty.add(found)
-    return found
-
-
-def settle_instance(one, state) -> None:
-    """Completes it as pickle would, unless it was here before."""
-    if one not in empty:
-        return
-    if hasattr(type(one), "__setstate__"):
-        one.__setstate__(state)
-    else:
-        state, slots = state if type(state) is tuple else (state, {})
-        for name, value in slots.items():
-            setattr(one, name, value)
-        if state:
-            vars(one).update(state)
-    empty.discard(one)
 
 
 def only_one(value) -> tuple | None:

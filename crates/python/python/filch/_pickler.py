@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import dis
-import enum
 import functools
 import hashlib
 import io
@@ -371,7 +370,7 @@ class Uses:
     def _watch_classes(self, module: types.ModuleType) -> None:
         """Says which attributes that the functions may read the program has set in the classes of a module. They do not travel: next to a setting there may
         be a flag for something that was done here, and not there."""
-        is_any = _ANY in self.names or not _BY_NAME.isdisjoint(self.names)
+        is_any = _ANY in self.names or not self.names.isdisjoint([*_BY_NAME, "__dict__"])
         for cls, before in _imports.classes(module):
             names = {name for base in cls.__mro__ if _imports.defines(base) for name in vars(base) if not name.startswith("_")}
             for name in sorted(names if is_any else names & self.names):
@@ -381,8 +380,8 @@ class Uses:
                 elif whole not in _told and (callable(value) or not hasattr(type(value), "__get__")):  # Django adds such ones for relations.
                     _told.add(whole)
                     warnings.warn(
-                        f"this program has set {whole}, but functions see the class as its file says: set that in an initializer, too, or pass "
-                        "the value as an argument",
+                        f"this program has set {whole}, which does not travel: functions see what imports and an initializer make of it on "
+                        "their worker. If they need your value, set it there, too, or pass it as an argument",
                         stacklevel=8,
                     )
 
@@ -643,8 +642,6 @@ class Pickler(cloudpickle.Pickler):
             return _main.generator, (seed(obj), pickle.dumps(obj, 5))
         if kind.__module__ == "dataclasses" and (home := _main.only_one(obj)):
             return getattr, home
-        if not self.is_of_call and kind.__eq__ is object.__eq__ and (reduced := self._of_variable(obj)):
-            return reduced
         if isinstance(obj, type) and (obj.__module__ == "__main__" or _imports.defines(obj)):
             self.uses.pickled[obj] = None
             sent_classes[obj.__module__, obj.__qualname__] = obj
@@ -665,25 +662,6 @@ class Pickler(cloudpickle.Pickler):
                 version = self.uses.add(space, name.partition(".")[0]).version  # A class inside of another one has the version of that.
                 return (*reduced[:2], (reduced[2], self._shared(space), name, version), None, None, _main.settle_class)
         return reduced
-
-    @functools.cached_property
-    def _variables(self) -> dict[int, tuple[_Space, str]]:
-        """The variables of the function that is sent by itself, by the `id` of their values."""
-        space = space_with(self.first or {})
-        is_programs = space and space.own and space.arrived is None
-        return {id(value): (space, name) for name, value in reversed(list(space.variables.items()))} if space and is_programs else {}
-
-    def _of_variable(self, obj: Any) -> tuple | None:
-        """Reduces an object of the user's classes that is equal only to itself, if it is the value of a global variable. It is one object on a worker,
-        too, in whichever other variables it is."""
-        kind = type(obj)
-        if kind.__module__ != "__main__" and not _imports.defines(kind) or isinstance(obj, (type, enum.Enum)):
-            return None
-        is_plain = all(getattr(kind, name) is getattr(object, name) for name in ("__reduce_ex__", "__reduce__", "__hash__"))
-        if id(obj) not in self._variables or not is_plain or not kind.__weakrefoffset__ or kind in self.dispatch_table:
-            return None
-        make, args, state, *_ = obj.__reduce_ex__(5)
-        return _main.instance, ((program(), self.uses.add(*self._variables[id(obj)]).version), make, *args), state, None, None, _main.settle_instance
 
     def _shared(self, space: _Space) -> Any:
         return self.globals_ref.setdefault(id(space.variables), space)
