@@ -22,7 +22,7 @@ const QUIET: Duration = Duration::from_secs(300);
 /// Share of the processors in thousandths that programs of others may use on an idle machine.
 const LITTLE: u16 = 250;
 
-/// Key of the note in the ledger that says until when the node is paused, in milliseconds since 1970.
+/// Key of the note in the ledger that says until when the node is paused, in milliseconds since 1970, and for how many in all.
 pub const KEY: &str = "paused";
 
 /// Reasons why this node takes no tasks.
@@ -51,7 +51,7 @@ impl Owner {
     pub fn pause(&self, tools: &Arc<Tools>, time: Option<Duration>) {
         let ms = time.map_or(u64::MAX, |time| u64::try_from(time.as_millis()).unwrap_or(u64::MAX));
         let end = Clock.wall_ms().saturating_add(ms);
-        tools.disk.note(KEY, Some(end.to_string().into_bytes()));
+        tools.disk.note(KEY, Some(format!("{end} {ms}").into_bytes()));
         let until = time.and_then(|time| Instant::now().checked_add(time));
         self.0.lock().asked = Some(until);
         self.tell(tools);
@@ -59,6 +59,10 @@ impl Owner {
             let (owner, tools) = (self.clone(), tools.clone());
             tokio::spawn(async move {
                 tokio::time::sleep(time).await;
+                // Unless another pause has begun. With a clock that starts in the past, the note would count again.
+                if owner.0.lock().asked == Some(until) {
+                    tools.disk.note(KEY, None);
+                }
                 owner.tell(&tools);
             });
         }
@@ -66,11 +70,11 @@ impl Owner {
 
     /// Goes on with a pause that had not ended when the node did.
     pub fn restore(&self, tools: &Arc<Tools>, note: Option<Vec<u8>>) {
-        let end = note.and_then(|note| String::from_utf8(note).ok()?.parse::<u64>().ok());
-        match end.map(|end| (end, end.saturating_sub(Clock.wall_ms()))) {
-            Some((u64::MAX, _)) => self.pause(tools, None),
-            Some((_, left)) if left > 0 => self.pause(tools, Some(Duration::from_millis(left))),
-            _ => {}
+        match note.and_then(|note| left_ms(str::from_utf8(&note).ok()?, Clock.wall_ms())) {
+            Some(u64::MAX) => self.pause(tools, None),
+            Some(left @ 1..) => self.pause(tools, Some(Duration::from_millis(left))),
+            Some(0) => tools.disk.note(KEY, None),
+            None => {}
         }
     }
 
@@ -101,6 +105,15 @@ impl Owner {
                 }
             }
         });
+    }
+}
+
+/// Returns the milliseconds that are left of a noted pause; `u64::MAX` if it has no end. Whatever the clock says, that is no more than it had in all.
+fn left_ms(note: &str, now_ms: u64) -> Option<u64> {
+    let mut numbers = note.split(' ').filter_map(|number| number.parse::<u64>().ok());
+    match (numbers.next()?, numbers.next().unwrap_or(u64::MAX)) {
+        (u64::MAX, _) => Some(u64::MAX),
+        (end, all) => Some(end.saturating_sub(now_ms).min(all)),
     }
 }
 
@@ -171,6 +184,13 @@ mod tests {
         assert_eq!(state.pause(now), None, "nobody has used it");
         state.asked = Some(Some(now + LOOK));
         assert_eq!((state.pause(now), state.pause(now + LOOK)), (Some(Pause::Asked), None));
+    }
+
+    #[test]
+    fn a_clock_that_starts_in_the_past_makes_no_pause_longer_than_it_was() {
+        assert_eq!([10, 8500, 9500].map(|now| left_ms("9000 2000", now)), [2000, 500, 0].map(Some));
+        assert_eq!(left_ms("9000", 8500), Some(500), "of an earlier version");
+        assert_eq!(left_ms(&format!("{0} {0}", u64::MAX), 8500), Some(u64::MAX));
     }
 
     #[test]
