@@ -103,10 +103,12 @@ pub(crate) fn create_new(path: &Path) -> io::Result<File> {
     OpenOptions::new().read(true).write(true).create_new(true).mode(0o600).open(path)
 }
 
-/// Creates a directory that may exist.
+/// Makes a private directory, unless it is there. So it does with the one above, which somebody may have removed to get room.
 pub(crate) fn make_dir(path: &Path) -> io::Result<()> {
-    match std::fs::DirBuilder::new().mode(0o700).create(path) {
+    let make = |path: &Path| match std::fs::DirBuilder::new().mode(0o700).create(path) {
         Err(e) if e.kind() != io::ErrorKind::AlreadyExists => Err(e),
         _ => Ok(()),
-    }
+    };
+    make(path)
+        .or_else(|e| path.parent().map_or(Err(e), |above| make(above).and_then(|()| make(path))))
 }

@@ -65,6 +65,18 @@ fn a_flipped_byte_is_found_by_every_way_to_read_and_the_blob_can_come_again() {
 }
 
 #[test]
+fn blobs_can_come_again_when_their_directory_was_removed() {
+    let f = Fixture::new();
+    let data = bytes(1, LARGE);
+    let id = f.store.put_bytes(&data).expect("put").id;
+    std::fs::remove_dir_all(f.root().join("files")).expect("remove");
+    assert!(f.store.read(id, u64::MAX).is_err());
+    f.store.put_bytes(&data).expect("put");
+    f.store.sync(&[id]).expect("sync");
+    assert_eq!(f.store.read(id, u64::MAX).expect("read"), data);
+}
+
+#[test]
 fn what_is_sent_or_streamed_before_the_damage_is_good() {
     let f = Fixture::new();
     let data = bytes(1, LARGE);
