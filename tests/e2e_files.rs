@@ -1002,3 +1002,27 @@ fn a_keeper_that_never_got_an_output_does_not_wait_for_it_when_all_copies_are_da
     late.filch(["wait", &next]).run().ok();
     c.down();
 }
+
+#[test]
+fn nothing_writes_through_a_directory_that_another_user_has_made_again() {
+    let c = Cluster::start(1);
+    let run = c.nodes[0].work().join("run");
+    let script = r#"mkdir -p run/out private
+        job=$(filch submit -q --output-dir run/out -o 'f{}' "test {} = 1 -o -e $PWD/go && echo > {out}" ::: 1 2)
+        filch wait -q $job; touch go; rm -r run/out; ln -s ../private run/out; echo $job"#;
+    let job = c.nodes[0].shell(script).run().ok().text();
+    if std::os::unix::fs::chown(run, Some(54_321), None).is_ok() {
+        let job = job.trim();
+        for again in [&["retry", job][..], &["fetch", job, "run/out"]] {
+            c.nodes[0].filch(again).run().expect(2).tells(&["another user (54321)"]);
+        }
+        c.nodes[0].filch(["fetch", job, "other"]).run().ok();
+        assert_eq!(c.nodes[0].shell("find private other -type f").run().text(), "other/f1\n");
+    } else {
+        crate::harness::skip(
+            "nothing_writes_through_a_directory_that_another_user_has_made_again",
+            "it needs root",
+        );
+    }
+    c.down();
+}

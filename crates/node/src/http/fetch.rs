@@ -49,6 +49,8 @@ pub async fn fetch(
     let below = manifest.spec.steps.first().map_or("", |step| step.launch.below());
     if let Some(own) = own.as_ref().filter(|own| own.dir.join(below) == to.dir) {
         to.dir.clone_from(&own.dir);
+        own.check_owners().map_err(|e| fail(Code::DirectoryUnusable, e))?;
+        to.owners.clone_from(&own.owners);
     }
     let is_empty = std::fs::read_dir(&to.dir).is_ok_and(|mut dir| dir.next().is_none());
     let trusts = own.is_some() || request.force || is_empty;

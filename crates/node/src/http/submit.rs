@@ -174,7 +174,7 @@ pub async fn destination(
     }
     let deliveries = app.deliveries.clone();
     let check = move || {
-        to.owners = to.owners();
+        to.owners = to.owners().unwrap_or_default();
         deliveries.check(&to).map(|()| to)
     };
     tokio::task::spawn_blocking(check).await.map_err(internal)?.map_err(|e| {

@@ -4,6 +4,7 @@
 mod file;
 
 use std::borrow::Cow;
+use std::collections::BTreeSet;
 use std::fs::File;
 use std::io::{self, Read, Write};
 use std::os::fd::{AsFd, AsRawFd, BorrowedFd, OwnedFd};
@@ -81,21 +82,27 @@ pub struct Destination {
 
 impl Destination {
     /// Returns the users who own the directory and all on the way to it. If it is removed below `/tmp`, anybody can put another one there, or a link.
-    pub fn owners(&self) -> Vec<u32> {
-        let real = self.dir.canonicalize().unwrap_or_default();
+    pub fn owners(&self) -> io::Result<Vec<u32>> {
+        let real = self.dir.canonicalize()?;
         let way = self.dir.ancestors().chain(real.ancestors());
-        let mut all: Vec<u32> =
-            way.filter_map(|dir| Some(dir.symlink_metadata().ok()?.uid())).collect();
-        all.sort_unstable();
-        all.dedup();
-        all
+        let all = way.map(|dir| dir.symlink_metadata().map(|meta| meta.uid()));
+        Ok(all.collect::<io::Result<BTreeSet<u32>>>()?.into_iter().collect())
     }
 
-    /// Returns a user who has come to own a part of the way since, other than root and this node's.
-    fn stranger(&self) -> Option<u32> {
+    /// Fails if a user has come to own a part of the way since, other than root and this node's, or if a part is missing.
+    pub fn check_owners(&self) -> Result<(), DeliverError> {
+        if self.owners.is_empty() {
+            return Ok(());
+        }
+        let failed = |why: String| DeliverError::Failed(format!("{}: {why}", self.dir.display()));
         let me = rustix::process::geteuid().as_raw();
         let is_new = |user: &u32| ![0, me].contains(user) && !self.owners.contains(user);
-        self.owners.first().and_then(|_| self.owners().into_iter().find(is_new))
+        let now = self.owners().map_err(|e| failed(e.to_string()))?;
+        now.into_iter().find(is_new).map_or(Ok(()), |user| {
+            Err(failed(format!(
+                "another user ({user}) has come to own this directory or one above it; fetch the files into another one"
+            )))
+        })
     }
 
     /// Returns `read_ms` by the clock as it is now, if that was set back since.
@@ -154,12 +161,7 @@ impl Target {
     ) -> Result<Self, DeliverError> {
         let dir = open(&to.dir, DIR, Bits::empty())
             .map_err(|e| DeliverError::Failed(format!("{}: {}", to.dir.display(), e)))?;
-        if let Some(user) = to.stranger() {
-            return Err(DeliverError::Failed(format!(
-                "{}: since the job was submitted, another user ({user}) has come to own this directory or one above it",
-                to.dir.display()
-            )));
-        }
+        to.check_owners()?;
         let Destination { umask, read_ms, only_adds, .. } = *to;
         let (expected, continues, last) = Default::default();
         let read_by_now_ms = read_ms;

@@ -71,16 +71,16 @@ fn a_directory_that_another_user_has_made_again_gets_nothing() {
     let (tmp, out, _, store) = setup();
     let mut to = Destination { dir: out.join("run"), ..Destination::default() };
     std::fs::create_dir(&to.dir).unwrap();
-    to.owners = to.owners();
+    to.owners = to.owners().unwrap();
     std::fs::remove_dir(&to.dir).unwrap();
     std::os::unix::fs::symlink(tmp.path(), &to.dir).unwrap();
     let opens = |to: &Destination| Target::open(to, store.clone(), Arc::default()).is_ok();
     assert!(opens(&to), "the user's own link");
     if std::os::unix::fs::chown(&out, Some(54_321), None).is_err() {
-        return println!("SKIP: only root can give a directory to another user");
+        return tracing::warn!("SKIP: only root can give a directory to another user");
     }
     assert!(!opens(&to));
-    assert!(opens(&Destination { owners: to.owners(), ..to }), "it was so at the submit");
+    assert!(opens(&Destination { owners: to.owners().unwrap(), ..to }), "it was so at the submit");
 }
 
 #[test]
