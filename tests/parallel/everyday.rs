@@ -61,8 +61,9 @@ const LINES: &[(&str, &str)] = &[
         r#"mkdir -p p/d/e/f; cd p; for f in d/a d/e/b d/e/f/c x1 x2 x3 s_R1 s_R2 n01 n02; do echo $f > $f.t; done
         for line in 'shopt -s globstar; cat d/**/*.t' 'cat x[^1].t' 'cat x[[:digit:]].t' 'cat x{1,2}.t' 'cat n{1..02}.{t,t}' 'cat x{3..1..2}.t d/{a..c}.t'; do
         SHELL=/bin/bash filch run "$line | wc -l"; done; SHELL=/bin/bash filch map 'cat {}_R{1,2}.t; ls' ::: s
-        filch map 'ls -A; : {} ".{80,}" "x{1,2}.t"' ::: x3.t; filch run ls -AI '.{,3}' -I 'x{1,2}.t'"#,
-        "3\n2\n3\n2\n4\n3\ns_R1\ns_R2\ns_R1.t\ns_R2.t\nx3.t\n",
+        filch map 'ls -A; : {} ".{80,}" "x{1,2}.t"' ::: x3.t; filch run ls -AI '.{,3}' -I 'x{1,2}.t'
+        filch run ': ./{x1,x2}.t s,^,./,; ls -A'"#,
+        "3\n2\n3\n2\n4\n3\ns_R1\ns_R2\ns_R1.t\ns_R2.t\nx3.t\nx1.t\nx2.t\n",
     ),
     // However much a pattern matches, the working directory does not go along for it.
     (

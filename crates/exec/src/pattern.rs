@@ -98,6 +98,7 @@ mod tests {
             ("**/*.log", "d/.e/a.log", Pick::Skip),
             ("d/**", "d/x", Pick::Take),
             ("x[12]", "x1", Pick::Take),
+            ("[[:alpha:]][[:space:]]", "é ", Pick::Take),
             ("x[^1]", "x1", Pick::Skip),
             ("x[[:digit:]]", "x1", Pick::Take),
             ("x[1].csv", "x[1].csv", Pick::Take),

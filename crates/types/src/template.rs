@@ -445,14 +445,16 @@ pub fn is_wild(c: char) -> bool {
 
 /// Returns a pattern of a shell in the notation that the `glob` library knows: `[!0-9]` for `[^[:digit:]]`.
 pub fn plain_pattern(pattern: &str) -> String {
-    const SPELLINGS: [(&str, &str); 7] = [
+    const SPELLINGS: [(&str, &str); 8] = [
         ("[^", "[!"),
         ("[:digit:]", "0-9"),
         ("[:xdigit:]", "0-9A-Fa-f"),
         ("[:lower:]", "a-z"),
         ("[:upper:]", "A-Z"),
-        ("[:alpha:]", "A-Za-z"),
-        ("[:alnum:]", "0-9A-Za-z"),
+        // Nearly all that follows Latin-1's signs is a letter.
+        ("[:alpha:]", "A-Za-z\u{c0}-\u{10ffff}"),
+        ("[:alnum:]", "0-9A-Za-z\u{c0}-\u{10ffff}"),
+        ("[:space:]", " \t-\r"),
     ];
     SPELLINGS.iter().fold(pattern.to_owned(), |text, (shell, plain)| text.replace(shell, plain))
 }

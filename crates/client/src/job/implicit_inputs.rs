@@ -138,13 +138,14 @@ impl Implicit {
             self.reads.extend(paths::normalise(text).ok().filter(|_| !word.is_pattern));
             // In other words than `NAME=.`, a dot is part of a text.
             is_set = text
+                .trim_end_matches('/')
                 .strip_suffix("=.")
                 .is_some_and(|name| name.chars().all(|c| c.is_alphanumeric() || c == '_'));
         }
         let pieces = shell::pieces(&word.text);
-        for piece in
-            pieces.iter().filter(|piece| pieces.len() > 1 && (is_set || !piece.is_text(".")))
-        {
+        let is_dots =
+            |piece: &Template| matches!(&piece.0[..], [Part::Text(text)] if is_only_dots(text));
+        for piece in pieces.iter().filter(|piece| pieces.len() > 1 && (is_set || !is_dots(piece))) {
             self.add(piece.clone(), false);
         }
         if word.has_braces && word.text.to_string().len() <= NAME {
