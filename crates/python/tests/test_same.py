@@ -1115,8 +1115,10 @@ class Same(unittest.TestCase):
                 Config.unused = Config.rate = 2; pool.submit(read).result()
                 Config.rate = Small.depth = 3; pool.submit(read).result()
                 Config.Server.host = "there"; print(pool.submit(read).result())
+                Config.of_library = Config.extra = 1; pool.submit(lambda: getattr(Config(), "extra", 0)).result()
         """
-        self.prints(text, "(10, 1, 'here')\nunits.Config.rate,\nunits.Small.depth,\nunits.Config.Server.host,\n(10, 1, 'here')\n")
+        said = "units.Config.rate,\nunits.Small.depth,\nunits.Config.Server.host,\n"
+        self.prints(text, f"(10, 1, 'here')\n{said}(10, 1, 'here')\nunits.Config.extra,\nunits.Config.unused,\n")
 
     def test_joblib_may_have_an_initializer(self):
         text = """

@@ -373,7 +373,8 @@ class Uses:
         is_any = _ANY in self.names or not self.names.isdisjoint([*_BY_NAME, "__dict__"])
         for cls, before in _imports.classes(module):
             names = {name for base in cls.__mro__ if _imports.defines(base) for name in vars(base) if not name.startswith("_")}
-            for name in sorted(names if is_any else names & self.names):
+            # Libraries add attributes of their own, as unittest does.
+            for name in sorted(name for name in names if name in self.names or is_any and (name in before or name in self.texts)):
                 value, whole = vars(cls).get(name), f"{module.__name__}.{cls.__qualname__}.{name}"
                 if value is before.get(name):
                     self._of_classes += [(vars(cls), name, value)] * (not hasattr(type(value), "__get__"))
