@@ -172,6 +172,17 @@ fn a_batch_job_has_nodes_until_its_end() {
     assert_eq!(running.wait().code(), 143);
     c.nothing_left();
     assert!(!c.path("disk0/filch-4711").exists() && !c.path("disk1/filch-4711").exists());
+
+    // The end comes before the nodes are there.
+    let slow = r#"[[ $1 == up ]] && touch ~/begun && until [[ -e ~/asked ]]; do sleep 0.05; done
+        [[ $1 == down ]] || exec filch "$@"
+        filch "$@"; touch ~/asked"#;
+    program(&bin, "slow", slow);
+    let running = batch().env("FILCH_PROGRAM", "slow").start();
+    until("a node is about to start", LONG, || check(c.path("begun").exists(), ()));
+    running.signal(rustix::process::Signal::TERM);
+    assert_eq!(running.wait().code(), 143);
+    c.nothing_left();
 }
 
 /// Stands in for systemd, which runs only as the first process of a machine: `systemctl` and
