@@ -403,8 +403,10 @@ fn the_doctor_finds_broken_settings_and_a_lost_directory() {
 
     let c = one();
     let n = &c.nodes[0];
-    std::fs::rename(n.data().join("format"), n.data().join("away")).unwrap();
-    says(n.filch(["doctor"]).run(), &["are gone"]);
-    std::fs::rename(n.data().join("away"), n.data().join("format")).unwrap();
+    for name in ["format", "blobs"] {
+        std::fs::rename(n.data().join(name), n.data().join("away")).unwrap();
+        says(n.filch(["doctor"]).run(), &["are gone"]);
+        std::fs::rename(n.data().join("away"), n.data().join(name)).unwrap();
+    }
     c.down();
 }

@@ -100,15 +100,34 @@ impl Drop for Temp {
 
 /// Creates a new private file for reading and writing.
 pub(crate) fn create_new(path: &Path) -> io::Result<File> {
-    OpenOptions::new().read(true).write(true).create_new(true).mode(0o600).open(path)
+    let mut options = OpenOptions::new();
+    options.read(true).write(true).create_new(true).mode(0o600);
+    with_its_dir(path, |path| options.open(path))
+}
+
+/// Creates a file with `create`, and its directory first if that is missing: cleaners of `/tmp` and of scratch disks remove empty ones.
+pub(crate) fn with_its_dir(
+    path: &Path,
+    create: impl Fn(&Path) -> io::Result<File>,
+) -> io::Result<File> {
+    match (create(path), path.parent()) {
+        (Err(e), Some(dir)) if e.kind() == io::ErrorKind::NotFound => {
+            make_one(dir).and_then(|()| create(path))
+        }
+        (made, _) => made,
+    }
 }
 
 /// Makes a private directory, unless it is there. So it does with the one above, which somebody may have removed to get room.
 pub(crate) fn make_dir(path: &Path) -> io::Result<()> {
-    let make = |path: &Path| match std::fs::DirBuilder::new().mode(0o700).create(path) {
+    make_one(path).or_else(|e| {
+        path.parent().map_or(Err(e), |above| make_one(above).and_then(|()| make_one(path)))
+    })
+}
+
+fn make_one(dir: &Path) -> io::Result<()> {
+    match std::fs::DirBuilder::new().mode(0o700).create(dir) {
         Err(e) if e.kind() != io::ErrorKind::AlreadyExists => Err(e),
         _ => Ok(()),
-    };
-    make(path)
-        .or_else(|e| path.parent().map_or(Err(e), |above| make(above).and_then(|()| make(path))))
+    }
 }

@@ -34,6 +34,23 @@ fn length() -> impl Strategy<Value = usize> {
 }
 
 #[test]
+fn blobs_are_kept_after_a_cleaner_has_removed_the_empty_directories() {
+    let (a, b) = (Fixture::new(), Fixture::new());
+    for len in [100, PACKED + 400_000] {
+        for dir in [a.root(), b.root()].iter().flat_map(std::fs::read_dir).flatten().flatten() {
+            let _ = std::fs::remove_dir(dir.path());
+        }
+        let data = bytes(1, len);
+        let id = a.store.put_bytes(&data).expect("put").id;
+        let mut receiver = b.store.receive(id, len as u64).expect("receive");
+        receiver.feed(&mut io::Cursor::new(encoded(&a, id, 0))).expect("feed");
+        receiver.finish().expect("finish");
+        b.store.sync(&[id]).expect("sync");
+        assert_eq!(b.store.read(id, u64::MAX).expect("read"), data);
+    }
+}
+
+#[test]
 fn a_blob_of_any_length_arrives() {
     let (a, b) = (Fixture::new(), Fixture::new());
     for len in [

@@ -27,13 +27,14 @@ pub(super) fn settings(global: &Global, runs: bool) -> Option<Finding> {
 /// Returns what is wrong with the data directory of a node that runs.
 pub(super) fn lost(dir: &str) -> Option<Finding> {
     let path = Path::new(dir);
-    match path.join("format").symlink_metadata() {
-        Err(e) if e.kind() == std::io::ErrorKind::NotFound => Some(Finding::wrong(
+    let is_gone = |name: &&str| path.join(name).try_exists().is_ok_and(|is_there| !is_there);
+    match ["format", "blobs/index.redb"].iter().any(is_gone) {
+        true => Some(Finding::wrong(
             "disk",
             format!("the node's files in {dir} are gone"),
             "mount or restore them, then start the node again: filch down, filch up",
         )),
-        _ => filch_node::check_ours(path).err().map(|error| wrong("disk", error)),
+        false => filch_node::check_ours(path).err().map(|error| wrong("disk", error)),
     }
 }
 
