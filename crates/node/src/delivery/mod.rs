@@ -7,6 +7,7 @@
 //! directory.
 
 pub mod collect;
+mod destination;
 mod rights;
 mod sent;
 mod stamps;
@@ -33,10 +34,11 @@ use tokio::sync::Semaphore;
 use crate::events::Happening;
 use crate::tools::Tools;
 use collect::Left;
+pub use destination::Destination;
 use stamps::Stamps;
 pub use state::Note;
 use state::Progress;
-pub use target::{DeliverError, Destination, Target, Written};
+pub use target::{DeliverError, Target, Written};
 pub use trees::Makers;
 
 /// Maximum number of jobs whose files are written at the same time.

@@ -4,11 +4,9 @@
 mod file;
 
 use std::borrow::Cow;
-use std::collections::BTreeSet;
 use std::fs::File;
 use std::io::{self, Read, Write};
 use std::os::fd::{AsFd, AsRawFd, BorrowedFd, OwnedFd};
-use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -21,14 +19,12 @@ use rustix::fs::{
     statat, symlinkat, unlinkat,
 };
 use rustix::io::Errno;
-use serde::{Deserialize, Serialize};
 
-use super::changed_ms;
 use super::rights::Rights;
 use super::sent::SentFiles;
 use super::stamps::Stamps;
+use super::{Destination, changed_ms};
 use crate::clock::Clock;
-use crate::process::elapsed::Passed;
 pub(super) use file::copy;
 use file::{TargetFile, id_of};
 
@@ -60,60 +56,6 @@ pub enum Written {
     New,
     /// The file existed already, with the same content.
     Same,
-}
-
-/// Directory for output files, and the umask for them.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Destination {
-    pub dir: PathBuf,
-    pub umask: Mode,
-    /// Time at which the job read its input files, in milliseconds since 1970. What changed here
-    /// later stays, unless an earlier job has written it.
-    pub read_ms: u64,
-    /// True if the inputs are from another directory: what has their names here is neither removed nor replaced for them.
-    pub only_adds: bool,
-    /// Setting of the clock that `read_ms` is from ([`Passed::setting`]). The note has it behind all else.
-    #[serde(skip)]
-    pub clock: Option<i64>,
-    /// What [`Destination::owners`] returned when the directory was named, unless that is unknown. The note has it behind the clock.
-    #[serde(skip)]
-    pub owners: Vec<u32>,
-}
-
-impl Destination {
-    /// Returns the users who own the directory and all on the way to it. If it is removed below `/tmp`, anybody can put another one there, or a link.
-    pub fn owners(&self) -> io::Result<Vec<u32>> {
-        let real = self.dir.canonicalize()?;
-        let way = self.dir.ancestors().chain(real.ancestors());
-        let all = way.map(|dir| dir.symlink_metadata().map(|meta| meta.uid()));
-        Ok(all.collect::<io::Result<BTreeSet<u32>>>()?.into_iter().collect())
-    }
-
-    /// Fails if a user has come to own a part of the way since, other than root and this node's, or if a part is missing.
-    pub fn check_owners(&self) -> Result<(), DeliverError> {
-        if self.owners.is_empty() {
-            return Ok(());
-        }
-        let failed = |why: String| DeliverError::Failed(format!("{}: {why}", self.dir.display()));
-        let me = rustix::process::geteuid().as_raw();
-        let is_new = |user: &u32| ![0, me].contains(user) && !self.owners.contains(user);
-        let now = self.owners().map_err(|e| failed(e.to_string()))?;
-        now.into_iter().find(is_new).map_or(Ok(()), |user| {
-            Err(failed(format!(
-                "another user ({user}) has come to own this directory or one above it; fetch the files into another one"
-            )))
-        })
-    }
-
-    /// Returns `read_ms` by the clock as it is now, if that was set back since.
-    pub fn read_by_now_ms(&self, passed: &Passed) -> u64 {
-        match self.clock {
-            Some(clock) if self.read_ms != u64::MAX => {
-                self.read_ms.saturating_sub(passed.set_back_ms(clock))
-            }
-            _ => self.read_ms,
-        }
-    }
 }
 
 /// What the job has said of the path that is written.

@@ -1,4 +1,5 @@
 use super::*;
+use crate::process::elapsed::Passed;
 use rustix::fs::inotify;
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
