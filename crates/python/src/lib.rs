@@ -290,12 +290,13 @@ impl Session {
         Ok((found.job.to_string(), found.counts.total))
     }
 
-    /// Returns the state of a task: `waiting`, `running`, `succeeded`, `failed` or `cancelled`.
+    /// Returns the state of a task: `waiting`, `running`, `succeeded`, `failed` or `cancelled`. One that waits for its next attempt is `running`.
     fn state(&self, py: Python<'_>, job: &str, task: u32) -> PyResult<&'static str> {
         let job = id(job)?;
         let page = finish(py, &self.runtime, self.client.tasks(job, None, task, Some(1)))?;
         match page.tasks.first() {
             Some(row) if row.cause == Some(TaskCause::Cancelled) => Ok(TaskState::Cancelled.word()),
+            Some(row) if row.state == TaskState::Waiting && row.tries > 0 => Ok("running"),
             Some(row) => Ok(row.state.word()),
             None => Err(NodeError::new_err(format!("job {} has no task {task}", job.short()))),
         }

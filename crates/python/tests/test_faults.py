@@ -199,6 +199,31 @@ class Faults(unittest.TestCase):
         nodes.until(self, lambda: app.result(id).ready(), "the call ends")
         self.assertEqual(app.result(id).get(nodes.LIMIT), "over")
 
+    def test_what_is_ready_has_a_value_at_once(self):
+        node = nodes.Node(self, "--slots", "1")
+        ids = [node.app().task(abs).delay(-n).id for n in range(10)]
+        text = f"""
+            import time, filch
+            for result in map(filch.Filch().result, {ids}):
+                while not result.successful():
+                    time.sleep(0.01)
+                print(result.get(timeout=0), end="")
+            """
+        with self.program(text, node) as program:
+            self.assertEqual(program.communicate(timeout=nodes.LIMIT), ("0123456789", ""))
+
+    def test_a_call_that_waits_for_its_next_attempt_has_begun(self):
+        app = nodes.Node(self, "--slots", "1").app()
+        first, second = f"{self.file}.1", f"{self.file}.2"
+        id = app.task(retries=1)(lambda: wait_for(first) / 0).delay().id
+        nodes.until(self, lambda: app.result(id).status == "STARTED", "the call runs")
+        between = app.task(priority=9)(wait_for).delay(second)
+        self.assertTrue(between.id)
+        open(first, "w").close()
+        nodes.until(self, lambda: between.status == "STARTED", "another call has the slot")
+        self.assertEqual(app.result(id).status, "STARTED")
+        open(second, "w").close()
+
     def test_many_open_calls_leave_the_node_to_others(self):
         node = nodes.Node(self, "--slots", "1")
         app = node.app()

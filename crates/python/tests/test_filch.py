@@ -685,6 +685,9 @@ class Programs(unittest.TestCase):
             def work(n):
                 first = add.delay(n, b=1)
                 return add.delay(first, b=1).get() + Executor().submit(abs, -1).result()
+            asked = add.delay(1, 1)
+            while not asked.ready():
+                pass
             print([one.get() for one in [gevent.spawn(work, n) for n in range(3)]], flush=True)
             if os.fork() == 0:
                 print(work(3), flush=True)

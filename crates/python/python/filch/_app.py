@@ -395,6 +395,8 @@ class AsyncResult(Generic[R]):
 
     #: Whether the call has begun. One that begins again, on another node or after an error, has begun.
     _begun = False
+    #: Whether the node has said that it is over. Its value may be on its way.
+    _ended = False
     #: Whether `cancel` has ended it. The news of that may be on its way.
     _cancelled = False
     #: Until somebody looks at it, a call with plain arguments has only this, its app, session and classes, and a ticket.
@@ -474,6 +476,7 @@ class AsyncResult(Generic[R]):
         call = self._call
         if call is not None and not call.lost:
             call.unread = None
+            _session.let_results_come(call.future)
             if call.job and not call.future.done() and (self._cancelled or self._state() in _OVER):
                 _arrives(call.future)
             if not call.future.done():
@@ -494,7 +497,7 @@ class AsyncResult(Generic[R]):
     def _state(self) -> str:
         """Asks the node how the call stands."""
         state = self._app.session.native.state(*self._place)
-        self._begun = self._begun or state != "waiting"
+        self._begun, self._ended = self._begun or state != "waiting", state in _OVER
         return state
 
     state = status
@@ -510,6 +513,7 @@ class AsyncResult(Generic[R]):
             session.follow(*self._place)  # Those who ask again and again, such as web pages, get the answer here and not from the node.
             return False
         call.unread = None
+        _session.let_results_come(call.future)
         return call.future.done() or self._cancelled and _arrives(call.future)
 
     def successful(self) -> bool:
@@ -523,18 +527,21 @@ class AsyncResult(Generic[R]):
     def get(self, timeout: float | None = None, propagate: bool = True) -> R:
         """Waits for the value and returns it; raises the function's own exception, with its remote traceback as the cause, or returns it
         if `propagate` is false."""
+        future = self.future
+        was_done = future.done() or self._ended and timeout is not None and _arrives(future)
         try:
-            future = self.future
-            if not future.done():
+            if not was_done:
                 _session.refuse_in_callback()
             if self._shares and future.exception(timeout) is None:
                 future = self.future
             error = None if propagate else future.exception(timeout)
             return future.result(timeout) if error is None else error
         except (FutureTimeout, TimeoutError):
-            if self.future.done():
+            if was_done:  # It is the function's own.
                 raise
-            raise TimeoutError(f"no result after {timeout} s; {self._app.session.outlook()}") from None
+        if future.done():
+            return self.get(0, propagate)
+        raise TimeoutError(f"no result after {timeout} s; {self._app.session.outlook()}")
 
     wait = get
 
