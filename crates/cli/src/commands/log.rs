@@ -2,9 +2,12 @@
 
 use std::fs::{self, File};
 use std::io::{self, Write};
+use std::os::fd::AsFd;
 use std::path::{Path, PathBuf};
 use std::sync::{Mutex, PoisonError};
 
+use rustix::event::{PollFd, PollFlags, Timespec, poll};
+use rustix::pipe::PIPE_BUF;
 use tracing_subscriber::EnvFilter;
 
 use super::json_log::{JsonLines, LogFormat};
@@ -13,6 +16,8 @@ use super::json_log::{JsonLines, LogFormat};
 pub(super) const LOG_VAR: &str = "FILCH_LOG";
 /// Size at which the log of a node in the background is moved to `filch.log.old`.
 const MAX: u64 = 16 * 1024 * 1024;
+/// Time in nanoseconds for which a line waits for the reader of the log.
+const READER_NS: i64 = 500_000_000;
 
 /// Returns the path of the log of a node in the background.
 pub(super) fn path(data_dir: &Path) -> PathBuf {
@@ -25,7 +30,7 @@ pub(super) fn start(format: LogFormat, node: &str, file: Option<PathBuf>) {
     let filter = EnvFilter::try_from_env(LOG_VAR).unwrap_or_else(|_| {
         EnvFilter::new("info,libp2p=warn,libp2p_kad=error,multistream_select=warn")
     });
-    let bounded = std::sync::Arc::new(Bounded::new(io::stderr(), file, MAX));
+    let bounded = std::sync::Arc::new(Bounded::new(Hurried::new(io::stderr()), file, MAX));
     let builder = tracing_subscriber::fmt()
         .with_env_filter(filter)
         .with_writer(bounded)
@@ -62,6 +67,37 @@ pub(super) fn last_error(log: &str) -> Option<(String, Option<String>)> {
         let text = |key| line.get(key)?.as_str().map(str::to_owned);
         line.get("exit").and_then(|_| Some((text("message")?, text("hint"))))
     })
+}
+
+/// A writer that leaves out what its reader does not take in time, such as a terminal after Ctrl-S or a pipe to `less`.
+/// The whole node would wait for it otherwise.
+struct Hurried<W> {
+    to: W,
+    /// True while the reader takes nothing. Then nobody waits for it.
+    is_stalled: Mutex<bool>,
+}
+
+impl<W> Hurried<W> {
+    fn new(to: W) -> Self {
+        Self { to, is_stalled: Mutex::new(false) }
+    }
+}
+
+impl<W: AsFd> Write for &Hurried<W> {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        let mut is_stalled = self.is_stalled.lock().unwrap_or_else(PoisonError::into_inner);
+        let wait = Timespec { tv_sec: 0, tv_nsec: if *is_stalled { 0 } else { READER_NS } };
+        *is_stalled = poll(&mut [PollFd::new(&self.to, PollFlags::OUT)], Some(&wait))? == 0;
+        if *is_stalled {
+            return Ok(bytes.len());
+        }
+        // A pipe that has room takes so much at once. A file takes all.
+        let is_long = bytes.len() > PIPE_BUF && rustix::fs::tell(&self.to).is_err();
+        Ok(rustix::io::write(&self.to, if is_long { &bytes[..PIPE_BUF] } else { bytes })?)
+    }
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
 }
 
 /// A writer to a file that others append to, too.
@@ -125,6 +161,18 @@ mod tests {
         assert_eq!(last_error(&format!("{{\"level\":\"info\"}}\n{object}\n")), found);
         assert_eq!(last_error(&format!("{{\"error\":{object}}}\n")), found);
         assert_eq!(last_error("INFO error: no\n{\"level\":\"error\",\"message\":\"x\"}"), None);
+    }
+
+    #[test]
+    fn a_reader_that_takes_nothing_loses_lines_and_stops_nobody() {
+        let (mut from, to) = io::pipe().unwrap();
+        let (log, line) = (Hurried::new(to), [b'x'; 3 * PIPE_BUF]);
+        (0..1000).for_each(|_| (&log).write_all(&line).unwrap());
+        let mut read = vec![0; 1000 * line.len()];
+        assert!(io::Read::read(&mut from, &mut read).unwrap() < read.len());
+        (&log).write_all(b"again").unwrap();
+        drop(log);
+        assert_eq!(io::read_to_string(from).unwrap(), "again");
     }
 
     #[test]
