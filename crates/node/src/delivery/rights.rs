@@ -1,16 +1,19 @@
 //! Permissions of files in the submitter's directory: those that a program of the submitter would
 //! have given them, but never more than the task gave.
 
-use std::os::fd::{BorrowedFd, OwnedFd};
+use std::os::fd::{AsRawFd, BorrowedFd, OwnedFd};
 
 use filch_types::Mode;
 use rustix::fs::{
-    AtFlags, FileType, Mode as Bits, OFlags, fchmod, fgetxattr, fstat, mkdirat, openat, statat,
+    AtFlags, FileType, Gid, Mode as Bits, OFlags, XattrFlags, fchmod, fchown, fgetxattr_query,
+    fsetxattr, fstat, lgetxattr, lgetxattr_query, mkdirat, openat, statat,
 };
 use rustix::io::Errno;
 
 /// Mode of incomplete files: only their owner can open them.
 const PRIVATE: u32 = 0o600;
+/// Extended attribute with the access list of a file.
+const LIST: &str = "system.posix_acl_access";
 
 /// Permissions for new files in one directory.
 #[derive(Clone, Copy, Debug)]
@@ -23,7 +26,7 @@ pub(super) struct Rights {
 impl Rights {
     /// Returns the permissions for new files in `parent`.
     pub(super) fn within(parent: BorrowedFd<'_>, umask: Mode) -> Self {
-        let listed = fgetxattr(parent, "system.posix_acl_default", &mut [0u8; 0][..]);
+        let listed = fgetxattr_query(parent, "system.posix_acl_default");
         Self { umask: (!matches!(listed, Ok(1..))).then_some(umask.bits()) }
     }
 
@@ -46,14 +49,14 @@ impl Rights {
         self,
         file: BorrowedFd<'_>,
         mode: Mode,
-        replaced: Option<u32>,
+        replaced: Option<&Replaced>,
     ) -> Result<(), Errno> {
-        match self.umask {
-            Some(umask) => {
-                fchmod(file, Bits::from_raw_mode(narrow(mode.bits() & !umask, replaced)))
-            }
-            None => Ok(()),
-        }
+        let bits = match (self.umask, replaced) {
+            (Some(umask), _) => mode.bits() & !umask,
+            (None, Some(_)) => fstat(file)?.st_mode & 0o777,
+            (None, None) => return Ok(()),
+        };
+        fchmod(file, Bits::from_raw_mode(narrow(bits, replaced.map(|old| old.pass_on(file)))))
     }
 
     /// Opens a directory; makes it if it is missing.
@@ -81,11 +84,40 @@ impl Rights {
     }
 }
 
-/// Returns the permission bits of the regular file with this name, if there is one.
-pub(super) fn mode_of(parent: &OwnedFd, name: &[u8]) -> Option<u32> {
-    let stat = statat(parent, name, AtFlags::SYMLINK_NOFOLLOW).ok()?;
-    let plain = FileType::from_raw_mode(stat.st_mode) == FileType::RegularFile;
-    plain.then_some(stat.st_mode & 0o777)
+/// Who had access to a regular file that is replaced.
+pub(super) struct Replaced {
+    bits: u32,
+    group: u32,
+    /// Its access list, which is empty if it has none.
+    list: Vec<u8>,
+}
+
+impl Replaced {
+    /// Looks at the regular file with this name, if there is one.
+    pub(super) fn of(parent: &OwnedFd, name: &[u8]) -> Option<Self> {
+        let stat = statat(parent, name, AtFlags::SYMLINK_NOFOLLOW).ok()?;
+        if FileType::from_raw_mode(stat.st_mode) != FileType::RegularFile {
+            return None;
+        }
+        let path = [format!("/proc/self/fd/{}/", parent.as_raw_fd()).as_bytes(), name].concat();
+        let mut list = vec![0; lgetxattr_query(&*path, LIST).unwrap_or(0)];
+        // One that has grown meanwhile stays zeros, which no file can be given.
+        let _ = (!list.is_empty()).then(|| lgetxattr(&*path, LIST, &mut list[..]));
+        Some(Self { bits: stat.st_mode & 0o777, group: stat.st_gid, list })
+    }
+
+    /// Gives a new file the group and the access list. Returns the permission bits, without those of the group if that fails: they
+    /// would be for other users.
+    fn pass_on(&self, file: BorrowedFd<'_>) -> u32 {
+        let has_group = fstat(file).is_ok_and(|stat| stat.st_gid == self.group)
+            || fchown(file, None, Some(Gid::from_raw(self.group))).is_ok();
+        let has_list = || fsetxattr(file, LIST, &self.list, XattrFlags::empty()).is_ok();
+        match has_group && (self.list.is_empty() || has_list()) {
+            true => self.bits,
+            // What all others could do gives nothing away.
+            false => self.bits & (0o707 | self.bits << 3),
+        }
+    }
 }
 
 /// Returns the bits, without those of the group and of others if they had none before.

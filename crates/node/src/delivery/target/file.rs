@@ -12,7 +12,7 @@ use rustix::fs::{
 use rustix::io::Errno;
 
 use super::{DeliverError, NEW, Written};
-use crate::delivery::rights::{Rights, mode_of};
+use crate::delivery::rights::{Replaced, Rights};
 
 /// The place of a file in the directory, which may not exist yet.
 pub(super) struct TargetFile {
@@ -80,8 +80,10 @@ impl TargetFile {
         temp: &str,
         file: &OutFile,
     ) -> Result<Written, DeliverError> {
-        let replaced = mode_of(&self.dir, &self.name);
-        self.rights.finish(made.as_fd(), file.mode, replaced).map_err(|e| self.failed(e))?;
+        let replaced = Replaced::of(&self.dir, &self.name);
+        self.rights
+            .finish(made.as_fd(), file.mode, replaced.as_ref())
+            .map_err(|e| self.failed(e))?;
         match renameat(&self.dir, temp, &self.dir, &*self.name) {
             Ok(()) => Ok(Written::New),
             // Another delivery of the same file was faster.
@@ -113,7 +115,7 @@ impl TargetFile {
     }
 }
 
-pub(super) fn id_of(content: &Content) -> BlobId {
+pub fn id_of(content: &Content) -> BlobId {
     match content {
         Content::Inline(bytes) => BlobId::of(bytes),
         Content::Blob(blob) => blob.id,

@@ -25,8 +25,8 @@ use super::sent::SentFiles;
 use super::stamps::Stamps;
 use super::{Destination, changed_ms};
 use crate::clock::Clock;
-pub(super) use file::copy;
-use file::{TargetFile, id_of};
+use file::TargetFile;
+pub(super) use file::{copy, id_of};
 
 /// Reason why a file could not be written.
 #[derive(Debug, thiserror::Error)]

@@ -1,7 +1,7 @@
 use super::*;
 use crate::process::elapsed::Passed;
 use rustix::fs::inotify;
-use std::os::unix::fs::PermissionsExt;
+use std::os::unix::fs::{MetadataExt, PermissionsExt};
 use std::path::Path;
 
 fn setup() -> (tempfile::TempDir, PathBuf, Target, BlobStore) {
@@ -82,6 +82,46 @@ fn a_directory_that_another_user_has_made_again_gets_nothing() {
     }
     assert!(!opens(&to));
     assert!(opens(&Destination { owners: to.owners().unwrap(), ..to }), "it was so at the submit");
+}
+
+#[test]
+fn a_replaced_file_is_for_the_same_users() {
+    use rustix::fs::{XattrFlags, getxattr, setxattr};
+    let (_tmp, out, mut target, _store) = setup();
+    let old = |name: &str, bits| {
+        std::fs::write(out.join(name), "old").unwrap();
+        std::fs::set_permissions(out.join(name), PermissionsExt::from_mode(bits)).unwrap();
+        out.join(name)
+    };
+    let of_group = old("group", 0o640);
+    // Only root can give a file to any group.
+    let _ = std::os::unix::fs::chown(&of_group, None, Some(54_321));
+    let group = of_group.metadata().unwrap().gid();
+    target.write(&inline("group", b"new")).unwrap();
+    assert_eq!((of_group.metadata().unwrap().gid(), mode(&of_group)), (group, 0o640));
+
+    // Each entry has a kind, rights and a user: owner, another user, group, mask, others.
+    let me = rustix::process::geteuid().as_raw();
+    let entries = [(1u16, 6u16, !0), (2, 4, me), (4, 0, !0), (16, 4, !0), (32, 0, !0)];
+    let entries = entries.map(|(kind, may, user)| {
+        [&kind.to_le_bytes()[..], &may.to_le_bytes(), &user.to_le_bytes()].concat()
+    });
+    let list = [&2u32.to_le_bytes()[..], &entries.concat()].concat();
+    let (listed, access) = (old("listed", 0o600), "system.posix_acl_access");
+    if setxattr(&listed, access, &list, XattrFlags::empty()).is_err() {
+        return tracing::warn!("SKIP: this file system has no access lists");
+    }
+    target.write(&inline("listed", b"new")).unwrap();
+    let mut now = vec![0; list.len()];
+    getxattr(&listed, access, &mut now[..]).unwrap();
+    assert_eq!(now, list);
+
+    let private = old("private", 0o600);
+    setxattr(&out, "system.posix_acl_default", &list, XattrFlags::empty()).unwrap();
+    target.write(&inline("private", b"new")).unwrap();
+    assert_eq!(mode(&private), 0o600, "the list of the directory does not open it");
+    target.write(&inline("new", b"new")).unwrap();
+    assert_eq!(mode(&out.join("new")), 0o640, "the list of the directory counts, not the umask");
 }
 
 #[test]
