@@ -950,6 +950,61 @@ class Meaning(unittest.TestCase):
         self.assertEqual([name for name, *_ in said], [f"filch: {name}()" for name in "some all exists walk listed is_dir found read far".split()])
         self.assertIn("'data/*.csv', which is not there: functions run in a directory of their own. Pass filch.File('data')", said[0][1])
 
+    def test_files_above_are_named(self):
+        done = self.run_program(
+            "import os, sys; os.chdir(os.path.dirname(__file__) + '/src'); os.execv(sys.executable, [sys.executable, 'run.py'])",
+            **{
+                "data/a.csv": "1",
+                "src/lib.py": """
+                    import pathlib
+                    ROOT = pathlib.Path(__file__).resolve().parent.parent
+                    def count(): return len([*ROOT.glob("da" + "ta/*.csv")])
+                """,
+                "src/run.py": """
+                    import glob, os, lib
+                    from filch import Executor
+                    def up(): return len(glob.glob("../data/*.csv") + glob.glob("../nowhere/*"))
+                    def cache():
+                        is_old = os.path.exists("../cache")
+                        open("../cache", "w").write("x")
+                        return int(is_old)
+                    for f in lib.count, up, cache, cache:
+                        with Executor(1) as pool: print(pool.submit(f).result())
+                """,
+            },
+        )
+        self.assertEqual(done.stdout, "0\n0\n0\n0\n", done.stderr)
+        self.assertRegex(done.stderr, r"count\(\) has looked for .*File\('../data'\).*\nfilch: up\(\) .*File\('../data'\).*\nfilch: cache\(\) has written to '../cache'")
+
+    def test_a_file_of_one_call_among_many_is_named(self):
+        done = self.run_program(
+            """
+            from filch import Executor
+            def check(n):
+                if n == 3:
+                    with open("rejects.log", "w") as log: log.write("3")
+            with Executor(1) as pool: list(pool.map(check, range(9), chunksize=9))
+            """
+        )
+        self.assertIn("check() has written 'rejects.log'", done.stderr)
+
+    def test_what_an_initializer_has_prepared_outlasts_a_change(self):
+        self.check(
+            """
+            import functools, os
+            from filch import Executor
+            @functools.cache
+            def model(): return {"weight": 0}
+            def load():
+                model()["weight"] = 10
+                os.umask(0o77)
+            def predict(): return label, model()["weight"], os.umask(0o77)
+            with Executor(1, initializer=load) as pool:
+                for label in "ab": print(*pool.submit(predict).result())
+            """,
+            "a 10 63\nb 10 63\n",
+        )
+
     def test_only_files_that_are_missed_are_named(self):
         text = """
             import os, pathlib

@@ -169,15 +169,26 @@ def of_library(place: str, name: str, value):
         return here
 
 
+#: Caches that an initializer has filled. It does not run again, so they stay.
+prepared: list = []
+
+
 def forget() -> None:
     """Empties the caches of the program's functions: what they return may follow from a variable that has changed."""
+    for cache in caches():
+        if cache not in prepared:
+            cache.cache_clear()
+
+
+def caches():
+    """Yields the functions of the program that have a cache."""
     modules = [module for module in list(sys.modules.values()) if (getattr(module, "__file__", None) or "").startswith(sys.path[0])]
     left = [vars(module) for own in programs.values() for module in own.values()] + [vars(module) for module in modules]
     for variables in left:
         for value in list(variables.values()):
             value = value.__func__ if type(value) in (staticmethod, classmethod) else value
             if isinstance(value, functools._lru_cache_wrapper):
-                value.cache_clear()
+                yield value
             elif isinstance(value, type) and value.__module__ == variables.get("__name__") and "__name__" in variables:
                 left.append(vars(value))
 
@@ -577,6 +588,10 @@ class Frozen:
             pickler.beside, pickler.is_argument = self.beside, is_argument
             pickler.dump(value)
             self.data = file.getvalue()
+
+    def has_files(self) -> bool:
+        """Whether there may be a `File` in the value."""
+        return b"filch._files" in self.data or any(str(getattr(one, "__module__", "")) == "filch._files" for one in self.beside)
 
     def thaw(self):
         """Returns a copy of the value."""

@@ -16,9 +16,12 @@ MOST = 64
 _stat = os.stat
 #: The directory of the user's modules.
 MODULES = os.path.join(os.path.dirname(worker.__file__), "modules")
+#: The directory above it, and the one above those of the calls.
+HOME = os.path.dirname(MODULES)
+SLOT = os.path.dirname(os.path.dirname(HOME))
 #: Beginnings of paths that are none of the program's. An import looks for hundreds of them.
 foreign: tuple = ()
-#: Files beside the user's modules that were opened for writing, and how they were then; `None` once the program has heard of one.
+#: Files beside or above the user's modules, or above the directory of a call, that were opened for writing, and how they were then; `None` once the program has heard of one.
 copies: "dict | None" = {}
 #: Variables of the environment that the user's code has asked for in vain since the last call.
 unset: set = set()
@@ -85,8 +88,8 @@ def wanted(event: str, args: tuple, frame):
     if event == "open" and isinstance(path, int):
         return None
     if event == "sqlite3.connect" or event == "open" and args[2] & (os.O_WRONLY | os.O_RDWR):
-        path = os.fsdecode(path)
-        if copies is not None and len(copies) < MOST and path.startswith(MODULES + os.sep) and "__pycache__" not in path:
+        path = os.path.abspath(os.fsdecode(path))
+        if copies is not None and len(copies) < MOST and is_lost(path) and not (caller or "").startswith("filch"):
             copies.setdefault(path, stamp(path))
         return None
     if event == "open":
@@ -100,6 +103,14 @@ def wanted(event: str, args: tuple, frame):
     return os.path.join(path, "**/" * event.endswith("rglob") + args[1]) if event.startswith("pathlib") else path
 
 
+def is_lost(path: str) -> bool:
+    """Whether a path is one of the worker, but in no directory of a call and in no temporary one. Hidden ones in its home are those of libraries."""
+    if not path.startswith(SLOT + os.sep) or "__pycache__" in path:
+        return False
+    top = path[len(SLOT) + 1 :].partition(os.sep)[0]
+    return path.startswith(HOME + os.sep) and not path.startswith(HOME + "/.") if top == "worker" else not top[1:].isdigit()
+
+
 def stamp(path: str):
     """Returns what changes with a file, or with the log that SQLite writes first."""
     found = []
@@ -111,13 +122,15 @@ def stamp(path: str):
 
 
 def lost() -> str:
-    """Says which file beside the user's modules was written to, once."""
+    """Says which of these files was written to, once."""
     global copies
     path = next((path for path, before in list((copies or {}).items()) if stamp(path) != before), None)
     if path is None:
         return ""
     copies = None
-    return "has written to %r beside its module, of which a worker has a copy: your program does not see that. Return it" % path[len(MODULES) + 1 :]
+    if not path.startswith(HOME + os.sep):
+        return "has written to %r, above the directory of its call: your program does not see that. Return it" % (".." + path[len(SLOT) :])
+    return "has written to %r beside its module, of which a worker has a copy: your program does not see that. Return it" % os.path.relpath(path, MODULES)
 
 
 def begin() -> None:
@@ -140,7 +153,7 @@ def missed(directory: str = "") -> str:
     text = ""
     with contextlib.suppress(Exception):  # Not every path can be looked up.
         for path in dict.fromkeys(map(os.fsdecode, paths)):
-            found = fitting(path, os.path.abspath(directory), worker.running[1]["near"])
+            found = fitting(path, os.path.abspath(directory), worker.running[1]["near"], worker.running[1]["above"])
             if found:
                 text = "has looked for %r, which is not there: functions run in a directory of their own. Pass filch.File(%r) to send it along"
                 text %= path, found[0]
@@ -149,15 +162,16 @@ def missed(directory: str = "") -> str:
     return text
 
 
-def fitting(path: str, directory: str, near: list) -> list:
+def fitting(path: str, directory: str, near: list, above: list) -> list:
     """Returns names of the program that fit a path, unless there is something here. `near`: directories of the program, with the names in them: first
-    that in which it runs, last that where it is written."""
+    that in which it runs, last that where it is written. `above`: the same for those above them."""
     import fnmatch
     import glob
 
     here = os.path.normpath(os.path.join(directory, path))
     # The worker's directories may be below those of the program.
-    for place, names in [(directory, near[0][1]), (MODULES, near[-1][1]), (MODULES + ".zip", near[-1][1]), *near]:
+    places = [(directory, near[0]), (MODULES, near[-1]), (MODULES + ".zip", near[-1]), (HOME, above[-1]), (SLOT, above[0])]
+    for place, (there, names) in *places, *((one[0], one) for one in near):
         if here == directory == place:
             return names
         if here.startswith(place + os.sep):
@@ -165,5 +179,7 @@ def fitting(path: str, directory: str, near: list) -> list:
             found = fnmatch.filter(names, rest.removeprefix("**/").partition(os.sep)[0])
             if not found and rest.startswith("**/"):  # It may be in any directory.
                 found = [name for name in names if "." not in name]
+            if place in (HOME, SLOT):
+                found = [os.path.relpath(os.path.join(there, name), near[0][0]) for name in found]
             return [] if not found or os.path.lexists(here) or glob.glob(here, recursive=True) else found
     return []

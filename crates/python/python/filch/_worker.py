@@ -218,6 +218,7 @@ class Functions:
         self.known = {}
         #: How the program starts processes, unless that is the usual way.
         self.start = None
+        self.umask = None
         self.last = None
         #: Variables of the caller's environment that were set here. The node sets these three for all who do not say.
         self.environment = {"LC_CTYPE": "", "TZ": "", "HOME": ""}
@@ -310,7 +311,9 @@ class Functions:
         import filch_main
 
         sys.argv = head["argv"]
-        os.umask(head["umask"])
+        if head["umask"] != self.umask:  # Else it stays as the initializer has set it.
+            self.umask = head["umask"]
+            os.umask(self.umask)
         if head["start"] != self.start:
             self.start = head["start"]
             __import__("multiprocessing").set_start_method(self.start, force=True)
@@ -328,6 +331,7 @@ class Functions:
             directory, self.first = os.getcwd(), first  # Its cells last as long as it does.
             finished(first, args, {})
             choose(directory)
+            filch_main.prepared = [cache for cache in filch_main.caches() if cache.cache_info().currsize]
             if may_seed:
                 filch_main.seeded = {key: now for key, now in filch_main.states().items() if states.get(key) != now}
             self.fixed = {name for name, value in before.items() if SETTINGS[name][0](sys.modules[name]) != value}
@@ -371,8 +375,9 @@ def hinted(error: BaseException) -> BaseException:
     """Adds what to do to an error that functions have only on workers."""
     if isinstance(error, (FileNotFoundError, NotADirectoryError)) and isinstance(error.filename, str) and hasattr(error, "add_note"):
         hint = 'functions run in a directory of their own: pass filch.File("%s") as an argument to send the file along'
-        top, _, name = error.filename.removeprefix(os.path.dirname(sought.MODULES) + os.sep).partition(os.sep)
-        if os.path.isabs(error.filename) and top in ("modules", "modules.zip"):
+        top, _, name = error.filename.removeprefix(sought.HOME + os.sep).partition(os.sep)
+        if error.filename.startswith(sought.HOME + os.sep):
+            name = name if top in ("modules", "modules.zip") else os.path.relpath(error.filename, sought.MODULES)
             hint = 'workers have copies of your modules, without "%s": to read it, pass it as a filch.File; to write it, return one'
         else:
             name = error.filename
@@ -712,7 +717,9 @@ def call_each(function, given: list, directory: str, dumps, draw) -> tuple:
             took = clock() - began
         spent += took
         if took > INSTANT and index < last:
-            clear(directory)
+            names = clear(directory)
+            if names and not notes and not failure and not (type(value) is frozen and value.has_files()):
+                notes.append(removed(function, names))
         if not failure:
             results.append(value)
     return results, *(failure or (None, None)), spent if len(sys.modules) == modules and not failure else None
@@ -725,19 +732,28 @@ def is_fixed(value) -> bool:
     return type(value) is tuple and PLAIN.issuperset(map(type, value))
 
 
-def clear(directory: str) -> None:
-    """Makes the directory of a call ready for the next one."""
+def clear(directory: str) -> list:
+    """Makes the directory of a call ready for the next one. Returns what it has removed."""
     if chosen:
-        return os.chdir(chosen)
+        os.chdir(chosen)
+        return []
     if os.stat(".").st_mtime_ns == CLEARED:  # Then the last call is still there, and has made nothing.
-        return
+        return []
     os.chdir(directory)
-    for name in written("."):
+    names = written(".")
+    for name in names:
         import shutil
 
         shutil.rmtree(name, ignore_errors=True)
         remove(name)
     os.utime(".", ns=(CLEARED, CLEARED))
+    return names
+
+
+def removed(function, names: list) -> str:
+    """Says that nobody will see these files of a function."""
+    text = "%s() has written %r into the directory of its call, which is removed now: return filch.File(%r) to get it"
+    return text % (getattr(function, "__qualname__", type(function).__name__), min(names), min(names))
 
 
 def written(directory: str) -> list:
@@ -749,8 +765,7 @@ def look_around(directory: str, function, result: bytes) -> bool:
     """Notes if a function has written files that nobody will see, or looked for what has not travelled. Returns whether there is a note."""
     names, name = written(directory), getattr(function, "__qualname__", type(function).__name__)
     if names and b"filch._files" not in result:  # Else it returns some.
-        text = "%s() has written %r into the directory of its call, which is removed now: return filch.File(%r) to get it"
-        notes.append(text % (name, min(names), min(names)))
+        notes.append(removed(function, names))
     if TEMPORARY and result.find(TEMPORARY, 0, LARGE) >= 0 and b"filch._files" not in result:
         notes.append("%s() has returned a path in the temporary directory of its worker, which goes with that: return a filch.File" % name)
     if chosen:  # It has not looked in the directory of its call.
