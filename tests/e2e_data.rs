@@ -132,6 +132,8 @@ fn of_two_versions_that_were_put_at_once_none_is_taken_by_chance() {
         let put = c.nodes[here].shell(&format!("echo {here} > x; filch data put x")).run().ok();
         assert!(put.text().starts_with("x@1: "), "{put:?}");
         put.tells(&["did not answer"]);
+        let job = c.nodes[here].shell("filch run --data x true").run().ok();
+        job.tells(&["taking x@1, which may not be the newest"]);
         c.nodes[here].kill();
     }
     c.nodes.iter_mut().for_each(|node| drop(node.restart()));

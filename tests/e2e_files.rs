@@ -1026,3 +1026,71 @@ fn nothing_writes_through_a_directory_that_another_user_has_made_again() {
     }
     c.down();
 }
+
+#[test]
+fn an_input_from_elsewhere_hides_no_file_that_a_task_names() {
+    let c = Cluster::start(1);
+    let n = &c.nodes[0];
+    let setup =
+        "mkdir -p d ../old/d; echo new | tee a b > d/x; echo old | tee ../old/a > ../old/d/x";
+    n.shell(setup).run().ok();
+    for line in [
+        "filch map -i ../old/a 'diff {in} a; : {}' ::: 1",
+        "filch map -i $PWD/../old/a 'cat {in} {}' ::: b a",
+        "filch map -i ../old/d 'diff -r {in} d; : {}' ::: 1",
+        "filch map -i ../old/d 'diff {in}/x d/x; : {}' ::: 1",
+    ] {
+        n.shell(line).run().refused(2, &["that is here", "-i PATH=NAME"]);
+    }
+    transcript(
+        n,
+        &[
+            ("filch run -i ../old/a=was cat {in} a", "old\nnew\n"),
+            ("filch run -i ../old/a=a cat a", "old\n"),
+            ("filch run -i ../old/a cat {in} b", "old\nnew\n"),
+            ("filch run -i $PWD/a cat {in} a", "new\nnew\n"),
+            ("filch map -i {} -o {/} 'sed -i s/o/O/ {/}' ::: ../old/a; cat a", "Old\n"),
+        ],
+    );
+    c.down();
+}
+
+#[test]
+fn a_file_that_one_step_names_clashes_with_that_in_the_directory_of_another() {
+    let c = Cluster::start(1);
+    let n = &c.nodes[0];
+    let step = |name: &str, text: &str, output: &str| {
+        format!("[step.{name}]\nrun = 'mkdir -p out; echo {text} > out/f'\noutput = '{output}'\n")
+    };
+    let run = |file: String| {
+        std::fs::write(n.work().join("j.toml"), file).unwrap();
+        n.shell("rm -rf out; filch wait $(filch submit -q j.toml)").run()
+    };
+    let reader = "[step.c]\nneeds = ['a', 'b']\nrun = 'cat out/f'\n";
+    for [a, b] in [["out/", "out/f"], ["out/f", "out/*"]] {
+        let both = step("a", "1", a) + &step("b", "2", b);
+        run(both.clone()).expect(4).tells(&["both made this file"]);
+        run(both + reader).expect(1).tells(&["several earlier tasks made"]);
+        assert_eq!(run(step("a", "1", a) + &step("b", "1", b) + reader).ok().text(), "1\n");
+    }
+    c.down();
+}
+
+#[test]
+fn a_copy_of_a_directory_is_not_the_shared_one() {
+    let c = Cluster::start(1);
+    // The first task puts the copy into the place of the directory, as another machine would have it.
+    let line = "mkdir a; cd a; filch map -q --here true ::: 1; cp -a ../a ../copy
+        filch map -j 1 --here 'test {} = 2 || { mv ../a ../was; mv ../copy ../a; }; echo {}' ::: 1 2";
+    let done = c.nodes[0].shell(line).run().expect(1).tells(&["does not share it", ".filch-here-"]);
+    assert_eq!(done.text(), "1\n");
+    c.down();
+}
+
+#[test]
+fn a_job_finds_nothing_that_another_one_has_written_above_its_directory() {
+    let c = Cluster::of(&[NodeOptions { slots: Some(1), ..NodeOptions::default() }]);
+    let line = "filch run 'test -e ../cache && echo old; echo new | tee ../cache'";
+    transcript(&c.nodes[0], &[(line, "new\n"), (line, "new\n")]);
+    c.down();
+}

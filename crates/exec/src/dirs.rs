@@ -12,7 +12,7 @@ use std::os::fd::{AsFd, BorrowedFd};
 use std::os::unix::fs::{MetadataExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 
-use filch_types::Unclaimed;
+use filch_types::{JobId, Unclaimed};
 use fresh::Fresh;
 pub(crate) use fresh::{FileId, changes_show};
 pub(crate) use large_inputs::LargeInputs;
@@ -49,6 +49,8 @@ pub struct Workspace {
     trash: Trash,
     reuse: bool,
     number: u64,
+    /// Job of the last command.
+    job: Option<JobId>,
     work: Option<Fresh>,
     temp: Option<Fresh>,
     /// Working directory for the attempt after this one, and whether that one may have begun.
@@ -66,6 +68,7 @@ impl Workspace {
             trash,
             reuse,
             number: 0,
+            job: None,
             work: None,
             temp: None,
             ahead: (None, false),
@@ -185,6 +188,13 @@ impl Workspace {
         is_output: &dyn Fn(&Path) -> bool,
     ) -> Option<(PathBuf, PathBuf)> {
         self.before.left_behind(&self.work.as_ref()?.path, removed, is_output)
+    }
+
+    /// Notes the job of the next attempt. It finds nothing in `..` that tasks of another job have put there.
+    pub(crate) fn turn_to(&mut self, job: JobId) {
+        if self.job.replace(job) != Some(job) {
+            self.remove_strays();
+        }
     }
 
     /// Removes what tasks have made beside their directories, and returns the name of one such entry.

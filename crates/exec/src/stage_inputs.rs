@@ -17,7 +17,7 @@ use crate::executor::Fault;
 use crate::host::Host;
 use crate::stop::Stop;
 use crate::task::{Paths, Task, Unusable};
-use crate::tree;
+use crate::tree::{self, Node};
 
 /// Prepares the new directory of `task`.
 pub(crate) fn stage(
@@ -69,7 +69,7 @@ fn stage_some(
         let all = task.inputs().zip(&paths.inputs).enumerate();
         all.filter(|(n, (file, _))| wanted(*n, file))
     };
-    let directories = inputs().filter(|(_, (file, _))| file.path.ends_with('/')).count();
+    let has_directories = inputs().any(|(_, (file, _))| file.path.ends_with('/'));
     // Files in archived directories, for all that earlier tasks left, and for each other path.
     let mut unpacked: HashMap<&str, HashSet<PathBuf>> = HashMap::new();
     // A later input replaces files of earlier ones: what earlier tasks left comes last.
@@ -83,19 +83,21 @@ fn stage_some(
         let to = dir.join(text::to_path(path));
         if file.path.ends_with('/') {
             large.forget();
-        }
-        if file.path.ends_with('/') && directories > 1 {
             let of = if n < task.declared() { path.as_str() } else { "" };
             unpack(file, &to, unpacked.entry(of).or_default(), host)?;
             continue;
         }
-        if directories > 0 && !file.path.ends_with('/') && to.symlink_metadata().is_ok() {
+        let is_left = has_directories && n >= task.declared();
+        if is_left && !unpacked.entry("").or_default().insert(to.clone()) {
+            let mut bytes = host.open(file.blob)?;
+            tree::check_same(&mut Node::File(&mut bytes, file.len), &to, Path::new(path))
+                .map_err(|e| refuse_input(file, &e))?;
+            continue;
+        }
+        if has_directories && to.symlink_metadata().is_ok() {
             fs::remove_file(&to).map_err(|e| refuse_input(file, &e))?;
         }
-        match file.path.ends_with('/') {
-            true => put(file, &to, host)?,
-            false => large.put(file, &to, || put(file, &to, host))?,
-        }
+        large.put(file, &to, || put(file, &to, host))?;
     }
     for (output, path) in task.step.outputs.iter().zip(&paths.outputs) {
         // The directory of the output as far as it is known, or the output itself if it is declared

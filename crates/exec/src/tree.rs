@@ -412,16 +412,7 @@ pub(crate) fn unpack(
     each(archive, &mut |path, mode, mut node| {
         let at = dir.join(path);
         if matches!(node, Node::File(..) | Node::Link(_)) && !unpacked.insert(at.clone()) {
-            let differ = format!(
-                "several earlier tasks made `{}` in it, with different contents; give the files of each task names of their own",
-                path.display()
-            );
-            let same = is_same(&mut node, &at)?;
-            return if same {
-                Ok(())
-            } else {
-                Err(io::Error::new(io::ErrorKind::InvalidInput, differ))
-            };
+            return check_same(&mut node, &at, path);
         }
         if let Some(parent) = at.parent() {
             fs::create_dir_all(parent)?;
@@ -456,6 +447,18 @@ pub(crate) fn unpack(
         .iter()
         .rev()
         .try_for_each(|(at, mode)| fs::set_permissions(at, fs::Permissions::from_mode(*mode)))
+}
+
+/// Fails with `InvalidInput` unless a file or link has the same contents as the one that another task has left `at` its place.
+pub(crate) fn check_same(node: &mut Node<'_>, at: &Path, name: &Path) -> io::Result<()> {
+    if is_same(node, at)? {
+        return Ok(());
+    }
+    let differ = format!(
+        "several earlier tasks made `{}`, with different contents; give the files of each task names of their own",
+        name.display()
+    );
+    Err(io::Error::new(io::ErrorKind::InvalidInput, differ))
 }
 
 /// Returns true if a file or link has the same contents as the one at this path.

@@ -136,7 +136,13 @@ async fn one(cx: &Context, text: &str) -> Result<Version, Error> {
     let (name, version) = text.split_once('@').unwrap_or((text, ""));
     let all = named(cx, name).await?;
     match all.named(version)[..] {
-        [one] => Ok(one.clone()),
+        [one] => {
+            if version.is_empty() && !all.away.is_empty() {
+                let found = format!("{name}@{}", one.0.version);
+                cx.warn(format_args!("taking {found}, which may not be the newest version"));
+            }
+            Ok(one.clone())
+        }
         [] => Err(Error::usage(
             format!("there is no version `{text}`"),
             &format!("`filch data log {name}` lists them"),

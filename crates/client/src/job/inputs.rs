@@ -3,7 +3,7 @@
 use std::collections::HashMap;
 use std::path::Path;
 
-use filch_types::OutputKind;
+use filch_types::{OutputKind, text};
 
 use super::files::{Files, InputFile};
 use super::implicit_inputs::{MATCHES_HERE, Name, is_covered};
@@ -24,8 +24,10 @@ impl Plan {
                 let why = format!("the input `{path}` matches no file below this directory");
                 self.error(JobErrorKind::NoMatch, task.index, &path, &why)
             })?;
-            for name in names.iter().filter(|name| !is_covered(&name.place, &task.places)) {
-                if name.is_too_many && name.is_declared {
+            for name in &names {
+                if is_covered(&name.place, &task.places) {
+                    self.check_hidden(task, name)?;
+                } else if name.is_too_many && name.is_declared {
                     let why = format!("`{}` matches more than {MATCHES_HERE} files", name.text);
                     return Err(JobErrorKind::TooManyMatches.error(&name.text, why));
                 } else if name.is_too_many {
@@ -92,6 +94,27 @@ impl Plan {
     fn writes(&self, task: &Task<'_>, place: &str) -> bool {
         let mut all = self.step.outputs.iter().zip(&task.outputs);
         all.any(|(output, path)| output.kind == OutputKind::Path && is_covered(place, &[path]))
+    }
+
+    /// Refuses a file that a task names if an input from elsewhere would be in its place, unless that was given this name.
+    fn check_hidden(&self, task: &Task<'_>, name: &Name) -> Result<(), JobError> {
+        let real = |path: &Path| path.canonicalize().ok();
+        let hides = |n: &usize| {
+            let (path, place) = (task.paths.get(*n)?, task.places.get(*n)?);
+            let inner = Path::new(&name.place).strip_prefix(place).ok()?.to_str()?;
+            let got = text::to_path(format!("{path}/{inner}").trim_end_matches('/')).into_owned();
+            let is_other = real(&text::to_path(&name.text))? != real(&got).unwrap_or_default();
+            (is_other && self.inputs.get(*n)?.name.is_none()).then_some((path, place))
+        };
+        let Some((path, place)) = self.moved.iter().find_map(hides) else { return Ok(()) };
+        if self.is_made(task, name) {
+            return Ok(());
+        }
+        let why = format!(
+            "the input `{path}` would be `{place}` in the task's directory, and hide the `{}` that is here",
+            name.text
+        );
+        Err(self.error(JobErrorKind::InputPlace, task.index, path, &why))
     }
 
     /// Refuses a command that names a file of a step that it does not need.

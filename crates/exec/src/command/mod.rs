@@ -136,6 +136,7 @@ impl CommandRunner {
         }
         let no_dir = |e| Fault::lasting(format!("cannot make a task's directory: {e}"));
         mend(&self.info.dir).map_err(no_dir)?;
+        attempt.workspace.turn_to(attempt.job);
         let temp = attempt.workspace.temp().map_err(no_dir)?.to_owned();
         let needed = |name: &str| stage_inputs::makes(&attempt.task, paths, name);
         let dir = attempt.workspace.work_with(&needed).map_err(no_dir)?.to_owned();

@@ -86,13 +86,14 @@ fn enter(dir: &str, shared_by: Option<&str>) -> Result<(), Refusal> {
         std::fs::create_dir_all(&path).map_err(|e| fault("cannot make a directory", e))?;
     }
     let refused = |why| Err(Refusal::NotRun(NO_DIRECTORY, format!("{dir}: {why}")));
-    match std::env::set_current_dir(&path) {
-        Err(e) => refused(format!("this node has no such directory to run in ({e})")),
-        Ok(()) if shared_by.is_some_and(|file| !text::to_path(file).exists()) => {
-            refused("this node has another directory of that name: it does not share it".to_owned())
-        }
-        Ok(()) => Ok(()),
+    if let Err(e) = std::env::set_current_dir(&path) {
+        return refused(format!("this node has no such directory to run in ({e})"));
     }
+    shared_by.filter(|mark| !text::to_path(mark).exists()).map_or(Ok(()), |mark| {
+        refused(format!(
+            "this node has another directory of that name: it does not share it, or `{mark}` was removed"
+        ))
+    })
 }
 
 /// Starts the program in the present directory.

@@ -211,6 +211,7 @@ impl WorkerRunner {
         // The old worker must end first, because both may need the same memory.
         self.worker = None;
         let lasting = |e| Fault::lasting(format!("cannot make a worker's directory: {e}"));
+        attempt.workspace.remove_strays();
         let home = Home::make(&self.info.dir).map_err(lasting)?;
         for file in attempt.task.step.inputs.iter().filter(|f| !f.path.starts_with(CALL)) {
             put(file, &file.path, &home.work, &self.info)?;

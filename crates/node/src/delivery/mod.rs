@@ -426,6 +426,8 @@ struct TaskOutputs<'a> {
     left: &'a Left,
     declared: &'a Declared,
     makers: &'a Makers,
+    /// True if the job has several outputs: a file that one names may be in the directory of another.
+    may_clash: bool,
     tools: &'a Tools,
 }
 
@@ -460,13 +462,15 @@ fn write_all(
     };
     target.read_by_now_ms = to.read_by_now_ms(&tools.passed);
     target.continues = manifest.spec.limits.as_ref().is_some_and(|limits| limits.with.is_some());
+    let may_clash = manifest.spec.steps.iter().flat_map(|step| &step.outputs).count() > 1;
     let mut declarations = Checker::new(manifest, &*tools.host);
     for of_task in files.chunk_by(|a, b| a.task == b.task) {
         let declared = of_task.first().map(|left| declarations.declared(left.task));
         for left in of_task {
             match &declared {
                 Some(Ok(declared)) => {
-                    write(&mut target, &TaskOutputs { left, declared, makers, tools }, &mut out);
+                    let from = TaskOutputs { left, declared, makers, may_clash, tools };
+                    write(&mut target, &from, &mut out);
                 }
                 Some(Err(e)) => out.problems.push((left.file.path.clone(), e.to_string())),
                 None => {}
@@ -484,7 +488,9 @@ fn write(target: &mut Target, from: &TaskOutputs<'_>, out: &mut Outcome) {
     }
     let path = text::to_path(&file.path);
     target.expect(from.declared, &from.makers.sent, &path);
+    let note = || from.makers.note(&file.path, from.left.task, target::id_of(&file.content), false);
     let written = match from.declared.has(&path) {
+        true if from.may_clash => note().and_then(|()| target.write(file)),
         true => target.write(file),
         false => Err(from.undeclared(&file.path)),
     };
@@ -494,6 +500,7 @@ fn write(target: &mut Target, from: &TaskOutputs<'_>, out: &mut Outcome) {
             out.bytes += file.content.len();
         }
         Err(e) => {
+            out.clashes += u64::from(matches!(e, DeliverError::Clash(_)));
             out.changed += u64::from(matches!(e, DeliverError::Changed(_)));
             out.problems.push((file.path.clone(), e.to_string()));
         }

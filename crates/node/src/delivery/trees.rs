@@ -21,7 +21,7 @@ const REMEMBERED: usize = 2_000_000;
 
 type Key = [u8; 16];
 
-/// Files in directories that several tasks of a job share, each with the task that made it and a
+/// Files that several tasks of a job may make, each with the task that made it and a
 /// hash of its contents.
 pub struct Makers {
     files: Mutex<HashMap<Key, (u32, Key)>>,
@@ -38,7 +38,7 @@ impl Makers {
 
     /// Notes which task made a file. Fails if another task has made a file of this path with other
     /// contents. `is_there` is true if the job has written such a file, maybe before a restart.
-    fn note(
+    pub(super) fn note(
         &self,
         path: &str,
         task: u32,
@@ -76,7 +76,7 @@ impl Makers {
 
 /// Unpacks a directory that this task made. Blocks.
 pub(super) fn write(target: &mut Target, from: &TaskOutputs<'_>, out: &mut Outcome) {
-    let TaskOutputs { left: Left { task, file, .. }, declared, makers, tools } = from;
+    let TaskOutputs { left: Left { task, file, .. }, declared, makers, tools, .. } = from;
     let problem = |why: String| (file.path.clone(), why);
     let packed: Box<dyn Read + '_> = match &file.content {
         Content::Inline(bytes) => Box::new(Cursor::new(bytes)),
