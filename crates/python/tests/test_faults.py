@@ -204,10 +204,11 @@ class Faults(unittest.TestCase):
         ids = [node.app().task(abs).delay(-n).id for n in range(10)]
         text = f"""
             import time, filch
-            for result in map(filch.Filch().result, {ids}):
-                while not result.successful():
+            app = filch.Filch()
+            for id in {ids}:
+                while not app.result(id).ready():
                     time.sleep(0.01)
-                print(result.get(timeout=0), end="")
+                print(app.result(id).get(timeout=0), end="")
             """
         with self.program(text, node) as program:
             self.assertEqual(program.communicate(timeout=nodes.LIMIT), ("0123456789", ""))

@@ -991,19 +991,64 @@ class Meaning(unittest.TestCase):
     def test_what_an_initializer_has_prepared_outlasts_a_change(self):
         self.check(
             """
-            import functools, os
+            import functools, os, sys
             from filch import Executor
             @functools.cache
             def model(): return {"weight": 0}
             def load():
                 model()["weight"] = 10
                 os.umask(0o77)
-            def predict(): return label, model()["weight"], os.umask(0o77)
+                os.environ["DEVICE"], sys.argv = "1", ["own"]
+            def predict(): return label, model()["weight"], os.umask(0o77), os.environ["DEVICE"], *sys.argv
             with Executor(1, initializer=load) as pool:
-                for label in "ab": print(*pool.submit(predict).result())
+                for label in "ab":
+                    os.environ["DEVICE"] = label
+                    print(*pool.submit(predict).result())
             """,
-            "a 10 63\nb 10 63\n",
+            "a 10 63 1 own\nb 10 63 1 own\n",
         )
+
+    def test_a_cache_that_the_initializer_has_not_used_follows_a_change(self):
+        self.check(
+            """
+            import pathlib, pricing
+            from filch import Executor, File
+            def load(file): pricing.gross, open(file).read()
+            def price(): return pricing.gross(5), pricing.Shop().fee
+            with Executor(1, initializer=load, initargs=(File(pathlib.Path(__file__).with_name("model.txt")),)) as pool:
+                for pricing.VAT in 2, 3: print(*pool.submit(price).result())
+            """,
+            "10 2\n15 3\n",
+            pricing="""
+            import functools
+            VAT = 2
+            @functools.cache
+            def gross(net): return net * VAT
+            SHIPPING = gross(5)
+            class Shop:
+                __hash__, __eq__ = lambda self: 1, lambda self, other: True
+                @property
+                @functools.cache
+                def fee(self): return VAT
+            """,
+            **{"model.txt": "1"},
+        )
+
+    def test_files_of_the_worker_itself_bring_no_note(self):
+        done = self.run_program(
+            "import os, sys; os.chdir(os.path.dirname(__file__) + '/worker'); os.execv(sys.executable, [sys.executable, 'run.py'])",
+            **{
+                "worker/model.txt": "1",
+                "worker/run.py": """
+                    import os, tempfile
+                    from filch import Executor, File
+                    def work():
+                        with tempfile.TemporaryDirectory() as place: return os.path.exists(place + "/in.txt")
+                    with Executor(1, initializer=os.stat, initargs=(File("model.txt"),)) as pool: print(pool.submit(work).result())
+                """,
+            },
+        )
+        self.assertEqual((done.stdout, done.stderr), ("False\n", ""))
 
     def test_only_files_that_are_missed_are_named(self):
         text = """

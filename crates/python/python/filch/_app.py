@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import collections
 import functools
 import os
 import pickle
@@ -33,6 +34,9 @@ _OVER = {"succeeded": "SUCCESS", "failed": "FAILURE", "cancelled": "REVOKED"}
 _NEEDS = ("cpus", "memory", "gpus", "resources", "on", "not_on")
 #: Variables of the environment that matter when Python starts.
 _AT_START = ("LD_LIBRARY_PATH", "LD_PRELOAD", "PYTHONHASHSEED", "PYTHONPATH")
+#: What the node has last said of calls that were found by their id, once they have begun: a web handler makes a new result for each request.
+_heard: collections.OrderedDict[tuple[str, int] | None, str] = collections.OrderedDict()
+_HEARD = 10_000
 #: For the native part, which makes results.
 _new = object.__new__
 
@@ -395,8 +399,6 @@ class AsyncResult(Generic[R]):
 
     #: Whether the call has begun. One that begins again, on another node or after an error, has begun.
     _begun = False
-    #: Whether the node has said that it is over. Its value may be on its way.
-    _ended = False
     #: Whether `cancel` has ended it. The news of that may be on its way.
     _cancelled = False
     #: Until somebody looks at it, a call with plain arguments has only this, its app, session and classes, and a ticket.
@@ -497,8 +499,16 @@ class AsyncResult(Generic[R]):
     def _state(self) -> str:
         """Asks the node how the call stands."""
         state = self._app.session.native.state(*self._place)
-        self._begun, self._ended = self._begun or state != "waiting", state in _OVER
+        if self._found and state != "waiting":
+            _heard[self._found] = state
+            if len(_heard) > _HEARD:
+                _heard.popitem(last=False)
+        self._begun = self._begun or state != "waiting" or self._found in _heard
         return state
+
+    def _is_over(self) -> bool:
+        """Whether its end is known, though its value may be on its way."""
+        return self._cancelled or _heard.get(self._found) in _OVER
 
     state = status
 
@@ -514,7 +524,7 @@ class AsyncResult(Generic[R]):
             return False
         call.unread = None
         _session.let_results_come(call.future)
-        return call.future.done() or self._cancelled and _arrives(call.future)
+        return call.future.done() or _heard.get(self._found) in _OVER or self._cancelled and _arrives(call.future)
 
     def successful(self) -> bool:
         """Whether it is over and has a value."""
@@ -528,7 +538,7 @@ class AsyncResult(Generic[R]):
         """Waits for the value and returns it; raises the function's own exception, with its remote traceback as the cause, or returns it
         if `propagate` is false."""
         future = self.future
-        was_done = future.done() or self._ended and timeout is not None and _arrives(future)
+        was_done = future.done() or timeout is not None and self._is_over() and _arrives(future)
         try:
             if not was_done:
                 _session.refuse_in_callback()

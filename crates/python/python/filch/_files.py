@@ -257,7 +257,7 @@ def _remove_unasked(path: pathlib.Path, place: str) -> None:
 def _returned(name: str, directories: list[str], parts: list[tuple[str, bytes | memoryview, bool]]) -> File:
     worker = sys.modules.get("filch_worker")
     if worker and worker.lasting:
-        place = tempfile.mkdtemp(dir=worker.lasting)
+        place = tempfile.mkdtemp(prefix=".", dir=worker.lasting)  # Hidden, so that it is taken for no file of a function.
     elif worker:  # It is an argument of another call.
         os.makedirs("filch-files", exist_ok=True)
         place = tempfile.mkdtemp(dir=os.path.abspath("filch-files"))

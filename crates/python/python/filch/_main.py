@@ -169,7 +169,7 @@ def of_library(place: str, name: str, value):
         return here
 
 
-#: Caches that an initializer has filled. It does not run again, so they stay.
+#: Caches that an initializer has used. It does not run again, so they stay.
 prepared: list = []
 
 
@@ -186,7 +186,9 @@ def caches():
     left = [vars(module) for own in programs.values() for module in own.values()] + [vars(module) for module in modules]
     for variables in left:
         for value in list(variables.values()):
-            value = value.__func__ if type(value) in (staticmethod, classmethod) else value
+            value = value.__func__ if type(value) in (staticmethod, classmethod) else value.fget if type(value) is property else value
+            for _ in range(8):  # Decorators around it.
+                value = vars(value).get("__wrapped__", value) if type(value) is type(caches) else value
             if isinstance(value, functools._lru_cache_wrapper):
                 yield value
             elif isinstance(value, type) and value.__module__ == variables.get("__name__") and "__name__" in variables:

@@ -179,6 +179,8 @@ def fitting(path: str, directory: str, near: list, above: list) -> list:
             found = fnmatch.filter(names, rest.removeprefix("**/").partition(os.sep)[0])
             if not found and rest.startswith("**/"):  # It may be in any directory.
                 found = [name for name in names if "." not in name]
+            if place == SLOT and not is_lost(here):
+                return []
             if place in (HOME, SLOT):
                 found = [os.path.relpath(os.path.join(there, name), near[0][0]) for name in found]
             return [] if not found or os.path.lexists(here) or glob.glob(here, recursive=True) else found

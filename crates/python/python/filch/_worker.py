@@ -218,7 +218,7 @@ class Functions:
         self.known = {}
         #: How the program starts processes, unless that is the usual way.
         self.start = None
-        self.umask = None
+        self.umask = self.argv = None
         self.last = None
         #: Variables of the caller's environment that were set here. The node sets these three for all who do not say.
         self.environment = {"LC_CTYPE": "", "TZ": "", "HOME": ""}
@@ -226,6 +226,8 @@ class Functions:
         self.settings = {}
         #: Names of those that the initializer has changed, which stay so.
         self.fixed = set()
+        #: The same for variables of the environment.
+        self.own = set()
         #: Versions of the caller's packages that are to be compared after the next call.
         self.versions = {}
         first = os.path.join(home, "initializer")
@@ -310,8 +312,10 @@ class Functions:
         """Makes the surroundings those of the caller, and calls the initializer before anything else."""
         import filch_main
 
-        sys.argv = head["argv"]
-        if head["umask"] != self.umask:  # Else it stays as the initializer has set it.
+        if head["argv"] != self.argv:  # Else these two stay as the initializer has set them.
+            self.argv = head["argv"]
+            sys.argv = [*self.argv]
+        if head["umask"] != self.umask:
             self.umask = head["umask"]
             os.umask(self.umask)
         if head["start"] != self.start:
@@ -329,9 +333,11 @@ class Functions:
             before = {name: read(sys.modules[name]) for name, (read, _) in SETTINGS.items() if name in sys.modules}
             states = filch_main.states() if may_seed else None
             directory, self.first = os.getcwd(), first  # Its cells last as long as it does.
+            caches, variables = {cache: cache.cache_info()[:2] for cache in filch_main.caches()}, dict(os.environ)
             finished(first, args, {})
+            self.own = {name for name, _ in variables.items() ^ os.environ.items()}
             choose(directory)
-            filch_main.prepared = [cache for cache in filch_main.caches() if cache.cache_info().currsize]
+            filch_main.prepared = [cache for cache in filch_main.caches() if cache.cache_info()[:2] != caches.get(cache, (0, 0))]
             if may_seed:
                 filch_main.seeded = {key: now for key, now in filch_main.states().items() if states.get(key) != now}
             self.fixed = {name for name, value in before.items() if SETTINGS[name][0](sys.modules[name]) != value}
@@ -341,10 +347,10 @@ class Functions:
         """Sets the variables of the environment that a function has, and further ones."""
         environment = {"PATH": self.path, **further, **head["environment"]}
         if environment != self.environment:
-            for name in self.environment.keys() - environment.keys():
+            for name in self.environment.keys() - environment.keys() - self.own:
                 os.environ.pop(name, None)
             for name, value in environment.items():
-                if self.environment.get(name) != value and (name != "HOME" or os.path.isdir(value)):
+                if self.environment.get(name) != value and name not in self.own and (name != "HOME" or os.path.isdir(value)):
                     os.environ[name] = value
             self.environment = environment
             if head["zone"] and not os.path.exists("/usr/share/zoneinfo/" + os.environ.get("TZ", "")):
@@ -376,7 +382,7 @@ def hinted(error: BaseException) -> BaseException:
     if isinstance(error, (FileNotFoundError, NotADirectoryError)) and isinstance(error.filename, str) and hasattr(error, "add_note"):
         hint = 'functions run in a directory of their own: pass filch.File("%s") as an argument to send the file along'
         top, _, name = error.filename.removeprefix(sought.HOME + os.sep).partition(os.sep)
-        if error.filename.startswith(sought.HOME + os.sep):
+        if error.filename.startswith(sought.HOME + os.sep) and not top.startswith("."):
             name = name if top in ("modules", "modules.zip") else os.path.relpath(error.filename, sought.MODULES)
             hint = 'workers have copies of your modules, without "%s": to read it, pass it as a filch.File; to write it, return one'
         else:
