@@ -41,6 +41,7 @@ impl World {
                 .run()
                 .ok();
         }
+        world.configure();
         (0..MACHINES.len()).for_each(|n| world.start(n));
         Some(world)
     }
@@ -49,10 +50,9 @@ impl World {
         self.dir.path().join(name)
     }
 
-    /// Prepares a machine and starts its `sshd`.
-    fn start(&mut self, n: usize) {
-        let (name, top) = (MACHINES[n], self.dir.path().display());
-        fs::create_dir(self.at(name)).unwrap();
+    /// Writes the configurations of `ssh` and `sshd`. Only once: a server that starts meanwhile would read an empty file.
+    fn configure(&self) {
+        let top = self.dir.path().display();
         let config = format!(
             "HostKey {top}/host\nAuthorizedKeysFile {top}/own.pub\nPermitRootLogin yes\nStrictModes no\nUsePAM no\nPidFile none\n"
         );
@@ -66,6 +66,12 @@ impl World {
             "{hosts}Host *\n  User root\n  IdentityFile {top}/own\n  StrictHostKeyChecking no\n  UserKnownHostsFile /dev/null\n  LogLevel ERROR\n"
         );
         fs::write(self.at("ssh"), client).unwrap();
+    }
+
+    /// Prepares a machine and starts its `sshd`.
+    fn start(&mut self, n: usize) {
+        let (name, top) = (MACHINES[n], self.dir.path().display());
+        fs::create_dir(self.at(name)).unwrap();
         if n > 0 {
             let line = format!(
                 "mount --bind {top}/{name} /root && hostname {name} && exec {SSHD} -D -e -f {top}/sshd {}",
