@@ -2,11 +2,13 @@
 
 use std::fs::{self, File};
 use std::io::{self, Write};
-use std::os::fd::AsFd;
+use std::os::fd::{AsFd, OwnedFd};
 use std::path::{Path, PathBuf};
 use std::sync::{Mutex, PoisonError};
 
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
+use rustix::fs::{Mode, OFlags};
+use rustix::io::Errno;
 use rustix::pipe::PIPE_BUF;
 use tracing_subscriber::EnvFilter;
 
@@ -73,13 +75,18 @@ pub(super) fn last_error(log: &str) -> Option<(String, Option<String>)> {
 /// The whole node would wait for it otherwise.
 struct Hurried<W> {
     to: W,
+    /// The same, opened so that it never waits, if it is a terminal: one that has room for a byte says that it can be written to.
+    terminal: Option<OwnedFd>,
     /// True while the reader takes nothing. Then nobody waits for it.
     is_stalled: Mutex<bool>,
 }
 
-impl<W> Hurried<W> {
+impl<W: AsFd> Hurried<W> {
     fn new(to: W) -> Self {
-        Self { to, is_stalled: Mutex::new(false) }
+        let flags = OFlags::WRONLY | OFlags::NONBLOCK | OFlags::NOCTTY | OFlags::CLOEXEC;
+        let open = |name| rustix::fs::open(name, flags, Mode::empty()).ok();
+        let terminal = rustix::termios::ttyname(&to, Vec::new()).ok().and_then(open);
+        Self { to, terminal, is_stalled: Mutex::new(false) }
     }
 }
 
@@ -93,7 +100,11 @@ impl<W: AsFd> Write for &Hurried<W> {
         }
         // A pipe that has room takes so much at once. A file takes all.
         let is_long = bytes.len() > PIPE_BUF && rustix::fs::tell(&self.to).is_err();
-        Ok(rustix::io::write(&self.to, if is_long { &bytes[..PIPE_BUF] } else { bytes })?)
+        let to = self.terminal.as_ref().map_or(self.to.as_fd(), AsFd::as_fd);
+        match rustix::io::write(to, if is_long { &bytes[..PIPE_BUF] } else { bytes }) {
+            Err(Errno::AGAIN) => Ok(bytes.len()),
+            written => Ok(written?),
+        }
     }
     fn flush(&mut self) -> io::Result<()> {
         Ok(())
@@ -173,6 +184,22 @@ mod tests {
         (&log).write_all(b"again").unwrap();
         drop(log);
         assert_eq!(io::read_to_string(from).unwrap(), "again");
+    }
+
+    #[test]
+    fn a_terminal_that_nobody_reads_stops_nobody() {
+        use rustix::pty::{OpenptFlags, openpt, ptsname, unlockpt};
+        let Ok(reader) = openpt(OpenptFlags::RDWR | OpenptFlags::NOCTTY | OpenptFlags::CLOEXEC)
+        else {
+            return crate::context::say("SKIP: there are no terminals here");
+        };
+        unlockpt(&reader).unwrap();
+        let flags = OFlags::WRONLY | OFlags::NOCTTY | OFlags::CLOEXEC;
+        let to = rustix::fs::open(ptsname(&reader, Vec::new()).unwrap(), flags, Mode::empty());
+        let log = Hurried::new(to.unwrap());
+        (0..10_000).for_each(|_| (&log).write_all(&[b'x'; 111]).unwrap());
+        let mut first = [0; 3];
+        assert_eq!((rustix::io::read(&reader, &mut first), &first), (Ok(3), b"xxx"));
     }
 
     #[test]
