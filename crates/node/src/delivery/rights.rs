@@ -6,7 +6,7 @@ use std::os::fd::{AsRawFd, BorrowedFd, OwnedFd};
 use filch_types::Mode;
 use rustix::fs::{
     AtFlags, FileType, Gid, Mode as Bits, OFlags, XattrFlags, fchmod, fchown, fgetxattr_query,
-    fsetxattr, fstat, lgetxattr, lgetxattr_query, mkdirat, openat, statat,
+    fremovexattr, fsetxattr, fstat, lgetxattr, lgetxattr_query, mkdirat, openat, statat,
 };
 use rustix::io::Errno;
 
@@ -111,8 +111,12 @@ impl Replaced {
     fn pass_on(&self, file: BorrowedFd<'_>) -> u32 {
         let has_group = fstat(file).is_ok_and(|stat| stat.st_gid == self.group)
             || fchown(file, None, Some(Gid::from_raw(self.group))).is_ok();
-        let has_list = || fsetxattr(file, LIST, &self.list, XattrFlags::empty()).is_ok();
-        match has_group && (self.list.is_empty() || has_list()) {
+        let has_list = || match self.list.is_empty() {
+            // It may have inherited one from its directory.
+            true => fremovexattr(file, LIST).is_ok() || fgetxattr_query(file, LIST).is_err(),
+            false => fsetxattr(file, LIST, &self.list, XattrFlags::empty()).is_ok(),
+        };
+        match has_group && has_list() {
             true => self.bits,
             // What all others could do gives nothing away.
             false => self.bits & (0o707 | self.bits << 3),

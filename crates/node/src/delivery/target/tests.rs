@@ -120,6 +120,7 @@ fn a_replaced_file_is_for_the_same_users() {
     setxattr(&out, "system.posix_acl_default", &list, XattrFlags::empty()).unwrap();
     target.write(&inline("private", b"new")).unwrap();
     assert_eq!(mode(&private), 0o600, "the list of the directory does not open it");
+    assert!(getxattr(&private, access, &mut now[..]).is_err(), "nor is it inherited");
     target.write(&inline("new", b"new")).unwrap();
     assert_eq!(mode(&out.join("new")), 0o640, "the list of the directory counts, not the umask");
 }
