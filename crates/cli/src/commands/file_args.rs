@@ -1,10 +1,6 @@
 //! Options for files besides `-i` and `-o`: those that go along by themselves, and the ones that GNU
 //! parallel has.
 
-use std::fs::DirEntry;
-use std::os::unix::fs::PermissionsExt;
-use std::path::{Path, PathBuf};
-
 use clap::Args;
 use filch_client::{JobBuilder, Plan};
 use filch_types::template::Template;
@@ -19,8 +15,6 @@ use crate::render::words;
 
 /// Size of the files that go along without being asked for.
 const MOST: u64 = 4 << 30;
-/// Time for which the mark of a `--here` job stays in its directory.
-const MARKED: std::time::Duration = std::time::Duration::from_secs(90 * 24 * 3600);
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Args)]
 #[command(next_help_heading = "Files")]
@@ -77,7 +71,7 @@ impl FileArgs {
     ) -> Result<JobBuilder, Error> {
         if self.here {
             let dir = std::env::current_dir()?;
-            let token = token(&dir)?;
+            let token = super::here::mark(&dir)?;
             let [dir, token] = [&dir, &token].map(|path| text::from_path(path).into_owned());
             return Ok(shell_context::set(job, shell_context::environment(true)).each(|step| {
                 step.launch.workdir = vec![Template::literal(dir)];
@@ -138,31 +132,4 @@ impl FileArgs {
         }
         Ok(())
     }
-}
-
-/// Makes an empty directory with a new name, by which a node recognises `dir`: an earlier copy of `dir` lacks it. It stays for
-/// [`MARKED`], because the job may outlive this command, and may be retried. It is no file, so `find -type f` and git pass over it.
-fn token(dir: &Path) -> Result<PathBuf, Error> {
-    let all = dir.join(format!(".filch-here-{}", rustix::process::geteuid().as_raw()));
-    let make = || {
-        if std::fs::create_dir(&all).is_ok() {
-            // Nodes may run as other users.
-            let _ = std::fs::set_permissions(&all, PermissionsExt::from_mode(0o755));
-        }
-        let is_old = |entry: &DirEntry| {
-            let made = entry.metadata().and_then(|meta| meta.modified());
-            made.is_ok_and(|made| made.elapsed().is_ok_and(|age| age > MARKED))
-        };
-        let old = std::fs::read_dir(&all).ok().filter(|_| !all.is_symlink());
-        old.into_iter().flatten().flatten().filter(is_old).for_each(|entry| {
-            let _ = std::fs::remove_dir(entry.path());
-        });
-        tempfile::Builder::new().prefix("").rand_bytes(12).tempdir_in(&all).map(|made| made.keep())
-    };
-    make().map_err(|e| {
-        Error::usage(
-            format!("--here: cannot write to {}: {e}", dir.display()),
-            "the nodes know a shared directory by a mark that each command makes in it",
-        )
-    })
 }

@@ -12,6 +12,7 @@ pub(crate) mod events;
 pub(crate) mod explain;
 pub(crate) mod fetch;
 mod file_args;
+mod here;
 mod job_args;
 mod json_log;
 pub(crate) mod keygen;

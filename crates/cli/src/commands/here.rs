@@ -1,0 +1,79 @@
+//! The mark by which nodes know that they share the directory of a `--here` job.
+
+use std::fs::{self, DirEntry, Permissions};
+use std::io;
+use std::os::unix::fs::{MetadataExt, PermissionsExt, symlink};
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use crate::error::Error;
+
+/// Beginning of the name of the directory that has the marks of one user.
+const MARKS: &str = ".filch-here-";
+/// The one file among the marks. They are links to it, so that `find -type f` passes over them, as git does.
+const IGNORE: &str = ".gitignore";
+/// Time for which a mark stays: its job may outlive the command, and may be retried.
+const KEPT: Duration = Duration::from_secs(90 * 24 * 3600);
+
+/// Makes a mark with a new name below `dir`, which no earlier copy of `dir` has, and removes old ones.
+pub(super) fn mark(dir: &Path) -> Result<PathBuf, Error> {
+    let make = || {
+        let all = marks(dir)?;
+        let old = fs::read_dir(&all)?.flatten().filter(is_old);
+        old.for_each(|old| _ = fs::remove_file(old.path()));
+        // Some file systems have no links.
+        let link = |at: &Path| symlink(IGNORE, at).or_else(|_| fs::File::create_new(at).map(drop));
+        let made = tempfile::Builder::new().prefix("").rand_bytes(12).make_in(all, link)?;
+        made.keep().map(|((), path)| path).map_err(|e| e.error)
+    };
+    make().map_err(|e| {
+        Error::usage(
+            format!("--here: cannot write to {}: {e}", dir.display()),
+            "the nodes know a shared directory by a mark that each command makes in it",
+        )
+    })
+}
+
+/// Returns the directory with the marks of this user. Makes it, with a name that no other user can take first, if there is none.
+fn marks(dir: &Path) -> io::Result<PathBuf> {
+    let me = rustix::process::geteuid().as_raw();
+    let is_own = |entry: &DirEntry| {
+        entry.file_name().to_string_lossy().starts_with(MARKS)
+            && entry.metadata().is_ok_and(|meta| meta.is_dir() && meta.uid() == me)
+            && entry.path().join(IGNORE).exists()
+    };
+    if let Some(own) = fs::read_dir(dir)?.flatten().find(is_own) {
+        return Ok(own.path());
+    }
+    let new = tempfile::Builder::new().prefix(MARKS).tempdir_in(dir)?;
+    // Nodes may run as other users.
+    let _ = fs::set_permissions(&new, Permissions::from_mode(0o755));
+    fs::write(new.path().join(IGNORE), "*\n")?;
+    Ok(new.keep())
+}
+
+fn is_old(mark: &DirEntry) -> bool {
+    let made = mark.metadata().and_then(|meta| meta.modified());
+    mark.file_name() != IGNORE && made.is_ok_and(|made| made.elapsed().is_ok_and(|age| age > KEPT))
+}
+
+#[cfg(test)]
+mod tests {
+    use rustix::fs::{AtFlags, CWD, Timespec, Timestamps, utimensat};
+
+    use super::*;
+
+    #[test]
+    fn each_mark_is_new_and_old_ones_go() {
+        let dir = tempfile::tempdir().unwrap();
+        let [old, young] = [(); 2].map(|()| mark(dir.path()).unwrap());
+        let at = Timespec { tv_sec: 1, tv_nsec: 0 };
+        let times = Timestamps { last_access: at, last_modification: at };
+        for path in [&old, &old.with_file_name(IGNORE)] {
+            utimensat(CWD, path, &times, AtFlags::SYMLINK_NOFOLLOW).unwrap();
+        }
+        let new = mark(dir.path()).unwrap();
+        assert_eq!([&old, &young, &new].map(|mark| mark.exists()), [false, true, true]);
+        assert_eq!(fs::read_dir(dir.path()).unwrap().count(), 1);
+    }
+}
