@@ -1039,6 +1039,8 @@ fn an_input_from_elsewhere_hides_no_file_that_a_task_names() {
         "filch map -i $PWD/../old/a 'cat {in} {}' ::: b a",
         "filch map -i ../old/d 'diff -r {in} d; : {}' ::: 1",
         "filch map -i ../old/d 'diff {in}/x d/x; : {}' ::: 1",
+        "filch map -i ../old/a 'cat {in}; ls . {}' ::: b",
+        "filch map -i ../old/a=d/x 'cat {in}; ls {}' ::: d",
     ] {
         n.shell(line).run().refused(2, &["that is here", "-i PATH=NAME"]);
     }
@@ -1047,6 +1049,8 @@ fn an_input_from_elsewhere_hides_no_file_that_a_task_names() {
         &[
             ("filch run -i ../old/a=was cat {in} a", "old\nnew\n"),
             ("filch run -i ../old/a=a cat a", "old\n"),
+            ("filch map -i ../old/{} 'cat {in}' ::: a", "old\n"),
+            ("filch run -i ../old/a=d/y ls d", "x\ny\n"),
             ("filch run -i ../old/a cat {in} b", "old\nnew\n"),
             ("filch run -i $PWD/a cat {in} a", "new\nnew\n"),
             ("filch map -i {} -o {/} 'sed -i s/o/O/ {/}' ::: ../old/a; cat a", "Old\n"),
@@ -1073,6 +1077,16 @@ fn a_file_that_one_step_names_clashes_with_that_in_the_directory_of_another() {
         run(both + reader).expect(1).tells(&["several earlier tasks made"]);
         assert_eq!(run(step("a", "1", a) + &step("b", "1", b) + reader).ok().text(), "1\n");
     }
+    std::fs::create_dir(n.dir.join("out")).unwrap();
+    for (keys, told) in [
+        ("needs = 'a'\ninput = '../out'", "where a file of \"a\" goes"),
+        ("needs = 'a'\nover = 'a'", "is `over` it, too"),
+        ("after = 'a'\nover = 'a'", "is `over` it, too"),
+    ] {
+        let file = step("a", "1", "out/") + "values = [1]\n[step.b]\nrun = 'true'\n" + keys;
+        std::fs::write(n.work().join("j.toml"), file).unwrap();
+        n.shell("filch submit j.toml").run().refused(2, &[told]);
+    }
     c.down();
 }
 
@@ -1084,6 +1098,21 @@ fn a_copy_of_a_directory_is_not_the_shared_one() {
         filch map -j 1 --here 'test {} = 2 || { mv ../a ../was; mv ../copy ../a; }; echo {}' ::: 1 2";
     let done = c.nodes[0].shell(line).run().expect(1).tells(&["does not share it", ".filch-here-"]);
     assert_eq!(done.text(), "1\n");
+    c.down();
+}
+
+#[test]
+fn a_node_goes_on_when_a_cleaner_has_removed_its_empty_directories() {
+    let c = Cluster::start(1);
+    let n = &c.nodes[0];
+    let clean = format!("rmdir {0}/* {0}/blobs/* 2> /dev/null", n.data().display());
+    transcript(
+        n,
+        &[
+            (&format!("{clean}; mkdir d; echo x > d/f; filch run -i d cat d/f"), "x\n"),
+            (&format!("{clean}; head -c 5000000 /dev/zero | filch run wc -c"), "5000000\n"),
+        ],
+    );
     c.down();
 }
 

@@ -34,8 +34,7 @@ impl FileStep<'_> {
         keys.into_iter().flat_map(|(key, names)| names.iter().map(move |name| (key, name)))
     }
 
-    /// Returns what it waits for among the steps before it. What comes first says more: a step over another one has
-    /// its files already.
+    /// Returns what it waits for among the steps before it. What comes first says more: `needs` waits as `after` does.
     fn edges(&self, before: &[&FileStep<'_>]) -> Vec<Edge> {
         let mut edges: Vec<Edge> = Vec::new();
         for (key, name) in self.links() {
@@ -153,6 +152,11 @@ fn sort<'a>(
                 }
             }));
         };
+        if key != "over" && step.keys.over.as_ref() == Some(name) {
+            return Err(wrong(format!("all tasks of \"{name}\", and is `over` it, too")).hint(format!(
+                "leave one of them out, or put a step between that has `{key} = \"{name}\"`, and name that one here"
+            )));
+        }
         if let Some(begin) = path.iter().position(|other| other.name == name) {
             let names: Vec<_> =
                 path[begin..].iter().map(|step| format!("\"{}\"", step.name)).collect();

@@ -52,6 +52,8 @@ pub(super) struct Implicit {
     lines: bool,
     /// True if the values themselves go along.
     values: bool,
+    /// True if a word of the command is a value, not only `{in}`.
+    pub(super) reads_values: bool,
 }
 
 /// Relative path that may be that of a file or directory here.
@@ -166,7 +168,9 @@ impl Implicit {
                 Some(known) => known.is_found = false,
                 None => self.command.extend(self.name(text, false, false).filter(Name::exists)),
             },
-            [Part::Value { form: Form::Whole, .. }] => self.values = true,
+            [Part::Value { form: Form::Whole, .. }] => {
+                (self.values, self.reads_values) = (true, true)
+            }
             parts if parts.iter().any(|p| matches!(p, Part::In(_) | Part::Out(_))) => {}
             _ if self.of_values.iter().any(|(known, _)| *known == name) => {}
             _ => self.of_values.push((name, is_pattern)),

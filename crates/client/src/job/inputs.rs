@@ -1,11 +1,12 @@
 //! Finds and checks the input files of every task.
 
 use std::collections::HashMap;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
+use filch_types::manifest::Edge;
 use filch_types::{OutputKind, text};
 
-use super::files::{Files, InputFile};
+use super::files::{Files, InputFile, whole};
 use super::implicit_inputs::{MATCHES_HERE, Name, is_covered};
 use super::outputs::Match;
 use super::plan::{Plan, Task};
@@ -39,8 +40,10 @@ impl Plan {
                     files
                         .find(&name.text)
                         .map_err(|why| self.bad_input(task.index, &name.text, &why))?;
+                    self.check_around(task, name)?;
                     own |= name.varies;
                 } else if files.find_along(&name.text, || self.old_in(&name.text)) {
+                    self.check_around(task, name)?;
                     own |= name.varies;
                 }
             }
@@ -96,25 +99,49 @@ impl Plan {
         all.any(|(output, path)| output.kind == OutputKind::Path && is_covered(place, &[path]))
     }
 
-    /// Refuses a file that a task names if an input from elsewhere would be in its place, unless that was given this name.
-    fn check_hidden(&self, task: &Task<'_>, name: &Name) -> Result<(), JobError> {
-        let real = |path: &Path| path.canonicalize().ok();
-        let hides = |n: &usize| {
-            let (path, place) = (task.paths.get(*n)?, task.places.get(*n)?);
-            let inner = Path::new(&name.place).strip_prefix(place).ok()?.to_str()?;
-            let got = text::to_path(format!("{path}/{inner}").trim_end_matches('/')).into_owned();
-            let is_other = real(&text::to_path(&name.text))? != real(&got).unwrap_or_default();
-            (is_other && self.inputs.get(*n)?.name.is_none()).then_some((path, place))
+    /// Returns the inputs of a task that come from elsewhere, each with its path here and its place.
+    fn moved<'a>(
+        &'a self,
+        task: &'a Task<'_>,
+    ) -> impl Iterator<Item = (&'a InputFile, &'a str, &'a str)> {
+        let one = |n: &usize| {
+            Some((self.inputs.get(*n)?, &**task.paths.get(*n)?, &**task.places.get(*n)?))
         };
-        let Some((path, place)) = self.moved.iter().find_map(hides) else { return Ok(()) };
-        if self.is_made(task, name) {
-            return Ok(());
+        self.moved.iter().filter_map(one)
+    }
+
+    /// Refuses a file that the command names if an input from elsewhere would be in its place, unless that was given this name.
+    fn check_hidden(&self, task: &Task<'_>, name: &Name) -> Result<(), JobError> {
+        let is_unread = !self.implicit.reads_values && task.cx.values.contains(&name.text);
+        let hides = |&(input, path, place): &(&InputFile, &str, &str)| {
+            let got = below(path, &name.place, place).filter(|_| input.name.is_none());
+            got.is_some_and(|got| is_other(&text::to_path(&name.text), &got))
+        };
+        match self.moved(task).find(hides).filter(|_| !is_unread && !self.is_made(task, name)) {
+            Some((_, path, place)) => Err(self.both(task, (path, place), &name.text)),
+            None => Ok(()),
         }
+    }
+
+    /// Refuses a directory that goes along if it has another file in the place of an input from elsewhere.
+    fn check_around(&self, task: &Task<'_>, dir: &Name) -> Result<(), JobError> {
+        for (_, path, place) in self.moved(task) {
+            let here = below(&dir.text, place, &dir.place);
+            let here = here.filter(|here| is_other(here, &text::to_path(path)));
+            let here = here.map(|here| text::from_path(&here).into_owned());
+            if let Some(here) = here.filter(|here| !self.old_in(&dir.text).contains(&whole(here))) {
+                return Err(self.both(task, (path, place), &here));
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns the error for an input from elsewhere whose place is also that of something here.
+    fn both(&self, task: &Task<'_>, (path, place): (&str, &str), here: &str) -> JobError {
         let why = format!(
-            "the input `{path}` would be `{place}` in the task's directory, and hide the `{}` that is here",
-            name.text
+            "the input `{path}` would be `{place}` in the task's directory, in the place of the `{here}` that is here and goes along"
         );
-        Err(self.error(JobErrorKind::InputPlace, task.index, path, &why))
+        self.error(JobErrorKind::InputPlace, task.index, path, &why)
     }
 
     /// Refuses a command that names a file of a step that it does not need.
@@ -151,6 +178,18 @@ impl Plan {
                 let why = format!("the input `{path}` is made by \"{}\"", steps[maker]);
                 return Err(JobErrorKind::OfOtherStep.error(path, why));
             }
+            let is_got = |(step, how): &(usize, Match)| {
+                let is_needed = |need: &Edge| usize::from(need.step) == *step && need.files;
+                *how <= Match::Pattern && self.step.needs.iter().any(is_needed)
+            };
+            let makers = if steps.len() > 1 { self.made.makers(place) } else { Vec::new() };
+            if let Some((maker, _)) = makers.into_iter().find(is_got) {
+                let why = format!(
+                    "the input `{path}` would be `{place}` in the task's directory, where a file of \"{}\" goes",
+                    steps[maker]
+                );
+                return Err(self.error(JobErrorKind::InputPlace, task.index, path, &why));
+            }
             let file = files.find(path).map_err(|why| self.bad_input(task.index, path, &why))?;
             all.push((place != ".", place.as_str(), file, path));
         }
@@ -176,4 +215,16 @@ impl Plan {
         }
         Ok(())
     }
+}
+
+/// Returns where `place` is here, if it is `top` or below it, and `top` is `path` here.
+fn below(path: &str, place: &str, top: &str) -> Option<PathBuf> {
+    let inner =
+        if top == "." { place } else { Path::new(place).strip_prefix(top).ok()?.to_str()? };
+    Some(text::to_path(path).components().chain(text::to_path(inner).components()).collect())
+}
+
+/// Returns true if there is something at `here`, and it is not what is at `other`.
+fn is_other(here: &Path, other: &Path) -> bool {
+    here.canonicalize().is_ok_and(|here| other.canonicalize().ok() != Some(here))
 }

@@ -161,6 +161,12 @@ impl Without {
     }
 }
 
+/// Makes a file in the directory for incoming ones. That is mostly empty, so a cleaner may have removed it.
+fn temp_in(incoming: &FsPath) -> std::io::Result<NamedTempFile> {
+    let _ = rustix::fs::mkdir(incoming, rustix::fs::Mode::RWXU);
+    NamedTempFile::new_in(incoming)
+}
+
 /// Packs a directory into one blob.
 fn pack(
     store: &BlobStore,
@@ -168,7 +174,7 @@ fn pack(
     path: &str,
     without: &Without,
 ) -> Result<BlobRef, Problem> {
-    let temp = NamedTempFile::new_in(incoming).map_err(|e| full_or(&e))?;
+    let temp = temp_in(incoming).map_err(|e| full_or(&e))?;
     let mut file = std::io::BufWriter::new(tree::Sparse(temp.as_file()));
     let dir = text::to_path(path);
     let pick = &|inner: &FsPath| without.pick(&dir.join(inner));
@@ -312,7 +318,7 @@ async fn put_large(
             Ok::<_, Problem>(file)
         })
     };
-    let file = NamedTempFile::new_in(&dir).map_err(|e| Fail(full_or(&e)))?;
+    let file = temp_in(&dir).map_err(|e| Fail(full_or(&e)))?;
     let mut written = append(file, first);
     loop {
         let mut batch = Vec::with_capacity(BATCH);
