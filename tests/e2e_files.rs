@@ -1077,6 +1077,10 @@ fn a_file_that_one_step_names_clashes_with_that_in_the_directory_of_another() {
         run(both + reader).expect(1).tells(&["several earlier tasks made"]);
         assert_eq!(run(step("a", "1", a) + &step("b", "1", b) + reader).ok().text(), "1\n");
     }
+    for [a, b] in [["out/", "out/f"], ["out/f", "out/*"]] {
+        run(step("a", "raw", a) + "keep = true\n" + &step("b", "final", b) + "needs = 'a'").ok();
+        transcript(n, &[("cat out/f", "final\n")]);
+    }
     std::fs::create_dir(n.dir.join("out")).unwrap();
     for (keys, told) in [
         ("needs = 'a'\ninput = '../out'", "where a file of \"a\" goes"),
@@ -1113,6 +1117,14 @@ fn a_node_goes_on_when_a_cleaner_has_removed_its_empty_directories() {
             (&format!("{clean}; head -c 5000000 /dev/zero | filch run wc -c"), "5000000\n"),
         ],
     );
+    c.down();
+}
+
+#[test]
+fn what_stays_out_of_a_directory_is_named() {
+    let c = Cluster::start(1);
+    let line = "mkdir -p site/img; touch site/img/logo; filch run -o site/img/ find site -type f";
+    c.nodes[0].shell(line).run().ok().tells(&["not sent with their directory: `site/img`;"]);
     c.down();
 }
 

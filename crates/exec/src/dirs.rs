@@ -104,7 +104,8 @@ impl Workspace {
 
     /// Returns the directory for temporary files: empty, mode 0700.
     pub fn temp(&mut self) -> io::Result<&Path> {
-        let last = self.temp.take();
+        // A cleaner may have removed it, and only the task would notice.
+        let last = self.temp.take().filter(Fresh::in_place);
         let temp = self.next(last, 't', &|_| false)?;
         Ok(&self.temp.insert(temp).path)
     }
@@ -290,6 +291,16 @@ pub(crate) fn new_file(path: &Path) -> io::Result<File> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_temporary_directory_that_a_cleaner_has_removed_is_made_again() {
+        let (base, (trash, _rx)) = (tempfile::tempdir().unwrap(), Trash::new());
+        let mut ws = Workspace::new(base.path().join("s0"), trash, true);
+        let first = ws.temp().unwrap().to_owned();
+        ws.clean();
+        let _ = fs::remove_dir(first);
+        assert!(ws.temp().unwrap().is_dir());
+    }
 
     #[test]
     fn touched_directories_are_replaced() {

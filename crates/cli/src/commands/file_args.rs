@@ -97,6 +97,12 @@ impl FileArgs {
                 "filch: `{old}` is here already: files that are not made again stay beside the new ones"
             ));
         }
+        if let Some((first, count)) = steps.iter().find_map(Plan::left_out) {
+            let more = if count > 1 { format!(" and {} more", count - 1) } else { String::new() };
+            cx.say(format_args!(
+                "filch: taken for old results, and not sent with their directory: `{first}`{more}; name your own files as inputs"
+            ));
+        }
         for pattern in steps.iter().filter_map(Plan::matches_inputs) {
             cx.say(format_args!(
                 "filch: `{pattern}` matches files that go along: they count as results, also if no task makes them again; if they are old ones, remove them, or give their directory to -o"

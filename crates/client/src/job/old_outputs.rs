@@ -70,6 +70,16 @@ impl Plan {
         Ok(stale)
     }
 
+    /// Returns what stays out of the directories that go along because it looks like an output of the job: the first path, and their number.
+    pub fn left_out(&self) -> Option<(String, usize)> {
+        let all = self.stale().ok()?;
+        let first = all.first()?;
+        Some((
+            text::from_path(first.strip_prefix(whole(".")).unwrap_or(first)).into_owned(),
+            all.len(),
+        ))
+    }
+
     /// Returns an output of the first task that has files here already which the task need not make again: a directory, a pattern,
     /// or a file that may be missing. Not one of its inputs, nor a directory that all tasks add to.
     pub fn may_stay(&self) -> Option<String> {

@@ -426,6 +426,7 @@ struct TaskOutputs<'a> {
     left: &'a Left,
     declared: &'a Declared,
     makers: &'a Makers,
+    manifest: &'a Manifest,
     /// True if the job has several outputs: a file that one names may be in the directory of another.
     may_clash: bool,
     tools: &'a Tools,
@@ -469,7 +470,7 @@ fn write_all(
         for left in of_task {
             match &declared {
                 Some(Ok(declared)) => {
-                    let from = TaskOutputs { left, declared, makers, may_clash, tools };
+                    let from = TaskOutputs { left, declared, makers, manifest, may_clash, tools };
                     write(&mut target, &from, &mut out);
                 }
                 Some(Err(e)) => out.problems.push((left.file.path.clone(), e.to_string())),
@@ -488,7 +489,14 @@ fn write(target: &mut Target, from: &TaskOutputs<'_>, out: &mut Outcome) {
     }
     let path = text::to_path(&file.path);
     target.expect(from.declared, &from.makers.sent, &path);
-    let note = || from.makers.note(&file.path, from.left.task, target::id_of(&file.content), false);
+    let note = || {
+        from.makers.note(
+            &file.path,
+            (from.manifest, from.left.task),
+            target::id_of(&file.content),
+            false,
+        )
+    };
     let written = match from.declared.has(&path) {
         true if from.may_clash => note().and_then(|()| target.write(file)),
         true => target.write(file),

@@ -124,10 +124,10 @@ impl Replaced {
     }
 }
 
-/// Returns the bits, without those of the group and of others if they had none before.
+/// Returns the bits, without those that the group and others did not have before. Who could read may execute.
 fn narrow(bits: u32, before: Option<u32>) -> u32 {
     let before = before.unwrap_or(0o777);
-    [0o070, 0o007].into_iter().filter(|who| before & who == 0).fold(bits, |bits, who| bits & !who)
+    bits & (0o700 | before | (before & 0o044) >> 2)
 }
 
 #[cfg(test)]
@@ -138,5 +138,6 @@ mod tests {
     fn who_could_not_read_a_file_cannot_read_the_next_one() {
         assert_eq!((narrow(0o755, None), narrow(0o755, Some(0o644))), (0o755, 0o755));
         assert_eq!((narrow(0o644, Some(0o600)), narrow(0o644, Some(0o640))), (0o600, 0o640));
+        assert_eq!((narrow(0o664, Some(0o640)), narrow(0o664, Some(0o664))), (0o640, 0o664));
     }
 }

@@ -6,7 +6,8 @@ use std::io::{Cursor, Read};
 use std::sync::Arc;
 
 use filch_exec::tree::{self, Node};
-use filch_types::{BlobId, Content, Mode, paths, text};
+use filch_types::manifest::EdgeKind;
+use filch_types::{BlobId, Content, Manifest, Mode, paths, text};
 use parking_lot::Mutex;
 
 use super::collect::Left;
@@ -37,19 +38,23 @@ impl Makers {
     }
 
     /// Notes which task made a file. Fails if another task has made a file of this path with other
-    /// contents. `is_there` is true if the job has written such a file, maybe before a restart.
+    /// contents, unless this one has waited for that. `is_there` is true if the job has written such a file, maybe before a restart.
     pub(super) fn note(
         &self,
         path: &str,
-        task: u32,
+        (manifest, task): (&Manifest, u32),
         content: BlobId,
         is_there: bool,
     ) -> Result<(), DeliverError> {
         let short = |id: BlobId| id.0.first_chunk().copied().unwrap_or_default();
         let (path_key, content) = (short(BlobId::of(path.as_bytes())), short(content));
         let mut all = self.files.lock();
-        if let Some((first, there)) = all.get(&path_key) {
+        if let Some((first, there)) = all.get_mut(&path_key) {
             if *first == task || *there == content {
+                return Ok(());
+            }
+            if waits_for(manifest, task, *first) == Some(true) {
+                (*first, *there) = (task, content);
                 return Ok(());
             }
             return Err(DeliverError::Clash(format!(
@@ -74,9 +79,25 @@ impl Makers {
     }
 }
 
+/// Returns whether a task starts only when another one has succeeded, also by way of further steps.
+fn waits_for(manifest: &Manifest, task: u32, other: u32) -> Option<bool> {
+    let ((step, _, number), (first, _, of_first)) =
+        (manifest.spec.locate(task)?, manifest.spec.locate(other)?);
+    // The steps that it waits for: with true for all their tasks, else for that with its number.
+    let mut needed = HashMap::from([(step, false)]);
+    for at in (first + 1..=step).rev() {
+        let Some(whole) = needed.get(&at).copied() else { continue };
+        for edge in &manifest.spec.steps.get(at)?.needs {
+            *needed.entry(edge.step.into()).or_default() |= whole || edge.kind == EdgeKind::All;
+        }
+    }
+    needed.get(&first).map(|whole| *whole || number == of_first)
+}
+
 /// Unpacks a directory that this task made. Blocks.
 pub(super) fn write(target: &mut Target, from: &TaskOutputs<'_>, out: &mut Outcome) {
-    let TaskOutputs { left: Left { task, file, .. }, declared, makers, tools, .. } = from;
+    let TaskOutputs { left: Left { task, file, .. }, declared, makers, tools, manifest, .. } = from;
+    let maker = (*manifest, *task);
     let problem = |why: String| (file.path.clone(), why);
     let packed: Box<dyn Read + '_> = match &file.content {
         Content::Inline(bytes) => Box::new(Cursor::new(bytes)),
@@ -109,7 +130,7 @@ pub(super) fn write(target: &mut Target, from: &TaskOutputs<'_>, out: &mut Outco
             _ if !declared.has_entry(&at, inner, &node) => Err(from.undeclared(path)),
             Node::Directory => target.directory(path, Mode::of(mode)).map(|()| None),
             Node::Link(to) => makers
-                .note(path, *task, BlobId::of(to.as_os_str().as_encoded_bytes()), false)
+                .note(path, maker, BlobId::of(to.as_os_str().as_encoded_bytes()), false)
                 .and_then(|()| target.link(path, &to).map(Some)),
             // What a task made of a file that it removed may be among what could not be written.
             Node::Removed if makers.has(path) || declared.is_from_elsewhere(&place) => Ok(None),
@@ -119,7 +140,7 @@ pub(super) fn write(target: &mut Target, from: &TaskOutputs<'_>, out: &mut Outco
             Node::Removed => target.remove(path).map(|()| None),
             Node::File(bytes, len) => {
                 size = len;
-                let may = |content, is_there| makers.note(path, *task, content, is_there);
+                let may = |content, is_there| makers.note(path, maker, content, is_there);
                 target.write_from(path, Mode::of(mode), bytes, &may).map(Some)
             }
         };
