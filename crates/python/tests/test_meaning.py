@@ -1034,6 +1034,28 @@ class Meaning(unittest.TestCase):
             **{"model.txt": "1"},
         )
 
+    def test_a_lazy_object_of_a_worker_sleeps_until_the_initializer_has_run(self):
+        self.check(
+            """
+            from filch import Executor
+            import work
+            with Executor(1, initializer=work.choose) as pool: print(pool.submit(work.run).result())
+            """,
+            "cuda\n",
+            work="""
+            import os
+            class Lazy:
+                def __init__(self): self.made = []
+                def get(self):
+                    self.made += [os.environ.get("DEVICE", "cpu")] * (not self.made)
+                    return self.made[0]
+                __class__ = property(lambda self: type(self.get()))
+            model = Lazy()
+            def choose(): os.environ["DEVICE"] = "cuda"
+            def run(): return model.get()
+            """,
+        )
+
     def test_files_of_the_worker_itself_bring_no_note(self):
         done = self.run_program(
             "import os, sys; os.chdir(os.path.dirname(__file__) + '/worker'); os.execv(sys.executable, [sys.executable, 'run.py'])",

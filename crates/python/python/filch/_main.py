@@ -189,9 +189,9 @@ def caches():
             value = value.__func__ if type(value) in (staticmethod, classmethod) else value.fget if type(value) is property else value
             for _ in range(8):  # Decorators around it.
                 value = vars(value).get("__wrapped__", value) if type(value) is type(caches) else value
-            if isinstance(value, functools._lru_cache_wrapper):
+            if type(value) is functools._lru_cache_wrapper:  # `isinstance` would wake a lazy object.
                 yield value
-            elif isinstance(value, type) and value.__module__ == variables.get("__name__") and "__name__" in variables:
+            elif issubclass(type(value), type) and value.__module__ == variables.get("__name__") and "__name__" in variables:
                 left.append(vars(value))
 
 

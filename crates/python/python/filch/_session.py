@@ -211,7 +211,8 @@ _WAS_GREEN = _green()
 def let_results_come(future: Future) -> None:
     """Lets other greenlets run if the future is not done. The one that hands out results would never run beside `while not r.ready(): pass`."""
     if _WAS_GREEN and not future.done() and not is_in_callback():
-        time.sleep(1e-6)
+        with contextlib.suppress(AssertionError):  # In a signal handler, gevent cannot switch.
+            time.sleep(1e-6)
 
 
 class Session:
