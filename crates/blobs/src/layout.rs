@@ -6,6 +6,7 @@ use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
+use filch_disk::with_its_dir;
 use filch_types::BlobId;
 
 #[derive(Debug)]
@@ -105,29 +106,7 @@ pub(crate) fn create_new(path: &Path) -> io::Result<File> {
     with_its_dir(path, |path| options.open(path))
 }
 
-/// Creates a file with `create`, and its directory first if that is missing: cleaners of `/tmp` and of scratch disks remove empty ones.
-pub(crate) fn with_its_dir(
-    path: &Path,
-    create: impl Fn(&Path) -> io::Result<File>,
-) -> io::Result<File> {
-    match (create(path), path.parent()) {
-        (Err(e), Some(dir)) if e.kind() == io::ErrorKind::NotFound => {
-            make_one(dir).and_then(|()| create(path))
-        }
-        (made, _) => made,
-    }
-}
-
 /// Makes a private directory, unless it is there. So it does with the one above, which somebody may have removed to get room.
 pub(crate) fn make_dir(path: &Path) -> io::Result<()> {
-    make_one(path).or_else(|e| {
-        path.parent().map_or(Err(e), |above| make_one(above).and_then(|()| make_one(path)))
-    })
-}
-
-fn make_one(dir: &Path) -> io::Result<()> {
-    match std::fs::DirBuilder::new().mode(0o700).create(dir) {
-        Err(e) if e.kind() != io::ErrorKind::AlreadyExists => Err(e),
-        _ => Ok(()),
-    }
+    with_its_dir(path, filch_disk::make_private_dir)
 }

@@ -10,7 +10,6 @@ use filch_disk::{open_rw, remove, write_sparse_at};
 use filch_types::BlobId;
 
 use crate::error::{PutError, ReceiveError};
-use crate::layout::with_its_dir;
 use crate::pieces::{Walk, WalkStep};
 use crate::put::COPY_BUFFER;
 use crate::store::{BlobStore, Inner, Take};
@@ -115,7 +114,7 @@ impl Inner {
     fn open_partial(&self, id: BlobId, len: u64) -> Result<(Partial, u64), PutError> {
         let path = self.layout.partial(id);
         let io = |e| self.put_error(&path, len, e);
-        let data = with_its_dir(&path, open_rw).map_err(io)?;
+        let data = filch_disk::with_its_dir(&path, open_rw).map_err(io)?;
         let outboard = open_rw(&self.layout.partial_outboard(id)).map_err(io)?;
         let claim = self.layout.partial_len(id);
         let same = std::fs::read(&claim).is_ok_and(|claimed| claimed == len.to_le_bytes());

@@ -13,7 +13,6 @@ use filch_disk::{is_full, open_rw};
 use filch_types::BlobId;
 
 use crate::error::{PutError, ReadError, SyncError};
-use crate::layout::with_its_dir;
 use crate::state::{Entry, OpenSegment, Place, SegmentStat, State};
 use crate::store::Inner;
 
@@ -164,7 +163,7 @@ impl Inner {
         let number = state.next_segment.max(1);
         state.next_segment = number.saturating_add(1);
         let path = self.layout.segment(number);
-        let file = with_its_dir(&path, open_rw).and_then(|f| f.set_len(0).map(|()| f));
+        let file = filch_disk::with_its_dir(&path, open_rw).and_then(|f| f.set_len(0).map(|()| f));
         let file = Arc::new(file.map_err(|e| self.put_error(&path, 0, e))?);
         state.new_segment = true;
         state.segments.insert(number, SegmentStat { changed: true, ..SegmentStat::default() });

@@ -11,7 +11,7 @@ mod sparse;
 use std::fs::{File, OpenOptions, TryLockError};
 use std::io;
 use std::os::fd::AsRawFd;
-use std::os::unix::fs::OpenOptionsExt;
+use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
@@ -29,6 +29,30 @@ pub struct Space {
     pub free: u64,
     /// Total size.
     pub total: u64,
+}
+
+/// Makes a directory that only this user may enter, unless it is there.
+///
+/// # Errors
+/// It cannot be made, for example because the one above is missing.
+pub fn make_private_dir(dir: &Path) -> io::Result<()> {
+    match std::fs::DirBuilder::new().mode(0o700).create(dir) {
+        Err(e) if e.kind() != io::ErrorKind::AlreadyExists => Err(e),
+        _ => Ok(()),
+    }
+}
+
+/// Creates something with `create`, and its directory first if that is missing: cleaners of `/tmp` and of scratch disks remove empty ones.
+///
+/// # Errors
+/// That of `create`, or of [`make_private_dir`].
+pub fn with_its_dir<T>(path: &Path, create: impl Fn(&Path) -> io::Result<T>) -> io::Result<T> {
+    match (create(path), path.parent()) {
+        (Err(e), Some(dir)) if e.kind() == io::ErrorKind::NotFound => {
+            make_private_dir(dir).and_then(|()| create(path))
+        }
+        (made, _) => made,
+    }
 }
 
 /// Returns the space on the file system of `path`; `None` if the system does not tell. One that has no inodes left is full.

@@ -163,7 +163,7 @@ impl Without {
 
 /// Makes a file in the directory for incoming ones. That is mostly empty, so a cleaner may have removed it.
 fn temp_in(incoming: &FsPath) -> std::io::Result<NamedTempFile> {
-    let _ = rustix::fs::mkdir(incoming, rustix::fs::Mode::RWXU);
+    filch_disk::make_private_dir(incoming)?;
     NamedTempFile::new_in(incoming)
 }
 
