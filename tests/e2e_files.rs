@@ -1095,6 +1095,45 @@ fn a_file_that_one_step_names_clashes_with_that_in_the_directory_of_another() {
 }
 
 #[test]
+fn a_restart_does_not_forget_which_step_made_a_file() {
+    let mut c = Cluster::start(1);
+    let go = c.path("go");
+    for (second, code, stays) in [
+        ("output = 'out/f'", 4, "a\n"),
+        ("output = 'out/f'\nafter = 'a'", 0, "b\n"),
+        ("output = 'out/'\nafter = 'a'", 0, "b\n"),
+    ] {
+        let n = &mut c.nodes[0];
+        let file = format!(
+            "[step.a]\nrun = 'echo a > out/f'\noutput = 'out/'\n[step.b]\n{second}
+            run = 'until [ -e {} ]; do sleep 0.1; done; echo b > out/f'",
+            go.display()
+        );
+        std::fs::write(n.work().join("j.toml"), file).unwrap();
+        let line = "rm -rf out; filch submit -q j.toml; until [ -e out/f ]; do sleep 0.1; done";
+        let id = n.shell(line).run().ok().text();
+        n.down();
+        n.restart();
+        std::fs::write(&go, "").unwrap();
+        n.filch(["wait", id.trim()]).run().expect(code);
+        transcript(n, &[("cat out/f", stays)]);
+        std::fs::remove_file(&go).unwrap();
+    }
+    c.down();
+}
+
+#[test]
+fn no_output_replaces_a_named_pipe() {
+    let c = Cluster::start(1);
+    let n = &c.nodes[0];
+    let named = "mkdir out; mkfifo out/p; filch run -o out/p 'echo x > out/p'";
+    n.shell(named).run().tells(&["`out/p` is a named pipe"]);
+    n.shell("filch map -o out/ 'echo {} > out/p' ::: x").run().expect(4).tells(&["named pipe"]);
+    transcript(n, &[("test -p out/p && cat out/p.filch-*", "x\n")]);
+    c.down();
+}
+
+#[test]
 fn a_copy_of_a_directory_is_not_the_shared_one() {
     let c = Cluster::start(1);
     // The first task puts the copy into the place of the directory, as another machine would have it.

@@ -19,7 +19,7 @@ pub(crate) fn hint(error: &JobError) -> Option<&'static str> {
             "outputs appear under the working directory (or --output-dir); give relative paths without `..`"
         }
         Kind::OutputBlocked => {
-            "nothing was sent: files are never written through a link; take it away, or give another name or --output-dir"
+            "nothing was sent: outputs replace only plain files; take it away, or give another name or --output-dir"
         }
         Kind::Home => {
             "nothing was sent; `--env HOME` gives the tasks your home, on nodes that have it; `-i ~/FILE=FILE` sends a file into theirs"

@@ -205,9 +205,13 @@ impl Outputs {
     }
 }
 
-/// Returns what is at a path below `to`, if no output can go there. A link would be replaced, and its owner would lose it.
+/// Returns what is at a path below `to`, if no output can go there. A link or a named pipe would be replaced, and its owner would lose it.
 fn obstacle(to: &Path, path: &str, is_dir: bool) -> Option<&'static str> {
     let meta = to.join(text::to_path(path)).symlink_metadata().ok()?;
-    let is_file = (is_dir && !meta.is_dir()).then_some("not a directory");
-    meta.is_symlink().then_some("a symbolic link").or(is_file)
+    match meta.file_type() {
+        kind if kind.is_symlink() => Some("a symbolic link"),
+        kind if kind.is_dir() => None,
+        _ if is_dir => Some("not a directory"),
+        kind => (!kind.is_file()).then_some("a named pipe, a socket or a device"),
+    }
 }

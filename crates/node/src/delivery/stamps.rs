@@ -18,7 +18,16 @@ const PARTS: usize = 400;
 /// Maximum size of a note in bytes.
 const NOTE_BYTES: usize = 64 * PART;
 
-/// Files as jobs wrote them here, each with the time at which the job read its inputs.
+/// Tells who has written a file.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Stamp {
+    /// Time at which the job read its inputs.
+    pub(super) read_ms: u64,
+    /// Missing in the notes of earlier versions.
+    pub(super) task: Option<u32>,
+}
+
+/// Files as jobs wrote them here.
 #[derive(Default)]
 pub struct Stamps(Mutex<Table>);
 
@@ -27,11 +36,10 @@ type StampKey = (u64, i64);
 
 #[derive(Default)]
 struct Table {
-    /// Time at which the last job that wants a file as it is has read its inputs, and the last part with
-    /// this file.
-    files: HashMap<StampKey, (u64, u32)>,
+    /// Stamp of the last job that wants a file as it is, and the last part with this file.
+    files: HashMap<StampKey, (Stamp, u32)>,
     /// Files in the order in which they were written, in parts with numbers that grow.
-    parts: VecDeque<(u32, Vec<(StampKey, u64)>)>,
+    parts: VecDeque<(u32, Vec<(StampKey, Stamp)>)>,
     /// Numbers of the parts whose notes are not up to date.
     unsaved: BTreeSet<u32>,
 }
@@ -41,29 +49,47 @@ fn key(stat: &Stat) -> StampKey {
     (stat.st_ino, seconds.saturating_add(stat.st_ctime_nsec as i64))
 }
 
+/// Encodes a part: the files with their times, as earlier versions did, and then the tasks.
+fn encode(files: &[(StampKey, Stamp)]) -> Option<Vec<u8>> {
+    let split = files.iter().map(|(key, stamp)| ((*key, stamp.read_ms), stamp.task));
+    codec::encode(&split.unzip::<_, _, Vec<_>, Vec<_>>(), NOTE_BYTES).ok()
+}
+
+fn decode(note: &[u8]) -> Option<Vec<(StampKey, Stamp)>> {
+    let (times, tasks): (Vec<(StampKey, u64)>, Vec<Option<u32>>) = codec::decode(note, NOTE_BYTES)
+        .or_else(|_| codec::decode(note, NOTE_BYTES).map(|times| (times, Vec::new())))
+        .ok()?;
+    let all = times.into_iter().zip(tasks.into_iter().chain(std::iter::repeat(None)));
+    Some(all.map(|((key, read_ms), task)| (key, Stamp { read_ms, task })).collect())
+}
+
 impl Stamps {
     /// Continues with the notes of the ledger, which are sorted by their keys.
     pub(super) fn load(notes: &[(String, Vec<u8>)]) -> Self {
         let mut table = Table::default();
         for (name, note) in notes {
             let number = name.strip_prefix(PREFIX).and_then(|n| u32::from_str_radix(n, 16).ok());
-            let files = codec::decode::<Vec<(StampKey, u64)>>(note, NOTE_BYTES);
-            let (Some(number), Ok(files)) = (number, files) else { continue };
-            table.files.extend(files.iter().map(|(key, read_ms)| (*key, (*read_ms, number))));
+            let (Some(number), Some(files)) = (number, decode(note)) else { continue };
+            table.files.extend(files.iter().map(|(key, stamp)| (*key, (*stamp, number))));
             table.parts.push_back((number, files));
         }
         Self(Mutex::new(table))
     }
 
     /// Notes that a file is as this job wants it.
-    pub(super) fn note(&self, stat: &Stat, read_ms: u64) {
-        self.0.lock().add(key(stat), read_ms);
+    pub(super) fn note(&self, stat: &Stat, stamp: Stamp) {
+        self.0.lock().add(key(stat), stamp);
+    }
+
+    /// Returns the stamp of the last job that wants the file as it is.
+    pub(super) fn get(&self, stat: &Stat) -> Option<Stamp> {
+        self.0.lock().files.get(&key(stat)).map(|(stamp, _)| *stamp)
     }
 
     /// Returns when the last job that wants the file as it is has read its inputs. Returns nothing if
     /// somebody else has changed it.
     pub(super) fn last(&self, stat: &Stat) -> Option<u64> {
-        self.0.lock().files.get(&key(stat)).map(|(read_ms, _)| *read_ms)
+        self.get(stat).map(|stamp| stamp.read_ms)
     }
 
     /// Calls `note` with the key and the value of each note that has changed since the last call, one
@@ -72,16 +98,15 @@ impl Stamps {
         let mut table = self.0.lock();
         for number in std::mem::take(&mut table.unsaved) {
             let part = table.parts.iter().find(|(n, _)| *n == number);
-            let value = part.and_then(|(_, files)| codec::encode(files, NOTE_BYTES).ok());
+            let value = part.and_then(|(_, files)| encode(files));
             note(format!("{PREFIX}{number:08x}"), value);
         }
     }
 }
 
 impl Table {
-    fn add(&mut self, key: StampKey, read_ms: u64) {
-        let before = self.files.get(&key).map(|(read_ms, _)| *read_ms);
-        if before.is_some_and(|before| before >= read_ms) {
+    fn add(&mut self, key: StampKey, stamp: Stamp) {
+        if self.files.get(&key).is_some_and(|(before, _)| before.read_ms >= stamp.read_ms) {
             return;
         }
         let last = self.parts.back().map(|(number, files)| (*number, files.len()));
@@ -93,8 +118,8 @@ impl Table {
                 next
             }
         };
-        self.files.insert(key, (read_ms, number));
-        self.parts.back_mut().iter_mut().for_each(|(_, files)| files.push((key, read_ms)));
+        self.files.insert(key, (stamp, number));
+        self.parts.back_mut().iter_mut().for_each(|(_, files)| files.push((key, stamp)));
         self.unsaved.insert(number);
         if self.parts.len() > PARTS
             && let Some((oldest, files)) = self.parts.pop_front()
@@ -113,13 +138,25 @@ impl Table {
 mod tests {
     use super::*;
 
+    fn at(read_ms: u64) -> Stamp {
+        Stamp { read_ms, task: Some(9) }
+    }
+
+    #[test]
+    fn notes_with_and_without_tasks_are_read() {
+        let files = vec![((1, 2), at(3))];
+        assert_eq!(decode(&encode(&files).unwrap()), Some(files));
+        let old = codec::encode(&vec![((1_u64, 2_i64), 3_u64)], NOTE_BYTES).unwrap();
+        assert_eq!(decode(&old), Some(vec![((1, 2), Stamp { read_ms: 3, task: None })]));
+    }
+
     #[test]
     fn a_restart_knows_what_was_written_last() {
         let (mut disk, mut stamps) = (std::collections::BTreeMap::new(), Stamps::default());
         let most = (PART * PARTS) as u64;
         let total = most + PART as u64;
         for file in 0..total {
-            stamps.0.lock().add((file, 7), file);
+            stamps.0.lock().add((file, 7), at(file));
             if file % 50_000 == 0 || file + 1 == total {
                 stamps.save(|name, value| match value {
                     Some(value) => drop(disk.insert(name, value)),
@@ -131,7 +168,7 @@ mod tests {
         assert_eq!(disk.len(), PARTS);
         stamps.save(|name, _| panic!("{name} is saved already"));
         let table = stamps.0.lock();
-        let known = |file: u64| table.files.get(&(file, 7)).map(|(read_ms, _)| *read_ms);
+        let known = |file: u64| table.files.get(&(file, 7)).map(|(stamp, _)| stamp.read_ms);
         assert_eq!((known(PART as u64 - 1), known(PART as u64)), (None, Some(PART as u64)));
         assert_eq!((known(total - 1), table.files.len() as u64), (Some(total - 1), most));
     }
@@ -140,8 +177,8 @@ mod tests {
     fn the_later_job_has_the_last_word() {
         let stamps = Stamps::default();
         for read_ms in [3, 5, 4] {
-            stamps.0.lock().add((1, 1), read_ms);
+            stamps.0.lock().add((1, 1), at(read_ms));
         }
-        assert_eq!(stamps.0.lock().files.get(&(1, 1)), Some(&(5, 0)));
+        assert_eq!(stamps.0.lock().files.get(&(1, 1)), Some(&(at(5), 0)));
     }
 }

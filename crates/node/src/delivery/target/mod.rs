@@ -22,7 +22,7 @@ use rustix::io::Errno;
 
 use super::rights::Rights;
 use super::sent::SentFiles;
-use super::stamps::Stamps;
+use super::stamps::{Stamp, Stamps};
 use super::{Destination, changed_ms};
 use crate::clock::Clock;
 use file::TargetFile;
@@ -81,6 +81,8 @@ pub struct Target {
     expected: Expected,
     /// True if the job goes on with an earlier one, as a retry does: it replaces what that has left.
     pub(super) continues: bool,
+    /// Task whose files are written.
+    pub(super) task: u32,
     stamps: Arc<Stamps>,
     /// Subdirectory that was used last. Most outputs of a job go to few directories.
     last: Option<(String, OwnedFd)>,
@@ -105,7 +107,7 @@ impl Target {
             .map_err(|e| DeliverError::Failed(format!("{}: {}", to.dir.display(), e)))?;
         to.check_owners()?;
         let Destination { umask, read_ms, only_adds, .. } = *to;
-        let (expected, continues, last) = Default::default();
+        let (expected, continues, task, last) = Default::default();
         let read_by_now_ms = read_ms;
         Ok(Self {
             dir,
@@ -115,6 +117,7 @@ impl Target {
             only_adds,
             expected,
             continues,
+            task,
             stamps,
             last,
             store,
@@ -195,23 +198,23 @@ impl Target {
         Some(())
     }
 
-    /// Writes one file of an archived directory. Calls `may` when the content is known, and whether this job
+    /// Writes one file of an archived directory. Asks `may` when the content is known, and tells it which task of this job
     /// has written other content there.
     pub fn write_from(
         &mut self,
         path: &str,
         mode: Mode,
         bytes: &mut dyn Read,
-        may: &dyn Fn(BlobId, bool) -> Result<(), DeliverError>,
+        may: &dyn Fn(BlobId, Option<u32>) -> Result<bool, DeliverError>,
     ) -> Result<Written, DeliverError> {
         let place = self.place(path)?;
         place.make(&Content::default(), |temp| {
             let mut made = place.create(temp, mode)?;
             let blob = copy(bytes, &mut made).map_err(|e| place.failed(e))?;
             let file = OutFile { path: place.path.clone(), mode, content: blob.into() };
-            // Jobs from elsewhere all have the time 0, so another one may have written it.
-            let is_own = self.read_ms != 0 && self.is_own(&place);
-            may(blob.id, is_own && !place.holds(&file.content))?;
+            if !may(blob.id, self.other_maker_in(&place, &file.content))? {
+                return Ok(Written::Same);
+            }
             if place.has(&file) {
                 return Ok(self.same(&place));
             }
@@ -220,6 +223,19 @@ impl Target {
                 place.finish(&made, temp, &file)
             })
         })
+    }
+
+    /// Returns the task of this job that has written other content in the place of a file.
+    pub(super) fn other_maker(&mut self, file: &OutFile) -> Option<u32> {
+        let place = self.place(&file.path).ok()?;
+        self.other_maker_in(&place, &file.content)
+    }
+
+    fn other_maker_in(&self, place: &TargetFile, content: &Content) -> Option<u32> {
+        let stamp = self.stamps.get(&place.stat().ok()?)?;
+        // Jobs from elsewhere all have the time 0, so another one may have written it.
+        let is_own = self.read_ms != 0 && stamp.read_ms == self.read_ms;
+        stamp.task.filter(|_| is_own && !place.holds(content))
     }
 
     /// Gives a complete file its name by `rename`, unless it is `there` already. A file that has changed
@@ -270,7 +286,7 @@ impl Target {
     /// Notes that the file is of this job.
     fn stamp(&self, place: &TargetFile) {
         if let (Ok(stat), true) = (place.stat(), self.read_ms != u64::MAX) {
-            self.stamps.note(&stat, self.read_ms);
+            self.stamps.note(&stat, Stamp { read_ms: self.read_ms, task: Some(self.task) });
         }
     }
 
@@ -335,6 +351,9 @@ impl Target {
         let kind = FileType::from_raw_mode(stat.st_mode);
         if kind == FileType::Directory {
             return None;
+        }
+        if !matches!(kind, FileType::RegularFile | FileType::Symlink) {
+            return Some("is a named pipe, a socket or a device");
         }
         if self.changed(place, &stat) {
             return Some(match self.expected {

@@ -24,6 +24,12 @@ fn inline(path: &str, bytes: &[u8]) -> OutFile {
     OutFile { path: path.into(), mode: Mode::PLAIN, content }
 }
 
+/// Says that the rest of a test does not run. The line bypasses the capture of the test's output.
+fn skip(why: &str) {
+    let test = std::thread::current();
+    let _ = writeln!(io::stderr(), "SKIP {}: {why}", test.name().unwrap_or_default());
+}
+
 fn mode(path: &Path) -> u32 {
     std::fs::metadata(path).unwrap().permissions().mode() & 0o7777
 }
@@ -78,7 +84,7 @@ fn a_directory_that_another_user_has_made_again_gets_nothing() {
     let opens = |to: &Destination| Target::open(to, store.clone(), Arc::default()).is_ok();
     assert!(opens(&to), "the user's own link");
     if std::os::unix::fs::chown(&out, Some(54_321), None).is_err() {
-        return tracing::warn!("SKIP: only root can give a directory to another user");
+        return skip("only root can give a directory to another user");
     }
     assert!(!opens(&to));
     assert!(opens(&Destination { owners: to.owners().unwrap(), ..to }), "it was so at the submit");
@@ -109,7 +115,7 @@ fn a_replaced_file_is_for_the_same_users() {
     let list = [&2u32.to_le_bytes()[..], &entries.concat()].concat();
     let (listed, access) = (old("listed", 0o600), "system.posix_acl_access");
     if setxattr(&listed, access, &list, XattrFlags::empty()).is_err() {
-        return tracing::warn!("SKIP: this file system has no access lists");
+        return skip("this file system has no access lists");
     }
     target.write(&inline("listed", b"new")).unwrap();
     let mut now = vec![0; list.len()];

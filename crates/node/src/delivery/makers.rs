@@ -1,0 +1,87 @@
+//! Notices when two tasks of a job make the same file with different contents.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+
+use filch_types::manifest::EdgeKind;
+use filch_types::{BlobId, Manifest};
+use parking_lot::Mutex;
+
+use super::sent::SentFiles;
+use super::stamps::Stamps;
+use super::target::DeliverError;
+
+/// Maximum number of files that are remembered. Further ones are not checked: the last one that is
+/// written stays.
+const REMEMBERED: usize = 2_000_000;
+
+type Key = [u8; 16];
+
+/// Files that several tasks of a job may make, each with the task that made it and a
+/// hash of its contents.
+pub struct Makers {
+    files: Mutex<HashMap<Key, (u32, Key)>>,
+    /// Files that jobs have written here.
+    pub(super) stamps: Arc<Stamps>,
+    /// Files in the directories that the job got.
+    pub(super) sent: SentFiles,
+}
+
+impl Makers {
+    pub(super) fn new(stamps: Arc<Stamps>) -> Self {
+        Self { files: Mutex::default(), stamps, sent: SentFiles::default() }
+    }
+
+    /// Notes which task made a file. Returns false if it is not to be written, because a task that has waited for this one
+    /// has replaced it. Fails if a task has made it with other contents and neither has waited for the other. `there` is the task
+    /// whose other contents are in its place: after a restart, nothing else tells of that one.
+    pub(super) fn note(
+        &self,
+        path: &str,
+        (manifest, task): (&Manifest, u32),
+        content: BlobId,
+        there: Option<u32>,
+    ) -> Result<bool, DeliverError> {
+        let (path_key, content) = (short(BlobId::of(path.as_bytes())), short(content));
+        let mut all = self.files.lock();
+        let first = match all.get(&path_key) {
+            Some((_, known)) if *known == content => return Ok(true),
+            Some((first, _)) => Some(*first),
+            None => there,
+        };
+        let waits = |task, other| waits_for(manifest, task, other) == Some(true);
+        if let Some(first) = first.filter(|first| *first != task && !waits(task, *first)) {
+            return waits(first, task).then_some(false).ok_or_else(|| DeliverError::Clash(format!(
+                "`{path}`: tasks {first} and {task} both made this file, with different contents; it has those of task {first}"
+            )));
+        }
+        if all.len() < REMEMBERED || all.contains_key(&path_key) {
+            all.insert(path_key, (task, content));
+        }
+        Ok(true)
+    }
+
+    /// Returns true if a task has made a file of this path.
+    pub(super) fn has(&self, path: &str) -> bool {
+        self.files.lock().contains_key(&short(BlobId::of(path.as_bytes())))
+    }
+}
+
+fn short(id: BlobId) -> Key {
+    id.0.first_chunk().copied().unwrap_or_default()
+}
+
+/// Returns whether a task starts only when another one has succeeded, also by way of further steps.
+fn waits_for(manifest: &Manifest, task: u32, other: u32) -> Option<bool> {
+    let ((step, _, number), (first, _, of_first)) =
+        (manifest.spec.locate(task)?, manifest.spec.locate(other)?);
+    // The steps that it waits for: with true for all their tasks, else for that with its number.
+    let mut needed = HashMap::from([(step, false)]);
+    for at in (first + 1..=step).rev() {
+        let Some(whole) = needed.get(&at).copied() else { continue };
+        for edge in &manifest.spec.steps.get(at)?.needs {
+            *needed.entry(edge.step.into()).or_default() |= whole || edge.kind == EdgeKind::All;
+        }
+    }
+    needed.get(&first).map(|whole| *whole || number == of_first)
+}

@@ -1,0 +1,153 @@
+//! Writes what tasks have left into a directory, as far as their job declares it.
+
+use std::sync::Arc;
+
+use filch_exec::{Checker, Declared};
+use filch_types::{Manifest, NodeId, text};
+
+use super::collect::{self, Left};
+use super::target::{self, DeliverError, Target, Written};
+use super::{Destination, Makers, trees};
+use crate::tools::Tools;
+
+/// Result of writing files.
+#[derive(Default)]
+pub struct Outcome {
+    /// Files that were written or were there already.
+    pub files: u64,
+    pub bytes: u64,
+    /// Path and reason for each file that could not be written.
+    pub problems: Vec<(String, String)>,
+    /// Number of those that several tasks made with different contents.
+    pub clashes: u64,
+    /// Number of those that somebody has changed since the job took them.
+    pub changed: u64,
+    /// True if some lack their blob for now: those that have it are away, or there is no room for it.
+    pub may_pass: bool,
+}
+
+/// Fetches missing blobs and writes the files. The store drops a blob when it finds it damaged, so
+/// a second try can fetch it again from a node that has it intact.
+pub async fn write_somehow(
+    tools: &Arc<Tools>,
+    manifest: &Arc<Manifest>,
+    to: &Destination,
+    makers: &Arc<Makers>,
+    mut files: Vec<Left>,
+    from: &[NodeId],
+) -> Outcome {
+    let mut all = Outcome::default();
+    for last in [false, true] {
+        let may_pass = collect::bring(&tools.fetcher, manifest, &files, from).await;
+        let (to, makers) = (to.clone(), makers.clone());
+        let (tools, manifest) = (tools.clone(), manifest.clone());
+        let work = move || {
+            let written = write_all(&to, &tools, &manifest, &makers, &files);
+            (files, written)
+        };
+        let Ok((back, written)) = tokio::task::spawn_blocking(work).await else { break };
+        all.files += written.files;
+        all.bytes += written.bytes;
+        // A second try changes nothing about files that somebody else has made.
+        if last || written.problems.len() as u64 == written.clashes + written.changed {
+            all.may_pass = may_pass && !written.problems.is_empty();
+            all.problems = written.problems;
+            (all.clashes, all.changed) = (written.clashes, written.changed);
+            break;
+        }
+        files = back;
+        files.retain(|left| written.problems.iter().any(|(path, _)| *path == left.file.path));
+    }
+    all
+}
+
+/// What a task left, and what it may leave.
+pub(super) struct TaskOutputs<'a> {
+    pub(super) left: &'a Left,
+    pub(super) declared: &'a Declared,
+    pub(super) makers: &'a Makers,
+    pub(super) manifest: &'a Manifest,
+    /// True if the job has several outputs: a file that one names may be in the directory of another.
+    may_clash: bool,
+    pub(super) tools: &'a Tools,
+}
+
+impl TaskOutputs<'_> {
+    /// Returns the error for what the job does not declare.
+    pub(super) fn undeclared(&self, path: &str) -> DeliverError {
+        let Left { task, by, .. } = self.left;
+        let node = self.tools.names.known(*by);
+        let why = format!(
+            "the job does not declare it as an output, so it is not touched; the node {node} sent it for task {task}"
+        );
+        DeliverError::new(path, why)
+    }
+}
+
+/// Writes files into a directory, but only those that their tasks declare as outputs. Blocks.
+fn write_all(
+    to: &Destination,
+    tools: &Tools,
+    manifest: &Manifest,
+    makers: &Makers,
+    files: &[Left],
+) -> Outcome {
+    let mut out = Outcome::default();
+    let mut target = match Target::open(to, tools.store.clone(), makers.stamps.clone()) {
+        Ok(target) => target,
+        Err(e) => {
+            let why = e.to_string();
+            out.problems = files.iter().map(|l| (l.file.path.clone(), why.clone())).collect();
+            return out;
+        }
+    };
+    target.read_by_now_ms = to.read_by_now_ms(&tools.passed);
+    target.continues = manifest.spec.limits.as_ref().is_some_and(|limits| limits.with.is_some());
+    let may_clash = manifest.spec.steps.iter().flat_map(|step| &step.outputs).count() > 1;
+    let mut declarations = Checker::new(manifest, &*tools.host);
+    for of_task in files.chunk_by(|a, b| a.task == b.task) {
+        let declared = of_task.first().map(|left| declarations.declared(left.task));
+        for left in of_task {
+            match &declared {
+                Some(Ok(declared)) => {
+                    let from = TaskOutputs { left, declared, makers, manifest, may_clash, tools };
+                    write(&mut target, &from, &mut out);
+                }
+                Some(Err(e)) => out.problems.push((left.file.path.clone(), e.to_string())),
+                None => {}
+            }
+        }
+    }
+    out
+}
+
+/// Writes one file or directory.
+fn write(target: &mut Target, from: &TaskOutputs<'_>, out: &mut Outcome) {
+    let file = &from.left.file;
+    target.task = from.left.task;
+    if file.path.ends_with('/') {
+        return trees::write(target, from, out);
+    }
+    let path = text::to_path(&file.path);
+    target.expect(from.declared, &from.makers.sent, &path);
+    let written = match from.declared.has(&path) {
+        true if from.may_clash => {
+            let (maker, there) = ((from.manifest, from.left.task), target.other_maker(file));
+            let is_last = from.makers.note(&file.path, maker, target::id_of(&file.content), there);
+            is_last.and_then(|is_last| if is_last { target.write(file) } else { Ok(Written::Same) })
+        }
+        true => target.write(file),
+        false => Err(from.undeclared(&file.path)),
+    };
+    match written {
+        Ok(Written::New | Written::Same) => {
+            out.files += 1;
+            out.bytes += file.content.len();
+        }
+        Err(e) => {
+            out.clashes += u64::from(matches!(e, DeliverError::Clash(_)));
+            out.changed += u64::from(matches!(e, DeliverError::Changed(_)));
+            out.problems.push((file.path.clone(), e.to_string()));
+        }
+    }
+}
