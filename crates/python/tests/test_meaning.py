@@ -1126,6 +1126,96 @@ class Meaning(unittest.TestCase):
             socket=nodes.Node(self, "--slots", "1").socket,
         )
 
+    def test_a_setting_arrives_by_each_way_to_its_reader(self):
+        self.check(
+            """
+            from filch import Executor
+            import config, ways
+            with Executor(1) as pool:
+                for config.RATE, way in enumerate([ways.later, ways.alias, ways.deep, ways.large], 2):
+                    print(pool.submit(way).result())
+            """,
+            "2\n3\n4\n5\n",
+            config="RATE = 1",
+            ways="""
+            import config as cfg
+            from types import SimpleNamespace
+            def later():
+                from shop import bill
+                return bill.total()
+            def alias(): return getattr(cfg, "RATE", 0)
+            def read(): return cfg.RATE
+            DEEP, LARGE = SimpleNamespace(steps=[read]), SimpleNamespace(steps=[read], data=bytes(2 << 20))
+            def deep(): return DEEP.steps[0]()
+            def large(): return LARGE.steps[0]()
+            """,
+            **{"shop/__init__": "", "shop/bill": "from .tax import total", "shop/tax": "import config\ndef total(): return config.RATE"},
+        )
+
+    def test_attempts_draw_other_numbers_and_the_first_one_those_of_the_seed(self):
+        text = """
+            import random, sys
+            from filch import Filch
+            random.seed(1)
+            def fetch():
+                with open(LOG, "a") as log: print(random.random(), file=log)
+                raise OSError
+            LOG, retries = __file__ + ".log", %d
+            Filch().task(retries=retries)(fetch).delay().get(propagate=False)
+            print(open(LOG).read())
+        """
+        once, often = (self.run_program(text % retries).stdout.split() for retries in (0, 3))
+        self.assertEqual((len(set(often)), often[:1]), (4, once))
+
+    def test_calls_of_tasks_draw_numbers_of_their_own(self):
+        with tempfile.TemporaryDirectory() as place:
+            text = f"""
+                import random, tempfile
+                from filch import Filch
+                app, rng = Filch(), random.Random(1)
+                @app.task
+                def trial(): tempfile.mkstemp(prefix=f"{{rng.random()}} ", dir={place!r})
+                @app.task
+                def spread(): trial.delay(), trial.delay()
+                spread.delay(), spread.delay(), trial.delay()
+            """
+            runs = []
+            for _ in range(2):
+                self.check(text, "")
+                runs.append({name.split()[0] for name in os.listdir(place)})
+            self.assertEqual((len(runs[0]), runs[0]), (5, runs[1]))
+
+    def test_a_generator_inside_of_a_variable_is_seeded_for_each_call(self):
+        self.check(
+            """
+            import functools, random, types
+            from filch import Executor
+            market = types.SimpleNamespace(rng=random.Random())
+            def draw(i, n=1): return market.rng.random()
+            def warm(): market.ready = True
+            for options, function in ({}, functools.partial(draw, n=2)), ({"initializer": warm}, draw):
+                numbers = set()
+                for _ in range(2):  # Each has new workers.
+                    with Executor(1, **options) as pool:
+                        numbers.update(pool.map(function, range(3)))
+                print(len(numbers))
+            """,
+            "6\n6\n",
+        )
+
+    @unittest.skipUnless(importlib.util.find_spec("joblib"), "joblib is not installed")
+    def test_all_batches_of_joblib_have_the_settings_of_the_caller(self):
+        self.check(
+            """
+            import decimal, filch
+            from joblib import Parallel, delayed, parallel_config
+            decimal.getcontext().prec = 3
+            with parallel_config(backend="filch"):
+                print(*set(Parallel(2, batch_size=1)(delayed(lambda: decimal.Decimal(2) / 3)() for _ in range(20))))
+            """,
+            "0.667\n",
+        )
+
     def test_tasks_call_tasks(self):
         files = {
             "tasks": """

@@ -38,6 +38,8 @@ class Variable(NamedTuple):
     inside: Inside
     #: Hash of a value that `inside` leaves out. Empty if it is too large, and `None` if it cannot be pickled.
     whole: bytes | None
+    #: The functions and classes in it, however deep.
+    code: tuple
 
     def same(self) -> bool:
         """Whether the value is as it was inside."""
@@ -185,6 +187,11 @@ def source(file: pathlib.Path) -> bytes:
     return file.read_bytes() if imported is None else imported
 
 
+def has_run(file: pathlib.Path) -> bool:
+    """Whether the program has imported a file of the user."""
+    return os.path.realpath(file) in _texts
+
+
 @functools.lru_cache(maxsize=1)
 def marks(count: int) -> frozenset[bytes]:
     """Returns texts of which a pickle has one if there is code of the user in it, a mapped file, or an object of multiprocessing. `count` is that of this module."""
@@ -226,11 +233,13 @@ def home(module: types.ModuleType, name: str, value: Any) -> types.ModuleType | 
 
 def _variable(version: int, value: Any) -> Variable:
     inside = Inside(value, MOST)
-    whole = digest(value, [], LARGEST) if inside.large else None
+    parts = inside.parts()
+    whole = digest(value, parts, LARGEST) if inside.large else None
+    code = tuple({id(one): one for one in parts if type(one) is types.FunctionType or issubclass(type(one), type)}.values())
     try:
-        return Variable(version, weakref.ref(value), inside, whole)
+        return Variable(version, weakref.ref(value), inside, whole, code)
     except TypeError:
-        return Variable(version, lambda: value, inside, whole)
+        return Variable(version, lambda: value, inside, whole, code)
 
 
 def _set_before(module: types.ModuleType) -> set[str]:

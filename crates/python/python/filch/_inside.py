@@ -173,6 +173,10 @@ class Inside:
         self.variables += found
         return [value for _, _, value in found]
 
+    def parts(self) -> list[Any]:
+        """Returns the value, and what is in it and is compared by itself: functions, classes, generators of random numbers."""
+        return list(self._seen.values())
+
     def can_travel(self) -> bool:
         """Whether the data can be pickled."""
         return all(found is not None for _, found, *_ in self.data)

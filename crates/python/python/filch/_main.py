@@ -10,6 +10,7 @@ import copyreg
 import enum
 import functools
 import io
+import os
 import pickle
 import sys
 import types
@@ -213,6 +214,12 @@ drawing: list = []
 RANDOM = ("random", "numpy.random", "torch")
 #: Generators and such modules that the initializer has seeded, by their `id`. They go on from there.
 seeded: dict = {}
+#: Attempts before the one that runs, if its function has retries.
+earlier = 0
+#: Number of the next call that a task makes. It follows from that of the call which runs, if that has one.
+following = int.from_bytes(os.urandom(7), "little")
+#: Spreads small numbers over 64 bits.
+SPREAD = 0x9E3779B97F4A7C15
 
 
 def generator(number: int, packed: bytes):
@@ -239,12 +246,15 @@ def states() -> dict:
 
 def draw(call: int) -> None:
     """Seeds all generators for one call of the program, by its number: no two calls draw the same, and each draws the same on any worker."""
+    global following
+    call = (call + earlier * SPREAD) % 2**64
+    following = ((call + 1) * SPREAD >> 13) % 2**62
     for one, number in drawing:
         if id(one) in seeded:
             continue
         words = [number >> shift & 0xFFFFFFFF for shift in range(0, 128, 32)] + [call & 0xFFFFFFFF, call >> 32]
         if hasattr(one, "manual_seed"):  # PyTorch
-            one.manual_seed((number ^ call * 0x9E3779B97F4A7C15) & 0x7FFFFFFFFFFFFFFF)
+            one.manual_seed((number ^ call * SPREAD) & 0x7FFFFFFFFFFFFFFF)
         elif type(one).__name__ == "Generator":
             import numpy
 

@@ -87,7 +87,7 @@ def passed_on(task: Task) -> tuple[list[tuple[str, bytes]], _pickler.Uses]:
     function, uses = pickle.loads((here / _TASKS).read_bytes()).get(task.key), _pickler.Uses()
     if function is None:  # It is of a module that this worker has imported.
         function, uses = _pack.function(task.run, task.name, head)
-    uses.brought_by = place
+    uses.brought_by, uses.draws = place, True  # Only the program knows whether it does.
     files = [(name, (home / name).read_bytes()) for name in _WORKER]
     files += [("setup.json", json.dumps(setup).encode()), ("call/function", function)]
     return files + [(f"call/{name}", (here / name).read_bytes()) for name in (_CLIENT, _TASKS)], uses

@@ -75,8 +75,25 @@ class Number:
 
 def _needs(uses: _pickler.Uses) -> tuple[dict, dict, dict]:
     """Returns what code needs that is no function of a task: variables of modules, settings, variables of the environment."""
-    imported, texts = uses.imported(), [uses.texts, *map(_words, uses.sources().values())]
+    imported, texts = uses.imported(_later), [uses.texts, *map(_words, uses.sources().values())]
     return imported, uses.named_settings(), _surroundings.variables(name for name in os.environ if any(name in words for words in texts))
+
+
+def _later(name: str) -> frozenset[str]:
+    """Returns the names in the code of the user's modules that have this last name, and that the program has not imported."""
+    if "filch_worker" in sys.modules:
+        return frozenset()
+    return frozenset().union(*map(_pickler.names_in, _unimported(_imports.count).get(name, ())))
+
+
+@functools.lru_cache(maxsize=1)
+def _unimported(count: int) -> dict[str, list[pathlib.Path]]:
+    """Returns the files of such modules by the last part of their name. `count` is that of `_imports`."""
+    found: dict[str, list[pathlib.Path]] = {}
+    for path in _sources().values():
+        if path.suffix == ".py" and not _imports.has_run(path):
+            found.setdefault(path.parent.name if path.stem == "__init__" else path.stem, []).append(path)
+    return found
 
 
 #: How many calls got a number.
@@ -88,6 +105,9 @@ def _number(calls: int) -> int:
     """Returns the number of the first of some calls that are made now."""
     global _numbered
     with _lock:
+        if "filch_worker" in sys.modules:  # Other workers count, too.
+            _main.following += calls
+            return _main.following - calls
         _numbered += calls
         return _numbered - calls
 
@@ -343,7 +363,7 @@ def function(call: Callable[..., Any], name: str, head: Callable[[_pickler.Uses]
     which travels too. `head`: what a worker must know besides, or what makes that (see `head`). `classes` go along."""
     uses = _pickler.Uses(True)
     packed = dumps(_Along((call, *classes)) if classes else call, f"the function {name}()", uses)
-    imported = uses.imported()
+    imported = uses.imported(_later)
     # Code may count on a submodule that another part of the program has imported.
     below = [name for name in list(sys.modules) if "." in name and uses.reaches(name)]
     own = {"name": name, "imported": imported, "modules": [*uses.modules, *below], "sources": uses.sources(), "seeds": uses.seeds()}

@@ -9,6 +9,7 @@ import io
 import itertools
 import linecache
 import os
+import pathlib
 import pickle
 import re
 import sys
@@ -35,6 +36,8 @@ _INDIRECT = frozenset(["eval", "exec", "globals"])
 _BY_NAME = frozenset(["getattr", "vars"])
 #: Stands among the names in code for all others.
 _ANY = "*"
+#: Stands there in front of each part of the name of a module that code imports.
+_IMPORTS = "+"
 _ATTRIBUTES = ("__name__", "__package__", "__path__", "__file__", "__doc__")
 # The main program in processes that multiprocessing has started, and a script under `runpy.run_path`.
 cloudpickle._PICKLE_BY_VALUE_MODULES.update(["__mp_main__", "<run_path>"])
@@ -322,13 +325,17 @@ class Uses:
                 stacklevel=7,
             )
 
-    def imported(self) -> dict[str, dict[str, tuple[int, bytes]]]:
+    def imported(self, later: Callable[[str], Iterable[str]]) -> dict[str, dict[str, tuple[int, bytes]]]:
         """Returns the variables of the user's imported modules that the functions may name, with their versions, and pickled if the program has
-        changed them. What cannot be pickled stays as a worker imports it."""
+        changed them. What cannot be pickled stays as a worker imports it. `later` returns the names in a module that only a function imports."""
         found: dict[str, dict[str, tuple[int, bytes]]] = {}
         seen: set[tuple[str, str]] = set()
+        followed: set[str] = set()
         while True:
-            near = [module for module in _imports.own() if not self.words.isdisjoint(module.__name__.split("."))]
+            while imports := {name for name in self.names if name.startswith(_IMPORTS)} - followed:
+                followed |= imports
+                self.note([one for name in imports for one in later(name[1:])])
+            near = self._near()
             new = {(module.__name__, name) for module in near for name in self._named(module)} - seen
             if not new:
                 for module in near:
@@ -354,7 +361,7 @@ class Uses:
                         "Pass it as an argument, or load it in an initializer",
                         stacklevel=7,
                     )
-                names, places = _words(value)
+                names, places = _words(value, *filter(_imports.defines, known.code))
                 self.note(names, *places)
                 if known.version:
                     if _imports.was_wrapped(place, name, value):
@@ -366,6 +373,15 @@ class Uses:
                         pass
                 else:  # A worker may have had a later call before.
                     found.setdefault(place, {})[name] = 0, b""
+
+    def _near(self) -> list[types.ModuleType]:
+        """Returns the user's imported modules that the functions may use."""
+        own = _imports.own()
+        near = [module for module in own if not self.words.isdisjoint(module.__name__.split("."))]
+        # The module in `getattr(cfg, name)` may have another name than it has there.
+        owners = [vars(module).get(name[1:]) for name in self.names if name.startswith(_ANY) for module in near]
+        self.note([_ANY + one.__name__.rpartition(".")[2] for one in owners if one is not None and any(one is module for module in own)])
+        return near
 
     def _watch_classes(self, module: types.ModuleType) -> None:
         """Says which attributes that the functions may read the program has set in the classes of a module. They do not travel: next to a setting there may
@@ -441,11 +457,11 @@ _MANY = (list, tuple, set, frozenset)
 _REACH = 10_000
 
 
-def _words(value: Any) -> tuple[set[str], set[str]]:
-    """Returns the names in all code that a value leads to, and the modules of its classes and of the user's functions."""
+def _words(*values: Any) -> tuple[set[str], set[str]]:
+    """Returns the names in all code that values lead to, and the modules of their classes and of the user's functions."""
     words: set[str] = set()
     places: set[str] = set()
-    left, seen = [value], set()
+    left, seen = [*values], set()
     for one in left:
         if id(one) in seen:
             continue
@@ -485,12 +501,24 @@ def _parts(value: Any) -> Iterable[Any]:
 
 @functools.lru_cache(maxsize=1024)
 def _names(code: types.CodeType) -> tuple[str, ...]:
-    """Returns the names in code. If it makes up others, also `_ANY`, or `_ANY` and `x` for `getattr(x, name)` and `vars(x)`."""
-    if _INDIRECT.isdisjoint(code.co_names) and _BY_NAME.isdisjoint(code.co_names):
+    """Returns the names in code. If it makes up others, also `_ANY`, or `_ANY` and `x` for `getattr(x, name)` and `vars(x)`. See `_IMPORTS`."""
+    if _INDIRECT.isdisjoint(code.co_names) and _BY_NAME.isdisjoint(code.co_names) and dis.opmap["IMPORT_NAME"] not in code.co_code[::2]:
         return code.co_names
-    loaded = [step.argval if step.opname == "LOAD_GLOBAL" else "" for step in dis.get_instructions(code)]
+    steps = list(dis.get_instructions(code))
+    imports = [_IMPORTS + part for step in steps if step.opname in ("IMPORT_NAME", "IMPORT_FROM") for part in step.argval.split(".")]
+    loaded = [step.argval if step.opname == "LOAD_GLOBAL" else "" for step in steps]
     owners = [_ANY + owner for first, owner in zip(loaded, loaded[1:]) if first in _BY_NAME and owner]
-    return *code.co_names, *owners, *[_ANY] * (not _INDIRECT.isdisjoint(loaded))
+    return *code.co_names, *imports, *owners, *[_ANY] * (not _INDIRECT.isdisjoint(loaded))
+
+
+@functools.lru_cache(maxsize=1024)
+def names_in(file: pathlib.Path) -> frozenset[str]:
+    """Returns the same for all code in the file of a module; nothing if Python does not take it."""
+    try:
+        code = compile(file.read_bytes(), file, "exec", dont_inherit=True)
+    except (OSError, SyntaxError, ValueError, Warning):
+        return frozenset()
+    return frozenset(name for one in (code, *_inner(code)) for name in _names(one))
 
 
 def _inner(code: types.CodeType) -> list[types.CodeType]:
@@ -598,7 +626,7 @@ class Pickler(cloudpickle.Pickler):
         super().__init__(file, protocol=protocol, buffer_callback=buffer_callback)
         self.uses = uses or Uses()
         self.is_of_call = buffer_callback is not None
-        #: By their `id`: values of global variables.
+        #: By their `id`: values of global variables, and the generators of random numbers in them.
         self.shared: set[int] = set()
         #: The global variables of the function that is sent by itself.
         self.first: dict[str, Any] | None = {} if self.is_of_call else None
@@ -698,6 +726,7 @@ class Pickler(cloudpickle.Pickler):
         self.shared.update(map(id, values.values()))
         for name, value in list(values.items()):
             known = self.uses.add(space, name)
+            self.shared.update(map(id, filter(is_random, known.inside.parts())))
             if isinstance(value, types.ModuleType) and any(_ANY + name in _names(code) for code in (func.__code__, *_inner(func.__code__))):
                 self.uses.note([_ANY + value.__name__.rpartition(".")[2]])  # It may have another name here.
             if known.home:

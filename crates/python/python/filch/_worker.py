@@ -868,10 +868,11 @@ def stdout_of_c():
         return None
 
 
-def serve(tasks, answers, functions, dumps, draw, memory) -> None:
+def serve(tasks, answers, functions, main, memory) -> None:
     # A slot waits from here to the next call, and code that is seldom used is slow: as little of it as possible.
     decode = json.JSONDecoder().scan_once
     function = given = None
+    dumps, draw = main.dumps, main.draw
     of_c = stdout_of_c()
     while True:
         line = tasks.readline()
@@ -887,6 +888,7 @@ def serve(tasks, answers, functions, dumps, draw, memory) -> None:
                 data = enter(data)
             os.chdir(task["dir"])
             function = functions.get(task["call"])
+            main.earlier = task["attempt"] - 1 if task["attempt"] > 1 and os.path.exists(task["call"] + "/retries") else 0
             given = read(task["file"]) if "file" in task else unpack(data)
             parts = pack_result(call(function, given, task["dir"], dumps, draw), dumps)
             if functions.versions:
@@ -976,4 +978,4 @@ def main() -> None:
     functions = Functions(home)
     sought.begin()
     keep_last_words()
-    serve(tasks, answers, functions, filch_main.dumps, filch_main.draw, setup["memory"])
+    serve(tasks, answers, functions, filch_main, setup["memory"])

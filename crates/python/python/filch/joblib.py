@@ -8,6 +8,7 @@
 
 from __future__ import annotations
 
+import contextvars
 from collections.abc import Callable
 from concurrent.futures import Future
 from typing import Any
@@ -30,11 +31,17 @@ class FilchBackend(AutoBatchingMixin, ParallelBackendBase):
         self._options = options
         self._first: dict[str, Any] = {}
         self._pool: Executor | None = None
+        #: Has the settings of `decimal` and NumPy that the caller of `Parallel` has. Later batches are sent by another thread.
+        self._context = contextvars.Context()
 
     def configure(self, n_jobs: int = 1, parallel: Any = None, **options: Any) -> int:
         """Takes the initializer that `Parallel` has got."""
         self._first = {name: options[name] for name in ("initializer", "initargs") if name in options}
         return super().configure(n_jobs, parallel, **options)
+
+    def start_call(self) -> None:
+        """A call of `Parallel` begins."""
+        self._context = contextvars.copy_context()
 
     def effective_n_jobs(self, n_jobs: int) -> int:
         """All slots of the cluster for -1."""
@@ -49,7 +56,7 @@ class FilchBackend(AutoBatchingMixin, ParallelBackendBase):
             self._pool = Executor(app=self._app, **{**self._options, **self._first})
             self._pool._ends_round = False  # joblib's own workers serve all calls of `Parallel`, too.
         try:
-            future = self._pool.submit(func)
+            future = self._context.copy().run(self._pool.submit, func)
         except Exception as error:  # Later batches are sent in callbacks, whose errors nobody sees.
             future = Future()
             future.set_exception(error)
