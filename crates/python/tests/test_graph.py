@@ -437,7 +437,8 @@ class Ends(unittest.TestCase):
                 time.sleep(0.2)
                 raise ValueError(text)
         """ % str(self.node.socket)
-        with tempfile.NamedTemporaryFile("w", suffix=".py") as file:
+        # In a directory of its own: what is beside a program is imported, and travels.
+        with tempfile.TemporaryDirectory() as place, open(f"{place}/program.py", "w") as file:
             file.write(textwrap.dedent(head) + textwrap.dedent(text))
             file.flush()
             done = subprocess.run([sys.executable, file.name], capture_output=True, text=True, timeout=LIMIT)
