@@ -32,6 +32,8 @@ pub struct Tried {
     pub absent: bool,
     pub hint: Option<Hint>,
     pub error: Option<AnswerError>,
+    /// The blob and the offset at which the provider has sent something wrong, or has ended its answer.
+    pub spoiled: Option<(BlobId, u64)>,
 }
 
 /// How the blob can be had.
@@ -83,15 +85,16 @@ pub async fn ask(
     let asked = asked.await;
     let (store, counts) = (store.clone(), stats.clone());
     let take = move |from: &mut dyn Read| {
-        let mut answers = Answers { store, since: how.since, helpers, left, hint: None };
+        let mut answers =
+            Answers { store, since: how.since, helpers, left, hint: None, spoiled: None };
         let error = match asked {
             Ok(()) => answers.take(&counts, from, &mut queue),
             Err(e) => Some(AnswerError::Provider(e.to_string())),
         };
-        let Answers { mut left, hint, .. } = answers;
+        let Answers { mut left, hint, spoiled, .. } = answers;
         left.extend(queue.into_iter().map(|(blob, _)| blob));
         let absent = error.is_none() && none_busy && hint.is_none();
-        Tried { stream: None, left, absent, hint, error }
+        Tried { stream: None, left, absent, hint, error, spoiled }
     };
     let count = |bytes: &[u8]| stats.bytes_fetched.add(bytes.len() as u64);
     let taken = pump::receive(&mut InspectReader::new(&mut stream, count), take).await;
@@ -124,6 +127,7 @@ struct Answers {
     /// Blobs that did not come.
     left: Want,
     hint: Option<Hint>,
+    spoiled: Option<(BlobId, u64)>,
 }
 
 impl Answers {
@@ -152,6 +156,7 @@ impl Answers {
                     continue;
                 }
                 Ok(Head::Here(found) | Head::Changes(found)) if found != blob.len => {
+                    self.spoiled = Some((blob.id, 0));
                     self.left.push(blob);
                     return Some(AnswerError::Provider(format!(
                         "blob {:?} has {found} bytes there, {} were expected",
@@ -170,6 +175,7 @@ impl Answers {
             };
             if let Err(e) = taken {
                 self.left.push(blob);
+                self.spoiled = spoiled_at(&e).map(|offset| (blob.id, offset));
                 return Some(match e {
                     ReceiveError::Put(e) => AnswerError::Own(e.into()),
                     e => AnswerError::Provider(e.to_string()),
@@ -190,6 +196,17 @@ impl Answers {
         }
         self.hint = None;
         Ok(())
+    }
+}
+
+/// Returns the offset at which a transfer has failed, unless its provider may only be slow.
+fn spoiled_at(error: &ReceiveError) -> Option<u64> {
+    match error {
+        ReceiveError::Broken { source, .. } if source.kind() == io::ErrorKind::TimedOut => None,
+        ReceiveError::Put(_) => None,
+        ReceiveError::BadPiece { offset, .. }
+        | ReceiveError::Broken { offset, .. }
+        | ReceiveError::Incomplete { offset, .. } => Some(*offset),
     }
 }
 

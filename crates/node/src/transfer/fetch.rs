@@ -14,6 +14,7 @@ use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 
 use super::answers::{AnswerError, Hint, How, Stream, ask};
+use super::bad_copies::BadCopies;
 use super::closure::blocking;
 use super::flights::{Flights, Want};
 use super::helpers::Helpers;
@@ -42,6 +43,7 @@ pub struct Fetcher {
     peers: SharedPeers,
     streams: Semaphore,
     flights: Arc<Flights>,
+    bad_copies: BadCopies,
     stats: Arc<Stats>,
     /// Files that clients gave to this node.
     pub origins: Origins,
@@ -76,7 +78,8 @@ impl Refusals {
 impl Fetcher {
     pub fn new(store: BlobStore, peers: SharedPeers, stats: Arc<Stats>) -> Self {
         let (streams, flights) = (Semaphore::new(STREAMS), Arc::default());
-        Self { store, peers, streams, flights, stats, origins: Origins::default() }
+        let (bad_copies, origins) = Default::default();
+        Self { store, peers, streams, flights, bad_copies, stats, origins }
     }
 
     /// Returns the blobs of `want` that are not in the store, without duplicates.
@@ -214,22 +217,8 @@ impl Fetcher {
             let others = providers.near().iter().filter(|node| !refusals.away.contains(node));
             let helpers = self.helpers(&chunk, provider, others.copied());
             let tried = ask(&self.store, &self.stats, stream, (chunk, how), helpers).await?;
-            let direct = How { direct: true, since: Since::Nothing };
-            match tried.hint {
-                Some(Hint::Elsewhere(node)) if !how.direct => {
-                    // If that one fails, this one has to send it after all.
-                    order.push_front((provider, direct));
-                    order.push_front((node, direct));
-                }
-                Some(Hint::Earlier(before)) if matches!(how.since, Since::Unknown) => {
-                    let here = self.store.has(before);
-                    let since = if here { Since::Blob(before) } else { Since::Nothing };
-                    order.push_front((provider, How { since, ..how }));
-                }
-                Some(Hint::Whole) if matches!(how.since, Since::Blob(_)) => {
-                    order.push_front((provider, direct))
-                }
-                _ => {}
+            for next in self.follow(tried.hint, provider, how) {
+                order.push_front(next);
             }
             if let Some(stream) = tried.stream {
                 idle.lock().push((provider, stream));
@@ -240,8 +229,10 @@ impl Fetcher {
                 Some(AnswerError::Own(e)) => return Err(e),
                 Some(AnswerError::Provider(why)) => {
                     self.peers.blame(provider, &self.stats, &why);
-                    absent = false;
-                    refusals.no_answer(provider, format!("{provider:?}: {why}"));
+                    let is_bad = tried.spoiled.is_some_and(|at| self.bad_copies.note(provider, at));
+                    absent &= is_bad;
+                    refusals.last = Some(format!("{provider:?}: {why}"));
+                    refusals.away.extend((!is_bad).then_some(provider));
                 }
                 None if !chunk.is_empty() => {
                     absent &= tried.absent;
@@ -255,6 +246,22 @@ impl Fetcher {
         }
         refusals.absent = absent && refusals.last.is_some();
         Ok((chunk, refusals))
+    }
+
+    /// Returns whom to ask after a hint of a provider, the first one last.
+    fn follow(&self, hint: Option<Hint>, provider: NodeId, how: How) -> Vec<(NodeId, How)> {
+        let direct = How { direct: true, since: Since::Nothing };
+        match hint {
+            // If that one fails, this one has to send it after all.
+            Some(Hint::Elsewhere(node)) if !how.direct => vec![(provider, direct), (node, direct)],
+            Some(Hint::Earlier(before)) if matches!(how.since, Since::Unknown) => {
+                let here = self.store.has(before);
+                let since = if here { Since::Blob(before) } else { Since::Nothing };
+                vec![(provider, How { since, ..how })]
+            }
+            Some(Hint::Whole) if matches!(how.since, Since::Blob(_)) => vec![(provider, direct)],
+            _ => Vec::new(),
+        }
     }
 
     /// Returns who may send a part of a chunk beside the first provider, if it is one large blob.

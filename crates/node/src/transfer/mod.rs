@@ -2,6 +2,7 @@
 //! pieces, a transfer can be continued, and several nodes can provide the blobs.
 
 mod answers;
+mod bad_copies;
 pub mod closure;
 pub mod facts;
 pub mod fetch;

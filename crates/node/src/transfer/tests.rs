@@ -211,6 +211,32 @@ async fn the_next_provider_takes_over_where_a_liar_was_caught() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_copy_that_always_fails_at_the_same_place_counts_as_missing() {
+    let b = bench();
+    let blobs = vec![bytes(3_000_000, 9)];
+    let (server, blob) = (b.peer("a", &blobs), want(&blobs)[0]);
+    let longer = BlobRef { len: blob.len + 1, ..blob };
+    let cases = [
+        (A, Peer::Lies(server.clone(), 5000), blob),
+        (B, Peer::Dies(server.clone(), 5000), blob),
+        (C, Peer::Serves(server.clone()), longer),
+    ];
+    for (node, peer, blob) in cases {
+        b.set(node, peer);
+        for n in 1..=bad_copies::FAILURES {
+            let e = b.fetcher.fetch(&[blob], &[node], &|_| ()).await.unwrap_err();
+            assert_eq!(e.kind == Kind::Absent, n == bad_copies::FAILURES, "{node:?} {n}: {e}");
+        }
+    }
+    // A connection that breaks again and again, but brings something each time.
+    let shaky = NodeId([4; 32]);
+    b.set(shaky, Peer::Dies(server, 300_000));
+    while let Err(e) = b.fetcher.fetch(&[blob], &[shaky], &|_| ()).await {
+        assert_eq!(e.kind, Kind::Other, "{e}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn what_nobody_has_is_named_and_the_rest_arrives() {
     let b = bench();
     let (here, nowhere) = (vec![bytes(1000, 1)], vec![bytes(1000, 2)]);
