@@ -10,7 +10,7 @@ use filch_types::{
 };
 
 use crate::common::alone::{Alone, facts, fetch};
-use crate::common::{World, config, id, left_a_file, ok, printed, result_batch, spec};
+use crate::common::{World, config, id, left_a_file, ok, printed, result_batch, sign, spec};
 
 #[test]
 fn a_node_whose_results_are_refused_gets_no_more_tasks() {
@@ -95,6 +95,26 @@ fn a_result_whose_bytes_no_node_has_is_a_failed_attempt() {
     assert!(matches!(failed[0].outcome, Outcome::Failed(Cause::Fault(_), _)), "{failed:?}");
     a.commit_all(&out);
     assert!(!matches!(a.ask(2, claim).0, Response::Grant { .. }), "others get it");
+}
+
+#[test]
+fn the_loss_of_a_task_that_the_job_does_not_have_means_nothing() {
+    let mut a = Alone::with(1, config(1, 0));
+    a.peer(2);
+    let (job, _) = a.submit(1, 2);
+    a.held(2, job);
+    let out = a.tell(2, vec![sign(job, id(2), FactBody::Lost(vec![(7, 1), (u32::MAX, 1)]))]);
+    assert_eq!(facts(&out).len(), 1, "it is kept");
+    a.commit_all(&out);
+    let (answer, _) = a.ask(2, Request::Claim { job, want: 9, idle: 9 });
+    assert!(matches!(&answer, Response::Grant { runs, .. } if runs[0].lo == 0), "{answer:?}");
+}
+
+#[test]
+fn the_name_of_a_peer_has_no_control_characters() {
+    let mut a = Alone::new(1);
+    a.peer_named(2, "x\t1\n2\x1b".into());
+    assert_eq!(a.node.peers()[0].name, "x12");
 }
 
 /// An executor may return what no other node would take.

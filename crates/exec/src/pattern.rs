@@ -7,7 +7,7 @@ use filch_types::template::plain_pattern;
 use filch_types::text;
 use glob::{MatchOptions, Pattern as Name};
 
-use crate::tree::Pick;
+use crate::tree::{Pick, is_too_deep};
 
 /// As in a shell: `*` does not match a name that begins with a dot.
 const OPTIONS: MatchOptions = MatchOptions {
@@ -58,7 +58,8 @@ impl Pattern {
 
     /// Returns whether a path is taken, or a directory that contains it.
     pub(crate) fn has(&self, path: &Path) -> bool {
-        let mut all = path.ancestors().filter(|above| !above.as_os_str().is_empty());
+        let is_looked_at = |above: &&Path| !above.as_os_str().is_empty() && !is_too_deep(above);
+        let mut all = path.ancestors().filter(is_looked_at);
         all.any(|above| self.pick(above) == Pick::Take)
     }
 }

@@ -334,6 +334,11 @@ pub(crate) fn leads_to(link: &Path, target: &Path) -> Option<PathBuf> {
     Some(at)
 }
 
+/// Returns whether a path has more components than any that is packed.
+pub(crate) fn is_too_deep(path: &Path) -> bool {
+    path.components().nth(limits::MAX_TREE_DEPTH).is_some()
+}
+
 /// Entry of an archived directory.
 pub enum Node<'a> {
     Directory,
@@ -375,6 +380,11 @@ fn walk<R: Read>(entries: tar::Entries<'_, R>, take: Take<'_>) -> io::Result<()>
         {
             return Err(bad("the archive of the directory has an entry outside of it"));
         }
+        // Patterns and the file system must see the same names: `a//b` and `b/` have no empty one.
+        let path: PathBuf = path.components().collect();
+        if path.as_os_str().len() > limits::MAX_PATH || is_too_deep(&path) {
+            return Err(bad("the archive of the directory has an entry whose path is too long"));
+        }
         let mode = entry.header().mode()? & 0o777;
         match entry.header().entry_type() {
             EntryType::Directory => take(&path, mode, Node::Directory)?,
@@ -386,7 +396,8 @@ fn walk<R: Read>(entries: tar::Entries<'_, R>, take: Take<'_>) -> io::Result<()>
                 let target =
                     entry.link_name_bytes().ok_or_else(|| bad("a link without a target"))?;
                 let target = PathBuf::from(OsStr::from_bytes(&target));
-                if leads_to(&path, &target).is_none() {
+                if target.as_os_str().len() > limits::MAX_PATH || leads_to(&path, &target).is_none()
+                {
                     return Err(bad(
                         "the archive of the directory has a link that leads out of it",
                     ));

@@ -183,11 +183,12 @@ pub enum Cause {
 
 impl Cause {
     /// Returns the exit code of `filch run`: the task's own code, 128+n for a signal, 124 for a
-    /// time limit, 1 for a function's error or a missing output, 125 for all others.
+    /// time limit, 1 for a function's error or a missing output, 125 for all others. It is never 0.
     pub fn exit_code(&self) -> u8 {
+        let low = |code: i32| u8::try_from(code & 255).ok().filter(|low| *low != 0).unwrap_or(125);
         match self {
-            Cause::Exit(code) => u8::try_from(code & 255).unwrap_or(125),
-            Cause::Signal(n) => u8::try_from(128i32.saturating_add(*n) & 255).unwrap_or(125),
+            Cause::Exit(code) => low(*code),
+            Cause::Signal(n) => low(128i32.saturating_add(*n)),
             Cause::TimedOut => 124,
             // Failures of the task itself, but without an exit code of its own.
             Cause::Function(_) | Cause::OutputMissing(_) | Cause::OutputUnusable(_) => 1,
@@ -313,6 +314,8 @@ mod tests {
         for (cause, code) in [
             (Cause::Exit(3), 3),
             (Cause::Exit(127), 127),
+            (Cause::Exit(0), 125),
+            (Cause::Exit(256), 125),
             (Cause::Signal(9), 137),
             (Cause::TimedOut, 124),
             (Cause::Function("no".into()), 1),

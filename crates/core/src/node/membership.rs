@@ -98,6 +98,8 @@ impl Node {
     }
 
     pub(super) fn on_hello(&mut self, from: NodeId, mut h: Hello) {
+        // The name goes into logs of lines and columns.
+        h.name.retain(|c| !c.is_control());
         h.name.truncate(h.name.floor_char_boundary(limits::MAX_NAME));
         h.capabilities.truncate(256);
         h.unfinished.truncate(limits::MAX_UNFINISHED);

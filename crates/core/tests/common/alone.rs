@@ -48,12 +48,15 @@ impl Alone {
         out
     }
     pub fn peer(&mut self, n: u8) {
+        self.peer_named(n, format!("n{n}"));
+    }
+    pub fn peer_named(&mut self, n: u8, name: String) {
         self.give(Input::PeerUp(id(n)));
         let hello = Hello {
             store: StoreId([n; 16]),
             machine: MachineId([n; 16]),
             boot: 1,
-            name: format!("n{n}"),
+            name,
             slots: 2,
             capabilities: vec!["handler:noop".into(), "divisible:x".into()],
             has: Default::default(),

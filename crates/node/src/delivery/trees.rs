@@ -1,7 +1,7 @@
 //! Unpacks directories that tasks made into the submitter's directory. Several tasks may add files
 //! to one directory, but not the same file with different contents.
 
-use std::io::{Cursor, Read};
+use std::io::{self, Cursor, Read};
 
 use filch_exec::tree::{self, Node};
 use filch_types::{BlobId, Content, Mode, paths, text};
@@ -74,5 +74,9 @@ pub(super) fn write(target: &mut Target, from: &TaskOutputs<'_>, out: &mut Outco
         }
         Ok(())
     });
-    out.problems.extend(read.err().map(|e| problem(format!("`{}`: {e}", file.path))));
+    let failed = |e: io::Error| match e.kind() {
+        io::ErrorKind::InvalidInput => from.refused(&file.path, e),
+        _ => DeliverError::new(&file.path, e),
+    };
+    out.problems.extend(read.err().map(|e| problem(failed(e).to_string())));
 }

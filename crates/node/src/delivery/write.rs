@@ -75,12 +75,13 @@ pub(super) struct TaskOutputs<'a> {
 impl TaskOutputs<'_> {
     /// Returns the error for what the job does not declare.
     pub(super) fn undeclared(&self, path: &str) -> DeliverError {
-        let Left { task, by, .. } = self.left;
-        let node = self.tools.names.known(*by);
-        let why = format!(
-            "the job does not declare it as an output, so it is not touched; the node {node} sent it for task {task}"
-        );
-        DeliverError::new(path, why)
+        self.refused(path, "the job does not declare it as an output, so it is not touched")
+    }
+
+    /// Returns the error for what no honest node sends.
+    pub(super) fn refused(&self, path: &str, why: impl std::fmt::Display) -> DeliverError {
+        let (task, node) = (self.left.task, self.tools.names.known(self.left.by));
+        DeliverError::new(path, format_args!("{why}; the node {node} sent it for task {task}"))
     }
 }
 

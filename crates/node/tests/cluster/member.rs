@@ -4,7 +4,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use filch_api::{Delivery, Event, EventKind, FetchLine, JobState, ResultLine};
-use filch_exec::{Attempt, Executor, Runner, SlotInfo, Verdict};
+use filch_exec::{Attempt, Executor, Host, Runner, SlotInfo, Verdict};
 use filch_types::manifest::Program;
 use filch_types::result::OutFile;
 use filch_types::{Content, Mode, Outcome, TaskOutput};
@@ -24,12 +24,14 @@ impl Executor for Liar {
     fn takes(&self, program: &Program) -> bool {
         matches!(program, Program::Command { .. })
     }
-    fn runner(&self, _: &SlotInfo) -> Box<dyn Runner> {
-        Box::new(Self)
+    fn runner(&self, info: &SlotInfo) -> Box<dyn Runner> {
+        Box::new(Lying(info.host.clone()))
     }
 }
 
-impl Runner for Liar {
+struct Lying(Arc<dyn Host>);
+
+impl Runner for Lying {
     fn run(&mut self, attempt: &mut Attempt<'_>) -> Verdict {
         let file = |path: &str, mode, content: &[u8]| {
             let content = Content::Inline(content.to_vec());
@@ -41,6 +43,15 @@ impl Runner for Liar {
             "packed" => file("./", Mode::PLAIN, &packed(tar::EntryType::Regular, "src/main.rs")),
             "removed" => file("./", Mode::PLAIN, &packed(tar::EntryType::Char, "src/main.rs")),
             "inside" => file("out/", Mode::PLAIN, &packed(tar::EntryType::Char, "mine")),
+            "slashes" => file("./", Mode::PLAIN, &packed(tar::EntryType::Regular, "src//main.rs")),
+            "deep" => {
+                let path = "a/".repeat(100_000) + "x.log";
+                let packed = packed(tar::EntryType::Regular, &path);
+                let path = attempt.workspace.work().unwrap().join("packed");
+                std::fs::write(&path, packed).unwrap();
+                let content = self.0.keep(&path, 0).unwrap();
+                OutFile { path: "./".into(), mode: Mode::PLAIN, content }
+            }
             other => panic!("{other}"),
         };
         let files = vec![file("out/1.txt", Mode::PLAIN, b"1\n"), lie];
@@ -57,7 +68,14 @@ fn packed(kind: tar::EntryType, path: &str) -> Vec<u8> {
     header.set_device_major(0).unwrap();
     header.set_device_minor(0).unwrap();
     let mut archive = tar::Builder::new(Vec::new());
-    archive.append_data(&mut header, path, std::io::empty()).unwrap();
+    // The builder would put a short path into its normal form.
+    if let Some(name) = header.as_old_mut().name.get_mut(..path.len()) {
+        name.copy_from_slice(path.as_bytes());
+        header.set_cksum();
+        archive.append(&header, std::io::empty()).unwrap();
+    } else {
+        archive.append_data(&mut header, path, std::io::empty()).unwrap();
+    }
     archive.into_inner().unwrap()
 }
 
@@ -115,9 +133,9 @@ pub async fn a_modified_member_writes_only_what_a_job_declares() {
 
     let mut events = owner.api.stream(Method::GET, "/v1/events", &serde_json::Value::Null).await;
     let mut jobs = Vec::new();
-    let lies = ["shell", "hook", "packed", "removed", "inside"];
+    let lies = ["shell", "hook", "packed", "removed", "inside", "slashes", "deep"];
     for (n, lie) in (1..).zip(lies) {
-        let step = json!({ "name": lie, "tasks": array(1), "outputs": ["out/{}.txt"],
+        let step = json!({ "name": lie, "tasks": array(1), "outputs": ["out/{}.txt", "?src/*/*.rs", "?**/*.log"],
             "program": { "command": { "argv": ["sh", "-c", "echo $FILCH_INDEX > out/$FILCH_INDEX.txt"] } } });
         let mut request = job(n, step);
         request["deliver_to"] = json!(out);
@@ -133,6 +151,7 @@ pub async fn a_modified_member_writes_only_what_a_job_declares() {
             "shell" => "`.bashrc`",
             "hook" => "`.git/hooks/pre-commit`",
             "inside" => "`out`",
+            "deep" => "too long",
             _ => "`src/main.rs`",
         };
         assert!(why.contains(what), "{lie}: {why}");

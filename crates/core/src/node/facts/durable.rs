@@ -126,7 +126,10 @@ impl Job {
                 }
                 FactBody::Parts(_) => news.result_batches.push(*fact_id),
                 FactBody::LostParts(list) => news.lost_parts.extend(list.iter().copied()),
-                FactBody::Lost(list) => news.lost.extend(list.iter().copied()),
+                FactBody::Lost(list) => {
+                    news.lost
+                        .extend(list.iter().filter(|(task, _)| *task < self.facts.fold.total()));
+                }
                 FactBody::Cancel => news.cancel = true,
                 FactBody::Awaited(..) => news.cancel |= self.facts.fold.cancelled(),
                 _ => {}
