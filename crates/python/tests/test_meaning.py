@@ -1132,10 +1132,10 @@ class Meaning(unittest.TestCase):
             from filch import Executor
             import config, ways
             with Executor(1) as pool:
-                for config.RATE, way in enumerate([ways.later, ways.alias, ways.deep, ways.large], 2):
+                for config.RATE, way in enumerate([ways.later, ways.alias, ways.deep, ways.large, ways.local, ways.inner, ways.dotted, ways.far], 2):
                     print(pool.submit(way).result())
             """,
-            "2\n3\n4\n5\n",
+            "".join(f"{n}\n" for n in range(2, 10)),
             config="RATE = 1",
             ways="""
             import config as cfg
@@ -1148,8 +1148,20 @@ class Meaning(unittest.TestCase):
             DEEP, LARGE = SimpleNamespace(steps=[read]), SimpleNamespace(steps=[read], data=bytes(2 << 20))
             def deep(): return DEEP.steps[0]()
             def large(): return LARGE.steps[0]()
+            def local(name="RATE"):
+                import config as settings
+                return getattr(settings, name)
+            def inner():
+                import config
+                return [getattr(config, name) for name in ["RATE"]][0]
+            import shop
+            def dotted(): return getattr(shop.config, "RATE")
+            def far():
+                import shop.far
+                return shop.far.read()
             """,
-            **{"shop/__init__": "", "shop/bill": "from .tax import total", "shop/tax": "import config\ndef total(): return config.RATE"},
+            **{"shop/__init__": "import config", "shop/far": "import config as c\ndef read(): return getattr(c, 'RATE')"},
+            **{"shop/bill": "from .tax import total", "shop/tax": "import config\ndef total(): return config.RATE"},
         )
 
     def test_attempts_draw_other_numbers_and_the_first_one_those_of_the_seed(self):
@@ -1185,22 +1197,22 @@ class Meaning(unittest.TestCase):
                 runs.append({name.split()[0] for name in os.listdir(place)})
             self.assertEqual((len(runs[0]), runs[0]), (5, runs[1]))
 
-    def test_a_generator_inside_of_a_variable_is_seeded_for_each_call(self):
+    def test_a_generator_inside_of_a_variable_is_seeded_for_each_call_unless_it_is_an_argument(self):
         self.check(
             """
             import functools, random, types
             from filch import Executor
-            market = types.SimpleNamespace(rng=random.Random())
-            def draw(i, n=1): return market.rng.random()
+            market = types.SimpleNamespace(rng=random.Random(1))
+            def draw(i): return market.rng.random()
             def warm(): market.ready = True
-            for options, function in ({}, functools.partial(draw, n=2)), ({"initializer": warm}, draw):
-                numbers = set()
-                for _ in range(2):  # Each has new workers.
-                    with Executor(1, **options) as pool:
-                        numbers.update(pool.map(function, range(3)))
-                print(len(numbers))
+            numbers = set()
+            for _ in range(2):  # Each has new workers.
+                with Executor(1, initializer=warm) as pool:
+                    numbers.update(pool.map(draw, range(3)))
+            def given(one, n): return market and one.rng.random()
+            print(len(numbers), Executor().submit(functools.partial(given, n=1), market).result() == market.rng.random())
             """,
-            "6\n6\n",
+            "6 True\n",
         )
 
     @unittest.skipUnless(importlib.util.find_spec("joblib"), "joblib is not installed")

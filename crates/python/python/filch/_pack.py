@@ -80,7 +80,7 @@ def _needs(uses: _pickler.Uses) -> tuple[dict, dict, dict]:
 
 
 def _later(name: str) -> frozenset[str]:
-    """Returns the names in the code of the user's modules that have this last name, and that the program has not imported."""
+    """Returns the names in the code of the user's modules that an import may mean by this name, and that the program has not imported."""
     if "filch_worker" in sys.modules:
         return frozenset()
     return frozenset().union(*map(_pickler.names_in, _unimported(_imports.count).get(name, ())))
@@ -88,11 +88,13 @@ def _later(name: str) -> frozenset[str]:
 
 @functools.lru_cache(maxsize=1)
 def _unimported(count: int) -> dict[str, list[pathlib.Path]]:
-    """Returns the files of such modules by the last part of their name. `count` is that of `_imports`."""
+    """Returns the files of such modules by their name, and by its last part with a dot in front. `count` is that of `_imports`."""
     found: dict[str, list[pathlib.Path]] = {}
-    for path in _sources().values():
+    for place, path in _sources().items():
         if path.suffix == ".py" and not _imports.has_run(path):
-            found.setdefault(path.parent.name if path.stem == "__init__" else path.stem, []).append(path)
+            name = place.removesuffix(".py").removesuffix("/__init__").replace("/", ".")
+            for key in name, "." + name.rpartition(".")[2]:
+                found.setdefault(key, []).append(path)
     return found
 
 

@@ -36,7 +36,7 @@ _INDIRECT = frozenset(["eval", "exec", "globals"])
 _BY_NAME = frozenset(["getattr", "vars"])
 #: Stands among the names in code for all others.
 _ANY = "*"
-#: Stands there in front of each part of the name of a module that code imports.
+#: Stands there in front of what code imports: `+shop.tax`, or `+.tax` for a relative import.
 _IMPORTS = "+"
 _ATTRIBUTES = ("__name__", "__package__", "__path__", "__file__", "__doc__")
 # The main program in processes that multiprocessing has started, and a script under `runpy.run_path`.
@@ -504,11 +504,40 @@ def _names(code: types.CodeType) -> tuple[str, ...]:
     """Returns the names in code. If it makes up others, also `_ANY`, or `_ANY` and `x` for `getattr(x, name)` and `vars(x)`. See `_IMPORTS`."""
     if _INDIRECT.isdisjoint(code.co_names) and _BY_NAME.isdisjoint(code.co_names) and dis.opmap["IMPORT_NAME"] not in code.co_code[::2]:
         return code.co_names
-    steps = list(dis.get_instructions(code))
-    imports = [_IMPORTS + part for step in steps if step.opname in ("IMPORT_NAME", "IMPORT_FROM") for part in step.argval.split(".")]
+    steps = [step for step in dis.get_instructions(code) if step.opname != "EXTENDED_ARG"]
+    modules, aliases = _imports_of(code)
     loaded = [step.argval if step.opname == "LOAD_GLOBAL" else "" for step in steps]
-    owners = [_ANY + owner for first, owner in zip(loaded, loaded[1:]) if first in _BY_NAME and owner]
-    return *code.co_names, *imports, *owners, *[_ANY] * (not _INDIRECT.isdisjoint(loaded))
+    owners = [_ANY + owner for at, name in enumerate(loaded) if name in _BY_NAME for owner in _owners(steps[at + 1 :], aliases)]
+    return *code.co_names, *(_IMPORTS + name for name in modules), *owners, *[_ANY] * (not _INDIRECT.isdisjoint(loaded))
+
+
+def _variable(step: dis.Instruction) -> Any:
+    """Returns the variable of an instruction; the first one if it has two."""
+    return step.argval[0] if "_FAST_" in step.opname and isinstance(step.argval, tuple) else step.argval
+
+
+def _imports_of(code: types.CodeType) -> tuple[list[str], dict[str, str]]:
+    """Returns what code imports, and for each variable that it sets by that the last name of its value."""
+    steps = [step for step in dis.get_instructions(code) if step.opname != "EXTENDED_ARG"]
+    modules, aliases, parts, is_relative = [], {}, [], False
+    for at, step in enumerate(steps):
+        if step.opname == "IMPORT_NAME":
+            parts, is_relative = step.argval.split("."), bool(steps[at - 2].argval)
+        elif step.opname != "IMPORT_FROM":
+            continue
+        whole = parts + [step.argval] * (step.opname == "IMPORT_FROM")
+        modules += ["." + part if is_relative else ".".join(whole[: n + 1]) for n, part in enumerate(whole)]
+        if steps[at + 1].opname.startswith("STORE_"):
+            aliases[_variable(steps[at + 1])] = step.argval.partition(".")[0]
+    return modules, aliases
+
+
+def _owners(steps: list[dis.Instruction], aliases: dict[str, str]) -> list[str]:
+    """Returns the names of what the first instructions load, if that may be a module, such as `shop.config`."""
+    name = _variable(steps[0])
+    if steps[0].opname == "LOAD_GLOBAL" or steps[0].opname.startswith(("LOAD_FAST", "LOAD_DEREF")) and name in aliases:
+        return [aliases.get(name, name), *(step.argval for step in itertools.takewhile(lambda step: step.opname == "LOAD_ATTR", steps[1:]))]
+    return [name] * (steps[0].opname == "LOAD_DEREF")  # A surrounding function may have imported it.
 
 
 @functools.lru_cache(maxsize=1024)
@@ -518,7 +547,8 @@ def names_in(file: pathlib.Path) -> frozenset[str]:
         code = compile(file.read_bytes(), file, "exec", dont_inherit=True)
     except (OSError, SyntaxError, ValueError, Warning):
         return frozenset()
-    return frozenset(name for one in (code, *_inner(code)) for name in _names(one))
+    names = frozenset(name for one in (code, *_inner(code)) for name in _names(one))
+    return names.union(_ANY + module for alias, module in _imports_of(code)[1].items() if _ANY + alias in names)
 
 
 def _inner(code: types.CodeType) -> list[types.CodeType]:
@@ -726,7 +756,8 @@ class Pickler(cloudpickle.Pickler):
         self.shared.update(map(id, values.values()))
         for name, value in list(values.items()):
             known = self.uses.add(space, name)
-            self.shared.update(map(id, filter(is_random, known.inside.parts())))
+            if not self.is_of_call:  # Else it may be in an argument, too, and that keeps its state.
+                self.shared.update(map(id, filter(is_random, known.inside.parts())))
             if isinstance(value, types.ModuleType) and any(_ANY + name in _names(code) for code in (func.__code__, *_inner(func.__code__))):
                 self.uses.note([_ANY + value.__name__.rpartition(".")[2]])  # It may have another name here.
             if known.home:
