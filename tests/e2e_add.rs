@@ -347,6 +347,22 @@ fn a_job_that_only_a_removed_machine_keeps_saves_none_of_its_others() {
 }
 
 #[test]
+fn a_machine_does_not_hide_behind_another_name() {
+    let Some(w) = World::new("a_machine_does_not_hide_behind_another_name") else { return };
+    join(&w, 1);
+    w.at_machine(1, &["down"]).run().ok();
+    w.at_machine(1, &["up", "--detach", "--name", "cellar"]).run().ok();
+    until("it has its new name", LONG, || {
+        let members = w.filch(&["members"]).text();
+        check(members.contains("cellar"), members)
+    });
+    let refused = w.filch(&["remove", "desktop"]).expect(4).tells(&["calls itself `cellar` now"]);
+    let id = refused.err.split("`filch remove ").nth(1).unwrap().split('`').next().unwrap();
+    w.filch(&["remove", id]).ok();
+    assert!(!w.filch(&["members"]).text().contains("cellar"));
+}
+
+#[test]
 fn tasks_of_a_job_that_only_a_removed_machine_keeps_end() {
     let Some(w) = World::new("tasks_of_a_job_that_only_a_removed_machine_keeps_end") else {
         return;

@@ -126,9 +126,26 @@ pub async fn remove(State(app): State<SharedApp>, body: Body) -> Result<Json<Exp
     let by_id = request.node.len() >= routes::MIN_PREFIX;
     let (mut names, mut meant) = (current_names(&app).await?, all);
     names.insert(app.net.id(), app.config.name.clone());
+    let called = |c: &Certificate| {
+        let name = names.get(&c.node).unwrap_or(&c.name).clone();
+        NodeRef { id: c.node, name }
+    };
+    // Who has stolen a machine can give it another name, and its old one to another machine.
+    let was_called = |c: &&Certificate| c.name == request.node && is_member(&app, c.node);
+    if let Some(now) = meant.iter().filter(was_called).map(called).find(|c| c.name != request.node)
+    {
+        let (name, id) = (now.name, now.id.short());
+        let why = format_args!(
+            "the member that was let in as `{}` calls itself `{name}` now",
+            request.node
+        );
+        let hint = format!(
+            "`filch remove {id}` puts that one out; for another one, give its id from `filch members --json`"
+        );
+        return Err(fail(Code::Refused, why).hint(hint));
+    }
     meant.retain(|c| {
-        let name = names.get(&c.node).unwrap_or(&c.name);
-        *name == request.node || by_id && c.node.to_string().starts_with(&request.node)
+        called(c).name == request.node || by_id && c.node.to_string().starts_with(&request.node)
     });
     let inside: Vec<String> =
         meant.iter().filter(|c| is_member(&app, c.node)).map(|c| c.node.short()).collect();
@@ -140,10 +157,6 @@ pub async fn remove(State(app): State<SharedApp>, body: Body) -> Result<Json<Exp
         let why = format_args!("`{}` is this machine", request.node);
         return Err(fail(Code::Refused, why).hint("remove it on another member"));
     }
-    let called = |c: &Certificate| {
-        let name = names.get(&c.node).unwrap_or(&c.name).clone();
-        NodeRef { id: c.node, name }
-    };
     let mut done = Expelled { nodes: Vec::new(), let_in: Vec::new() };
     for member in meant {
         // Who is out already may not be known to all.
