@@ -1081,6 +1081,11 @@ fn a_file_that_one_step_names_clashes_with_that_in_the_directory_of_another() {
         run(step("a", "raw", a) + "keep = true\n" + &step("b", "final", b) + "needs = 'a'").ok();
         transcript(n, &[("cat out/f", "final\n")]);
     }
+    // One that has made the same as `a` is no less its maker, whichever ends first.
+    let after_a = |name, text| step(name, text, "out/") + "after = 'a'\n";
+    for [b, c] in [["1", "2"], ["2", "1"]] {
+        run(step("a", "1", "out/") + &after_a("b", b) + &after_a("c", c)).expect(4);
+    }
     std::fs::create_dir(n.dir.join("out")).unwrap();
     for (keys, told) in [
         ("needs = 'a'\ninput = '../out'", "where a file of \"a\" goes"),

@@ -17,10 +17,10 @@ const REMEMBERED: usize = 2_000_000;
 
 type Key = [u8; 16];
 
-/// Files that several tasks of a job may make, each with the task that made it and a
-/// hash of its contents.
+/// Files that several tasks of a job may make, each with a hash of its contents, and the first
+/// and the last task that made these.
 pub struct Makers {
-    files: Mutex<HashMap<Key, (u32, Key)>>,
+    files: Mutex<HashMap<Key, ([u32; 2], Key)>>,
     /// Files that jobs have written here.
     pub(super) stamps: Arc<Stamps>,
     /// Files in the directories that the job got.
@@ -44,21 +44,26 @@ impl Makers {
     ) -> Result<bool, DeliverError> {
         let (path_key, content) = (short(BlobId::of(path.as_bytes())), short(content));
         let mut all = self.files.lock();
-        let first = match all.get(&path_key) {
-            Some((_, known)) if *known == content => return Ok(true),
-            Some((first, _)) => Some(*first),
-            None => there,
+        let waits = |task, other| task == other || waits_for(manifest, task, other) == Some(true);
+        let makers = match all.get_mut(&path_key) {
+            Some(([_, last], known)) if *known == content => {
+                *last = if waits(*last, task) { *last } else { task };
+                return Ok(true);
+            }
+            Some((makers, _)) => Some(*makers),
+            None => there.map(|maker| [maker; 2]),
         };
-        let waits = |task, other| waits_for(manifest, task, other) == Some(true);
-        if let Some(first) = first.filter(|first| *first != task && !waits(task, *first)) {
-            return waits(first, task).then_some(false).ok_or_else(|| DeliverError::Clash(format!(
-                "`{path}`: tasks {first} and {task} both made this file, with different contents; it has those of task {first}"
+        let mut others = makers.into_iter().flatten().filter(|other| !waits(task, *other));
+        if let Some(other) = others.clone().find(|other| !waits(*other, task)) {
+            return Err(DeliverError::Clash(format!(
+                "`{path}`: tasks {other} and {task} both made this file, with different contents; it has those of task {other}"
             )));
         }
-        if all.len() < REMEMBERED || all.contains_key(&path_key) {
-            all.insert(path_key, (task, content));
+        let is_last = others.next().is_none();
+        if is_last && (all.len() < REMEMBERED || all.contains_key(&path_key)) {
+            all.insert(path_key, ([task; 2], content));
         }
-        Ok(true)
+        Ok(is_last)
     }
 
     /// Returns true if a task has made a file of this path.

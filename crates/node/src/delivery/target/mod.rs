@@ -352,7 +352,7 @@ impl Target {
         if kind == FileType::Directory {
             return None;
         }
-        if !matches!(kind, FileType::RegularFile | FileType::Symlink) {
+        if !matches!(kind, FileType::RegularFile | FileType::Symlink) && self.read_ms != u64::MAX {
             return Some("is a named pipe, a socket or a device");
         }
         if self.changed(place, &stat) {
