@@ -1,8 +1,10 @@
 //! Named data with versions: files and directories that the cluster keeps, and that jobs read by name.
 
 use rustix::process::Signal;
+use serde_json::Value;
 
 use crate::harness::{Cluster, LONG, Node, NodeOptions, check, until};
+use crate::scripted::{Scripted, answer};
 
 /// Runs lines of shell as a user would, and compares what they print.
 #[track_caller]
@@ -10,6 +12,21 @@ fn transcript(node: &Node, lines: &[(&str, &str)]) {
     for (line, want) in lines {
         assert_eq!(node.shell(line).run().ok().text(), *want, "{line}");
     }
+}
+
+#[test]
+fn a_job_that_a_list_only_calls_data_is_not_written() {
+    let c = Cluster::start(1);
+    let n = &c.nodes[0];
+    let line = "echo 1 > words; filch data put words >&2; filch submit -q -i words -o Makefile 'touch Makefile; : {}' ::: 1";
+    let job = n.shell(line).run().ok().text();
+    let other: Value = n.get(&format!("/v1/jobs/{}", job.trim())).unwrap();
+    let mut list: Value = n.get("/v1/jobs?data=true").unwrap();
+    list["jobs"][0]["job"] = job.trim().into();
+    let lying = Scripted::new([list, other].map(|json| answer("200 OK", &json.to_string())).into());
+    let get = n.filch(["data", "get", "words", "--force"]).env("FILCH_SOCKET", lying.socket());
+    get.env("FILCH_RECONNECT", "0s").run().tells(&["no node that answers has `words@1`"]);
+    c.down();
 }
 
 #[test]

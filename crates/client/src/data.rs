@@ -4,7 +4,7 @@ use std::cmp::Reverse;
 
 use filch_api::{JobList, JobSummary, NodeRef};
 use filch_types::manifest::{InFile, NamedData};
-use filch_types::{JobId, NodeId, limits};
+use filch_types::{NodeId, limits};
 
 use crate::{Client, ClientError};
 
@@ -59,11 +59,13 @@ impl Client {
     /// Returns the file of a version, and the nodes that have it. `None` if no node that answers knows it.
     pub async fn file_of(
         &self,
-        version: JobId,
+        version: &JobSummary,
     ) -> Result<Option<(InFile, Vec<NodeId>)>, ClientError> {
-        let detail = self.job(&version.to_string()).await?;
+        let detail = self.job(&version.job.to_string()).await?;
         let nodes = detail.holders.iter().map(|node| node.id).collect();
-        let step = detail.spec.and_then(|spec| spec.steps.into_iter().next());
+        // Lists of jobs are not signed: another job could bring any files under this name.
+        let spec = detail.spec.filter(|spec| spec.data == version.data);
+        let step = spec.and_then(|spec| spec.steps.into_iter().next());
         Ok(step.and_then(|step| step.inputs.into_iter().next()).map(|file| (file, nodes)))
     }
 }

@@ -413,7 +413,7 @@ fn walk<R: Read>(entries: tar::Entries<'_, R>, take: Take<'_>) -> io::Result<()>
 }
 
 /// Unpacks into an existing directory and replaces existing files. `InvalidInput` if a file is
-/// already among those that were `unpacked`, with other contents.
+/// already among those that were `unpacked`, with other contents, or if a link could lead out of the directory.
 pub(crate) fn unpack(
     archive: impl Read,
     dir: &Path,
@@ -424,6 +424,12 @@ pub(crate) fn unpack(
         let at = dir.join(path);
         if matches!(node, Node::File(..) | Node::Link(_)) && !unpacked.insert(at.clone()) {
             return check_same(&mut node, &at, path);
+        }
+        // Its `..` would count from where the other one leads.
+        let is_link = |above: &Path| !above.as_os_str().is_empty() && dir.join(above).is_symlink();
+        if matches!(node, Node::Link(_)) && path.ancestors().skip(1).any(is_link) {
+            let why = format!("the link `{}` would be behind another one", path.display());
+            return Err(io::Error::new(io::ErrorKind::InvalidInput, why));
         }
         if let Some(parent) = at.parent() {
             fs::create_dir_all(parent)?;

@@ -369,7 +369,7 @@ impl Session {
         let found = self.client.versions(Some(name)).await?;
         let file = match found.named(version)[..] {
             [] => None,
-            [(_, job)] => self.client.file_of(job.job).await?,
+            [(_, job)] => self.client.file_of(job).await?,
             _ => {
                 let why =
                     format!("two nodes have put `{text}` at once; see `filch data log {name}`");

@@ -200,7 +200,7 @@ pub(super) async fn inputs(
 
 /// Returns the file of a version, and the nodes that have it.
 async fn content(cx: &Context, job: &JobSummary) -> Result<(InFile, Vec<NodeId>), Error> {
-    let found = cx.client.file_of(job.job).await?;
+    let found = cx.client.file_of(job).await?;
     found.filter(|(_, nodes)| !nodes.is_empty()).ok_or_else(|| {
         Error::failed(
             format!("no node that answers has `{}`", job.name),

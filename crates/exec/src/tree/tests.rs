@@ -84,6 +84,22 @@ fn links_that_lead_out_are_followed_or_refused() {
 }
 
 #[test]
+fn no_chain_of_links_leads_out() {
+    let tmp = tempfile::tempdir().unwrap();
+    let link = |path: &str, target: &str| {
+        let (mut out, mut header) = (Builder::new(Vec::new()), Header::new_gnu());
+        header.set_entry_type(EntryType::Symlink);
+        header.set_mode(0o777);
+        header.set_size(0);
+        out.append_link(&mut header, path, target).unwrap();
+        unpack(&*out.into_inner().unwrap(), tmp.path(), &mut HashSet::new())
+    };
+    link("d/top", "..").unwrap();
+    assert_eq!(link("d/top/out", "../..").unwrap_err().kind(), io::ErrorKind::InvalidInput);
+    assert!(!tmp.path().join("out").is_symlink());
+}
+
+#[test]
 fn an_archive_that_would_write_elsewhere_is_refused() {
     let tmp = tempfile::tempdir().unwrap();
     let archive = |path: &str, target: Option<&str>| {

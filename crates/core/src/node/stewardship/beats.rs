@@ -44,7 +44,7 @@ impl Steward {
             let Some((n, old)) = holder.filter(|_| g.to != w) else { continue };
             // A thief that gave its loot on may have been heard first, and so may the victim of a thief before its own victim.
             let fresh = old.attempt != g.run.attempt || old.hops < g.run.hops;
-            let ahead = old.attempt == g.run.attempt && old.hops + 1 < g.run.hops;
+            let ahead = old.attempt == g.run.attempt && old.hops.saturating_add(1) < g.run.hops;
             if !(if n == w { fresh } else { ahead }) {
                 continue;
             }
