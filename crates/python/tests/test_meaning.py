@@ -1132,10 +1132,10 @@ class Meaning(unittest.TestCase):
             from filch import Executor
             import config, ways
             with Executor(1) as pool:
-                for config.RATE, way in enumerate([ways.later, ways.alias, ways.deep, ways.large, ways.local, ways.inner, ways.dotted, ways.far], 2):
+                for config.RATE, way in enumerate([ways.later, ways.alias, ways.deep, ways.large, ways.local, ways.inner, ways.dotted, ways.far, ways.many], 2):
                     print(pool.submit(way).result())
             """,
-            "".join(f"{n}\n" for n in range(2, 10)),
+            "".join(f"{n}\n" for n in range(2, 11)),
             config="RATE = 1",
             ways="""
             import config as cfg
@@ -1148,6 +1148,10 @@ class Meaning(unittest.TestCase):
             DEEP, LARGE = SimpleNamespace(steps=[read]), SimpleNamespace(steps=[read], data=bytes(2 << 20))
             def deep(): return DEEP.steps[0]()
             def large(): return LARGE.steps[0]()
+            class Row:
+                def rate(self): return cfg.RATE
+            ROWS = [Row() for _ in range(20_000)]
+            def many(): return ROWS[0].rate()
             def local(name="RATE"):
                 import config as settings
                 return getattr(settings, name)
@@ -1162,6 +1166,23 @@ class Meaning(unittest.TestCase):
             """,
             **{"shop/__init__": "import config", "shop/far": "import config as c\ndef read(): return getattr(c, 'RATE')"},
             **{"shop/bill": "from .tax import total", "shop/tax": "import config\ndef total(): return config.RATE"},
+        )
+
+    def test_a_function_prepares_for_what_it_imports(self):
+        self.check(
+            """
+            import sys
+            from filch import Executor
+            sys.is_set_up = True
+            import shop.models
+            def serve():
+                sys.is_set_up = True
+                from shop import service
+                return service.total()
+            print(Executor().submit(serve).result())
+            """,
+            "4\n",
+            **{"shop/__init__": "", "shop/models": "import sys\nTOTAL = 4 * sys.is_set_up", "shop/service": "from . import models\ndef total(): return models.TOTAL"},
         )
 
     def test_attempts_draw_other_numbers_and_the_first_one_those_of_the_seed(self):

@@ -188,6 +188,8 @@ class Uses:
         self.words: set[str] = set()
         #: Without the latter.
         self.names: set[str] = set()
+        #: Both without those of modules that only a function imports, if there are any: it may have to prepare for that, as with `django.setup()`.
+        self._at_start: tuple[set[str], set[str]] | None = None
         #: Modules that are imported when it is unpickled, in this order.
         self.modules: dict[str, None] = {}
         #: Texts in its code.
@@ -231,7 +233,8 @@ class Uses:
     def reaches(self, module: str) -> bool:
         """Whether code may use a submodule as an attribute of its package: by its name, or with `getattr`."""
         *above, name = module.split(".")
-        return self.words.issuperset(above) and (name in self.names or any(_ANY + part in self.names for part in above))
+        words, names = self._at_start or (self.words, self.names)
+        return words.issuperset(above) and (name in names or any(_ANY + part in names for part in above))
 
     def close(self, function: Any) -> None:
         """Nothing more is used than what `function` has used so far."""
@@ -332,12 +335,15 @@ class Uses:
         seen: set[tuple[str, str]] = set()
         followed: set[str] = set()
         while True:
-            while imports := {name for name in self.names if name.startswith(_IMPORTS)} - followed:
-                followed |= imports
-                self.note([one for name in imports for one in later(name[1:])])
             near = self._near()
             new = {(module.__name__, name) for module in near for name in self._named(module)} - seen
             if not new:
+                imports = {name for name in self.names if name.startswith(_IMPORTS)} - followed
+                followed |= imports
+                if further := [one for name in imports for one in later(name[1:])]:
+                    self._at_start = self._at_start or (set(self.words), set(self.names))
+                    self.note(further)
+                    continue
                 for module in near:
                     self._watch_classes(module)
                 return found
@@ -453,7 +459,7 @@ _CODE = (
     types.FunctionType, types.MethodType, functools._lru_cache_wrapper, functools.partial, functools.cached_property, staticmethod, classmethod, property,
 )
 _MANY = (list, tuple, set, frozenset)
-#: Most values that are looked through for code, from one variable.
+#: Most values in data that are looked through for code, from one variable.
 _REACH = 10_000
 
 
@@ -461,7 +467,7 @@ def _words(*values: Any) -> tuple[set[str], set[str]]:
     """Returns the names in all code that values lead to, and the modules of their classes and of the user's functions."""
     words: set[str] = set()
     places: set[str] = set()
-    left, seen = [*values], set()
+    left, seen, room = [*values], set(), _REACH
     for one in left:
         if id(one) in seen:
             continue
@@ -473,8 +479,10 @@ def _words(*values: Any) -> tuple[set[str], set[str]]:
             places.update(map(module_of, one.__mro__))
         elif kind is types.FunctionType and _imports.defines(one):
             places.add(one.__module__)
-        parts = itertools.islice(_parts(one), max(0, _REACH - len(left)))
-        left += [part for part in parts if type(part) not in _worker.PLAIN]
+        is_code = issubclass(kind, (types.CodeType, type, *_CODE))
+        parts = [part for part in itertools.islice(_parts(one), None if is_code else room) if type(part) not in _worker.PLAIN]
+        room -= 0 if is_code else len(parts)
+        left += parts
     return words, places
 
 
