@@ -357,7 +357,7 @@ fn a_machine_does_not_hide_behind_another_name() {
         check(members.contains("cellar"), members)
     });
     let refused = w.filch(&["remove", "desktop"]).expect(4).tells(&["calls itself `cellar` now"]);
-    let id = refused.err.split("`filch remove ").nth(1).unwrap().split('`').next().unwrap();
+    let id = refused.err.split(" calls itself").next().unwrap().rsplit(' ').next().unwrap();
     w.filch(&["remove", id]).ok();
     assert!(!w.filch(&["members"]).text().contains("cellar"));
 }

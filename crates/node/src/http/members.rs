@@ -132,16 +132,16 @@ pub async fn remove(State(app): State<SharedApp>, body: Body) -> Result<Json<Exp
     };
     // Who has stolen a machine can give it another name, and its old one to another machine.
     let was_called = |c: &&Certificate| c.name == request.node && is_member(&app, c.node);
-    if let Some(now) = meant.iter().filter(was_called).map(called).find(|c| c.name != request.node)
-    {
-        let (name, id) = (now.name, now.id.short());
+    let let_in: Vec<NodeRef> = meant.iter().filter(was_called).map(called).collect();
+    if let_in.iter().any(|member| member.name != request.node) {
+        let all = let_in.iter().map(|m| format!("{} calls itself `{}` now", m.id.short(), m.name));
         let why = format_args!(
-            "the member that was let in as `{}` calls itself `{name}` now",
-            request.node
+            "of those let in as `{}`, {}",
+            request.node,
+            all.collect::<Vec<_>>().join(", ")
         );
-        let hint = format!(
-            "`filch remove {id}` puts that one out; for another one, give its id from `filch members --json`"
-        );
+        let hint =
+            "give the id; `filch members` shows who let each one in, and with --json all ids";
         return Err(fail(Code::Refused, why).hint(hint));
     }
     meant.retain(|c| {
