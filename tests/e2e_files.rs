@@ -1102,27 +1102,32 @@ fn a_file_that_one_step_names_clashes_with_that_in_the_directory_of_another() {
 #[test]
 fn a_restart_does_not_forget_which_step_made_a_file() {
     let mut c = Cluster::start(1);
-    let go = c.path("go");
-    for (second, code, stays) in [
-        ("output = 'out/f'", 4, "a\n"),
-        ("output = 'out/f'\nafter = 'a'", 0, "b\n"),
-        ("output = 'out/'\nafter = 'a'", 0, "b\n"),
-    ] {
-        let n = &mut c.nodes[0];
+    let [file, link] = ["echo $x > out/f", "echo $x > out/$x; ln -s $x out/f"];
+    let cases = [
+        (file, "output = 'out/f'", 4, "a\n"),
+        (link, "output = 'out/'", 4, "a\n"),
+        (file, "output = 'out/f'\nafter = 'a'", 0, "b\n"),
+        (file, "output = 'out/'\nafter = 'a'", 0, "b\n"),
+    ];
+    let n = &mut c.nodes[0];
+    let mut jobs = Vec::new();
+    for (dir, (make, second, code, stays)) in cases.into_iter().enumerate() {
+        // The second step waits for a label that the node gets at its next start.
         let file = format!(
-            "[step.a]\nrun = 'echo a > out/f'\noutput = 'out/'\n[step.b]\n{second}
-            run = 'until [ -e {} ]; do sleep 0.1; done; echo b > out/f'",
-            go.display()
+            "[step.a]\nrun = 'x=a; {make}'\noutput = 'out/'\n[step.b]\nrun = 'x=b; {make}'\non = 'late'\n{second}"
         );
         std::fs::write(n.work().join("j.toml"), file).unwrap();
-        let line = "rm -rf out; filch submit -q j.toml; until [ -e out/f ]; do sleep 0.1; done";
-        let id = n.shell(line).run().ok().text();
-        n.down();
-        n.restart();
-        std::fs::write(&go, "").unwrap();
-        n.filch(["wait", id.trim()]).run().expect(code);
-        transcript(n, &[("cat out/f", stays)]);
-        std::fs::remove_file(&go).unwrap();
+        let line = format!(
+            "mkdir {dir}; cd {dir}; cp ../j.toml .; filch submit -q j.toml; until [ -e out/f ]; do sleep 0.1; done"
+        );
+        jobs.push((n.shell(&line).run().ok().text(), dir, code, stays));
+    }
+    n.down();
+    n.options.args.extend(["--label".into(), "late".into()]);
+    n.restart();
+    for (job, dir, code, stays) in jobs {
+        n.filch(["wait", job.trim()]).run().expect(code);
+        transcript(n, &[(&format!("cat {dir}/out/f"), stays)]);
     }
     c.down();
 }

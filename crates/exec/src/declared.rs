@@ -87,8 +87,8 @@ impl Declared {
         self.has_freely(path) || self.changes.is_some() && self.is_beside(path)
     }
 
-    /// Returns whether the path is named, was sent, or is visible in the working directory.
-    fn has_freely(&self, path: &Path) -> bool {
+    /// Returns whether the path is named, was sent, or is visible in the working directory. Only such ones may be links, and their targets.
+    pub(crate) fn has_freely(&self, path: &Path) -> bool {
         let is_inside = || path.strip_prefix(&self.here).is_ok_and(|inner| !is_hidden(inner));
         self.names(path) || self.changes.is_some() && (is_inside() || self.was_sent(path))
     }
@@ -157,7 +157,7 @@ impl Declared {
     /// Nobody who writes to an output must change something else through a link.
     pub fn has_entry(&self, dir: &Path, path: &Path, node: &Node<'_>) -> bool {
         let path = dir.join(path);
-        let leads = |to| tree::leads_to(&path, to).is_some_and(|to| self.has(&to));
+        let leads = |to| tree::leads_to(&path, to).is_some_and(|to| self.has_freely(&to));
         match node {
             Node::Removed => self.has_removal(&path),
             Node::Link(to) => self.has_freely(&path) && leads(to),
@@ -299,5 +299,23 @@ impl<'a> Checker<'a> {
             }
         }
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn no_link_leads_above_the_working_directory_unless_that_was_sent() {
+        let changes = Some(vec!["table.csv".into()]);
+        let declared = Declared { changes, here: "w".into(), ..Declared::default() };
+        for (target, is_taken) in
+            [("a.txt", true), ("../table.csv", true), ("..", false), ("../private", false)]
+        {
+            let link = Node::Link(target.into());
+            let has = declared.has_entry(Path::new(""), Path::new("w/link"), &link);
+            assert_eq!(has, is_taken, "{target}");
+        }
     }
 }

@@ -143,7 +143,7 @@ fn changes(
             "of --collect lacks `{left}`, which is hidden and comes back only if -o names it; so `{input}` stays as it is"
         ));
     }
-    let may_lead = &|to: &Path| declared.has(to);
+    let may_lead = &|to: &Path| declared.has_freely(to);
     let picked = Selection { pick: changed, may_lead, removed: &removed };
     may_lack(true, "", matches("", picked, workspace, host, output))?;
     let up = "../".repeat(task.step.launch.below().split('/').count());

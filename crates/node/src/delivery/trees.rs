@@ -4,7 +4,7 @@
 use std::io::{self, Cursor, Read};
 
 use filch_exec::tree::{self, Node};
-use filch_types::{BlobId, Content, Mode, paths, text};
+use filch_types::{Content, Mode, paths, text};
 
 use super::collect::Left;
 use super::target::{DeliverError, Target, Written, unreadable};
@@ -41,13 +41,12 @@ pub(super) fn write(target: &mut Target, from: &TaskOutputs<'_>, out: &mut Outco
         let place = at.join(inner);
         let path = &*text::from_path(&place);
         target.expect(declared, &makers.sent, &place);
+        let may = |content, there| makers.note(path, maker, content, there);
         let mut size = 0;
         let made = match node {
             _ if !declared.has_entry(&at, inner, &node) => Err(from.undeclared(path)),
             Node::Directory => target.directory(path, Mode::of(mode)).map(|()| None),
-            Node::Link(to) => makers
-                .note(path, maker, BlobId::of(to.as_os_str().as_encoded_bytes()), None)
-                .and_then(|is_last| is_last.then(|| target.link(path, &to)).transpose()),
+            Node::Link(to) => target.link(path, &to, &may).map(Some),
             // What a task made of a file that it removed may be among what could not be written.
             Node::Removed if makers.has(path) || declared.is_from_elsewhere(&place) => Ok(None),
             Node::Removed if out.problems.len() > before => target.spare(path).map(|()| None),
@@ -56,7 +55,6 @@ pub(super) fn write(target: &mut Target, from: &TaskOutputs<'_>, out: &mut Outco
             Node::Removed => target.remove(path).map(|()| None),
             Node::File(bytes, len) => {
                 size = len;
-                let may = |content, there| makers.note(path, maker, content, there);
                 target.write_from(path, Mode::of(mode), bytes, &may).map(Some)
             }
         };

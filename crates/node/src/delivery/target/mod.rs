@@ -70,6 +70,9 @@ enum Expected {
     Sent(Option<BlobRef>),
 }
 
+/// Decides whether content is written. It gets the hash, and the task of the job that has written other content there.
+type MayWrite<'a> = &'a dyn Fn(BlobId, Option<u32>) -> Result<bool, DeliverError>;
+
 /// Open directory that files are delivered into.
 pub struct Target {
     dir: OwnedFd,
@@ -198,21 +201,20 @@ impl Target {
         Some(())
     }
 
-    /// Writes one file of an archived directory. Asks `may` when the content is known, and tells it which task of this job
-    /// has written other content there.
+    /// Writes one file of an archived directory. Asks `may` when the content is known.
     pub fn write_from(
         &mut self,
         path: &str,
         mode: Mode,
         bytes: &mut dyn Read,
-        may: &dyn Fn(BlobId, Option<u32>) -> Result<bool, DeliverError>,
+        may: MayWrite<'_>,
     ) -> Result<Written, DeliverError> {
         let place = self.place(path)?;
         place.make(&Content::default(), |temp| {
             let mut made = place.create(temp, mode)?;
             let blob = copy(bytes, &mut made).map_err(|e| place.failed(e))?;
             let file = OutFile { path: place.path.clone(), mode, content: blob.into() };
-            if !may(blob.id, self.other_maker_in(&place, &file.content))? {
+            if !may(blob.id, self.maker(&place).filter(|_| !place.holds(&file.content)))? {
                 return Ok(Written::Same);
             }
             if place.has(&file) {
@@ -228,14 +230,14 @@ impl Target {
     /// Returns the task of this job that has written other content in the place of a file.
     pub(super) fn other_maker(&mut self, file: &OutFile) -> Option<u32> {
         let place = self.place(&file.path).ok()?;
-        self.other_maker_in(&place, &file.content)
+        self.maker(&place).filter(|_| !place.holds(&file.content))
     }
 
-    fn other_maker_in(&self, place: &TargetFile, content: &Content) -> Option<u32> {
+    /// Returns the task of this job that has written what is in this place.
+    fn maker(&self, place: &TargetFile) -> Option<u32> {
         let stamp = self.stamps.get(&place.stat().ok()?)?;
-        // Jobs from elsewhere all have the time 0, so another one may have written it.
-        let is_own = self.read_ms != 0 && stamp.read_ms == self.read_ms;
-        stamp.task.filter(|_| is_own && !place.holds(content))
+        // Another job may have the same time: those from elsewhere all have 0, and the retries of one job are alike.
+        stamp.task.filter(|_| self.read_ms != 0 && !self.continues && stamp.read_ms == self.read_ms)
     }
 
     /// Gives a complete file its name by `rename`, unless it is `there` already. A file that has changed
@@ -400,16 +402,22 @@ impl Target {
     }
 
     /// Makes a symbolic link. Later writes do not go through it.
-    pub fn link(&mut self, path: &str, to: &Path) -> Result<Written, DeliverError> {
+    pub fn link(
+        &mut self,
+        path: &str,
+        to: &Path,
+        may: MayWrite<'_>,
+    ) -> Result<Written, DeliverError> {
         let place = self.place(path)?;
         let there = |place: &TargetFile| {
             let there = readlinkat(&place.dir, &*place.name, Vec::new());
             there.is_ok_and(|there| there.as_bytes() == to.as_os_str().as_encoded_bytes())
         };
-        if there(&place) {
+        let content = Content::Inline(to.as_os_str().as_encoded_bytes().to_vec());
+        let is_there = there(&place);
+        if !may(id_of(&content), self.maker(&place).filter(|_| !is_there))? || is_there {
             return Ok(Written::Same);
         }
-        let content = Content::Inline(to.as_os_str().as_encoded_bytes().to_vec());
         place.make(&content, |temp| {
             symlinkat(to, &place.dir, temp).map_err(|e| place.failed(e))?;
             self.put(&place, (&content, false), &there, &|place| {
