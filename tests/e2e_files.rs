@@ -1140,6 +1140,8 @@ fn no_output_replaces_a_named_pipe() {
     n.shell(named).run().tells(&["`out/p` is a named pipe"]);
     n.shell("filch map -o out/ 'echo {} > out/p' ::: x").run().expect(4).tells(&["named pipe"]);
     transcript(n, &[("test -p out/p && cat out/p.filch-*", "x\n")]);
+    n.shell("filch fetch --force $(filch ls | awk 'NR == 2 { print $1 }')").run().expect(0);
+    transcript(n, &[("test -f out/p && cat out/p", "x\n")]);
     c.down();
 }
 

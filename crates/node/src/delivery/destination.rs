@@ -30,6 +30,9 @@ pub struct Destination {
 }
 
 impl Destination {
+    /// The `read_ms` of `--force`: all that is there counts as older than the job, and is replaced.
+    pub const FORCE: u64 = u64::MAX;
+
     /// Returns the users who own the directory and all on the way to it. If it is removed below `/tmp`, anybody can put another one there, or a link.
     pub fn owners(&self) -> io::Result<Vec<u32>> {
         let real = self.dir.canonicalize()?;
@@ -57,7 +60,7 @@ impl Destination {
     /// Returns `read_ms` by the clock as it is now, if that was set back since.
     pub fn read_by_now_ms(&self, passed: &Passed) -> u64 {
         match self.clock {
-            Some(clock) if self.read_ms != u64::MAX => {
+            Some(clock) if self.read_ms != Self::FORCE => {
                 self.read_ms.saturating_sub(passed.set_back_ms(clock))
             }
             _ => self.read_ms,

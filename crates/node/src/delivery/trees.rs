@@ -40,7 +40,7 @@ pub(super) fn write(target: &mut Target, from: &TaskOutputs<'_>, out: &mut Outco
     let read = tree::each(packed, &mut |inner, mode, node| {
         let place = at.join(inner);
         let path = &*text::from_path(&place);
-        target.expect(declared, &makers.sent, &place);
+        target.expect(*task, declared, &makers.sent, &place);
         let may = |content, there| makers.note(path, maker, content, there);
         let mut size = 0;
         let made = match node {

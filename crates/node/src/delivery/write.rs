@@ -6,7 +6,7 @@ use filch_exec::{Checker, Declared};
 use filch_types::{Manifest, NodeId, text};
 
 use super::collect::{self, Left};
-use super::target::{self, DeliverError, Target, Written};
+use super::target::{DeliverError, Target, Written};
 use super::{Destination, Makers, trees};
 use crate::tools::Tools;
 
@@ -125,19 +125,15 @@ fn write_all(
 /// Writes one file or directory.
 fn write(target: &mut Target, from: &TaskOutputs<'_>, out: &mut Outcome) {
     let file = &from.left.file;
-    target.task = from.left.task;
     if file.path.ends_with('/') {
         return trees::write(target, from, out);
     }
     let path = text::to_path(&file.path);
-    target.expect(from.declared, &from.makers.sent, &path);
+    let task = from.left.task;
+    target.expect(task, from.declared, &from.makers.sent, &path);
+    let may = |content, there| from.makers.note(&file.path, (from.manifest, task), content, there);
     let written = match from.declared.has(&path) {
-        true if from.may_clash => {
-            let (maker, there) = ((from.manifest, from.left.task), target.other_maker(file));
-            let is_last = from.makers.note(&file.path, maker, target::id_of(&file.content), there);
-            is_last.and_then(|is_last| if is_last { target.write(file) } else { Ok(Written::Same) })
-        }
-        true => target.write(file),
+        true => target.write(file, from.may_clash.then_some(&may)),
         false => Err(from.undeclared(&file.path)),
     };
     match written {

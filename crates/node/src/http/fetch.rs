@@ -38,7 +38,7 @@ pub async fn fetch(
     let (view, manifest) = input::current_job(&app, &id).await?;
     let own = app.deliveries.destination(view.job);
     let read_ms = match &own {
-        _ if request.force => u64::MAX,
+        _ if request.force => Destination::FORCE,
         Some(to) => to.read_ms,
         // Whoever submitted it elsewhere has chosen the names: nothing of this machine gives way.
         None => 0,

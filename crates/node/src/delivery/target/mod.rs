@@ -2,6 +2,7 @@
 //! symbolic link below it.
 
 mod file;
+mod replace;
 
 use std::borrow::Cow;
 use std::fs::File;
@@ -11,22 +12,21 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use filch_blobs::{BlobStore, ReadError, SMALL_MAX};
-use filch_exec::Declared;
 use filch_types::result::OutFile;
-use filch_types::{BlobId, BlobRef, Content, Mode, paths, text};
+use filch_types::{BlobId, Content, Mode, paths, text};
 use rustix::fs::{
-    AtFlags, CWD, FileType, Mode as Bits, OFlags, Stat, linkat, open, openat, readlinkat, renameat,
+    AtFlags, CWD, FileType, Mode as Bits, OFlags, linkat, open, openat, readlinkat, renameat,
     statat, symlinkat, unlinkat,
 };
 use rustix::io::Errno;
 
+use super::Destination;
 use super::rights::Rights;
-use super::sent::SentFiles;
-use super::stamps::{Stamp, Stamps};
-use super::{Destination, changed_ms};
-use crate::clock::Clock;
+use super::stamps::Stamps;
 use file::TargetFile;
-pub(super) use file::{copy, id_of};
+pub(super) use file::copy;
+use file::id_of;
+use replace::Expected;
 
 /// Reason why a file could not be written.
 #[derive(Debug, thiserror::Error)]
@@ -54,24 +54,12 @@ impl From<paths::PathError> for DeliverError {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Written {
     New,
-    /// The file existed already, with the same content.
+    /// The file existed already: with the same content, or with that of a task which has waited for this one.
     Same,
 }
 
-/// What the job has said of the path that is written.
-#[derive(Default)]
-enum Expected {
-    /// It is an output, which replaces what is older.
-    #[default]
-    Output,
-    /// Nothing: what is there stays, unless a job has written it.
-    Addition,
-    /// It went along from here, by itself or in a directory. With the content that the task got, if that is known.
-    Sent(Option<BlobRef>),
-}
-
 /// Decides whether content is written. It gets the hash, and the task of the job that has written other content there.
-type MayWrite<'a> = &'a dyn Fn(BlobId, Option<u32>) -> Result<bool, DeliverError>;
+pub(super) type MayWrite<'a> = &'a dyn Fn(BlobId, Option<u32>) -> Result<bool, DeliverError>;
 
 /// Open directory that files are delivered into.
 pub struct Target {
@@ -85,7 +73,7 @@ pub struct Target {
     /// True if the job goes on with an earlier one, as a retry does: it replaces what that has left.
     pub(super) continues: bool,
     /// Task whose files are written.
-    pub(super) task: u32,
+    task: u32,
     stamps: Arc<Stamps>,
     /// Subdirectory that was used last. Most outputs of a job go to few directories.
     last: Option<(String, OwnedFd)>,
@@ -127,26 +115,6 @@ impl Target {
         })
     }
 
-    /// Notes what the job has said of the path that is written next.
-    pub(super) fn expect(&mut self, declared: &Declared, sent: &SentFiles, path: &Path) {
-        let archived = || {
-            let (archive, inner) = declared.archive(path)?;
-            // Most jobs only add files, and then no archive is read.
-            let there = statat(&self.dir, path, AtFlags::SYMLINK_NOFOLLOW).ok()?;
-            let is_file = FileType::from_raw_mode(there.st_mode) == FileType::RegularFile;
-            is_file.then(|| sent.content(&self.store, archive, inner))?
-        };
-        self.expected = if self.read_ms == u64::MAX {
-            Expected::Output
-        } else if declared.is_addition(path, self.only_adds) {
-            Expected::Addition
-        } else if !self.only_adds && declared.was_sent(path) && !declared.is_from_elsewhere(path) {
-            Expected::Sent(declared.content(path).or_else(archived))
-        } else {
-            Expected::Output
-        };
-    }
-
     /// Checks that files can be made in the directory, so that a mistake shows before a job has run
     /// for hours.
     pub fn check_writable(&self) -> Result<(), Errno> {
@@ -158,9 +126,21 @@ impl Target {
         )
     }
 
-    /// Writes one file under a temporary name and then renames it.
-    pub fn write(&mut self, file: &OutFile) -> Result<Written, DeliverError> {
+    /// Writes one file under a temporary name and then renames it. `may` is `None` if no other task can have made it.
+    pub fn write(
+        &mut self,
+        file: &OutFile,
+        may: Option<MayWrite<'_>>,
+    ) -> Result<Written, DeliverError> {
         let place = self.place(&file.path)?;
+        if let Some(may) = may
+            && !may(
+                id_of(&file.content),
+                self.maker(&place).filter(|_| !place.holds(&file.content)),
+            )?
+        {
+            return Ok(Written::Same);
+        }
         if self.add(&place, file).is_some() {
             self.stamp(&place);
             return Ok(Written::New);
@@ -227,19 +207,6 @@ impl Target {
         })
     }
 
-    /// Returns the task of this job that has written other content in the place of a file.
-    pub(super) fn other_maker(&mut self, file: &OutFile) -> Option<u32> {
-        let place = self.place(&file.path).ok()?;
-        self.maker(&place).filter(|_| !place.holds(&file.content))
-    }
-
-    /// Returns the task of this job that has written what is in this place.
-    fn maker(&self, place: &TargetFile) -> Option<u32> {
-        let stamp = self.stamps.get(&place.stat().ok()?)?;
-        // Another job may have the same time: those from elsewhere all have 0, and the retries of one job are alike.
-        stamp.task.filter(|_| self.read_ms != 0 && !self.continues && stamp.read_ms == self.read_ms)
-    }
-
     /// Gives a complete file its name by `rename`, unless it is `there` already. A file that has changed
     /// here since the job was submitted stays: the new one gets a name beside it that nothing else has.
     fn put(
@@ -275,26 +242,6 @@ impl Target {
             )));
         }
         Err(DeliverError::Changed(format!("{stays} stays, as do all files beside it")))
-    }
-
-    /// Notes that the file was as the job wants it. One that the job may not replace does not become its own by that.
-    fn same(&self, place: &TargetFile) -> Written {
-        if !place.stat().is_ok_and(|stat| self.is_foreign(&stat)) {
-            self.stamp(place);
-        }
-        Written::Same
-    }
-
-    /// Notes that the file is of this job.
-    fn stamp(&self, place: &TargetFile) {
-        if let (Ok(stat), true) = (place.stat(), self.read_ms != u64::MAX) {
-            self.stamps.note(&stat, Stamp { read_ms: self.read_ms, task: Some(self.task) });
-        }
-    }
-
-    /// Returns true if no job has written the file, and this one has said nothing of it.
-    fn is_foreign(&self, stat: &Stat) -> bool {
-        matches!(self.expected, Expected::Addition) && self.stamps.last(stat).is_none()
     }
 
     /// Removes what a task has removed, unless it has changed here or a directory is not empty.
@@ -340,65 +287,6 @@ impl Target {
         let stat = statat(&self.dir, &*text::to_path(path), AtFlags::SYMLINK_NOFOLLOW);
         path.is_empty()
             || stat.is_ok_and(|s| FileType::from_raw_mode(s.st_mode) == FileType::Directory)
-    }
-
-    /// Returns true if this job has written the file, and nobody has changed it since.
-    fn is_own(&self, place: &TargetFile) -> bool {
-        place.stat().is_ok_and(|stat| self.stamps.last(&stat) == Some(self.read_ms))
-    }
-
-    /// Returns the reason why what is in this place must not be replaced, by a file or else by a link.
-    fn why_it_stays(&self, place: &TargetFile, is_file: bool) -> Option<&'static str> {
-        let stat = place.stat().ok()?;
-        let kind = FileType::from_raw_mode(stat.st_mode);
-        if kind == FileType::Directory {
-            return None;
-        }
-        if !matches!(kind, FileType::RegularFile | FileType::Symlink) && self.read_ms != u64::MAX {
-            return Some("is a named pipe, a socket or a device");
-        }
-        if self.changed(place, &stat) {
-            return Some(match self.expected {
-                Expected::Addition => "was here, and the job neither got nor named it",
-                _ if self.read_ms == 0 => "was here already",
-                _ if changed_ms(&stat) > Clock.wall_ms() => {
-                    "may have changed here since the job was submitted (its time is in the future)"
-                }
-                _ => "has changed here since the job was submitted",
-            });
-        }
-        // The task may have got the file that it leads to, and changed that.
-        let was_sent = matches!(self.expected, Expected::Sent(_));
-        (is_file && kind == FileType::Symlink && was_sent).then_some("is a symbolic link")
-    }
-
-    /// Returns true if this file has changed here since the job read its inputs, and not by this job. What an earlier job has
-    /// written does not count either, unless the task got this file: its changes would undo those of that job.
-    fn changed(&self, place: &TargetFile, stat: &Stat) -> bool {
-        let written = self.stamps.last(stat);
-        let is_file = FileType::from_raw_mode(stat.st_mode) == FileType::RegularFile;
-        let is_own = written.is_some_and(|ms| ms == self.read_ms || self.continues);
-        let is_later = match written {
-            Some(read_ms) => self.is_later_job(read_ms),
-            None => changed_ms(stat) > self.read_by_now_ms,
-        };
-        match self.expected {
-            // Times do not tell if a directory on the way was replaced, and they change with each hard link that comes or goes.
-            Expected::Sent(Some(got)) if is_file && !is_own => {
-                is_later && written.is_some() || !place.holds(&got.into())
-            }
-            _ => is_later || self.is_foreign(stat),
-        }
-    }
-
-    /// Returns true if the job that has read its inputs at this time may have done so after this one.
-    fn is_later_job(&self, other_ms: u64) -> bool {
-        // A time in the future is from before the clock was set back, and so before all times since.
-        let now_ms = Clock.wall_ms();
-        if other_ms > now_ms && self.read_ms != 0 {
-            return self.read_ms > now_ms && other_ms > self.read_ms;
-        }
-        other_ms != self.read_ms && other_ms > self.read_by_now_ms
     }
 
     /// Makes a symbolic link. Later writes do not go through it.

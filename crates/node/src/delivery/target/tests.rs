@@ -1,4 +1,5 @@
 use super::*;
+use crate::clock::Clock;
 use crate::process::elapsed::Passed;
 use rustix::fs::inotify;
 use std::os::unix::fs::{MetadataExt, PermissionsExt};
@@ -15,7 +16,7 @@ fn setup() -> (tempfile::TempDir, PathBuf, Target, BlobStore) {
 
 fn open(dir: &Path, umask: u16, store: &BlobStore) -> Target {
     let (dir, umask) = (dir.to_owned(), umask.into());
-    let to = Destination { dir, umask, read_ms: u64::MAX, ..Destination::default() };
+    let to = Destination { dir, umask, read_ms: Destination::FORCE, ..Destination::default() };
     Target::open(&to, store.clone(), Arc::default()).unwrap()
 }
 
@@ -40,10 +41,10 @@ fn files_appear_whole_with_parents_and_mode() {
     let big = vec![7; 100_000];
     let content = store.put_bytes(&big).unwrap().into();
     let blob = OutFile { path: "a/b/tool".into(), mode: Mode::PROGRAM, content };
-    assert_eq!(target.write(&inline("a/b/c.txt", b"one")).unwrap(), Written::New);
-    assert_eq!(target.write(&inline("a/b/c.txt", b"two")).unwrap(), Written::New);
-    assert_eq!(target.write(&blob).unwrap(), Written::New);
-    assert_eq!(target.write(&blob).unwrap(), Written::Same);
+    assert_eq!(target.write(&inline("a/b/c.txt", b"one"), None).unwrap(), Written::New);
+    assert_eq!(target.write(&inline("a/b/c.txt", b"two"), None).unwrap(), Written::New);
+    assert_eq!(target.write(&blob, None).unwrap(), Written::New);
+    assert_eq!(target.write(&blob, None).unwrap(), Written::Same);
     assert_eq!(std::fs::read(out.join("a/b/c.txt")).unwrap(), b"two");
     assert_eq!(std::fs::read(out.join("a/b/tool")).unwrap(), big);
     let modes = ["a", "a/b", "a/b/c.txt", "a/b/tool"].map(|p| mode(&out.join(p)));
@@ -60,7 +61,7 @@ fn nobody_gets_more_rights_than_task_and_person_gave() {
         let file =
             |mode: u16| OutFile { path: "d/f".into(), mode: mode.into(), content: content.clone() };
         let write = |umask, file: OutFile| {
-            let written = open(&out, umask, &store).write(&file).unwrap();
+            let written = open(&out, umask, &store).write(&file, None).unwrap();
             (written, mode(&out.join("d")), mode(&out.join("d/f")))
         };
         assert_eq!(write(0o077, file(0o755)), (Written::New, 0o700, 0o700));
@@ -103,7 +104,7 @@ fn a_replaced_file_is_for_the_same_users() {
     // Only root can give a file to any group.
     let _ = std::os::unix::fs::chown(&of_group, None, Some(54_321));
     let group = of_group.metadata().unwrap().gid();
-    target.write(&inline("group", b"new")).unwrap();
+    target.write(&inline("group", b"new"), None).unwrap();
     assert_eq!((of_group.metadata().unwrap().gid(), mode(&of_group)), (group, 0o640));
 
     // Each entry has a kind, rights and a user: owner, another user, group, mask, others.
@@ -117,17 +118,17 @@ fn a_replaced_file_is_for_the_same_users() {
     if setxattr(&listed, access, &list, XattrFlags::empty()).is_err() {
         return skip("this file system has no access lists");
     }
-    target.write(&inline("listed", b"new")).unwrap();
+    target.write(&inline("listed", b"new"), None).unwrap();
     let mut now = vec![0; list.len()];
     getxattr(&listed, access, &mut now[..]).unwrap();
     assert_eq!(now, list);
 
     let private = old("private", 0o600);
     setxattr(&out, "system.posix_acl_default", &list, XattrFlags::empty()).unwrap();
-    target.write(&inline("private", b"new")).unwrap();
+    target.write(&inline("private", b"new"), None).unwrap();
     assert_eq!(mode(&private), 0o600, "the list of the directory does not open it");
     assert!(getxattr(&private, access, &mut now[..]).is_err(), "nor is it inherited");
-    target.write(&inline("new", b"new")).unwrap();
+    target.write(&inline("new", b"new"), None).unwrap();
     assert_eq!(mode(&out.join("new")), 0o640, "the list of the directory counts, not the umask");
 }
 
@@ -139,11 +140,11 @@ fn links_below_the_directory_are_not_followed() {
     std::fs::write(outside.join("f"), "mine").unwrap();
     std::os::unix::fs::symlink(&outside, out.join("link")).unwrap();
     std::os::unix::fs::symlink(outside.join("f"), out.join("g")).unwrap();
-    let e = target.write(&inline("link/f", b"evil")).unwrap_err();
+    let e = target.write(&inline("link/f", b"evil"), None).unwrap_err();
     assert!(e.to_string().contains("`link` is a symbolic link"), "{e}");
-    assert!(target.write(&inline("../outside/f", b"evil")).is_err());
-    assert!(target.write(&inline("/etc/x", b"evil")).is_err());
-    target.write(&inline("g", b"new")).unwrap();
+    assert!(target.write(&inline("../outside/f", b"evil"), None).is_err());
+    assert!(target.write(&inline("/etc/x", b"evil"), None).is_err());
+    target.write(&inline("g", b"new"), None).unwrap();
     assert_eq!(std::fs::read(outside.join("f")).unwrap(), b"mine");
     assert_eq!(std::fs::read(out.join("g")).unwrap(), b"new", "the link itself is replaced");
     assert!(std::fs::symlink_metadata(out.join("g")).unwrap().is_file());
@@ -158,7 +159,7 @@ fn who_watches_the_directory_hears_of_each_file_by_its_name() {
     let mut buffer = [std::mem::MaybeUninit::uninit(); 4096];
     let mut events = inotify::Reader::new(&watcher, &mut buffer);
     for content in [b"new", b"two"] {
-        target.write(&inline("f", content)).unwrap();
+        target.write(&inline("f", content), None).unwrap();
         let mut is_named = false;
         while let Ok(event) = events.next() {
             is_named |= event.file_name() == Some(c"f");
@@ -171,7 +172,7 @@ fn who_watches_the_directory_hears_of_each_file_by_its_name() {
 fn a_directory_in_the_way_is_said() {
     let (_tmp, out, mut target, _store) = setup();
     std::fs::create_dir(out.join("d")).unwrap();
-    let e = target.write(&inline("d", b"x")).unwrap_err();
+    let e = target.write(&inline("d", b"x"), None).unwrap_err();
     assert_eq!(e.to_string(), "`d`: there is a directory of this name");
     assert_eq!(std::fs::read_dir(&out).unwrap().count(), 1);
 }
@@ -184,7 +185,7 @@ fn deliver(out: &Path, tools: (&BlobStore, &Arc<Stamps>), (ago, fast): (u64, u64
     let to = Destination { dir: out.to_owned(), read_ms, clock, ..Destination::default() };
     let mut target = Target::open(&to, tools.0.clone(), tools.1.clone()).unwrap();
     target.read_by_now_ms = to.read_by_now_ms(&passed);
-    let _ = target.write(&inline("out", format!("{ago} s ago").as_bytes()));
+    let _ = target.write(&inline("out", format!("{ago} s ago").as_bytes()), None);
     std::fs::read_to_string(out.join("out")).unwrap()
 }
 

@@ -1,0 +1,143 @@
+//! Decides whether a job may replace what is in the submitter's directory, and notes which job has written a file.
+
+use std::path::Path;
+
+use filch_exec::Declared;
+use filch_types::BlobRef;
+use rustix::fs::{AtFlags, FileType, Stat, statat};
+
+use super::file::TargetFile;
+use super::{Target, Written};
+use crate::clock::Clock;
+use crate::delivery::sent::SentFiles;
+use crate::delivery::stamps::Stamp;
+use crate::delivery::{Destination, changed_ms};
+
+/// What the job has said of the path that is written.
+#[derive(Default)]
+pub(super) enum Expected {
+    /// It is an output, which replaces what is older.
+    #[default]
+    Output,
+    /// Nothing: what is there stays, unless a job has written it.
+    Addition,
+    /// It went along from here, by itself or in a directory. With the content that the task got, if that is known.
+    Sent(Option<BlobRef>),
+}
+
+impl Target {
+    /// Notes which task has left the path that is written next, and what the job has said of it.
+    pub(in crate::delivery) fn expect(
+        &mut self,
+        task: u32,
+        declared: &Declared,
+        sent: &SentFiles,
+        path: &Path,
+    ) {
+        self.task = task;
+        let archived = || {
+            let (archive, inner) = declared.archive(path)?;
+            // Most jobs only add files, and then no archive is read.
+            let there = statat(&self.dir, path, AtFlags::SYMLINK_NOFOLLOW).ok()?;
+            let is_file = FileType::from_raw_mode(there.st_mode) == FileType::RegularFile;
+            is_file.then(|| sent.content(&self.store, archive, inner))?
+        };
+        self.expected = if self.read_ms == Destination::FORCE {
+            Expected::Output
+        } else if declared.is_addition(path, self.only_adds) {
+            Expected::Addition
+        } else if !self.only_adds && declared.was_sent(path) && !declared.is_from_elsewhere(path) {
+            Expected::Sent(declared.content(path).or_else(archived))
+        } else {
+            Expected::Output
+        };
+    }
+
+    /// Returns the task of this job that has written what is in this place.
+    pub(super) fn maker(&self, place: &TargetFile) -> Option<u32> {
+        let stamp = self.stamps.get(&place.stat().ok()?)?;
+        // Another job may have the same time: those from elsewhere all have 0, and the retries of one job are alike.
+        stamp.task.filter(|_| self.read_ms != 0 && !self.continues && stamp.read_ms == self.read_ms)
+    }
+
+    /// Notes that the file was as the job wants it. One that the job may not replace does not become its own by that.
+    pub(super) fn same(&self, place: &TargetFile) -> Written {
+        if !place.stat().is_ok_and(|stat| self.is_foreign(&stat)) {
+            self.stamp(place);
+        }
+        Written::Same
+    }
+
+    /// Notes that the file is of this job.
+    pub(super) fn stamp(&self, place: &TargetFile) {
+        if let (Ok(stat), true) = (place.stat(), self.read_ms != Destination::FORCE) {
+            self.stamps.note(&stat, Stamp { read_ms: self.read_ms, task: Some(self.task) });
+        }
+    }
+
+    /// Returns true if no job has written the file, and this one has said nothing of it.
+    fn is_foreign(&self, stat: &Stat) -> bool {
+        matches!(self.expected, Expected::Addition) && self.stamps.last(stat).is_none()
+    }
+
+    /// Returns true if this job has written the file, and nobody has changed it since.
+    pub(super) fn is_own(&self, place: &TargetFile) -> bool {
+        place.stat().is_ok_and(|stat| self.stamps.last(&stat) == Some(self.read_ms))
+    }
+
+    /// Returns the reason why what is in this place must not be replaced, by a file or else by a link.
+    pub(super) fn why_it_stays(&self, place: &TargetFile, is_file: bool) -> Option<&'static str> {
+        let stat = place.stat().ok()?;
+        let kind = FileType::from_raw_mode(stat.st_mode);
+        if kind == FileType::Directory {
+            return None;
+        }
+        if !matches!(kind, FileType::RegularFile | FileType::Symlink)
+            && self.read_ms != Destination::FORCE
+        {
+            return Some("is a named pipe, a socket or a device");
+        }
+        if self.changed(place, &stat) {
+            return Some(match self.expected {
+                Expected::Addition => "was here, and the job neither got nor named it",
+                _ if self.read_ms == 0 => "was here already",
+                _ if changed_ms(&stat) > Clock.wall_ms() => {
+                    "may have changed here since the job was submitted (its time is in the future)"
+                }
+                _ => "has changed here since the job was submitted",
+            });
+        }
+        // The task may have got the file that it leads to, and changed that.
+        let was_sent = matches!(self.expected, Expected::Sent(_));
+        (is_file && kind == FileType::Symlink && was_sent).then_some("is a symbolic link")
+    }
+
+    /// Returns true if this file has changed here since the job read its inputs, and not by this job. What an earlier job has
+    /// written does not count either, unless the task got this file: its changes would undo those of that job.
+    pub(super) fn changed(&self, place: &TargetFile, stat: &Stat) -> bool {
+        let written = self.stamps.last(stat);
+        let is_file = FileType::from_raw_mode(stat.st_mode) == FileType::RegularFile;
+        let is_own = written.is_some_and(|ms| ms == self.read_ms || self.continues);
+        let is_later = match written {
+            Some(read_ms) => self.is_later_job(read_ms),
+            None => changed_ms(stat) > self.read_by_now_ms,
+        };
+        match self.expected {
+            // Times do not tell if a directory on the way was replaced, and they change with each hard link that comes or goes.
+            Expected::Sent(Some(got)) if is_file && !is_own => {
+                is_later && written.is_some() || !place.holds(&got.into())
+            }
+            _ => is_later || self.is_foreign(stat),
+        }
+    }
+
+    /// Returns true if the job that has read its inputs at this time may have done so after this one.
+    fn is_later_job(&self, other_ms: u64) -> bool {
+        // A time in the future is from before the clock was set back, and so before all times since.
+        let now_ms = Clock.wall_ms();
+        if other_ms > now_ms && self.read_ms != 0 {
+            return self.read_ms > now_ms && other_ms > self.read_ms;
+        }
+        other_ms != self.read_ms && other_ms > self.read_by_now_ms
+    }
+}
