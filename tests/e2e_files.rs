@@ -1133,6 +1133,37 @@ fn a_restart_does_not_forget_which_step_made_a_file() {
 }
 
 #[test]
+fn other_nodes_take_what_an_honest_one_has_made_of_links() {
+    let c = Cluster::start(1);
+    let n = &c.nodes[0];
+    let hidden = "filch run -q --collect 'mkdir -p run/.hydra; touch run/.hydra/c run/r; ln -s $PWD/run latest'; find latest -type f";
+    let above = "mkdir w; echo T > t; cd w; filch run -q --collect 'test -f ../t; ln -s t ../last'; cat ../last";
+    transcript(n, &[(hidden, "latest/r\n"), (above, "T\n")]);
+    c.down();
+}
+
+#[test]
+fn a_link_that_was_there_already_is_of_the_later_job() {
+    let c = Cluster::start(1);
+    let line = "new() { filch run -q --no-files -o out/ 'ln -s new out/latest'; }; new
+        job=$(filch submit -q --no-files -o out/ \"until test -e $PWD/go; do sleep 0.05; done; ln -s old out/latest\")
+        new; touch go; filch wait $job 2> said; echo $?; readlink out/latest";
+    transcript(&c.nodes[0], &[(line, "4\nnew\n")]);
+    c.down();
+}
+
+#[test]
+fn a_retry_does_not_undo_what_another_job_has_changed() {
+    let c = Cluster::start(1);
+    let line = "echo start > log; export GO=$(mktemp -u)
+        other=$(filch submit -q --collect \"until test -e $GO; do sleep 0.05; done; echo other >> log\")
+        job=$(filch submit -q --collect \"test -e $GO && echo mine >> log\"); filch wait $job 2> said
+        touch $GO; filch wait $other 2> said; filch wait $(filch retry -q --detach $job) 2> said; echo $?; rm $GO; cat log log.filch-*";
+    transcript(&c.nodes[0], &[(line, "4\nstart\nother\nstart\nmine\n")]);
+    c.down();
+}
+
+#[test]
 fn no_output_replaces_a_named_pipe() {
     let c = Cluster::start(1);
     let n = &c.nodes[0];

@@ -166,7 +166,11 @@ impl Declared {
     }
 
     /// Returns what is wrong with an output file, if anything is.
-    fn fault(&self, file: &OutFile, host: &dyn Host) -> Result<Option<String>, HostError> {
+    pub(crate) fn fault(
+        &self,
+        file: &OutFile,
+        host: &dyn Host,
+    ) -> Result<Option<String>, HostError> {
         let undeclared = |path: &Path| format!("`{}`, which is no declared output", path.display());
         let Some(dir) = file.path.strip_suffix('/') else {
             let path = text::to_path(&file.path);

@@ -18,7 +18,8 @@ pub(crate) use fresh::{FileId, changes_show};
 pub(crate) use large_inputs::LargeInputs;
 use rustix::fs::FallocateFlags;
 use trash::remove;
-pub(crate) use trash::{Trash, empty, remove_tree};
+pub use trash::remove_tree;
+pub(crate) use trash::{Trash, empty};
 
 use crate::changed::Before;
 use crate::tree::Pick;
@@ -283,7 +284,7 @@ pub(crate) fn clear(dir: &Path) -> io::Result<()> {
 /// Makes a file in place of whatever a task has put there, such as a pipe, which would never open.
 pub(crate) fn new_file(path: &Path) -> io::Result<File> {
     File::create_new(path).or_else(|e| {
-        fs::remove_file(path).or_else(|_| fs::remove_dir_all(path)).map_err(|_| e)?;
+        remove_tree(path).map_err(|_| e)?;
         File::create_new(path)
     })
 }
@@ -300,6 +301,20 @@ mod tests {
         ws.clean();
         let _ = fs::remove_dir(first);
         assert!(ws.temp().unwrap().is_dir());
+    }
+
+    #[test]
+    fn a_file_takes_the_place_of_a_tree_of_any_depth() {
+        let base = tempfile::tempdir().unwrap();
+        let [top, next] = ["top", "next"].map(|name| base.path().join(name));
+        fs::create_dir(&top).unwrap();
+        for _ in 0..3000 {
+            fs::create_dir(&next).unwrap();
+            fs::rename(&top, next.join("d")).unwrap();
+            fs::rename(&next, &top).unwrap();
+        }
+        let small = std::thread::Builder::new().stack_size(128 << 10);
+        small.spawn(move || new_file(&top)).unwrap().join().unwrap().unwrap();
     }
 
     #[test]

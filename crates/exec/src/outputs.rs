@@ -3,7 +3,7 @@
 //! the task's directory.
 
 use std::borrow::Cow;
-use std::cell::OnceCell;
+use std::cell::{LazyCell, OnceCell};
 use std::collections::HashMap;
 use std::fs;
 use std::io::{BufWriter, ErrorKind, Write};
@@ -37,6 +37,20 @@ pub(crate) fn collect_changes(
     {
         tracing::warn!(why = f.why, "what a failed task has changed cannot be kept");
     }
+    if check(task, host, output).is_err() {
+        output.files.clear();
+    }
+}
+
+/// Fails if other nodes would refuse a directory of this result. They would take this node for a liar, and try the task elsewhere.
+fn check(task: &Task<'_>, host: &dyn Host, output: &TaskOutput) -> Result<(), CollectError> {
+    let declared = LazyCell::new(|| Declared::of(task).unwrap_or_default());
+    for file in output.files.iter().filter(|file| file.path.ends_with('/')) {
+        if let Ok(Some(what)) = declared.fault(file, host) {
+            return odd(format!("`{}` has {what}", file.path));
+        }
+    }
+    Ok(())
 }
 
 /// Returns the outcome of a task that has ended well, with all of its outputs.
@@ -47,7 +61,8 @@ pub(crate) fn conclude(
     host: &dyn Host,
     mut output: TaskOutput,
 ) -> Result<Outcome, Fault> {
-    let cause = match collect(task, paths, workspace, host, &mut output) {
+    let collected = collect(task, paths, workspace, host, &mut output);
+    let cause = match collected.and_then(|()| check(task, host, &output)) {
         Ok(()) => return Ok(Outcome::Success(output)),
         Err(CollectError::Task(cause)) => cause,
         Err(CollectError::Fault(f)) if f.passing => return Err(f),
@@ -83,7 +98,7 @@ fn collect(
             let pattern = Pattern::new(&task.pattern(wanted, paths), path);
             let pick = &|path: &Path| pattern.pick(path);
             let may_lead = &|to: &Path| pattern.has(to);
-            let picked = Selection { pick, may_lead, removed: &[] };
+            let picked = Selection { pick, may_lead, ..Selection::ALL };
             let found = matches(path, picked, workspace, host, output);
             may_lack(wanted.optional, path, found)?;
             continue;
@@ -119,13 +134,15 @@ fn changes(
 ) -> Result<(), CollectError> {
     let declared = Declared::of(task).unwrap_or_default();
     let stray = OnceCell::new();
-    let changed = &|path: &Path| match workspace.changed(path) {
-        Pick::Take | Pick::Open if !declared.has(path) => {
-            if declared.is_outside(path) {
-                stray.get_or_init(|| path.to_owned());
-            }
-            Pick::Skip
+    let may_have = &|path: &Path| {
+        let is_declared = declared.has(path);
+        if !is_declared && declared.is_outside(path) {
+            stray.get_or_init(|| path.to_owned());
         }
+        is_declared
+    };
+    let changed = &|path: &Path| match workspace.changed(path) {
+        Pick::Take | Pick::Open if !may_have(path) => Pick::Skip,
         pick => pick,
     };
     removed.retain(|path| declared.has_removal(path));
@@ -144,7 +161,7 @@ fn changes(
         ));
     }
     let may_lead = &|to: &Path| declared.has_freely(to);
-    let picked = Selection { pick: changed, may_lead, removed: &removed };
+    let picked = Selection { pick: changed, may_have, may_lead, removed: &removed };
     may_lack(true, "", matches("", picked, workspace, host, output))?;
     let up = "../".repeat(task.step.launch.below().split('/').count());
     stray.get().map_or(Ok(()), |path| {
@@ -224,9 +241,8 @@ fn directory(
     if !collect::is_directory(fd, from) {
         return missing(path);
     }
-    let all = Selection { pick: &|_| Pick::Take, may_lead: &|_| true, removed: &[] };
     let at = dir.join(text::to_path(from));
-    let found = pack(dir, &at, &text::to_path(path), all, output, host)?;
+    let found = pack(dir, &at, &text::to_path(path), Selection::ALL, output, host)?;
     let mode = |found: &OutFile| collect::reachable(fd, from, found.mode);
     output.files.extend(found.map(|found| OutFile { mode: mode(&found), ..found }));
     Ok(())

@@ -92,17 +92,25 @@ pub fn pack(
     pick: &dyn Fn(&Path) -> Pick,
     out: impl Write,
 ) -> Result<usize, TreeError> {
-    pack_changes(dir, outside, Selection { pick, may_lead: &|_| true, removed: &[] }, out)
+    pack_changes(dir, outside, Selection { pick, ..Selection::ALL }, out)
 }
 
 /// Entries of a directory that are packed.
 #[derive(Clone, Copy)]
 pub(crate) struct Selection<'a> {
     pub(crate) pick: &'a dyn Fn(&Path) -> Pick,
-    /// Returns whether links may lead to a path inside the directory. Others are followed.
+    /// Returns whether an entry of a directory that is taken as a whole is packed.
+    pub(crate) may_have: &'a dyn Fn(&Path) -> bool,
+    /// Returns whether links may be at a path inside the directory, and lead to it. Others are followed.
     pub(crate) may_lead: &'a dyn Fn(&Path) -> bool,
     /// Paths of entries that were removed.
     pub(crate) removed: &'a [PathBuf],
+}
+
+impl Selection<'_> {
+    /// All entries.
+    pub(crate) const ALL: Self =
+        Self { pick: &|_| Pick::Take, may_have: &|_| true, may_lead: &|_| true, removed: &[] };
 }
 
 /// Packs the selected entries of a directory. Returns the number of entries.
@@ -181,7 +189,12 @@ impl<W: Write> Packer<'_, W> {
     fn entry(&mut self, at: &Path, inner: &Path, whole: bool) -> Result<(), TreeError> {
         let failed = |source| TreeError::Io { path: inner.to_owned(), source };
         let odd = |why: String| Err(TreeError::Odd { path: inner.to_owned(), why });
-        let pick = if whole { Pick::Take } else { (self.selection.pick)(inner) };
+        let Selection { pick, may_have, may_lead, .. } = self.selection;
+        let pick = match whole {
+            true if may_have(inner) => Pick::Take,
+            true => Pick::Skip,
+            false => pick(inner),
+        };
         let mut meta = fs::symlink_metadata(at).map_err(failed)?;
         match pick {
             Pick::Take | Pick::Open => {}
@@ -204,7 +217,7 @@ impl<W: Write> Packer<'_, W> {
             let is_same =
                 |to: &Path| self.top.join(to).canonicalize().ok() == at.canonicalize().ok();
             if leads_to(inner, &target)
-                .is_some_and(|to| (self.selection.may_lead)(&to) && is_same(&to))
+                .is_some_and(|to| may_lead(inner) && may_lead(&to) && is_same(&to))
             {
                 return Ok(self.out.append_link(
                     &mut self.header(&meta, EntryType::Symlink),
@@ -233,6 +246,12 @@ impl<W: Write> Packer<'_, W> {
             )?;
             return self.directory(at, inner, pick == Pick::Take);
         }
+        self.file(at, inner, &meta)
+    }
+
+    fn file(&mut self, at: &Path, inner: &Path, meta: &Metadata) -> Result<(), TreeError> {
+        let failed = |source| TreeError::Io { path: inner.to_owned(), source };
+        let odd = |why: String| Err(TreeError::Odd { path: inner.to_owned(), why });
         if !meta.is_file() {
             return odd("is neither a file nor a directory".to_owned());
         }
@@ -242,9 +261,9 @@ impl<W: Write> Packer<'_, W> {
             };
             self.room = room;
         }
-        self.unlock(at, &meta, 0o400).map_err(failed)?;
+        self.unlock(at, meta, 0o400).map_err(failed)?;
         let mut file = File::open(at).map_err(failed)?;
-        let mut header = self.header(&meta, EntryType::Regular);
+        let mut header = self.header(meta, EntryType::Regular);
         header.set_size(meta.len());
         // A file that grows in the meantime is cut, and one that shrinks is an error, because its
         // header cannot be changed any more.

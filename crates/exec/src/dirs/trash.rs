@@ -39,7 +39,7 @@ pub(super) fn remove(path: &Path) {
 }
 
 /// Removes a file or a whole tree, even if its directories are not readable. Does not follow links, and removes nothing that is mounted there.
-pub(crate) fn remove_tree(path: &Path) -> io::Result<()> {
+pub fn remove_tree(path: &Path) -> io::Result<()> {
     match fs::symlink_metadata(path) {
         Err(e) if e.kind() == io::ErrorKind::NotFound => Ok(()),
         Err(e) => Err(e),

@@ -49,7 +49,7 @@ fn removed_entries_go_where_it_is_unpacked() {
     let removed = ["d", "d/a", "none"].map(PathBuf::from);
     let mut bytes = Vec::new();
     let outside = Outside::Within(&from);
-    let selection = Selection { pick: &|_| Pick::Take, may_lead: &|_| true, removed: &removed };
+    let selection = Selection { removed: &removed, ..Selection::ALL };
     pack_changes(&from, outside, selection, &mut bytes).unwrap();
     unpack(&*bytes, &to, &mut HashSet::new()).unwrap();
     assert!(!to.join("d").exists() && to.join("b").exists());

@@ -1,14 +1,13 @@
 //! Notices when two tasks of a job make the same file with different contents.
 
 use std::collections::HashMap;
-use std::sync::Arc;
 
 use filch_types::manifest::EdgeKind;
-use filch_types::{BlobId, Manifest};
+use filch_types::{BlobId, JobId, Manifest};
 use parking_lot::Mutex;
 
+use super::Shared;
 use super::sent::SentFiles;
-use super::stamps::Stamps;
 use super::target::DeliverError;
 
 /// Maximum number of files that are remembered. Further ones are not checked: the last one that is
@@ -21,15 +20,15 @@ type Key = [u8; 16];
 /// and the last task that made these.
 pub struct Makers {
     files: Mutex<HashMap<Key, ([u32; 2], Key)>>,
-    /// Files that jobs have written here.
-    pub(super) stamps: Arc<Stamps>,
+    pub(super) job: JobId,
+    pub(super) shared: Shared,
     /// Files in the directories that the job got.
     pub(super) sent: SentFiles,
 }
 
 impl Makers {
-    pub(super) fn new(stamps: Arc<Stamps>) -> Self {
-        Self { files: Mutex::default(), stamps, sent: SentFiles::default() }
+    pub(super) fn new(job: JobId, shared: Shared) -> Self {
+        Self { files: Mutex::default(), job, shared, sent: SentFiles::default() }
     }
 
     /// Notes which task made a file. Returns false if it is not to be written, because a task that has waited for this one

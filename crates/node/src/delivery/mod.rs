@@ -9,6 +9,7 @@
 pub mod collect;
 mod destination;
 mod makers;
+mod places;
 mod rights;
 mod sent;
 mod stamps;
@@ -36,6 +37,7 @@ use crate::events::Happening;
 use crate::tools::Tools;
 pub use destination::Destination;
 pub use makers::Makers;
+use places::Places;
 use stamps::Stamps;
 pub use state::Note;
 use state::Progress;
@@ -56,7 +58,14 @@ pub struct Deliveries {
     tools: Arc<Tools>,
     jobs: Mutex<HashMap<JobId, Arc<JobDelivery>>>,
     at_work: Semaphore,
+    shared: Shared,
+}
+
+/// What all deliveries of a node know of the files here.
+#[derive(Clone, Default)]
+pub struct Shared {
     stamps: Arc<Stamps>,
+    places: Arc<Places>,
 }
 
 struct JobDelivery {
@@ -92,14 +101,15 @@ impl Deliveries {
     pub fn new(tools: Arc<Tools>) -> Result<Arc<Self>, LedgerError> {
         let at_work = Semaphore::new(AT_WORK as usize);
         let stamps = Arc::new(Stamps::load(&tools.reader.metas(stamps::PREFIX)?));
-        Ok(Arc::new(Self { tools, jobs: Mutex::default(), at_work, stamps }))
+        let shared = Shared { stamps, places: Arc::new(Places::new(tools.net.id())) };
+        Ok(Arc::new(Self { tools, jobs: Mutex::default(), at_work, shared }))
     }
 
     /// Notes which job wrote which file, for the next start.
     pub fn note_files(&self) {
         // A private node has none.
         if !filch_disk::is_brief() {
-            self.stamps.save(|key, note| self.tools.disk.note(key, note));
+            self.shared.stamps.save(|key, note| self.tools.disk.note(key, note));
         }
     }
 
@@ -109,7 +119,7 @@ impl Deliveries {
     pub fn written_ms(&self, path: &str) -> Option<u64> {
         let at = text::to_path(path);
         if !path.ends_with('/') {
-            return self.stamps.last(&rustix::fs::lstat(&*at).ok()?);
+            return self.shared.stamps.last(&rustix::fs::lstat(&*at).ok()?);
         }
         let (mut dirs, mut latest) = (vec![at.into_owned()], 0);
         while let Some(dir) = dirs.pop() {
@@ -119,7 +129,8 @@ impl Deliveries {
                 if FileType::from_raw_mode(stat.st_mode) == FileType::Directory {
                     dirs.push(path);
                 } else {
-                    latest = latest.max(self.stamps.last(&stat).unwrap_or(changed_ms(&stat)));
+                    latest =
+                        latest.max(self.shared.stamps.last(&stat).unwrap_or(changed_ms(&stat)));
                 }
             }
         }
@@ -127,13 +138,13 @@ impl Deliveries {
     }
 
     /// Returns an empty list of who made the files of a job.
-    pub fn makers(&self) -> Arc<Makers> {
-        Arc::new(Makers::new(self.stamps.clone()))
+    pub fn makers(&self, job: JobId) -> Arc<Makers> {
+        Arc::new(Makers::new(job, self.shared.clone()))
     }
 
     /// Checks that files can be written into a directory.
     pub fn check(&self, to: &Destination) -> Result<(), DeliverError> {
-        let target = Target::open(to, self.tools.store.clone(), self.stamps.clone())?;
+        let target = Target::open(to, self.tools.store.clone(), self.shared.clone())?;
         target
             .check_writable()
             .map_err(|e| DeliverError::Failed(format!("{}: {}", to.dir.display(), e)))
@@ -179,7 +190,7 @@ impl Deliveries {
         let all = Range::new(0, manifest.spec.total());
         let mut progress = Progress::from(kept);
         progress.look_at(all);
-        let (nonce, makers) = (manifest.nonce, self.makers());
+        let (nonce, makers) = (manifest.nonce, self.makers(id));
         let (progress, noted) = (Mutex::new(progress), Default::default());
         let job = Arc::new(JobDelivery { makers, nonce, manifest, progress, noted });
         self.jobs.lock().insert(id, job);
@@ -355,9 +366,9 @@ impl Deliveries {
         let mut noted = job.noted.lock().await;
         let Some(kept) = job.progress.lock().note() else { return };
         *noted = Some(Instant::now());
-        let (to, store, stamps) = (kept.to.clone(), self.tools.store.clone(), self.stamps.clone());
+        let (to, store, shared) = (kept.to.clone(), self.tools.store.clone(), self.shared.clone());
         let synced = tokio::task::spawn_blocking(move || {
-            let target = Target::open(&to, store, stamps).map_err(|e| e.to_string())?;
+            let target = Target::open(&to, store, shared).map_err(|e| e.to_string())?;
             target.sync().map_err(|e| e.to_string())
         });
         self.note_files();

@@ -25,6 +25,8 @@ pub(super) struct Stamp {
     pub(super) read_ms: u64,
     /// Missing in the notes of earlier versions.
     pub(super) task: Option<u32>,
+    /// First bytes of the id of the job; for a retry or a later part, of the first one. Missing there, too.
+    pub(super) first: Option<u64>,
 }
 
 /// Files as jobs wrote them here.
@@ -49,18 +51,23 @@ fn key(stat: &Stat) -> StampKey {
     (stat.st_ino, seconds.saturating_add(stat.st_ctime_nsec as i64))
 }
 
-/// Encodes a part: the files with their times, as earlier versions did, and then the tasks.
+/// Encodes a part: the files with their times, as earlier versions did, then the tasks, and then the jobs.
 fn encode(files: &[(StampKey, Stamp)]) -> Option<Vec<u8>> {
-    let split = files.iter().map(|(key, stamp)| ((*key, stamp.read_ms), stamp.task));
-    codec::encode(&split.unzip::<_, _, Vec<_>, Vec<_>>(), NOTE_BYTES).ok()
+    let split = files.iter().map(|(key, stamp)| ((*key, stamp.read_ms), stamp.task, stamp.first));
+    codec::encode(&split.collect::<(Vec<_>, Vec<_>, Vec<_>)>(), NOTE_BYTES).ok()
 }
 
 fn decode(note: &[u8]) -> Option<Vec<(StampKey, Stamp)>> {
-    let (times, tasks): (Vec<(StampKey, u64)>, Vec<Option<u32>>) = codec::decode(note, NOTE_BYTES)
-        .or_else(|_| codec::decode(note, NOTE_BYTES).map(|times| (times, Vec::new())))
-        .ok()?;
-    let all = times.into_iter().zip(tasks.into_iter().chain(std::iter::repeat(None)));
-    Some(all.map(|((key, read_ms), task)| (key, Stamp { read_ms, task })).collect())
+    type Lists = (Vec<(StampKey, u64)>, Vec<Option<u32>>, Vec<Option<u64>>);
+    // A list that an earlier version has left out is read as an empty one, which is a zero.
+    let filled = |lacking| codec::decode::<Lists>(&[note, &vec![0; lacking]].concat(), NOTE_BYTES);
+    let (times, tasks, jobs) = (0..3).find_map(|lacking| filled(lacking).ok())?;
+    let stamp = |n: usize, read_ms| Stamp {
+        read_ms,
+        task: tasks.get(n).copied().flatten(),
+        first: jobs.get(n).copied().flatten(),
+    };
+    Some(times.into_iter().enumerate().map(|(n, (key, ms))| (key, stamp(n, ms))).collect())
 }
 
 impl Stamps {
@@ -139,15 +146,21 @@ mod tests {
     use super::*;
 
     fn at(read_ms: u64) -> Stamp {
-        Stamp { read_ms, task: Some(9) }
+        Stamp { read_ms, task: Some(9), first: Some(u64::MAX) }
     }
 
     #[test]
-    fn notes_with_and_without_tasks_are_read() {
+    fn notes_of_this_and_of_earlier_versions_are_read() {
         let files = vec![((1, 2), at(3))];
         assert_eq!(decode(&encode(&files).unwrap()), Some(files));
         let old = codec::encode(&vec![((1_u64, 2_i64), 3_u64)], NOTE_BYTES).unwrap();
-        assert_eq!(decode(&old), Some(vec![((1, 2), Stamp { read_ms: 3, task: None })]));
+        assert_eq!(
+            decode(&old),
+            Some(vec![((1, 2), Stamp { read_ms: 3, task: None, first: None })])
+        );
+        let old =
+            codec::encode(&(vec![((1_u64, 2_i64), 3_u64)], vec![Some(9_u32)]), NOTE_BYTES).unwrap();
+        assert_eq!(decode(&old), Some(vec![((1, 2), Stamp { first: None, ..at(3) })]));
     }
 
     #[test]

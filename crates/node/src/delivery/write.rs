@@ -94,7 +94,7 @@ fn write_all(
     files: &[Left],
 ) -> Outcome {
     let mut out = Outcome::default();
-    let mut target = match Target::open(to, tools.store.clone(), makers.stamps.clone()) {
+    let mut target = match Target::open(to, tools.store.clone(), makers.shared.clone()) {
         Ok(target) => target,
         Err(e) => {
             let why = e.to_string();
@@ -103,7 +103,10 @@ fn write_all(
         }
     };
     target.read_by_now_ms = to.read_by_now_ms(&tools.passed);
-    target.continues = manifest.spec.limits.as_ref().is_some_and(|limits| limits.with.is_some());
+    let earlier = manifest.spec.limits.as_ref().and_then(|limits| limits.with);
+    target.continues = earlier.is_some();
+    target.first =
+        earlier.unwrap_or(makers.job).0.first_chunk().map_or(0, |id| u64::from_be_bytes(*id));
     let may_clash = manifest.spec.steps.iter().flat_map(|step| &step.outputs).count() > 1;
     let mut declarations = Checker::new(manifest, &*tools.host);
     for of_task in files.chunk_by(|a, b| a.task == b.task) {

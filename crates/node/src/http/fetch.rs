@@ -132,7 +132,7 @@ async fn write(
     let from = input::others(app, &view);
     let mut done = Note::new(to.clone());
     let mut told = Instant::now();
-    let makers = app.deliveries.makers();
+    let makers = app.deliveries.makers(view.job);
     let mut missing = None;
     let mut batches = std::pin::pin!(match collect::named_data(manifest) {
         Some(file) => stream::iter([Ok(vec![file])]).left_stream(),

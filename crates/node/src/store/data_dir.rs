@@ -38,7 +38,7 @@ fn clear_incoming(dir: &Path) -> io::Result<()> {
         let Ok(meta) = entry.metadata() else { continue };
         let is_old = meta.modified()?.elapsed().is_ok_and(|age| age > DAY);
         if meta.is_dir() {
-            fs::remove_dir_all(entry.path())?;
+            filch_exec::remove_tree(&entry.path())?;
         } else if is_old || !entry.file_name().as_encoded_bytes().starts_with(b"call-") {
             filch_disk::remove(&entry.path())?;
         }

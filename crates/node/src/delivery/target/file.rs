@@ -3,6 +3,7 @@
 use std::fs::File;
 use std::io::{self, Read, Write};
 use std::os::fd::{AsFd, OwnedFd};
+use std::rc::Rc;
 
 use filch_types::result::OutFile;
 use filch_types::{BlobId, BlobRef, Content, Mode};
@@ -12,6 +13,7 @@ use rustix::fs::{
 use rustix::io::Errno;
 
 use super::{DeliverError, NEW, Written};
+use crate::delivery::places::Turn;
 use crate::delivery::rights::{Replaced, Rights};
 
 /// The place of a file in the directory, which may not exist yet.
@@ -22,6 +24,8 @@ pub(super) struct TargetFile {
     pub(super) dir: OwnedFd,
     pub(super) name: Vec<u8>,
     pub(super) rights: Rights,
+    /// Keeps other deliveries away from the file, and from those beside it.
+    pub(super) turn: Rc<Turn>,
 }
 
 impl TargetFile {
@@ -30,7 +34,7 @@ impl TargetFile {
     }
 
     /// Returns the error for a file that could not get its name.
-    pub(super) fn unnamed(&self, e: Errno) -> DeliverError {
+    fn unnamed(&self, e: Errno) -> DeliverError {
         match e {
             Errno::ISDIR | Errno::NOTEMPTY | Errno::EXIST => {
                 DeliverError::new(&self.path, "there is a directory of this name")
@@ -43,23 +47,25 @@ impl TargetFile {
     pub(super) fn beside(&self, ending: &str) -> Result<Self, DeliverError> {
         let dir = self.dir.try_clone().map_err(|e| self.failed(e))?;
         let name = [&self.name, ending.as_bytes()].concat();
-        Ok(Self { path: format!("{}{ending}", self.path), dir, name, rights: self.rights })
+        Ok(Self {
+            path: format!("{}{ending}", self.path),
+            dir,
+            name,
+            rights: self.rights,
+            turn: self.turn.clone(),
+        })
     }
 
     pub(super) fn stat(&self) -> Result<Stat, Errno> {
         statat(&self.dir, &*self.name, AtFlags::SYMLINK_NOFOLLOW)
     }
 
-    /// Makes a file under a temporary name, and removes it unless it gets its own. The same file
-    /// always has the same temporary name, so that a delivery after a crash finds what the one
-    /// before it left.
+    /// Makes a file under a temporary name, and removes it unless it gets its own.
     pub(super) fn make(
         &self,
-        content: &Content,
         make: impl FnOnce(&str) -> Result<Written, DeliverError>,
     ) -> Result<Written, DeliverError> {
-        let hash = blake3::hash(format!("{}\0{}", self.path, id_of(content)).as_bytes());
-        let temp = format!(".filch-{}.part", &hash.to_hex()[..16]);
+        let temp = self.turn.temporary_name();
         let _ = unlinkat(&self.dir, &*temp, AtFlags::empty());
         let made = make(&temp);
         if !matches!(made, Ok(Written::New)) {
@@ -84,12 +90,13 @@ impl TargetFile {
         self.rights
             .finish(made.as_fd(), file.mode, replaced.as_ref())
             .map_err(|e| self.failed(e))?;
-        match renameat(&self.dir, temp, &self.dir, &*self.name) {
-            Ok(()) => Ok(Written::New),
-            // Another delivery of the same file was faster.
-            Err(Errno::NOENT) if self.has(file) => Ok(Written::Same),
-            Err(e) => Err(self.unnamed(e)),
-        }
+        self.rename(temp)
+    }
+
+    /// Gives a complete file or link its name.
+    pub(super) fn rename(&self, temp: &str) -> Result<Written, DeliverError> {
+        renameat(&self.dir, temp, &self.dir, &*self.name).map_err(|e| self.unnamed(e))?;
+        Ok(Written::New)
     }
 
     /// Returns true if the file exists already: a regular file with the same content and

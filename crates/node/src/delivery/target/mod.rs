@@ -9,20 +9,19 @@ use std::fs::File;
 use std::io::{self, Read, Write};
 use std::os::fd::{AsFd, AsRawFd, BorrowedFd, OwnedFd};
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
+use std::rc::Rc;
 
 use filch_blobs::{BlobStore, ReadError, SMALL_MAX};
 use filch_types::result::OutFile;
 use filch_types::{BlobId, Content, Mode, paths, text};
 use rustix::fs::{
-    AtFlags, CWD, FileType, Mode as Bits, OFlags, linkat, open, openat, readlinkat, renameat,
-    statat, symlinkat, unlinkat,
+    AtFlags, CWD, FileType, Mode as Bits, OFlags, fstat, linkat, open, openat, readlinkat, statat,
+    symlinkat, unlinkat,
 };
 use rustix::io::Errno;
 
-use super::Destination;
 use super::rights::Rights;
-use super::stamps::Stamps;
+use super::{Destination, Shared};
 use file::TargetFile;
 pub(super) use file::copy;
 use file::id_of;
@@ -70,11 +69,13 @@ pub struct Target {
     pub(super) read_by_now_ms: u64,
     only_adds: bool,
     expected: Expected,
-    /// True if the job goes on with an earlier one, as a retry does: it replaces what that has left.
+    /// See [`Stamp::first`](super::stamps::Stamp::first).
+    pub(super) first: u64,
+    /// True if the job goes on with an earlier one, as a retry does.
     pub(super) continues: bool,
     /// Task whose files are written.
     task: u32,
-    stamps: Arc<Stamps>,
+    shared: Shared,
     /// Subdirectory that was used last. Most outputs of a job go to few directories.
     last: Option<(String, OwnedFd)>,
     store: BlobStore,
@@ -89,16 +90,12 @@ const DIR: OFlags = OFlags::RDONLY.union(OFlags::DIRECTORY).union(OFlags::CLOEXE
 
 impl Target {
     /// Opens an existing directory. The path itself may contain symbolic links.
-    pub fn open(
-        to: &Destination,
-        store: BlobStore,
-        stamps: Arc<Stamps>,
-    ) -> Result<Self, DeliverError> {
+    pub fn open(to: &Destination, store: BlobStore, shared: Shared) -> Result<Self, DeliverError> {
         let dir = open(&to.dir, DIR, Bits::empty())
             .map_err(|e| DeliverError::Failed(format!("{}: {}", to.dir.display(), e)))?;
         to.check_owners()?;
         let Destination { umask, read_ms, only_adds, .. } = *to;
-        let (expected, continues, task, last) = Default::default();
+        let (expected, continues, task, first, last) = Default::default();
         let read_by_now_ms = read_ms;
         Ok(Self {
             dir,
@@ -109,7 +106,8 @@ impl Target {
             expected,
             continues,
             task,
-            stamps,
+            first,
+            shared,
             last,
             store,
         })
@@ -148,7 +146,7 @@ impl Target {
         if place.has(file) {
             return Ok(self.same(&place));
         }
-        place.make(&file.content, |temp| {
+        place.make(|temp| {
             let made = self.fill(&place, temp, file)?;
             let there = |place: &TargetFile| place.holds(&file.content);
             self.put(&place, (&file.content, true), &there, &|place| {
@@ -190,7 +188,7 @@ impl Target {
         may: MayWrite<'_>,
     ) -> Result<Written, DeliverError> {
         let place = self.place(path)?;
-        place.make(&Content::default(), |temp| {
+        place.make(|temp| {
             let mut made = place.create(temp, mode)?;
             let blob = copy(bytes, &mut made).map_err(|e| place.failed(e))?;
             let file = OutFile { path: place.path.clone(), mode, content: blob.into() };
@@ -303,16 +301,15 @@ impl Target {
         };
         let content = Content::Inline(to.as_os_str().as_encoded_bytes().to_vec());
         let is_there = there(&place);
-        if !may(id_of(&content), self.maker(&place).filter(|_| !is_there))? || is_there {
+        if !may(id_of(&content), self.maker(&place).filter(|_| !is_there))? {
             return Ok(Written::Same);
         }
-        place.make(&content, |temp| {
+        if is_there {
+            return Ok(self.same(&place));
+        }
+        place.make(|temp| {
             symlinkat(to, &place.dir, temp).map_err(|e| place.failed(e))?;
-            self.put(&place, (&content, false), &there, &|place| {
-                renameat(&place.dir, temp, &place.dir, &*place.name)
-                    .map(|()| Written::New)
-                    .map_err(|e| place.unnamed(e))
-            })
+            self.put(&place, (&content, false), &there, &|place| place.rename(temp))
         })
     }
 
@@ -327,14 +324,16 @@ impl Target {
         Ok(rustix::fs::syncfs(&self.dir)?)
     }
 
-    /// Finds the place for a file. Makes its directory if necessary.
+    /// Finds the place for a file, and waits until no other delivery writes it. Makes its directory if necessary.
     fn place(&mut self, path: &str) -> Result<TargetFile, DeliverError> {
         let path = paths::normalise(path)?;
         let (parent, name) = path.rsplit_once('/').unwrap_or(("", &path));
         let name = text::to_bytes(name).into_owned();
         let dir = self.enter(&path, parent)?;
         let rights = Rights::within(dir.as_fd(), self.umask);
-        Ok(TargetFile { path, dir, name, rights })
+        let stat = fstat(&dir).map_err(|e| DeliverError::new(&path, e))?;
+        let turn = Rc::new(self.shared.places.take(&stat, &name));
+        Ok(TargetFile { path, dir, name, rights, turn })
     }
 
     /// Opens the parent directory step by step and makes missing directories. Fails at a symbolic

@@ -55,9 +55,14 @@ impl Target {
 
     /// Returns the task of this job that has written what is in this place.
     pub(super) fn maker(&self, place: &TargetFile) -> Option<u32> {
-        let stamp = self.stamps.get(&place.stat().ok()?)?;
-        // Another job may have the same time: those from elsewhere all have 0, and the retries of one job are alike.
-        stamp.task.filter(|_| self.read_ms != 0 && !self.continues && stamp.read_ms == self.read_ms)
+        let stamp = self.shared.stamps.get(&place.stat().ok()?)?;
+        // Jobs from elsewhere all have the time 0, and the retries of one job are alike.
+        stamp.task.filter(|_| self.read_ms != 0 && !self.continues && self.has_made(stamp))
+    }
+
+    /// Returns true if a stamp is of this job.
+    fn has_made(&self, stamp: Stamp) -> bool {
+        stamp.read_ms == self.read_ms && stamp.first.is_none_or(|first| first == self.first)
     }
 
     /// Notes that the file was as the job wants it. One that the job may not replace does not become its own by that.
@@ -71,18 +76,23 @@ impl Target {
     /// Notes that the file is of this job.
     pub(super) fn stamp(&self, place: &TargetFile) {
         if let (Ok(stat), true) = (place.stat(), self.read_ms != Destination::FORCE) {
-            self.stamps.note(&stat, Stamp { read_ms: self.read_ms, task: Some(self.task) });
+            self.shared.stamps.note(
+                &stat,
+                Stamp { read_ms: self.read_ms, task: Some(self.task), first: Some(self.first) },
+            );
         }
     }
 
     /// Returns true if no job has written the file, and this one has said nothing of it.
     fn is_foreign(&self, stat: &Stat) -> bool {
-        matches!(self.expected, Expected::Addition) && self.stamps.last(stat).is_none()
+        matches!(self.expected, Expected::Addition) && self.shared.stamps.last(stat).is_none()
     }
 
     /// Returns true if this job has written the file, and nobody has changed it since.
     pub(super) fn is_own(&self, place: &TargetFile) -> bool {
-        place.stat().is_ok_and(|stat| self.stamps.last(&stat) == Some(self.read_ms))
+        place.stat().is_ok_and(|stat| {
+            self.shared.stamps.get(&stat).is_some_and(|stamp| self.has_made(stamp))
+        })
     }
 
     /// Returns the reason why what is in this place must not be replaced, by a file or else by a link.
@@ -112,14 +122,15 @@ impl Target {
         (is_file && kind == FileType::Symlink && was_sent).then_some("is a symbolic link")
     }
 
-    /// Returns true if this file has changed here since the job read its inputs, and not by this job. What an earlier job has
+    /// Returns true if this file has changed here since the job read its inputs, and not by this job or one that it goes on with. What an earlier job has
     /// written does not count either, unless the task got this file: its changes would undo those of that job.
     pub(super) fn changed(&self, place: &TargetFile, stat: &Stat) -> bool {
-        let written = self.stamps.last(stat);
+        let written = self.shared.stamps.get(stat);
         let is_file = FileType::from_raw_mode(stat.st_mode) == FileType::RegularFile;
-        let is_own = written.is_some_and(|ms| ms == self.read_ms || self.continues);
+        let is_own =
+            written.is_some_and(|stamp| self.has_made(stamp) || stamp.first == Some(self.first));
         let is_later = match written {
-            Some(read_ms) => self.is_later_job(read_ms),
+            Some(stamp) => self.is_later_job(stamp.read_ms),
             None => changed_ms(stat) > self.read_by_now_ms,
         };
         match self.expected {

@@ -17,7 +17,7 @@ fn setup() -> (tempfile::TempDir, PathBuf, Target, BlobStore) {
 fn open(dir: &Path, umask: u16, store: &BlobStore) -> Target {
     let (dir, umask) = (dir.to_owned(), umask.into());
     let to = Destination { dir, umask, read_ms: Destination::FORCE, ..Destination::default() };
-    Target::open(&to, store.clone(), Arc::default()).unwrap()
+    Target::open(&to, store.clone(), Shared::default()).unwrap()
 }
 
 fn inline(path: &str, bytes: &[u8]) -> OutFile {
@@ -82,7 +82,7 @@ fn a_directory_that_another_user_has_made_again_gets_nothing() {
     to.owners = to.owners().unwrap();
     std::fs::remove_dir(&to.dir).unwrap();
     std::os::unix::fs::symlink(tmp.path(), &to.dir).unwrap();
-    let opens = |to: &Destination| Target::open(to, store.clone(), Arc::default()).is_ok();
+    let opens = |to: &Destination| Target::open(to, store.clone(), Shared::default()).is_ok();
     assert!(opens(&to), "the user's own link");
     if std::os::unix::fs::chown(&out, Some(54_321), None).is_err() {
         return skip("only root can give a directory to another user");
@@ -178,7 +178,7 @@ fn a_directory_in_the_way_is_said() {
 }
 
 /// Writes `out` for a job that was submitted `ago` seconds before now, with a clock that was `fast` seconds ahead then.
-fn deliver(out: &Path, tools: (&BlobStore, &Arc<Stamps>), (ago, fast): (u64, u64)) -> String {
+fn deliver(out: &Path, tools: (&BlobStore, &Shared), (ago, fast): (u64, u64)) -> String {
     let passed = Passed::new(None);
     let read_ms = Clock.wall_ms() + fast * 1000 - ago * 1000;
     let clock = Some(passed.setting() + fast.cast_signed() * 1000);
@@ -193,16 +193,51 @@ fn deliver(out: &Path, tools: (&BlobStore, &Arc<Stamps>), (ago, fast): (u64, u64
 fn an_edit_stays_though_the_clock_was_set_back_before_it() {
     let (_tmp, out, _, store) = setup();
     std::fs::write(out.join("out"), "edited").unwrap();
-    assert_eq!(deliver(&out, (&store, &Arc::default()), (600, 86_400)), "edited");
+    assert_eq!(deliver(&out, (&store, &Shared::default()), (600, 86_400)), "edited");
 }
 
 #[test]
 fn the_later_job_has_the_last_word_though_the_clock_was_set_back() {
     for (earlier, later) in [(86_400, 0), (86_400, 86_400), (0, 0)] {
         for order in [[(1200, earlier), (600, later)], [(600, later), (1200, earlier)]] {
-            let ((_tmp, out, _, store), stamps) = (setup(), Arc::default());
+            let ((_tmp, out, _, store), stamps) = (setup(), Shared::default());
             let [_, last] = order.map(|job| deliver(&out, (&store, &stamps), job));
             assert_eq!(last, "600 s ago", "{order:?}");
         }
     }
+}
+
+#[test]
+fn two_deliveries_of_a_file_take_turns() {
+    let (_tmp, out, _, store) = setup();
+    let (shared, size) = (Shared::default(), 300_000);
+    let to =
+        Destination { dir: out.clone(), read_ms: Destination::FORCE, ..Destination::default() };
+    let deliver = |byte: u8| {
+        let mut target = Target::open(&to, store.clone(), shared.clone()).unwrap();
+        for _ in 0..200 {
+            let bytes = &mut io::repeat(byte).take(size);
+            target.write_from("f", Mode::PLAIN, bytes, &|_, _| Ok(true)).unwrap();
+            assert_eq!(std::fs::metadata(out.join("f")).unwrap().len(), size);
+        }
+    };
+    std::thread::scope(|scope| drop([1, 2].map(|byte| scope.spawn(move || deliver(byte)))));
+}
+
+#[test]
+fn jobs_of_the_same_millisecond_are_two_jobs() {
+    let ((_tmp, out, _, store), shared) = (setup(), Shared::default());
+    std::fs::write(out.join("log"), "start").unwrap();
+    let got = store.put_bytes(b"start").unwrap();
+    let to = Destination { dir: out.clone(), read_ms: Clock.wall_ms(), ..Destination::default() };
+    let [first, second] = [1, 2].map(|job| {
+        let mut target = Target::open(&to, store.clone(), shared.clone()).unwrap();
+        (target.first, target.expected) = (job.into(), Expected::Sent(Some(got)));
+        let may = |_, maker: Option<u32>| {
+            assert_eq!(maker, None);
+            Ok(true)
+        };
+        target.write(&inline("log", &[job]), Some(&may))
+    });
+    assert!(matches!((first, second), (Ok(Written::New), Err(DeliverError::Changed(_)))));
 }
