@@ -369,7 +369,7 @@ class Calls(unittest.TestCase):
         self.assertGreater(max(lengths), 2, "one worker serves several calls")
 
 
-numbers = (n for n in range(3))
+numbers = None
 
 
 class Mistakes(unittest.TestCase):
@@ -416,6 +416,8 @@ class Mistakes(unittest.TestCase):
             upper.delay(File("/no/such/file"))
 
     def test_a_variable_that_cannot_travel_is_named(self):
+        global numbers
+        numbers = (n for n in range(3))  # One that the import makes would be on workers, too.
         with self.assertRaisesRegex(TypeError, "cannot pickle 'generator' object. It is in the global variable 'numbers'"):
             app.task(lambda: next(numbers)).delay()
 

@@ -84,6 +84,101 @@ class Meaning(unittest.TestCase):
             """,
         )
 
+    def test_tasks_of_a_module_share_them_with_its_other_functions(self):
+        self.check(
+            """
+            import tasks
+            from filch import Executor
+            with Executor(1) as pool:
+                print([pool.submit(*call).result() for call in [(tasks.size,), (tasks.keep, "the cat"), (tasks.size,), (tasks.closure(),)]])
+                print(pool.submit(tasks.run).result() == (tasks.RUN, 1), len({pool.submit(tasks.roll).result() for _ in range(3)}))
+            with Executor(1, initializer=tasks.load) as pool:
+                print(pool.submit(tasks.size).result())
+            """,
+            "[0, ['cat'], 2, 2]\nTrue 3\n2\n",
+            tasks="""
+            import os, random, sqlite3
+            from filch import Filch
+            app, STOP, RUN, dice, db = Filch(), set(), os.getpid(), random.Random(1), sqlite3.connect(":memory:")
+            def load(): STOP.update(["the", "a"])
+            @app.task(retries=1)
+            def size(): return len(STOP)
+            @app.task
+            def keep(text):
+                if not STOP: load()
+                return [word for word in text.split() if word not in STOP]
+            def closure(): return lambda: len(STOP)
+            @app.task()
+            def run(): return RUN, *db.execute("select 1").fetchone()
+            @app.task
+            def roll(): return dice.random()
+            """,
+        )
+
+    def test_a_task_that_a_task_calls_shares_them_too(self):
+        with tempfile.TemporaryDirectory() as place:
+            tasks = f"""
+                import tempfile
+                from filch import Filch
+                app, model, RATE = Filch(), None, 1
+                def load(): global model; model = 3
+                @app.task
+                def leaf(): load(); tempfile.mkstemp(prefix=f"{{model * RATE}} ", dir={place!r})
+                @app.task
+                def top(): leaf.delay()
+            """
+            self.check("import tasks; tasks.RATE = 2; tasks.top.delay().get()", "", tasks=tasks)
+            self.assertEqual([name.split()[0] for name in os.listdir(place)], ["6"])
+
+    def test_tasks_that_need_nothing_of_their_module_travel_without_it(self):
+        tasks = "import filch, sys\nassert 'filch_worker' not in sys.modules\nRATE = [2]\n@filch.Filch().task\ndef f(): return RATE[0]"
+        self.check("import tasks; print(tasks.f.delay().get())", "2\n", tasks=tasks)
+
+    def test_a_generator_of_a_module_is_seeded_for_each_call(self):
+        text = """
+            from filch import Executor
+            from dice import dice, roll
+            for _ in range(2):  # Each has new workers.
+                with Executor(1, initializer=roll) as pool:
+                    print(*pool.map(roll, range(2)), pool.submit(lambda: dice.random()).result(), pool.submit(roll).result())
+        """
+        first, second = (self.run_program(text, dice="import random\ndice = random.Random(1)\ndef roll(*_): return dice.random()") for _ in range(2))
+        self.assertEqual((len(set(first.stdout.split())), first.stdout), (8, second.stdout), first.stderr)
+
+    def test_a_setting_arrives_behind_a_wrapper_a_method_and_a_text(self):
+        done = self.run_program(
+            """
+            from unittest import mock
+            from filch import Executor
+            import ways
+            from ways import cached, add, total
+            ways.RATE, _ = 2, add(2)
+            for way in cached, lambda: cached(), ways.proxied, total, lambda: total(), ways.quoted:
+                with Executor(1) as pool: print(pool.submit(way).result(), end="")
+            for patch in mock.patch("ways.real", autospec=True), mock.patch("ways.real", (n for n in [1]).__next__):
+                with patch, Executor(1) as pool: pool.submit(ways.calls).result()
+            """,
+            ways="""
+            import functools, sys
+            RATE = 1
+            @functools.cache
+            def cached(): return RATE
+            proxy = functools.partial(cached)
+            def proxied(): return proxy()
+            class Sum:
+                n = 0
+                def add(self, n): self.n += n
+                def total(self): return self.n
+            _sum = Sum()
+            add, total = _sum.add, _sum.total
+            def quoted(): return sys._getframe().f_globals["x > @RATE".partition("@")[2]]
+            def real(): pass
+            def calls(): real()
+            """,
+        )
+        self.assertEqual(done.stdout, "222222", done.stderr)
+        self.assertRegex(done.stderr, "(?s)ways.real was wrapped.*ways.real was replaced, and workers have it as its file says")
+
     def test_programs_have_variables_of_their_own(self):
         socket = nodes.Node(self, "--slots", "1").socket
         text = """
@@ -1132,10 +1227,10 @@ class Meaning(unittest.TestCase):
             from filch import Executor
             import config, ways
             with Executor(1) as pool:
-                for config.RATE, way in enumerate([ways.later, ways.alias, ways.deep, ways.large, ways.local, ways.inner, ways.dotted, ways.far, ways.many], 2):
+                for config.RATE, way in enumerate([ways.later, ways.alias, ways.deep, ways.large, ways.local, ways.inner, ways.dotted, ways.far, ways.many, ways.star], 2):
                     print(pool.submit(way).result())
             """,
-            "".join(f"{n}\n" for n in range(2, 11)),
+            "".join(f"{n}\n" for n in range(2, 12)),
             config="RATE = 1",
             ways="""
             import config as cfg
@@ -1163,7 +1258,12 @@ class Meaning(unittest.TestCase):
             def far():
                 import shop.far
                 return shop.far.read()
+            def star():
+                import stars
+                return stars.read()
             """,
+            stars="from plugins import *\ndef read(): return first.read()",
+            **{"plugins/__init__": "__all__ = ['first']", "plugins/first": "import config\ndef read(): return config.RATE"},
             **{"shop/__init__": "import config", "shop/far": "import config as c\ndef read(): return getattr(c, 'RATE')"},
             **{"shop/bill": "from .tax import total", "shop/tax": "import config\ndef total(): return config.RATE"},
         )
@@ -1235,6 +1335,22 @@ class Meaning(unittest.TestCase):
             """,
             "6 True\n",
         )
+
+    @unittest.skipUnless(importlib.util.find_spec("numpy"), "NumPy is not installed")
+    def test_rare_kinds_of_generators_are_seeded_for_each_call(self):
+        text = """
+            import random, numpy
+            from filch import Executor
+            class Dice(random.Random):
+                def roll(self): return dice.random()
+            dice, old = Dice(1), numpy.random.RandomState(numpy.random.PCG64(1))
+            def draw(i): return dice.roll(), old.normal()
+            for _ in range(2):  # Each has new workers.
+                with Executor(1, initializer=lambda: dice) as pool:
+                    for pair in pool.map(draw, range(3)): print(*pair)
+        """
+        first, second = self.run_program(text), self.run_program(text)
+        self.assertEqual((len(set(first.stdout.split())), first.stdout), (12, second.stdout), first.stderr)
 
     @unittest.skipUnless(importlib.util.find_spec("joblib"), "joblib is not installed")
     def test_all_batches_of_joblib_have_the_settings_of_the_caller(self):

@@ -99,6 +99,8 @@ def take(variables: dict, versions: dict, values: dict) -> None:
 replaced: dict = {}
 #: The steps that set what functions in their values have brought along.
 brought: dict = {}
+#: Most bytes of one that is compared with what the import has made.
+COMPARED = 1 << 20
 #: Those that functions have named, changed or not.
 named: set = set()
 
@@ -131,7 +133,10 @@ def restore(imported: dict) -> None:
                     text = "%r, which this program has changed, cannot be unpickled on workers (%r): functions see what its module makes of it"
                     sys.modules["filch_worker"].notes.append(text % ("%s.%s" % (place, name), error))
                 else:
-                    replace(place, name, version, value, packed)
+                    # What the import has made stays if it is equal: other objects of the module may refer to it.
+                    here = getattr(sys.modules[place], name, value)
+                    stays = not (known or brought[place, name]) and len(packed) <= COMPARED and not differ(here, value)
+                    replace(place, name, version, here if stays else value, packed)
 
 
 def replace(place: str, name: str, version: int, value, packed=None) -> None:
@@ -215,20 +220,19 @@ RANDOM = ("random", "numpy.random", "torch")
 #: Generators and such modules that the initializer has seeded, by their `id`. They go on from there.
 seeded: dict = {}
 #: Attempts before the one that runs, if its function has retries.
-earlier = 0
+earlier_attempts = 0
 #: Number of the next call that a task makes. It follows from that of the call which runs, if that has one.
-following = int.from_bytes(os.urandom(7), "little")
+next_call = int.from_bytes(os.urandom(7), "little")
 #: Spreads small numbers over 64 bits.
 SPREAD = 0x9E3779B97F4A7C15
 
 
-def generator(number: int, packed: bytes):
-    """Returns a generator of random numbers of the program."""
-    found = generators.pop(number, None)
-    found = generators[number] = pickle.loads(packed) if found is None else found
+def generator(number: int, sent):
+    """Returns a generator of random numbers of the program: the one that is here, else the one that was sent."""
+    found = generators[number] = generators.pop(number, sent)
     if len(generators) > GENERATORS:
         del generators[next(iter(generators))]
-    drawing.append((found, number))
+    _set(drawing.append, (found, number))
     return found
 
 
@@ -236,7 +240,8 @@ def state(one):
     """Returns what has the state of a generator, or of a module that has one."""
     if isinstance(one, types.ModuleType):
         return next(getattr(one, name)() for name in ("getstate", "get_state", "initial_seed") if hasattr(one, name))
-    return one
+    # Pickle may not find a subclass by its name.
+    return one.getstate() if hasattr(one, "getstate") and type(one).__module__ != "random" else one
 
 
 def states() -> dict:
@@ -246,9 +251,9 @@ def states() -> dict:
 
 def draw(call: int) -> None:
     """Seeds all generators for one call of the program, by its number: no two calls draw the same, and each draws the same on any worker."""
-    global following
-    call = (call + earlier * SPREAD) % 2**64
-    following = ((call + 1) * SPREAD >> 13) % 2**62
+    global next_call
+    call = (call + earlier_attempts * SPREAD) % 2**64
+    next_call = ((call + 1) * SPREAD >> 13) % 2**62
     for one, number in drawing:
         if id(one) in seeded:
             continue
@@ -259,6 +264,8 @@ def draw(call: int) -> None:
             import numpy
 
             one.bit_generator.__init__(numpy.random.SeedSequence(words))  # Its state would not change what `spawn` makes.
+        elif type(one).__name__ == "RandomState" and type(one._bit_generator).__name__ != "MT19937":  # It has no `seed`.
+            one.set_state(type(one._bit_generator)(words).state)
         elif hasattr(one, "RandomState") or type(one).__name__ == "RandomState":
             one.seed(words)
         else:
@@ -315,7 +322,8 @@ def settle(function, state: tuple) -> None:
         empty = types.CellType()
         slots["__closure__"] = [sent if cell == empty else empty for cell, sent in zip(function.__closure__, slots["__closure__"])]
     cloudpickle._function_setstate(function, (state, slots))
-    _set(take, function.__globals__, versions, values)
+    if versions is not None:  # Else it has the variables of an imported module.
+        _set(take, function.__globals__, versions, values)
 
 
 #: Classes that `begun` has made, and that lack their attributes.

@@ -25,7 +25,7 @@ from typing import Any, NamedTuple
 
 import cloudpickle
 
-from . import _environment, _files, _imports, _main, _pickler, _sharing, _surroundings, _worker
+from . import _environment, _files, _imports, _main, _names, _pickler, _sharing, _surroundings, _worker
 from ._imports import is_own
 
 #: Own modules travel as their source. More than this is a mistake, such as a home directory on the path.
@@ -55,6 +55,22 @@ def dumps(value: Any, what: str, uses: _pickler.Uses | None = None) -> bytes:
         raise TypeError(f"{what} cannot be sent to a worker: {error}{hint}") from error
 
 
+def _settled(pack: Callable[[_pickler.Uses], Any], function: bool = False) -> tuple[Any, _pickler.Uses]:
+    """Returns what `pack` makes, and its uses. It begins anew if workers turn out to need a module whose functions it has sent without: because
+    the pickle names it, or because variables of these functions cannot travel."""
+    while True:
+        uses = _pickler.Uses(function)
+        try:
+            packed = pack(uses)
+        except TypeError:
+            uses.need_all()
+            if uses.is_settled():
+                raise
+        else:
+            if uses.is_settled():
+                return packed, uses
+
+
 def _pack(value: Any, dumps: Callable[..., bytes]) -> list[Any]:
     luggage = _files.travelling.get()
     if luggage:
@@ -75,25 +91,26 @@ class Number:
 
 def _needs(uses: _pickler.Uses) -> tuple[dict, dict, dict]:
     """Returns what code needs that is no function of a task: variables of modules, settings, variables of the environment."""
-    imported, texts = uses.imported(_later), [uses.texts, *map(_words, uses.sources().values())]
+    imported, texts = uses.imported(_names_in_unimported), [uses.texts, *map(_words, uses.sources().values())]
     return imported, uses.named_settings(), _surroundings.variables(name for name in os.environ if any(name in words for words in texts))
 
 
-def _later(name: str) -> frozenset[str]:
+def _names_in_unimported(name: str) -> list[_names.Names]:
     """Returns the names in the code of the user's modules that an import may mean by this name, and that the program has not imported."""
     if "filch_worker" in sys.modules:
-        return frozenset()
-    return frozenset().union(*map(_pickler.names_in, _unimported(_imports.count).get(name, ())))
+        return []
+    return [*map(_names.in_file, _unimported(_imports.count).get(name, ()))]
 
 
 @functools.lru_cache(maxsize=1)
 def _unimported(count: int) -> dict[str, list[pathlib.Path]]:
-    """Returns the files of such modules by their name, and by its last part with a dot in front. `count` is that of `_imports`."""
+    """Returns the files of such modules by each form that `Names.imports` has for them. `count` is that of `_imports`."""
     found: dict[str, list[pathlib.Path]] = {}
     for place, path in _sources().items():
         if path.suffix == ".py" and not _imports.has_run(path):
             name = place.removesuffix(".py").removesuffix("/__init__").replace("/", ".")
-            for key in name, "." + name.rpartition(".")[2]:
+            package, last = ["", *name.split(".")][-2:]
+            for key in name, f".{last}", f".{package}.*":
                 found.setdefault(key, []).append(path)
     return found
 
@@ -108,8 +125,8 @@ def _number(calls: int) -> int:
     global _numbered
     with _lock:
         if "filch_worker" in sys.modules:  # Other workers count, too.
-            _main.following += calls
-            return _main.following - calls
+            _main.next_call += calls
+            return _main.next_call - calls
         _numbered += calls
         return _numbered - calls
 
@@ -123,8 +140,8 @@ def _calls(value: Callable[[Any], Any], calls: int, own: bool, draws: bool) -> l
             packed = _pack(value(number), pickle.dumps)
             if not any(map(packed[0].__contains__, _imports.marks(_imports.count))):
                 return packed
-    uses = _pickler.Uses()
-    packed = _pack(value(Number(_number(calls) if number is None else number, uses)), functools.partial(_pickler.dumps, uses=uses))
+    number = _number(calls) if number is None else number
+    packed, uses = _settled(lambda uses: _pack(value(Number(number, uses)), functools.partial(_pickler.dumps, uses=uses)))
     luggage = _files.travelling.get()
     if luggage:
         luggage.classes += uses.pickled
@@ -363,12 +380,13 @@ class _Along(tuple):
 def function(call: Callable[..., Any], name: str, head: Callable[[_pickler.Uses], dict] | dict, classes: tuple[type, ...] = ()) -> tuple[bytes, _pickler.Uses]:
     """Packs a function, and returns what it uses. It travels by value if it is of the main program or a notebook, else by the name of its module,
     which travels too. `head`: what a worker must know besides, or what makes that (see `head`). `classes` go along."""
-    uses = _pickler.Uses(True)
-    packed = dumps(_Along((call, *classes)) if classes else call, f"the function {name}()", uses)
-    imported = uses.imported(_later)
+    whole, what = _Along((call, *classes)) if classes else call, f"the function {name}()"
+    (packed, imported), uses = _settled(lambda uses: (dumps(whole, what, uses), uses.imported(_names_in_unimported)), function=True)
     # Code may count on a submodule that another part of the program has imported.
     below = [name for name in list(sys.modules) if "." in name and uses.reaches(name)]
     own = {"name": name, "imported": imported, "modules": [*uses.modules, *below], "sources": uses.sources(), "seeds": uses.seeds()}
+    if isinstance(head, dict):  # Only the program knows what its modules need.
+        own.update(imported=head["imported"], seeds={**own["seeds"], **head["seeds"]})
     uses.close((call, *classes) if classes else call)
     # With the classes of warnings that the program defines.
     return dumps({**(head if isinstance(head, dict) else head(uses)), **own}, "the settings of this program") + packed, uses
@@ -412,9 +430,7 @@ def _loggers() -> list[tuple[str, int, bool]]:
 
 def initializer(first: Callable[..., Any], args: tuple) -> bytes:
     """Packs what each worker calls before its first function. No two are equal."""
-    uses = _pickler.Uses()
-    packed = dumps((first, args), "the initializer", uses)
-    needs = _needs(uses)
+    (packed, needs), uses = _settled(lambda uses: (dumps((first, args), "the initializer", uses), _needs(uses)))
     # A worker sees that a generator has changed, but not whether it was seeded or only used.
     may_seed = b"seed" in packed or any("seed" in name for name in uses.names)
     return pickle.dumps((os.urandom(8), *needs, may_seed)) + packed

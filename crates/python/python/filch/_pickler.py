@@ -2,16 +2,13 @@
 
 from __future__ import annotations
 
-import dis
 import functools
 import hashlib
 import io
 import itertools
 import linecache
 import os
-import pathlib
 import pickle
-import re
 import sys
 import time
 import types
@@ -25,19 +22,13 @@ from typing import Any, NamedTuple
 
 from cloudpickle import cloudpickle
 
-from . import _frames, _imports, _main, _sharing, _worker
+from . import _frames, _imports, _main, _names, _sharing, _worker
 from ._imports import is_own
 from ._inside import LOCAL, Inside, attribute_version, contents, is_random, module_of, module_with, running
+from ._names import Names
 
 #: Longest text of sources that travels with a function, for its tracebacks.
 MAX_SOURCES = 1 << 20
-#: Functions with which code reads variables that it does not name: those of any module, and those of the one that it passes.
-_INDIRECT = frozenset(["eval", "exec", "globals"])
-_BY_NAME = frozenset(["getattr", "vars"])
-#: Stands among the names in code for all others.
-_ANY = "*"
-#: Stands there in front of what code imports: `+shop.tax`, or `+.tax` for a relative import.
-_IMPORTS = "+"
 _ATTRIBUTES = ("__name__", "__package__", "__path__", "__file__", "__doc__")
 # The main program in processes that multiprocessing has started, and a script under `runpy.run_path`.
 cloudpickle._PICKLE_BY_VALUE_MODULES.update(["__mp_main__", "<run_path>"])
@@ -70,10 +61,21 @@ class _Attribute:
         if not self.can_travel:  # Such as a connection: each worker has that of its own module.
             return getattr, (self.home, self.name)
         key = self.home.__name__, self.name
+        _imports.need(key[0])
         if type(self.value) in (list, dict, set) and not is_own(getattr(self.home, "__file__", None) or ".") and self.home is not sys:
             return _main.of_library, (*key, self.value)
         version = _main.replaced[key][0] if key in _main.replaced else _imports.version(self.home, self.name)  # The former on a worker.
         return _main.attribute, (*key, version, self.value)
+
+
+class _Variables:
+    """Stands for all variables of a module that workers import."""
+
+    def __init__(self, module: types.ModuleType):
+        self.module = module
+
+    def __reduce__(self) -> tuple:
+        return vars, (self.module,)
 
 
 class _Cell:
@@ -188,8 +190,14 @@ class Uses:
         self.words: set[str] = set()
         #: Without the latter.
         self.names: set[str] = set()
-        #: Both without those of modules that only a function imports, if there are any: it may have to prepare for that, as with `django.setup()`.
-        self._at_start: tuple[set[str], set[str]] | None = None
+        #: The other parts of `Names`.
+        self._imported_by_code: set[str] = set()
+        self._owners: set[str] = set()
+        self._reads_any = False
+        #: Words, names and owners without those of modules that only a function imports, if there are any: it may have to prepare for that, as with `django.setup()`.
+        self._at_start: tuple[set[str], set[str], set[str]] | None = None
+        #: Modules of the user whose functions travel by value, or that have tasks, and whether workers import them.
+        self._is_imported: dict[str, bool] = {}
         #: Modules that are imported when it is unpickled, in this order.
         self.modules: dict[str, None] = {}
         #: Texts in its code.
@@ -198,7 +206,7 @@ class Uses:
         self.draws = False
         #: Seconds that it took to look for changes inside.
         self.spent = 0.0
-        self._names: dict[int, tuple[_Space, dict[str, _Known]]] = {}
+        self._spaces: dict[int, tuple[_Space, dict[str, _Known]]] = {}
         #: Variables of modules: all of the module, the name, and the value.
         self._checks: list[tuple[dict[str, Any], str, Any]] = []
         #: The same for attributes of their classes.
@@ -215,26 +223,50 @@ class Uses:
 
     def add(self, space: _Space, name: str) -> _Known:
         """Returns a variable, which counts as used from now on."""
-        names = self._names.setdefault(id(space), (space, {}))[1]
+        names = self._spaces.setdefault(id(space), (space, {}))[1]
         if name not in names:
             names[name] = space.look(name)
         return names[name]
+
+    def is_imported(self, place: str) -> bool:
+        """Whether workers import a module of the user. That stays the answer for these uses."""
+        return self._is_imported.setdefault(place, place in _imports.needed)
+
+    def is_settled(self) -> bool:
+        """Whether those answers still hold. Else a module would have two sets of variables on a worker."""
+        return all(is_imported or place not in _imports.needed for place, is_imported in self._is_imported.items())
+
+    def need_all(self) -> None:
+        """Has workers import the modules whose functions were to travel without them."""
+        for place in self._is_imported:
+            _imports.need(place)
 
     def every(self, names: Collection[str]) -> set[str]:
         """Returns some names as they are now. It counts as a change when they become more."""
         self._counted.append((names, len(names)))
         return set(names)
 
-    def note(self, names: Iterable[str], *places: str) -> None:
-        """Adds names that code has, and modules."""
-        self.names.update(names)
-        self.words.update(names, *(place.split(".") for place in (*places, *names) if "." in place), places)
+    def note(self, names: Names) -> None:
+        """Adds names that code has."""
+        self.names |= names.plain
+        self._imported_by_code |= names.imports
+        self._owners |= names.owners
+        self._reads_any |= names.reads_any
+        self.note_modules(*names.plain)
+
+    def note_modules(self, *places: str) -> None:
+        """Adds modules that code uses."""
+        self.words.update(places, *(place.split(".") for place in places if "." in place))
+
+    def note_owner(self, module: types.ModuleType) -> None:
+        """Adds a module of which code may read any variable."""
+        self._owners.add(module.__name__.rpartition(".")[2])
 
     def reaches(self, module: str) -> bool:
         """Whether code may use a submodule as an attribute of its package: by its name, or with `getattr`."""
         *above, name = module.split(".")
-        words, names = self._at_start or (self.words, self.names)
-        return words.issuperset(above) and (name in names or any(_ANY + part in names for part in above))
+        words, names, owners = self._at_start or (self.words, self.names, self._owners)
+        return words.issuperset(above) and (name in names or not owners.isdisjoint(above))
 
     def close(self, function: Any) -> None:
         """Nothing more is used than what `function` has used so far."""
@@ -243,7 +275,8 @@ class Uses:
         self.settings = {name: _worker.SETTINGS[name][0](sys.modules[name]) for name in _ALWAYS if name in sys.modules} | named
         self._inside = Inside(function)
         self._checks.append((vars(_imports), "count", _imports.count))  # The user's modules travel with it, also for its arguments.
-        for space, names in self._names.values():
+        self._checks += [(_imports.needed, place, None) for place, is_imported in self._is_imported.items() if not is_imported]
+        for space, names in self._spaces.values():
             if space.own and names:
                 for name, known in names.items():
                     self._checks.append((space.variables, name, known.value))
@@ -315,7 +348,7 @@ class Uses:
     def _tell(self) -> None:
         """Says what makes calls slow."""
         took: dict[str, float] = {}
-        compared = {name: known.inside.same for _, names in self._names.values() for name, known in names.items()}
+        compared = {name: known.inside.same for _, names in self._spaces.values() for name, known in names.items()}
         for name, same in {**compared, **{name: known.same for name, known in self._large.items()}}.items():
             began = time.perf_counter()
             same()
@@ -328,9 +361,9 @@ class Uses:
                 stacklevel=7,
             )
 
-    def imported(self, later: Callable[[str], Iterable[str]]) -> dict[str, dict[str, tuple[int, bytes]]]:
+    def imported(self, unimported: Callable[[str], Iterable[Names]]) -> dict[str, dict[str, tuple[int, bytes]]]:
         """Returns the variables of the user's imported modules that the functions may name, with their versions, and pickled if the program has
-        changed them. What cannot be pickled stays as a worker imports it. `later` returns the names in a module that only a function imports."""
+        changed them. What cannot be pickled stays as a worker imports it. `unimported` returns the names in modules that only a function imports."""
         found: dict[str, dict[str, tuple[int, bytes]]] = {}
         seen: set[tuple[str, str]] = set()
         followed: set[str] = set()
@@ -338,11 +371,11 @@ class Uses:
             near = self._near()
             new = {(module.__name__, name) for module in near for name in self._named(module)} - seen
             if not new:
-                imports = {name for name in self.names if name.startswith(_IMPORTS)} - followed
+                imports = self._imported_by_code - followed
                 followed |= imports
-                if further := [one for name in imports for one in later(name[1:])]:
-                    self._at_start = self._at_start or (set(self.words), set(self.names))
-                    self.note(further)
+                if further := [one for name in imports for one in unimported(name)]:
+                    self._at_start = self._at_start or (set(self.words), set(self.names), set(self._owners))
+                    self.note(_names.union(further))
                     continue
                 for module in near:
                     self._watch_classes(module)
@@ -352,10 +385,12 @@ class Uses:
                 module = sys.modules[place]
                 value = vars(module)[name]
                 if isinstance(value, types.ModuleType):
-                    self.note((), value.__name__)
+                    self.note_modules(value.__name__)
                 if name.startswith("__") or isinstance(value, types.ModuleType):
                     continue
                 _sharing.tell_of_variable(place, name, value)
+                if place in _imports.in_tasks:
+                    self.is_imported(place)
                 known = _imports.look(module, name)
                 self._checks.append((vars(module), name, value))
                 self._modules.add(known.inside)
@@ -367,16 +402,19 @@ class Uses:
                         "Pass it as an argument, or load it in an initializer",
                         stacklevel=7,
                     )
-                names, places = _words(value, *filter(_imports.defines, known.code))
-                self.note(names, *places)
+                names, places = _names.in_values(value, *filter(_imports.defines, known.code))
+                self.note(names)
+                self.note_modules(*places)
                 if known.version:
                     if _imports.was_wrapped(place, name, value):
                         warnings.warn(f"{place}.{name} was wrapped under its own name, and workers call it as its file says: wrap it there", stacklevel=7)
                     home = _imports.home(module, name, value)
                     try:
-                        found.setdefault(place, {})[name] = known.version, dumps(_Attribute(home, name, value) if home else value, uses=self)
-                    except Exception:
-                        pass
+                        packed = dumps(_Attribute(home, name, value) if home else value, uses=self, shared=filter(is_random, known.inside.parts()))
+                        found.setdefault(place, {})[name] = known.version, packed
+                    except Exception as error:
+                        if _imports.was_code(place, name):
+                            warnings.warn(f"{place}.{name} was replaced, and workers have it as its file says: {error}", stacklevel=7)
                 else:  # A worker may have had a later call before.
                     found.setdefault(place, {})[name] = 0, b""
 
@@ -385,14 +423,15 @@ class Uses:
         own = _imports.own()
         near = [module for module in own if not self.words.isdisjoint(module.__name__.split("."))]
         # The module in `getattr(cfg, name)` may have another name than it has there.
-        owners = [vars(module).get(name[1:]) for name in self.names if name.startswith(_ANY) for module in near]
-        self.note([_ANY + one.__name__.rpartition(".")[2] for one in owners if one is not None and any(one is module for module in own)])
+        for one in [vars(module).get(name) for name in self._owners for module in near]:
+            if one is not None and any(one is module for module in own):
+                self.note_owner(one)
         return near
 
     def _watch_classes(self, module: types.ModuleType) -> None:
         """Says which attributes that the functions may read the program has set in the classes of a module. They do not travel: next to a setting there may
         be a flag for something that was done here, and not there."""
-        is_any = _ANY in self.names or not self.names.isdisjoint([*_BY_NAME, "__dict__"])
+        is_any = self._reads_any or not self.names.isdisjoint([*_names.BY_NAME, "__dict__"])
         for cls, before in _imports.classes(module):
             names = {name for base in cls.__mro__ if _imports.defines(base) for name in vars(base) if not name.startswith("_")}
             # Libraries add attributes of their own, as unittest does.
@@ -414,7 +453,7 @@ class Uses:
 
     def _named(self, module: types.ModuleType) -> set[str]:
         """Returns the variables of a module that the functions may read."""
-        if _ANY in self.names or _ANY + module.__name__.rpartition(".")[2] in self.names:
+        if self._reads_any or module.__name__.rpartition(".")[2] in self._owners:
             return self.every(vars(module))
         return self.names & vars(module).keys()
 
@@ -432,14 +471,14 @@ class Uses:
 
     def classes(self) -> tuple[type, ...]:
         """Returns the user's classes that the functions name or have."""
-        found = [known.value for space, names in self._names.values() if space.own for known in names.values()]
+        found = [known.value for space, names in self._spaces.values() if space.own for known in names.values()]
         found += [value for _, _, value in self._checks] + list(self.pickled)
         own = {"__main__", *(module.__name__ for module in _imports.own())}
         return tuple({id(one): one for one in found if isinstance(one, type) and one.__module__ in own}.values())
 
     def culprit(self) -> str | None:
         """Returns the name of a variable that cannot be pickled."""
-        for _, names in self._names.values():
+        for _, names in self._spaces.values():
             for name, known in names.items():
                 try:
                     if not isinstance(known.value, (type, types.FunctionType)):
@@ -452,122 +491,6 @@ class Uses:
         """Returns the text of the files where the functions are written."""
         texts = {file: "".join(linecache.getlines(file)) for file in sorted(self.files)}
         return texts if sum(map(len, texts.values())) <= MAX_SOURCES else {}
-
-
-#: What has code.
-_CODE = (
-    types.FunctionType, types.MethodType, functools._lru_cache_wrapper, functools.partial, functools.cached_property, staticmethod, classmethod, property,
-)
-_MANY = (list, tuple, set, frozenset)
-#: Most values in data that are looked through for code, from one variable.
-_REACH = 10_000
-
-
-def _words(*values: Any) -> tuple[set[str], set[str]]:
-    """Returns the names in all code that values lead to, and the modules of their classes and of the user's functions."""
-    words: set[str] = set()
-    places: set[str] = set()
-    left, seen, room = [*values], set(), _REACH
-    for one in left:
-        if id(one) in seen:
-            continue
-        seen.add(id(one))
-        kind = type(one)
-        if kind is types.CodeType:
-            words.update(_names(one))
-        elif issubclass(kind, type):
-            places.update(map(module_of, one.__mro__))
-        elif kind is types.FunctionType and _imports.defines(one):
-            places.add(one.__module__)
-        is_code = issubclass(kind, (types.CodeType, type, *_CODE))
-        parts = [part for part in itertools.islice(_parts(one), None if is_code else room) if type(part) not in _worker.PLAIN]
-        room -= 0 if is_code else len(parts)
-        left += parts
-    return words, places
-
-
-def _parts(value: Any) -> Iterable[Any]:
-    """Returns what is in a value and may be code, or lead to code."""
-    kind = type(value)
-    if kind is types.CodeType:
-        return value.co_consts
-    if issubclass(kind, type):
-        return *filter(_imports.defines, value.__bases__), *vars(value).values()
-    if issubclass(kind, _CODE) or kind.__module__ == "filch._app":
-        names = ("__code__", "__func__", "__self__", "__wrapped__", "__defaults__", "__kwdefaults__", "fget", "fset", "func", "args", "keywords", "run")
-        return [getattr(value, name, None) for name in names] + [contents(cell) for cell in getattr(value, "__closure__", None) or ()]
-    parts = list(itertools.islice(dict.values(value) if issubclass(kind, dict) else value if kind in _MANY or issubclass(kind, tuple) else (), _REACH))
-    try:
-        inside = [] if issubclass(kind, types.ModuleType) else list(object.__getattribute__(value, "__dict__").values())
-    except AttributeError:
-        inside = []
-    if _imports.defines(kind):
-        return kind, *parts, *inside
-    # Objects of libraries may hold a function of the user, as `np.vectorize` does.
-    return *parts, *(one for one in inside if type(one) is types.FunctionType and _imports.defines(one))
-
-
-@functools.lru_cache(maxsize=1024)
-def _names(code: types.CodeType) -> tuple[str, ...]:
-    """Returns the names in code. If it makes up others, also `_ANY`, or `_ANY` and `x` for `getattr(x, name)` and `vars(x)`. See `_IMPORTS`."""
-    if _INDIRECT.isdisjoint(code.co_names) and _BY_NAME.isdisjoint(code.co_names) and dis.opmap["IMPORT_NAME"] not in code.co_code[::2]:
-        return code.co_names
-    steps = [step for step in dis.get_instructions(code) if step.opname != "EXTENDED_ARG"]
-    modules, aliases = _imports_of(code)
-    loaded = [step.argval if step.opname == "LOAD_GLOBAL" else "" for step in steps]
-    owners = [_ANY + owner for at, name in enumerate(loaded) if name in _BY_NAME for owner in _owners(steps[at + 1 :], aliases)]
-    return *code.co_names, *(_IMPORTS + name for name in modules), *owners, *[_ANY] * (not _INDIRECT.isdisjoint(loaded))
-
-
-def _variable(step: dis.Instruction) -> Any:
-    """Returns the variable of an instruction; the first one if it has two."""
-    return step.argval[0] if "_FAST_" in step.opname and isinstance(step.argval, tuple) else step.argval
-
-
-def _imports_of(code: types.CodeType) -> tuple[list[str], dict[str, str]]:
-    """Returns what code imports, and for each variable that it sets by that the last name of its value."""
-    steps = [step for step in dis.get_instructions(code) if step.opname != "EXTENDED_ARG"]
-    modules, aliases, parts, is_relative = [], {}, [], False
-    for at, step in enumerate(steps):
-        if step.opname == "IMPORT_NAME":
-            parts, is_relative = step.argval.split("."), bool(steps[at - 2].argval)
-        elif step.opname != "IMPORT_FROM":
-            continue
-        whole = parts + [step.argval] * (step.opname == "IMPORT_FROM")
-        modules += ["." + part if is_relative else ".".join(whole[: n + 1]) for n, part in enumerate(whole)]
-        if steps[at + 1].opname.startswith("STORE_"):
-            aliases[_variable(steps[at + 1])] = step.argval.partition(".")[0]
-    return modules, aliases
-
-
-def _owners(steps: list[dis.Instruction], aliases: dict[str, str]) -> list[str]:
-    """Returns the names of what the first instructions load, if that may be a module, such as `shop.config`."""
-    name = _variable(steps[0])
-    if steps[0].opname == "LOAD_GLOBAL" or steps[0].opname.startswith(("LOAD_FAST", "LOAD_DEREF")) and name in aliases:
-        return [aliases.get(name, name), *(step.argval for step in itertools.takewhile(lambda step: step.opname == "LOAD_ATTR", steps[1:]))]
-    return [name] * (steps[0].opname == "LOAD_DEREF")  # A surrounding function may have imported it.
-
-
-@functools.lru_cache(maxsize=1024)
-def names_in(file: pathlib.Path) -> frozenset[str]:
-    """Returns the same for all code in the file of a module; nothing if Python does not take it."""
-    try:
-        code = compile(file.read_bytes(), file, "exec", dont_inherit=True)
-    except (OSError, SyntaxError, ValueError, Warning):
-        return frozenset()
-    names = frozenset(name for one in (code, *_inner(code)) for name in _names(one))
-    return names.union(_ANY + module for alias, module in _imports_of(code)[1].items() if _ANY + alias in names)
-
-
-def _inner(code: types.CodeType) -> list[types.CodeType]:
-    """Returns all code inside of a function."""
-    return [one for part in code.co_consts if isinstance(part, types.CodeType) for one in (part, *_inner(part))]
-
-
-def _quoted(code: types.CodeType) -> set[str]:
-    """Returns the names behind an `@` in the texts of a function: variables, as in `df.query("x > @limit")`."""
-    texts = [text for one in (code, *_inner(code)) for text in one.co_consts if isinstance(text, str) and "@" in text]
-    return {name for text in texts for name in re.findall(r"@(\w+)", text)}
 
 
 #: Generators of random numbers, and what their numbers on workers follow from.
@@ -674,14 +597,12 @@ class Pickler(cloudpickle.Pickler):
         if kind is types.CodeType:
             make, args = cloudpickle._code_reduce(obj)
             self.uses.files.add(obj.co_filename)
-            self.uses.note(_names(obj))
+            self.uses.note(_names.in_code(obj))
             self.uses.texts.update(text for text in obj.co_consts if isinstance(text, str))
             return make, tuple(obj.co_filename if arg == "<dynamic-code>" else arg for arg in args)
         if kind is types.MethodType or kind is types.BuiltinMethodType:
             module = offered(obj)
-            if module:
-                self.uses.note((), module.__name__)
-            return (getattr, (module, obj.__name__)) if module else NotImplemented
+            return (getattr, (self._owner(module, obj), obj.__name__)) if module else NotImplemented
         if reduced := _main.of_wrapper(obj):
             return reduced
         if kind is object:  # It means that it is the same wherever it is.
@@ -704,20 +625,23 @@ class Pickler(cloudpickle.Pickler):
         if is_random(obj) and (self.uses.function or id(obj) in self.shared):
             self.uses.draws = True
             if home := _main.only_one(obj):  # That of a module, which a function may seed. The distributions of SciPy have it.
-                self.uses.note((), home[0].__name__)
+                self.uses.note_modules(home[0].__name__)
                 return getattr, home
-            return _main.generator, (seed(obj), pickle.dumps(obj, 5))
+            return _main.generator, (seed(obj), _main.Frozen(obj))
         if kind.__module__ == "dataclasses" and (home := _main.only_one(obj)):
             return getattr, home
         if isinstance(obj, type) and (obj.__module__ == "__main__" or _imports.defines(obj)):
             self.uses.pickled[obj] = None
             sent_classes[obj.__module__, obj.__qualname__] = obj
         reduced = _main.of_enumeration(obj) or super().reducer_override(obj)
-        if isinstance(obj, (type, types.FunctionType, types.ModuleType)):
+        is_wrapper = callable(obj) and kind.__module__ != "filch._app" and _imports.defines(obj) and isinstance(getattr(obj, "__qualname__", None), str)
+        if is_wrapper or isinstance(obj, (type, types.FunctionType, types.ModuleType)):
             names, place = ("", obj.__name__) if isinstance(obj, types.ModuleType) else (obj.__qualname__, module_of(obj))
-            self.uses.note(names.split("."), place)
-            if reduced is NotImplemented or reduced[0] is cloudpickle.subimport:
+            self.uses.note(Names(frozenset(names.split("."))))
+            self.uses.note_modules(place)
+            if place and (reduced is NotImplemented or reduced[0] is cloudpickle.subimport):
                 self.uses.modules[place] = None
+                _imports.need(place)
         if isinstance(reduced, tuple) and len(reduced) == 6 and reduced[5] is cloudpickle._class_setstate:
             attributes = _main.attributes(obj, reduced)
             self.shared.update(id(value) for value in attributes[0].values() if type(value) in LOCAL)
@@ -725,10 +649,27 @@ class Pickler(cloudpickle.Pickler):
             reduced = _main.begun, _main.beginning(obj, reduced), (attributes, versions), None, None, _main.settle_local
             space = _space_of(obj)
             name = space and space.name_of(obj)
-            if space and name:
+            if space and name and not self._is_imported(space):
                 version = self.uses.add(space, name.partition(".")[0]).version  # A class inside of another one has the version of that.
                 return (*reduced[:2], (reduced[2], self._shared(space), name, version), None, None, _main.settle_class)
         return reduced
+
+    def _owner(self, module: types.ModuleType, method: Any) -> Any:
+        """Returns what has a method that a module offers. In one of the user that is the object, which the program may have changed."""
+        self.uses.note_modules(module.__name__)
+        if not _imports.has(module.__name__):
+            return module
+        owner = method.__self__
+        names = [name for name, one in vars(module).items() if one is owner]
+        self.uses.note(Names(frozenset([*names, method.__name__])))
+        return _Attribute(module, names[0], owner, Inside(owner).can_travel()) if names else module
+
+    def _is_imported(self, space: _Space) -> bool:
+        """Whether functions of a module that travel by value have the variables of the imported one on a worker, as all its other functions do."""
+        place = space.module.__name__
+        if "filch_worker" in sys.modules:
+            return space.own and space.arrived is None and bool(space.variables.get("__spec__")) and not place.endswith("main__")
+        return _imports.has(place) and self.uses.is_imported(place)
 
     def _shared(self, space: _Space) -> Any:
         return self.globals_ref.setdefault(id(space.variables), space)
@@ -743,18 +684,26 @@ class Pickler(cloudpickle.Pickler):
         # An object from an earlier run of a script must not bring the values of that run in place of the present ones.
         if space is None or space.variables is not self.first and space.is_over():
             return super()._dynamic_function_reduce(func)
-        self._shared(space)
+        is_imported = self._is_imported(space)
+        self.globals_ref.setdefault(id(space.variables), _Variables(space.module) if is_imported else space)
         make, args, (state, slots), *_ = super()._dynamic_function_reduce(func)
         values = slots["__globals__"]
         # cloudpickle misses `xml.etree` in comprehensions, lambdas and inner functions.
         around = [*values.values(), *map(contents, func.__closure__ or ())]
-        for code in _inner(func.__code__):
+        for code in _names.inner(func.__code__):
             slots["_cloudpickle_submodules"] += cloudpickle._find_imported_submodules(code, around)
+        names = {index: one.name() for index, cell in enumerate(func.__closure__ or ()) if (one := _cells.get(id(cell)))}
+        if names:
+            make, args = _main.closure, (names, make, *args)
+        if is_imported:
+            # These go along only to fail, with the usual message.
+            stuck = {name: self.uses.add(space, name).value for name in values if _imports.is_stuck(space.module, name)}
+            return make, args, (state, {**slots, "__globals__": stuck}, None), None, None, _main.settle
         # So that functions can be pickled on the worker, too, for example by multiprocessing.
         if space.variables.get(func.__qualname__) is func:
             values[func.__qualname__] = func
-        named, unnamed = cloudpickle._extract_code_globals(func.__code__), _quoted(func.__code__)
-        if space.own and not _INDIRECT.isdisjoint(named):  # It would find what other functions have brought, however old.
+        named, unnamed = cloudpickle._extract_code_globals(func.__code__), _names.quoted(func.__code__)
+        if space.own and not _names.INDIRECT.isdisjoint(named):  # It would find what other functions have brought, however old.
             unnamed |= self.uses.every(space.sent)
         for name in unnamed & space.variables.keys() - values.keys():
             values[name] = space.variables[name]
@@ -766,24 +715,22 @@ class Pickler(cloudpickle.Pickler):
             known = self.uses.add(space, name)
             if not self.is_of_call:  # Else it may be in an argument, too, and that keeps its state.
                 self.shared.update(map(id, filter(is_random, known.inside.parts())))
-            if isinstance(value, types.ModuleType) and any(_ANY + name in _names(code) for code in (func.__code__, *_inner(func.__code__))):
-                self.uses.note([_ANY + value.__name__.rpartition(".")[2]])  # It may have another name here.
+            if isinstance(value, types.ModuleType) and any(name in _names.in_code(code).owners for code in (func.__code__, *_names.inner(func.__code__))):
+                self.uses.note_owner(value)  # It may have another name here.
             if known.home:
                 _sharing.tell_of_variable(known.home.__name__, name, value)
                 values[name] = _Attribute(known.home, name, values.pop(name), known.can_travel)  # After those that import its module.
-        names = {index: one.name() for index, cell in enumerate(func.__closure__ or ()) if (one := _cells.get(id(cell)))}
-        if names:
-            make, args = _main.closure, (names, make, *args)
         if values.get(func.__qualname__) is func:
             make, args = _main.kept, (space, func.__qualname__, versions[func.__qualname__], func.__code__, make, *args)
         return make, args, (state, slots, versions), None, None, _main.settle
 
 
-def dumps(value: Any, protocol: int = 5, buffer_callback: Any = None, uses: Uses | None = None) -> bytes:
-    """Pickles any value."""
+def dumps(value: Any, protocol: int = 5, buffer_callback: Any = None, uses: Uses | None = None, shared: Iterable[Any] = ()) -> bytes:
+    """Pickles any value. `shared`: what counts as the value of a global variable."""
     with io.BytesIO() as file:
         pickler = Pickler(file, protocol, buffer_callback, uses)
+        pickler.shared.update(map(id, shared))
         pickler.dump(value)
-        for space, names in pickler.uses._names.values():
+        for space, names in pickler.uses._spaces.values():
             space.sent.update(names)
         return file.getvalue()

@@ -92,8 +92,8 @@ def of_program(value, known) -> tuple | None:
     if home := filch_main.only_one(value):
         return getattr, home
     if any(value is one for one in filch_main.generators.values()):  # Each process draws its own numbers, which follow from those of the call.
-        packed = pickle.dumps(value, 5)
-        return filch_main.generator, (int.from_bytes(hashlib.blake2b(packed, digest_size=16).digest(), "little"), packed)
+        frozen = filch_main.Frozen(value)
+        return filch_main.generator, (int.from_bytes(hashlib.blake2b(frozen.data, digest_size=16).digest(), "little"), frozen)
     if not isinstance(value, (type, types.FunctionType)) and type(value) not in known:
         try:
             value.__reduce_ex__(4)

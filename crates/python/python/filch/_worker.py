@@ -252,8 +252,8 @@ class Functions:
                         found(name)
                     for one in head["loggers"]:
                         set_logger(*one)
-                    filch_main.restore(head["imported"])
                     filch_main.drawing.clear()
+                    filch_main.restore(head["imported"])
                     function, steps = filch_main.with_steps(self.load, file)
                     known = function, head, steps, tuple(filch_main.drawing), file.tell()
                     self.drop_outdated(head["name"])
@@ -390,7 +390,10 @@ def hinted(error: BaseException) -> BaseException:
         error.add_note(hint % name)
         sought.paths.clear()
     if isinstance(error, (AttributeError, pickle.UnpicklingError)) and "'__main__'" in str(error) and hasattr(error, "add_note"):
-        error.add_note("workers have only those classes and functions of your program that a function names: name this one in it, too")
+        error.add_note(
+            "workers have only those classes and functions of your program that a function names: name this one in it, too. "
+            "If it has a library's decorator, such as that of cachetools, move it into a module"
+        )
     for text in sought.paths and sought.missed(), sought.unset and sought.withheld():
         if text and hasattr(error, "add_note"):
             error.add_note("the function %s" % text)
@@ -888,7 +891,7 @@ def serve(tasks, answers, functions, main, memory) -> None:
                 data = enter(data)
             os.chdir(task["dir"])
             function = functions.get(task["call"])
-            main.earlier = task["attempt"] - 1 if task["attempt"] > 1 and os.path.exists(task["call"] + "/retries") else 0
+            main.earlier_attempts = task["attempt"] - 1 if task["attempt"] > 1 and os.path.exists(task["call"] + "/retries") else 0
             given = read(task["file"]) if "file" in task else unpack(data)
             parts = pack_result(call(function, given, task["dir"], dumps, draw), dumps)
             if functions.versions:

@@ -1,0 +1,164 @@
+"""Finds the names in code: they tell which variables of the user's modules a function may read."""
+
+from __future__ import annotations
+
+import dis
+import functools
+import itertools
+import pathlib
+import re
+import types
+from collections.abc import Iterable
+from typing import Any, NamedTuple
+
+from . import _imports, _worker
+from ._inside import contents, module_of
+
+#: Functions with which code reads variables that it does not name: those of any module, and those of the one that it passes.
+INDIRECT = frozenset(["eval", "exec", "globals"])
+BY_NAME = frozenset(["getattr", "hasattr", "vars"])
+
+
+class Names(NamedTuple):
+    """The names in some code."""
+
+    plain: frozenset[str] = frozenset()
+    #: What it imports: `shop.tax`; `.tax` for a relative import; `.shop.*` for all of a package.
+    imports: frozenset[str] = frozenset()
+    #: What it may read any variable of: `x` for `getattr(x, name)` and `vars(x)`.
+    owners: frozenset[str] = frozenset()
+    #: Whether it may read any variable at all.
+    reads_any: bool = False
+
+
+def union(many: Iterable[Names]) -> Names:
+    """Returns the names in all of some code."""
+    plain, imports, owners, reads_any = zip(Names(), *many)
+    return Names(frozenset().union(*plain), frozenset().union(*imports), frozenset().union(*owners), any(reads_any))
+
+
+@functools.lru_cache(maxsize=1024)
+def in_code(code: types.CodeType) -> Names:
+    """Returns the names in code, without those in the functions inside of it."""
+    plain = frozenset(code.co_names).union(_quoted(code))
+    if INDIRECT.isdisjoint(plain) and BY_NAME.isdisjoint(plain) and dis.opmap["IMPORT_NAME"] not in code.co_code[::2]:
+        return Names(plain)
+    steps = _steps(code)
+    modules, aliases = _imports_in(steps)
+    loaded = [step.argval if step.opname == "LOAD_GLOBAL" else "" for step in steps]
+    owners = [owner for at, name in enumerate(loaded) if name in BY_NAME for owner in _owners(steps[at + 1 :], aliases)]
+    return Names(plain, frozenset(modules), frozenset(owners), not INDIRECT.isdisjoint(loaded))
+
+
+@functools.lru_cache(maxsize=1024)
+def in_file(file: pathlib.Path) -> Names:
+    """Returns the names in all code of a module; none if Python does not take its file."""
+    try:
+        code = compile(file.read_bytes(), file, "exec", dont_inherit=True)
+    except (OSError, SyntaxError, ValueError, Warning):
+        return Names()
+    names = union(map(in_code, (code, *inner(code))))
+    aliases = _imports_in(_steps(code))[1]
+    return names._replace(owners=names.owners.union(aliases[alias] for alias in names.owners & aliases.keys()))
+
+
+#: What has code.
+_CODE = (
+    types.FunctionType, types.MethodType, functools._lru_cache_wrapper, functools.partial, functools.cached_property, staticmethod, classmethod, property,
+)
+_MANY = (list, tuple, set, frozenset)
+#: Most values in data that are looked through for code, from one variable.
+_REACH = 10_000
+
+
+def in_values(*values: Any) -> tuple[Names, set[str]]:
+    """Returns the names in all code that values lead to, and the modules of their classes and of the user's functions."""
+    found: list[Names] = []
+    places: set[str] = set()
+    left, seen, room = [*values], set(), _REACH
+    for one in left:
+        if id(one) in seen:
+            continue
+        seen.add(id(one))
+        kind = type(one)
+        if kind is types.CodeType:
+            found.append(in_code(one))
+        elif issubclass(kind, type):
+            places.update(map(module_of, one.__mro__))
+        elif kind is types.FunctionType and _imports.defines(one):
+            places.add(one.__module__)
+        is_code = issubclass(kind, (types.CodeType, type, *_CODE))
+        parts = [part for part in itertools.islice(_parts(one), None if is_code else room) if type(part) not in _worker.PLAIN]
+        room -= 0 if is_code else len(parts)
+        left += parts
+    return union(found), places
+
+
+def _parts(value: Any) -> Iterable[Any]:
+    """Returns what is in a value and may be code, or lead to code."""
+    kind = type(value)
+    if kind is types.CodeType:
+        return value.co_consts
+    if issubclass(kind, type):
+        return *filter(_imports.defines, value.__bases__), *vars(value).values()
+    if issubclass(kind, _CODE) or kind.__module__ == "filch._app":
+        names = ("__code__", "__func__", "__self__", "__wrapped__", "__defaults__", "__kwdefaults__", "fget", "fset", "func", "args", "keywords", "run")
+        return [getattr(value, name, None) for name in names] + [contents(cell) for cell in getattr(value, "__closure__", None) or ()]
+    parts = list(itertools.islice(dict.values(value) if issubclass(kind, dict) else value if kind in _MANY or issubclass(kind, tuple) else (), _REACH))
+    try:
+        inside = [] if issubclass(kind, types.ModuleType) else list(object.__getattribute__(value, "__dict__").values())
+    except AttributeError:
+        inside = []
+    if _imports.defines(kind):
+        return kind, *parts, *inside
+    if callable(value) and _imports.defines(value):  # A library's wrapper, which has taken the names of a function of the user.
+        parts += [getattr(value, name, None) for name in ("__wrapped__", "func")]
+    # Objects of libraries may hold a function of the user, as `np.vectorize` does.
+    return *parts, *(one for one in inside if type(one) is types.FunctionType and _imports.defines(one))
+
+
+def _steps(code: types.CodeType) -> list[dis.Instruction]:
+    return [step for step in dis.get_instructions(code) if step.opname != "EXTENDED_ARG"]
+
+
+def _variable(step: dis.Instruction) -> Any:
+    """Returns the variable of an instruction; the first one if it has two."""
+    return step.argval[0] if "_FAST_" in step.opname and isinstance(step.argval, tuple) else step.argval
+
+
+def _imports_in(steps: list[dis.Instruction]) -> tuple[list[str], dict[str, str]]:
+    """Returns what code imports, and for each variable that it sets by that the last name of its value."""
+    modules, aliases, parts, is_relative = [], {}, [], False
+    for at, step in enumerate(steps):
+        if step.opname == "IMPORT_NAME":
+            parts, is_relative = step.argval.split("."), bool(steps[at - 2].argval)
+            modules += [f".{parts[-1]}.*"] * (steps[at - 1].argval == ("*",))
+        elif step.opname != "IMPORT_FROM":
+            continue
+        whole = parts + [step.argval] * (step.opname == "IMPORT_FROM")
+        modules += ["." + part if is_relative else ".".join(whole[: n + 1]) for n, part in enumerate(whole)]
+        if steps[at + 1].opname.startswith("STORE_"):
+            aliases[_variable(steps[at + 1])] = step.argval.partition(".")[0]
+    return modules, aliases
+
+
+def _owners(steps: list[dis.Instruction], aliases: dict[str, str]) -> list[str]:
+    """Returns the names of what the first instructions load, if that may be a module, such as `shop.config`."""
+    name = _variable(steps[0])
+    if steps[0].opname == "LOAD_GLOBAL" or steps[0].opname.startswith(("LOAD_FAST", "LOAD_DEREF")) and name in aliases:
+        return [aliases.get(name, name), *(step.argval for step in itertools.takewhile(lambda step: step.opname == "LOAD_ATTR", steps[1:]))]
+    return [name] * (steps[0].opname == "LOAD_DEREF")  # A surrounding function may have imported it.
+
+
+def inner(code: types.CodeType) -> list[types.CodeType]:
+    """Returns all code inside of a function."""
+    return [one for part in code.co_consts if isinstance(part, types.CodeType) for one in (part, *inner(part))]
+
+
+def quoted(code: types.CodeType) -> set[str]:
+    """Returns the names behind an `@` in the texts of a function: variables, as in `df.query("x > @limit")`."""
+    return {name for one in (code, *inner(code)) for name in _quoted(one)}
+
+
+def _quoted(code: types.CodeType) -> list[str]:
+    return [name for text in code.co_consts if isinstance(text, str) and "@" in text for name in re.findall(r"@(\w+)", text)]
