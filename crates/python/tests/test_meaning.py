@@ -91,15 +91,15 @@ class Meaning(unittest.TestCase):
             from filch import Executor
             with Executor(1) as pool:
                 print([pool.submit(*call).result() for call in [(tasks.size,), (tasks.keep, "the cat"), (tasks.size,), (tasks.closure(),)]])
-                print(pool.submit(tasks.run).result() == (tasks.RUN, 1), len({pool.submit(tasks.roll).result() for _ in range(3)}))
+                print(pool.submit(tasks.ask).result(), len({pool.submit(tasks.roll).result() for _ in range(3)}))
             with Executor(1, initializer=tasks.load) as pool:
                 print(pool.submit(tasks.size).result())
             """,
-            "[0, ['cat'], 2, 2]\nTrue 3\n2\n",
+            "[0, ['cat'], 2, 2]\n1 3\n2\n",
             tasks="""
-            import os, random, sqlite3
+            import random, sqlite3
             from filch import Filch
-            app, STOP, RUN, dice, db = Filch(), set(), os.getpid(), random.Random(1), sqlite3.connect(":memory:")
+            app, STOP, dice, db = Filch(), set(), random.Random(1), sqlite3.connect(":memory:")
             def load(): STOP.update(["the", "a"])
             @app.task(retries=1)
             def size(): return len(STOP)
@@ -109,7 +109,7 @@ class Meaning(unittest.TestCase):
                 return [word for word in text.split() if word not in STOP]
             def closure(): return lambda: len(STOP)
             @app.task()
-            def run(): return RUN, *db.execute("select 1").fetchone()
+            def ask(): return db.execute("select 1").fetchone()[0]
             @app.task
             def roll(): return dice.random()
             """,
@@ -144,6 +144,31 @@ class Meaning(unittest.TestCase):
         """
         first, second = (self.run_program(text, dice="import random\ndice = random.Random(1)\ndef roll(*_): return dice.random()") for _ in range(2))
         self.assertEqual((len(set(first.stdout.split())), first.stdout), (8, second.stdout), first.stderr)
+
+    def test_what_the_import_has_made_stays_one_object(self):
+        self.check(
+            """
+            import random, tasks
+            from filch import Executor
+            def prepare():
+                from tasks import load
+                load()
+            with Executor(1, initializer=prepare) as pool:
+                print(set(pool.map(tasks.trial, [7, 7])) == {random.Random(7).random()}, pool.submit(tasks.score).result())
+            """,
+            "True (3, 2)\n",
+            tasks="""
+            import random
+            from filch import Filch
+            class Node: pass
+            dice, model, NODES = random.Random(0), None, [Node() for _ in range(3)]
+            roll, BLOCKED = dice.random, set(NODES[:1])
+            def trial(seed): dice.seed(seed); return roll()
+            def load(): global model; model = 3
+            @Filch().task
+            def score(): return model, sum(node not in BLOCKED for node in NODES)
+            """,
+        )
 
     def test_a_setting_arrives_behind_a_wrapper_a_method_and_a_text(self):
         done = self.run_program(

@@ -16,8 +16,7 @@ from concurrent.futures import CancelledError, Future
 from concurrent.futures import TimeoutError as FutureTimeout
 from typing import TYPE_CHECKING, Any, Generic, NamedTuple, ParamSpec, TypeVar, overload
 
-from . import _environment, _files, _habits, _imports, _main, _names, _nested, _pack, _pickler, _progress, _session, _surroundings, _wheels, _worker, errors
-from ._inside import module_of
+from . import _environment, _files, _habits, _main, _nested, _pack, _pickler, _progress, _session, _surroundings, _wheels, _worker, errors
 
 P = ParamSpec("P")
 R = TypeVar("R", covariant=True)
@@ -111,10 +110,8 @@ class Filch:
         labels or names of machines.
         """
         if function is None:
-            return lambda function: self.task(function, **options)
-        task = Task(self, function, **options)
-        _imports.in_tasks.setdefault(module_of(function), set()).update(_names.in_values(function)[0].plain)
-        return task
+            return lambda function: Task(self, function, **options)
+        return Task(self, function, **options)
 
     def result(self, id: str) -> AsyncResult[Any]:
         """The result of a call that any program made, by its `id`. The first digits of the job are enough, as `filch ls` shows them."""

@@ -20,7 +20,7 @@ from collections.abc import Callable, Iterator, Mapping
 from importlib.machinery import ModuleSpec, PathFinder, SourceFileLoader
 from typing import Any, NamedTuple
 
-from ._inside import Inside, digest, has_identity, is_data, is_random, module_of
+from ._inside import Inside, digest, has_identity, module_of
 from ._install import plain
 
 #: Values up to this size are compared part by part, larger ones as a whole.
@@ -40,8 +40,6 @@ class Variable(NamedTuple):
     whole: bytes | None
     #: The functions and classes in it, however deep.
     code: tuple
-    #: Whether it has a version though the program has not changed it.
-    is_unchanged: bool = False
 
     def same(self) -> bool:
         """Whether the value is as it was inside."""
@@ -66,8 +64,6 @@ _versions: Iterator[int]
 _texts: dict[str, bytes] = {}
 #: Those that workers import, because a pickle has named them. Tasks and closures of the others travel without their module.
 needed: dict[str, bool] = {}
-#: The names in the tasks of each module that has some.
-in_tasks: dict[str, set[str]] = {}
 #: How often one was imported or reloaded.
 count = 0
 
@@ -225,17 +221,7 @@ def look(module: types.ModuleType, name: str) -> Variable:
         else:  # A function that its module has defined after it was noted is as the file says, too.
             is_back = _is_named(module.__name__, name, value)
         known = _known[module.__name__][name] = _variable(0 if is_back else next(_versions), value)
-    if not known.version and _travels_unchanged(module.__name__, name, value):
-        known = _known[module.__name__][name] = known._replace(version=next(_versions), is_unchanged=True)
     return known
-
-
-def _travels_unchanged(place: str, name: str, value: Any) -> bool:
-    """Whether a variable counts as changed from the start: a generator of random numbers, which would be alike on all workers, and what a task
-    names, which has the program's value whether or not workers import its module."""
-    if place in in_tasks and place not in needed:
-        return False
-    return is_random(value) or name in in_tasks.get(place, ()) and is_data(value)
 
 
 def need(place: str) -> None:
@@ -248,8 +234,7 @@ def is_stuck(module: types.ModuleType, name: str) -> bool:
     """Whether the program has set a variable of one of them to something that cannot be pickled."""
     if module.__name__ not in _known or isinstance(vars(module)[name], types.ModuleType):
         return False
-    known = look(module, name)
-    return bool(known.version) and not known.is_unchanged and not Inside(vars(module)[name]).can_travel()
+    return bool(look(module, name).version) and not Inside(vars(module)[name]).can_travel()
 
 
 def version(module: types.ModuleType, name: str) -> int:
@@ -320,7 +305,7 @@ def _remember(module: types.ModuleType, is_new: bool = True) -> None:
         _ended[module.__name__] = module
     # A reload leaves variables as they are that the module does not set.
     before = _known.get(module.__name__, {})
-    changed = {name for name, known in before.items() if known.version and not known.is_unchanged and known.value() is vars(module).get(name)}
+    changed = {name for name, known in before.items() if known.version and known.value() is vars(module).get(name)}
     changed = changed if is_new else _set_before(module)
     _code[module.__name__] = {name: value for name, value in vars(module).items() if type(value) is types.FunctionType or issubclass(type(value), type)}
     _classes[module.__name__] = list(_classes_in(vars(module), module.__name__))

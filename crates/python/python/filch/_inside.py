@@ -230,11 +230,6 @@ def has_identity(value: Any) -> bool:
     return type(value) not in _FIXED and type(value) not in (tuple, frozenset) and not _is_apart(value)
 
 
-def is_data(value: Any) -> bool:
-    """Whether a value is neither code nor something that each process has for itself, such as a lock or an open file."""
-    return not (_is_apart(value) or callable(value) and hasattr(value, "__wrapped__"))
-
-
 def _is_apart(value: Any) -> bool:
     """Whether a value is compared by itself, not as a part of the data that contain it, or never changes inside."""
     kind = type(value)

@@ -99,8 +99,6 @@ def take(variables: dict, versions: dict, values: dict) -> None:
 replaced: dict = {}
 #: The steps that set what functions in their values have brought along.
 brought: dict = {}
-#: Most bytes of one that is compared with what the import has made.
-COMPARED = 1 << 20
 #: Those that functions have named, changed or not.
 named: set = set()
 
@@ -111,13 +109,16 @@ def restore(imported: dict) -> None:
 
     # All before the first change, for they import variables from each other.
     for place, variables in imported.items():
-        if any(version for version, _ in variables.values()):
+        if any(map(any, variables.values())):
             importlib.import_module(place)
     # What is put back comes first, for the other values may name it.
     for place, variables in imported.items():
-        for name, (version, _) in variables.items():
+        for name, (version, number) in variables.items():
             if not version:
                 replace(place, name, 0, None)
+                # The generator of the import is seeded, not replaced: other objects of the module may have it.
+                if number and (here := getattr(sys.modules[place], name, None)) is not None:
+                    generator(int(number), here)
     for place, variables in imported.items():
         for name, (version, packed) in variables.items():
             known = replaced.get((place, name))
@@ -133,10 +134,7 @@ def restore(imported: dict) -> None:
                     text = "%r, which this program has changed, cannot be unpickled on workers (%r): functions see what its module makes of it"
                     sys.modules["filch_worker"].notes.append(text % ("%s.%s" % (place, name), error))
                 else:
-                    # What the import has made stays if it is equal: other objects of the module may refer to it.
-                    here = getattr(sys.modules[place], name, value)
-                    stays = not (known or brought[place, name]) and len(packed) <= COMPARED and not differ(here, value)
-                    replace(place, name, version, here if stays else value, packed)
+                    replace(place, name, version, value, packed)
 
 
 def replace(place: str, name: str, version: int, value, packed=None) -> None:

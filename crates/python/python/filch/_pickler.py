@@ -61,7 +61,6 @@ class _Attribute:
         if not self.can_travel:  # Such as a connection: each worker has that of its own module.
             return getattr, (self.home, self.name)
         key = self.home.__name__, self.name
-        _imports.need(key[0])
         if type(self.value) in (list, dict, set) and not is_own(getattr(self.home, "__file__", None) or ".") and self.home is not sys:
             return _main.of_library, (*key, self.value)
         version = _main.replaced[key][0] if key in _main.replaced else _imports.version(self.home, self.name)  # The former on a worker.
@@ -196,7 +195,7 @@ class Uses:
         self._reads_any = False
         #: Words, names and owners without those of modules that only a function imports, if there are any: it may have to prepare for that, as with `django.setup()`.
         self._at_start: tuple[set[str], set[str], set[str]] | None = None
-        #: Modules of the user whose functions travel by value, or that have tasks, and whether workers import them.
+        #: Modules of the user whose functions travel by value, and whether workers import them.
         self._is_imported: dict[str, bool] = {}
         #: Modules that are imported when it is unpickled, in this order.
         self.modules: dict[str, None] = {}
@@ -363,7 +362,8 @@ class Uses:
 
     def imported(self, unimported: Callable[[str], Iterable[Names]]) -> dict[str, dict[str, tuple[int, bytes]]]:
         """Returns the variables of the user's imported modules that the functions may name, with their versions, and pickled if the program has
-        changed them. What cannot be pickled stays as a worker imports it. `unimported` returns the names in modules that only a function imports."""
+        changed them; a generator of random numbers that it has not changed has its number there. What cannot be pickled stays as a worker imports it.
+        `unimported` returns the names in modules that only a function imports."""
         found: dict[str, dict[str, tuple[int, bytes]]] = {}
         seen: set[tuple[str, str]] = set()
         followed: set[str] = set()
@@ -389,8 +389,6 @@ class Uses:
                 if name.startswith("__") or isinstance(value, types.ModuleType):
                     continue
                 _sharing.tell_of_variable(place, name, value)
-                if place in _imports.in_tasks:
-                    self.is_imported(place)
                 known = _imports.look(module, name)
                 self._checks.append((vars(module), name, value))
                 self._modules.add(known.inside)
@@ -415,6 +413,9 @@ class Uses:
                     except Exception as error:
                         if _imports.was_code(place, name):
                             warnings.warn(f"{place}.{name} was replaced, and workers have it as its file says: {error}", stacklevel=7)
+                elif is_random(value) and type(value) not in LOCAL and self._is_imported.get(place, True):
+                    self.draws = True
+                    found.setdefault(place, {})[name] = 0, b"%d" % (seed(value) ^ 1)  # A copy of it may travel, too.
                 else:  # A worker may have had a later call before.
                     found.setdefault(place, {})[name] = 0, b""
 
