@@ -1164,6 +1164,46 @@ fn a_retry_does_not_undo_what_another_job_has_changed() {
 }
 
 #[test]
+fn a_retry_does_not_remove_what_another_task_has_changed() {
+    let c = Cluster::start(1);
+    let line = "echo start > log; GO=$(mktemp -u)
+        job=$(filch submit -q --collect -i log \"case {} in 1) echo one >> log;; 2) test -e $GO && rm log;; esac\" ::: 1 2)
+        filch wait $job 2> said; touch $GO; filch wait $(filch retry -q --detach $job) 2> said; echo $?; rm $GO; cat log";
+    transcript(&c.nodes[0], &[(line, "4\nstart\none\n")]);
+    c.down();
+}
+
+#[test]
+fn a_job_from_elsewhere_gains_nothing_by_knowing_a_file() {
+    let c = Cluster::start(2);
+    let (theirs, mine) = (&c.nodes[0], &c.nodes[1]);
+    let (go, files) = (theirs.work().join("go"), "echo mine | tee a > b");
+    let submit = |what: &str| {
+        let line =
+            format!("{files}; job=$(filch submit -q {what}); filch wait $job 2> said; printf $job");
+        theirs.shell(&line).run().ok().text()
+    };
+    let failed = submit(&format!("--collect 'test -e {} && echo evil >> a && rm b'", go.display()));
+    let same = submit("--no-files -o a 'echo mine > a'");
+    let other = submit("--no-files -o a 'echo evil > a'");
+    std::fs::write(go, "").unwrap();
+    let retry = format!(
+        "{files}; filch wait $(filch retry -q --detach {failed}) 2> said; echo $?; cat a b"
+    );
+    let fetch = format!("(filch fetch {same}; filch fetch {other}) > said 2>&1; echo $?; cat a");
+    transcript(mine, &[(&retry, "4\nmine\nmine\n"), (&fetch, "4\nmine\n")]);
+    c.down();
+}
+
+#[test]
+fn a_failed_task_brings_back_what_can_travel() {
+    let c = Cluster::start(1);
+    let line = "filch run -q --collect 'echo why > log; mkdir env; ln -s /bin/sh env/sh; mkfifo p; touch ../x; exit 3'; echo $?; cat log; ls env";
+    transcript(&c.nodes[0], &[(line, "3\nwhy\n")]);
+    c.down();
+}
+
+#[test]
 fn no_output_replaces_a_named_pipe() {
     let c = Cluster::start(1);
     let n = &c.nodes[0];

@@ -25,7 +25,7 @@ use crate::task::{Paths, Task};
 use crate::tree::{self, Outside, Pick, Selection, Sparse, TreeError};
 
 /// Adds what a failed task has made or changed to `output`, if the changes are its outputs: people look there
-/// for the reason. Adds nothing if that is not possible. What it has removed stays: it may have stopped half-way.
+/// for the reason. Leaves out what cannot travel. What it has removed stays: it may have stopped half-way.
 pub(crate) fn collect_changes(
     task: &Task<'_>,
     workspace: &Workspace,
@@ -33,7 +33,7 @@ pub(crate) fn collect_changes(
     output: &mut TaskOutput,
 ) {
     if task.step.outputs.iter().any(Output::is_changes)
-        && let Err(CollectError::Fault(f)) = changes(task, workspace, Vec::new(), host, output)
+        && let Err(CollectError::Fault(f)) = changes(task, workspace, None, host, output)
     {
         tracing::warn!(why = f.why, "what a failed task has changed cannot be kept");
     }
@@ -90,7 +90,7 @@ fn collect(
         if wanted.kind == OutputKind::Changed {
             // All changes are one output, in whatever directories they are.
             if !std::mem::replace(&mut has_changes, true) {
-                changes(task, workspace, workspace.removed(), host, output)?;
+                changes(task, workspace, Some(workspace.removed()), host, output)?;
             }
             continue;
         }
@@ -124,15 +124,16 @@ fn collect(
     Ok(())
 }
 
-/// Adds everything that the task has made or changed, and what is `removed`, as far as that is declared.
+/// Adds everything that the task has made or changed, and what is `removed`, as far as that is declared. That is `None` if it has failed.
 fn changes(
     task: &Task<'_>,
     workspace: &Workspace,
-    mut removed: Vec<PathBuf>,
+    removed: Option<Vec<PathBuf>>,
     host: &dyn Host,
     output: &mut TaskOutput,
 ) -> Result<(), CollectError> {
     let declared = Declared::of(task).unwrap_or_default();
+    let (has_failed, mut removed) = (removed.is_none(), removed.unwrap_or_default());
     let stray = OnceCell::new();
     let may_have = &|path: &Path| {
         let is_declared = declared.has(path);
@@ -146,7 +147,7 @@ fn changes(
         pick => pick,
     };
     removed.retain(|path| declared.has_removal(path));
-    if let Some(name) = workspace.remove_strays() {
+    if let Some(name) = workspace.remove_strays().filter(|_| !has_failed) {
         return odd(format!(
             "of --collect lacks `../{}`, which is outside of the task's directory; start filch in a directory that has both",
             name.display()
@@ -161,7 +162,8 @@ fn changes(
         ));
     }
     let may_lead = &|to: &Path| declared.has_freely(to);
-    let picked = Selection { pick: changed, may_have, may_lead, removed: &removed };
+    let picked =
+        Selection { pick: changed, may_have, may_lead, skips_odd: has_failed, removed: &removed };
     may_lack(true, "", matches("", picked, workspace, host, output))?;
     let up = "../".repeat(task.step.launch.below().split('/').count());
     stray.get().map_or(Ok(()), |path| {

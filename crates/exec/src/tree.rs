@@ -103,14 +103,21 @@ pub(crate) struct Selection<'a> {
     pub(crate) may_have: &'a dyn Fn(&Path) -> bool,
     /// Returns whether links may be at a path inside the directory, and lead to it. Others are followed.
     pub(crate) may_lead: &'a dyn Fn(&Path) -> bool,
+    /// True if what cannot be packed is left out, such as a link that leads out of the task's directory.
+    pub(crate) skips_odd: bool,
     /// Paths of entries that were removed.
     pub(crate) removed: &'a [PathBuf],
 }
 
 impl Selection<'_> {
     /// All entries.
-    pub(crate) const ALL: Self =
-        Self { pick: &|_| Pick::Take, may_have: &|_| true, may_lead: &|_| true, removed: &[] };
+    pub(crate) const ALL: Self = Self {
+        pick: &|_| Pick::Take,
+        may_have: &|_| true,
+        may_lead: &|_| true,
+        skips_odd: false,
+        removed: &[],
+    };
 }
 
 /// Packs the selected entries of a directory. Returns the number of entries.
@@ -180,7 +187,10 @@ impl<W: Write> Packer<'_, W> {
         }
         names.sort_unstable();
         for name in names {
-            self.entry(&at.join(&name), &inner.join(&name), whole)?;
+            match self.entry(&at.join(&name), &inner.join(&name), whole) {
+                Err(TreeError::Odd { .. }) if self.selection.skips_odd => {}
+                packed => packed?,
+            }
         }
         self.above.pop();
         Ok(())

@@ -118,7 +118,11 @@ impl TargetFile {
         if fstat(fd.as_fd()).is_ok_and(|s| s.st_ino != stat.st_ino) {
             return false;
         }
-        copy(&mut File::from(fd), &mut io::sink()).is_ok_and(|got| got.id == id_of(content))
+        let fits =
+            copy(&mut File::from(fd), &mut io::sink()).is_ok_and(|got| got.id == id_of(content));
+        // Somebody may have saved it while it was read. The time of its last change would also tell of a new hard link.
+        let version = |s: Stat| (s.st_ino, s.st_size, s.st_mtime, s.st_mtime_nsec);
+        fits && self.stat().map(version) == Ok(version(stat))
     }
 }
 

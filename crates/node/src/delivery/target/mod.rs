@@ -258,7 +258,7 @@ impl Target {
             // Another task has made it.
             return Ok(());
         }
-        if self.changed(&place, &stat) {
+        if self.changed(&place, &stat, false) {
             return Err(DeliverError::Changed(format!(
                 "`{path}` has changed here since the job was submitted, so it stays; a task removed it"
             )));

@@ -83,9 +83,10 @@ impl Target {
         }
     }
 
-    /// Returns true if no job has written the file, and this one has said nothing of it.
+    /// Returns true if no job has written the file, and this one has said nothing of it or comes from elsewhere.
     fn is_foreign(&self, stat: &Stat) -> bool {
-        matches!(self.expected, Expected::Addition) && self.shared.stamps.last(stat).is_none()
+        let has_no_claim = matches!(self.expected, Expected::Addition) || self.read_ms == 0;
+        has_no_claim && self.shared.stamps.last(stat).is_none()
     }
 
     /// Returns true if this job has written the file, and nobody has changed it since.
@@ -107,7 +108,7 @@ impl Target {
         {
             return Some("is a named pipe, a socket or a device");
         }
-        if self.changed(place, &stat) {
+        if self.changed(place, &stat, true) {
             return Some(match self.expected {
                 Expected::Addition => "was here, and the job neither got nor named it",
                 _ if self.read_ms == 0 => "was here already",
@@ -122,13 +123,14 @@ impl Target {
         (is_file && kind == FileType::Symlink && was_sent).then_some("is a symbolic link")
     }
 
-    /// Returns true if this file has changed here since the job read its inputs, and not by this job or one that it goes on with. What an earlier job has
+    /// Returns true if this file has changed here since the job read its inputs, and not by this job or, with `may_undo`, one that it goes on with. What an earlier job has
     /// written does not count either, unless the task got this file: its changes would undo those of that job.
-    pub(super) fn changed(&self, place: &TargetFile, stat: &Stat) -> bool {
+    pub(super) fn changed(&self, place: &TargetFile, stat: &Stat, may_undo: bool) -> bool {
         let written = self.shared.stamps.get(stat);
         let is_file = FileType::from_raw_mode(stat.st_mode) == FileType::RegularFile;
-        let is_own =
-            written.is_some_and(|stamp| self.has_made(stamp) || stamp.first == Some(self.first));
+        let is_own = written.is_some_and(|stamp| {
+            self.has_made(stamp) || may_undo && stamp.first == Some(self.first)
+        });
         let is_later = match written {
             Some(stamp) => self.is_later_job(stamp.read_ms),
             None => changed_ms(stat) > self.read_by_now_ms,

@@ -241,3 +241,30 @@ fn jobs_of_the_same_millisecond_are_two_jobs() {
     });
     assert!(matches!((first, second), (Ok(Written::New), Err(DeliverError::Changed(_)))));
 }
+
+#[test]
+fn a_file_that_is_saved_while_it_is_compared_stays() {
+    let (_tmp, out, _, store) = setup();
+    let old = vec![7; 20 << 20];
+    std::fs::write(out.join("log"), &old).unwrap();
+    let to = Destination { dir: out.clone(), read_ms: Clock.wall_ms(), ..Destination::default() };
+    let mut target = Target::open(&to, store, Shared::default()).unwrap();
+    target.expected =
+        Expected::Sent(Some(filch_types::BlobRef { id: BlobId::of(&old), len: old.len() as u64 }));
+    let watcher = inotify::init(inotify::CreateFlags::empty()).unwrap();
+    let flags = inotify::WatchFlags::ACCESS | inotify::WatchFlags::CLOSE_NOWRITE;
+    inotify::add_watch(&watcher, out.join("log"), flags).unwrap();
+    let is_in_time = std::thread::scope(|scope| {
+        scope.spawn(|| target.remove("log"));
+        let mut buffer = [std::mem::MaybeUninit::uninit(); 4096];
+        let mut events = inotify::Reader::new(&watcher, &mut buffer);
+        events.next().unwrap();
+        std::fs::write(out.join("saved"), "new").unwrap();
+        std::fs::rename(out.join("saved"), out.join("log")).unwrap();
+        rustix::io::ioctl_fionbio(&watcher, true).unwrap();
+        // On a busy machine the comparison may be over by now.
+        std::iter::from_fn(|| Some(events.next().ok()?.events()))
+            .all(|what| what == inotify::ReadFlags::ACCESS)
+    });
+    assert!(!is_in_time || out.join("log").exists());
+}

@@ -360,7 +360,7 @@ impl Old {
             Some(old) if !is_fresh(&old.dir) => old.read_by_now_ms(&app.passed).saturating_add(1),
             _ => Clock.wall_ms(),
         });
-        let elsewhere = old.is_some_and(|old| old.only_adds);
+        let elsewhere = self.foreign || old.is_some_and(|old| old.only_adds);
         if let Some(dir) = request.directory.filter(|_| deliver_to.is_none()) {
             deliver_to = Some(dir.path.clone());
             files::check_directories(vec![dir]).await?;
