@@ -3,6 +3,7 @@
 import importlib.util
 import os
 import pathlib
+import re
 import subprocess
 import sys
 import tempfile
@@ -169,6 +170,56 @@ class Meaning(unittest.TestCase):
             def score(): return model, sum(node not in BLOCKED for node in NODES)
             """,
         )
+
+    def test_a_task_beside_helpers_has_connections_and_modules_and_waits_with_its_imports(self):
+        self.check(
+            """
+            import os, pickle, db, model, tasks
+            tasks.codec = pickle
+            db.pool.open()
+            print(tasks.work.delay().get())
+            """,
+            "(1, 'pickle', 'gpu')\n",
+            db="import sqlite3\nclass Pool:\n def open(self): self.db = sqlite3.connect(':memory:'); return 1\npool = Pool()",
+            model="import os, random\nDEVICE, dice = os.getenv('DEVICE'), random.Random(1)\ndef device(): return dice and DEVICE",
+            tasks="""
+            import json as codec, os, filch
+            from db import pool
+            def prepare(): os.environ["DEVICE"] = "gpu"
+            @filch.Filch().task
+            def work():
+                prepare()
+                import model
+                return pool.open(), codec.__name__, model.device()
+            """,
+        )
+
+    def test_a_program_hears_what_the_import_makes_otherwise_on_workers(self):
+        done = self.run_program(
+            """
+            import filch, lib
+            with filch.Executor(1) as pool:
+                for f in lib.read, lib.read, lambda: lib.seen: pool.submit(f).result()
+            """,
+            lib="""
+            import dataclasses, os
+            @dataclasses.dataclass
+            class Settings: run: int
+            settings, HERE, WORDS, seen = Settings(os.getpid()), os.path.dirname(__file__), set("abcdef"), []
+            def read(): seen.append((settings.run, HERE, WORDS))
+            """,
+        )
+        self.assertEqual(re.findall(r"(\S+) is another value on workers", done.stderr), ["lib.settings"], done.stderr)
+
+    def test_processes_of_a_function_of_a_module_have_what_the_program_has_set(self):
+        lib = """
+            import multiprocessing
+            K = 1
+            def times(x): return K * x
+            def run():
+                with multiprocessing.get_context("spawn").Pool(1) as pool: return pool.map(times, [2])
+        """
+        self.check("import filch, lib; lib.K = 5; print(filch.Executor().submit(lib.run).result())", "[10]\n", lib=lib)
 
     def test_a_setting_arrives_behind_a_wrapper_a_method_and_a_text(self):
         done = self.run_program(

@@ -22,6 +22,7 @@ from typing import Any, NamedTuple
 
 from ._inside import Inside, digest, has_identity, module_of
 from ._install import plain
+from ._main import fingerprint
 
 #: Values up to this size are compared part by part, larger ones as a whole.
 MOST = 1 << 20
@@ -40,6 +41,8 @@ class Variable(NamedTuple):
     whole: bytes | None
     #: The functions and classes in it, however deep.
     code: tuple
+    #: See `_main.fingerprint`.
+    fingerprint: bytes | None
 
     def same(self) -> bool:
         """Whether the value is as it was inside."""
@@ -231,10 +234,9 @@ def need(place: str) -> None:
 
 
 def is_stuck(module: types.ModuleType, name: str) -> bool:
-    """Whether the program has set a variable of one of them to something that cannot be pickled."""
-    if module.__name__ not in _known or isinstance(vars(module)[name], types.ModuleType):
-        return False
-    return bool(look(module, name).version) and not Inside(vars(module)[name]).can_travel()
+    """Whether the program has set a variable of one of them to something that cannot be pickled, and that is not of another module."""
+    value = vars(module)[name]
+    return bool(version(module, name)) and not Inside(value).can_travel() and not home(module, name, value)
 
 
 def version(module: types.ModuleType, name: str) -> int:
@@ -261,10 +263,11 @@ def _variable(version: int, value: Any) -> Variable:
     parts = inside.parts()
     whole = digest(value, parts, LARGEST) if inside.large else None
     code = tuple({id(one): one for one in parts if type(one) is types.FunctionType or issubclass(type(one), type)}.values())
+    rest = inside, whole, code, None if version or inside.large else fingerprint(value)
     try:
-        return Variable(version, weakref.ref(value), inside, whole, code)
+        return Variable(version, weakref.ref(value), *rest)
     except TypeError:
-        return Variable(version, lambda: value, inside, whole, code)
+        return Variable(version, lambda: value, *rest)
 
 
 def _set_before(module: types.ModuleType) -> set[str]:

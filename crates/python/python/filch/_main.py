@@ -109,16 +109,13 @@ def restore(imported: dict) -> None:
 
     # All before the first change, for they import variables from each other.
     for place, variables in imported.items():
-        if any(map(any, variables.values())):
+        if any(version for version, _ in variables.values()):
             importlib.import_module(place)
     # What is put back comes first, for the other values may name it.
     for place, variables in imported.items():
-        for name, (version, number) in variables.items():
+        for name, (version, about) in variables.items():
             if not version:
-                replace(place, name, 0, None)
-                # The generator of the import is seeded, not replaced: other objects of the module may have it.
-                if number and (here := getattr(sys.modules[place], name, None)) is not None:
-                    generator(int(number), here)
+                as_imported(place, name, about)
     for place, variables in imported.items():
         for name, (version, packed) in variables.items():
             known = replaced.get((place, name))
@@ -135,6 +132,46 @@ def restore(imported: dict) -> None:
                     sys.modules["filch_worker"].notes.append(text % ("%s.%s" % (place, name), error))
                 else:
                     replace(place, name, version, value, packed)
+
+
+def as_imported(place: str, name: str, about: "bytes | int | None") -> None:
+    """Gives a variable the value of the import. `about`: the fingerprint of that of the program, or the number of a generator."""
+    is_first = (place, name) not in named
+    replace(place, name, 0, None)
+    here = vars(sys.modules[place]) if place in sys.modules else {}
+    if type(about) is int and here.get(name) is not None:
+        generator(about, here[name])  # It is seeded, not replaced: other objects of the module may have it.
+    elif about and is_first and name in here and fingerprint(here[name]) not in (about, None):
+        sys.modules["filch_worker"].notes.append(
+            "%s.%s is another value on workers than in this program: they import the module anew, at another time and without all of your files "
+            "and environment. If functions need your value, pass it as an argument, or give `env={…}` what it is made from" % (place, name)
+        )
+
+
+def fingerprint(value) -> "bytes | None":
+    """Returns a hash of a small setting that is the same in each process: of plain values, containers, dataclasses and models of pydantic. Absolute
+    paths count as equal. Returns `None` for everything else."""
+    import hashlib
+
+    room = iter(range(200))
+
+    def text(one) -> str:
+        kind, _ = type(one), next(room)
+        if kind in (str, bytes, int, float, bool, type(None)):
+            return "/" if kind is str and one.startswith("/") else repr(one)
+        if kind in (list, tuple):
+            return "[%s]" % ",".join([text(part) for part in one])
+        if kind in (set, frozenset, dict):
+            return "{%s}" % ",".join(sorted([text(part) for part in (one.items() if kind is dict else one)]))
+        if hasattr(kind, "__dataclass_fields__") or hasattr(kind, "__pydantic_fields_set__"):
+            return text(vars(one))
+        return "?"
+
+    try:
+        found = text(value)
+        return None if found == "?" else hashlib.blake2b(found.encode(), digest_size=4).digest()
+    except Exception:  # It is too large, or has no `__dict__`.
+        return None
 
 
 def replace(place: str, name: str, version: int, value, packed=None) -> None:
@@ -320,8 +357,9 @@ def settle(function, state: tuple) -> None:
         empty = types.CellType()
         slots["__closure__"] = [sent if cell == empty else empty for cell, sent in zip(function.__closure__, slots["__closure__"])]
     cloudpickle._function_setstate(function, (state, slots))
-    if versions is not None:  # Else it has the variables of an imported module.
-        _set(take, function.__globals__, versions, values)
+    if versions is None:  # It has the variables of an imported module.
+        return _set(function.__globals__.update, {name: one for name, one in values.items() if isinstance(one, types.ModuleType)})
+    _set(take, function.__globals__, versions, values)
 
 
 #: Classes that `begun` has made, and that lack their attributes.

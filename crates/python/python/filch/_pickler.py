@@ -360,11 +360,11 @@ class Uses:
                 stacklevel=7,
             )
 
-    def imported(self, unimported: Callable[[str], Iterable[Names]]) -> dict[str, dict[str, tuple[int, bytes]]]:
-        """Returns the variables of the user's imported modules that the functions may name, with their versions, and pickled if the program has
-        changed them; a generator of random numbers that it has not changed has its number there. What cannot be pickled stays as a worker imports it.
+    def imported(self, unimported: Callable[[str], Iterable[Names]]) -> dict[str, dict[str, tuple[int, bytes | int | None]]]:
+        """Returns the variables of the user's imported modules that the functions may name, with their versions: pickled if the program has
+        changed them, else with their fingerprint, or the number of a generator of random numbers. What cannot be pickled stays as a worker imports it.
         `unimported` returns the names in modules that only a function imports."""
-        found: dict[str, dict[str, tuple[int, bytes]]] = {}
+        found: dict[str, dict[str, tuple[int, bytes | int | None]]] = {}
         seen: set[tuple[str, str]] = set()
         followed: set[str] = set()
         while True:
@@ -413,11 +413,11 @@ class Uses:
                     except Exception as error:
                         if _imports.was_code(place, name):
                             warnings.warn(f"{place}.{name} was replaced, and workers have it as its file says: {error}", stacklevel=7)
-                elif is_random(value) and type(value) not in LOCAL and self._is_imported.get(place, True):
+                elif is_random(value) and type(value) not in LOCAL:
                     self.draws = True
-                    found.setdefault(place, {})[name] = 0, b"%d" % (seed(value) ^ 1)  # A copy of it may travel, too.
+                    found.setdefault(place, {})[name] = 0, seed(value) ^ 1  # A copy of it may travel, too.
                 else:  # A worker may have had a later call before.
-                    found.setdefault(place, {})[name] = 0, b""
+                    found.setdefault(place, {})[name] = 0, known.fingerprint
 
     def _near(self) -> list[types.ModuleType]:
         """Returns the user's imported modules that the functions may use."""
@@ -697,9 +697,10 @@ class Pickler(cloudpickle.Pickler):
         if names:
             make, args = _main.closure, (names, make, *args)
         if is_imported:
-            # These go along only to fail, with the usual message.
-            stuck = {name: self.uses.add(space, name).value for name in values if _imports.is_stuck(space.module, name)}
-            return make, args, (state, {**slots, "__globals__": stuck}, None), None, None, _main.settle
+            # Modules go along, since the program may have chosen another one. What is stuck does so only to fail, with the usual message.
+            along = [name for name, value in values.items() if isinstance(value, types.ModuleType) or _imports.is_stuck(space.module, name)]
+            slots["__globals__"] = {name: self.uses.add(space, name).value for name in along}
+            return make, args, (state, slots, None), None, None, _main.settle
         # So that functions can be pickled on the worker, too, for example by multiprocessing.
         if space.variables.get(func.__qualname__) is func:
             values[func.__qualname__] = func

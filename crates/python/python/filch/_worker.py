@@ -312,6 +312,8 @@ class Functions:
         """Makes the surroundings those of the caller, and calls the initializer before anything else."""
         import filch_main
 
+        if sys.modules["__main__"].__spec__ is None:  # No function of the program itself has come so far.
+            sys.modules["__main__"].__spec__ = filch_main.Started()
         if head["argv"] != self.argv:  # Else these two stay as the initializer has set them.
             self.argv = head["argv"]
             sys.argv = [*self.argv]
@@ -330,6 +332,7 @@ class Functions:
                 self.set(settings)
                 self.set_environment(head, environment)
                 first, args = self.load(file)
+                filch_main.restore(imported)  # Now its modules are there, with their generators.
             before = {name: read(sys.modules[name]) for name, (read, _) in SETTINGS.items() if name in sys.modules}
             states = filch_main.states() if may_seed else None
             directory, self.first = os.getcwd(), first  # Its cells last as long as it does.
