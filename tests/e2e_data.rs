@@ -207,3 +207,40 @@ fn a_put_does_not_rely_on_a_damaged_copy() {
     transcript(n, &[(again, "")]);
     c.down();
 }
+
+/// Returns two nodes of which only the first keeps the data `x`.
+fn one_keeper() -> Cluster {
+    let mut c = Cluster::start(2);
+    c.nodes[1].down();
+    c.nodes[0].shell("seq 500000 > x; filch data put x --copies 1").run().ok();
+    c.nodes[1].restart();
+    c.meshed();
+    c
+}
+
+#[test]
+fn a_put_does_not_rely_on_a_copy_that_it_cannot_check() {
+    let c = one_keeper();
+    crate::e2e_files::damage(&c.nodes[0]);
+    transcript(
+        &c.nodes[1],
+        &[("seq 500000 > x; filch data put x --copies 1 | cut -d: -f1", "x@2\n")],
+    );
+    c.down();
+}
+
+#[test]
+fn commands_wait_for_those_that_may_keep_the_data() {
+    let mut c = one_keeper();
+    c.nodes[0].kill();
+    let get = c.nodes[1].filch(["data", "get", "x"]).env("FILCH_RECONNECT", "0s").run();
+    get.expect(4).tells(&["no node that answers has data `x`"]);
+    let get = c.nodes[1].shell("filch data get x 2> said > /dev/null; seq 500000 | cmp x").start();
+    until("it waits", LONG, || {
+        let said = std::fs::read_to_string(c.nodes[1].work().join("said")).unwrap_or_default();
+        check(said.contains("n0"), said)
+    });
+    c.nodes[0].restart();
+    get.wait().ok();
+    c.down();
+}

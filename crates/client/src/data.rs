@@ -2,7 +2,7 @@
 
 use std::cmp::Reverse;
 
-use filch_api::{JobList, JobSummary, NodeRef};
+use filch_api::{Code, JobList, JobSummary, NodeRef, Problem};
 use filch_types::manifest::{InFile, NamedData};
 use filch_types::{NodeId, limits};
 
@@ -54,6 +54,22 @@ impl Client {
             all.filter(|(data, _)| name.is_none_or(|n| n == data.name)).collect();
         all.sort_by_key(|(data, job)| Reverse((data.version, job.created_ms, job.job)));
         Ok(Versions { all, away })
+    }
+
+    /// Returns the versions of a name. If `version` is none of them and members are away, waits for these as for those that keep a job.
+    pub async fn versions_with(&self, name: &str, version: &str) -> Result<Versions, ClientError> {
+        self.persist(|| async {
+            let found = self.versions(Some(name)).await?;
+            if found.away.is_empty() || !found.named(version).is_empty() {
+                return Ok(found);
+            }
+            let at = if version.is_empty() { "" } else { "@" };
+            let problem = Problem::new(Code::Unreachable)
+                .detail(format_args!("no node that answers has data `{name}{at}{version}`"))
+                .hint("ask again when the others are back; `filch data ls` lists the names");
+            Err(ClientError::Problem(Box::new(problem.away(found.away))))
+        })
+        .await
     }
 
     /// Returns the file of a version, and the nodes that have it. `None` if no node that answers knows it.

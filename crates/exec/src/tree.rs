@@ -224,8 +224,15 @@ impl<W: Write> Packer<'_, W> {
         if meta.is_symlink() {
             let target = fs::read_link(at).map_err(failed)?;
             // Behind a link that was followed, the same text may lead elsewhere.
-            let is_same =
-                |to: &Path| self.top.join(to).canonicalize().ok() == at.canonicalize().ok();
+            let is_same = |to: &Path| {
+                let real = at.canonicalize().ok();
+                // A link by way of one that is left out would lead nowhere, and may take the place of an input.
+                let is_lost = || {
+                    self.selection.skips_odd
+                        && !real.as_ref().is_some_and(|real| real.starts_with(self.top))
+                };
+                self.top.join(to).canonicalize().ok() == real && !is_lost()
+            };
             if leads_to(inner, &target)
                 .is_some_and(|to| may_lead(inner) && may_lead(&to) && is_same(&to))
             {

@@ -366,7 +366,7 @@ impl Session {
     /// Returns named data of the cluster, such as `hg38` or `hg38@2`, and the nodes that have them.
     async fn named(&self, text: &str) -> Result<(InFile, Vec<NodeId>), ClientError> {
         let (name, version) = text.split_once('@').unwrap_or((text, ""));
-        let found = self.client.versions(Some(name)).await?;
+        let found = self.client.versions_with(name, version).await?;
         let file = match found.named(version)[..] {
             [] => None,
             [(_, job)] => self.client.file_of(job).await?,

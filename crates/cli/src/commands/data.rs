@@ -89,8 +89,9 @@ pub(crate) async fn run(args: DataArgs, cx: &mut Context) -> Result<u8, Error> {
             all.sort_by(|(a, _), (b, _)| a.name.cmp(&b.name));
             print(&all, cx)?;
         }
-        What::Log { name } => print(&named(cx, &name).await?.all, cx)?,
+        What::Log { name } => print(&named(cx, &name, "").await?.all, cx)?,
         What::Get { name, dir, force } => {
+            cx.be_patient();
             let (_, job) = one(cx, &name).await?;
             content(cx, &job).await?;
             let args = FetchArgs::data(job.job, dir, force);
@@ -99,7 +100,7 @@ pub(crate) async fn run(args: DataArgs, cx: &mut Context) -> Result<u8, Error> {
         What::Rm { name } => {
             let all = match name.contains('@') {
                 true => vec![one(cx, &name).await?],
-                false => named(cx, &name).await?.all,
+                false => named(cx, &name, "").await?.all,
             };
             for (data, job) in all {
                 let answer = cx.client.delete(job.job).await?;
@@ -112,16 +113,21 @@ pub(crate) async fn run(args: DataArgs, cx: &mut Context) -> Result<u8, Error> {
 
 /// Returns the versions of a name, or of all, the newest first.
 async fn versions(cx: &Context, name: Option<&str>) -> Result<Versions, Error> {
-    let found = cx.client.versions(name).await?;
+    Ok(told(cx, cx.client.versions(name).await?))
+}
+
+/// Says if versions may be missing.
+fn told(cx: &Context, found: Versions) -> Versions {
     if !found.away.is_empty() {
         let away = words::names(&found.away);
         cx.warn(format_args!("{away} did not answer: versions that only they keep are missing"));
     }
-    Ok(found)
+    found
 }
 
-async fn named(cx: &Context, name: &str) -> Result<Versions, Error> {
-    let found = versions(cx, Some(name)).await?;
+/// Returns the versions of a name that has some. Waits for members that are away if `version` may be with them.
+async fn named(cx: &Context, name: &str, version: &str) -> Result<Versions, Error> {
+    let found = told(cx, cx.client.versions_with(name, version).await?);
     match found.all.is_empty() {
         true => {
             let text = format!("there are no data `{name}`");
@@ -134,7 +140,7 @@ async fn named(cx: &Context, name: &str) -> Result<Versions, Error> {
 /// Returns the version that a text names: `hg38`, `hg38@2`, or `hg38@1a2b3c` with the id of its job.
 async fn one(cx: &Context, text: &str) -> Result<Version, Error> {
     let (name, version) = text.split_once('@').unwrap_or((text, ""));
-    let all = named(cx, name).await?;
+    let all = named(cx, name, version).await?;
     match all.named(version)[..] {
         [one] => {
             if version.is_empty() && !all.away.is_empty() {
@@ -243,12 +249,15 @@ async fn put(
     };
     let is_same =
         known.as_ref().is_some_and(|(known, _)| (known.blob, known.mode) == (file.blob, file.mode));
+    let me = cx.client.node().await?.id;
     if is_same && !is_whole(cx, file.blob).await {
         cx.say("the copy that this node had was damaged");
         file = read(cx, format!("{path}{end}")).await?;
     } else if let Some((data, job)) = newest
         && is_same
         && only
+        // Only here a copy was checked.
+        && known.as_ref().is_some_and(|(_, nodes)| nodes.contains(&me))
         // A put that was interrupted, or had fewer copies, is none to rely on.
         && job.copies >= copies.unwrap_or(job.want_copies)
     {

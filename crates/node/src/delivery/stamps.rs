@@ -23,9 +23,9 @@ const NOTE_BYTES: usize = 64 * PART;
 pub(super) struct Stamp {
     /// Time at which the job read its inputs.
     pub(super) read_ms: u64,
-    /// Missing in the notes of earlier versions.
+    /// Missing for a retry or a later part, and in the notes of earlier versions.
     pub(super) task: Option<u32>,
-    /// First bytes of the id of the job; for a retry or a later part, of the first one. Missing there, too.
+    /// First bytes of the id of the job; for a retry or a later part, of the first one. Missing in those notes, too.
     pub(super) first: Option<u64>,
 }
 

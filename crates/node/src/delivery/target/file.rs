@@ -1,6 +1,7 @@
 //! One file of the submitter's directory: it is made under a temporary name, and gets its own when it is complete.
 
 use std::fs::File;
+use std::hash::{BuildHasher, RandomState};
 use std::io::{self, Read, Write};
 use std::os::fd::{AsFd, OwnedFd};
 use std::rc::Rc;
@@ -65,8 +66,11 @@ impl TargetFile {
         &self,
         make: impl FnOnce(&str) -> Result<Written, DeliverError>,
     ) -> Result<Written, DeliverError> {
-        let temp = self.turn.temporary_name();
-        let _ = unlinkat(&self.dir, &*temp, AtFlags::empty());
+        let mut temp = self.turn.temporary_name();
+        // In a directory like `/tmp`, another user may have taken the name.
+        if unlinkat(&self.dir, &*temp, AtFlags::empty()).is_err_and(|e| e != Errno::NOENT) {
+            temp = format!(".filch-{:016x}.part", RandomState::new().hash_one(&temp));
+        }
         let made = make(&temp);
         if !matches!(made, Ok(Written::New)) {
             let _ = unlinkat(&self.dir, &*temp, AtFlags::empty());

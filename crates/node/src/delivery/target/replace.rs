@@ -60,6 +60,14 @@ impl Target {
         stamp.task.filter(|_| self.read_ms != 0 && !self.continues && self.has_made(stamp))
     }
 
+    /// Returns true if a stamp is of a job that goes on with this one. Times do not tell that for jobs from elsewhere.
+    fn is_of_its_retry(&self, stamp: Stamp) -> bool {
+        self.read_ms == 0
+            && !self.continues
+            && stamp.task.is_none()
+            && stamp.first == Some(self.first)
+    }
+
     /// Returns true if a stamp is of this job.
     fn has_made(&self, stamp: Stamp) -> bool {
         stamp.read_ms == self.read_ms && stamp.first.is_none_or(|first| first == self.first)
@@ -78,7 +86,11 @@ impl Target {
         if let (Ok(stat), true) = (place.stat(), self.read_ms != Destination::FORCE) {
             self.shared.stamps.note(
                 &stat,
-                Stamp { read_ms: self.read_ms, task: Some(self.task), first: Some(self.first) },
+                Stamp {
+                    read_ms: self.read_ms,
+                    task: (!self.continues).then_some(self.task),
+                    first: Some(self.first),
+                },
             );
         }
     }
@@ -132,7 +144,7 @@ impl Target {
             self.has_made(stamp) || may_undo && stamp.first == Some(self.first)
         });
         let is_later = match written {
-            Some(stamp) => self.is_later_job(stamp.read_ms),
+            Some(stamp) => self.is_later_job(stamp.read_ms) || self.is_of_its_retry(stamp),
             None => changed_ms(stat) > self.read_by_now_ms,
         };
         match self.expected {

@@ -268,3 +268,25 @@ fn a_file_that_is_saved_while_it_is_compared_stays() {
     });
     assert!(!is_in_time || out.join("log").exists());
 }
+
+#[test]
+fn a_file_is_written_though_its_temporary_name_is_taken() {
+    let (_tmp, out, mut target, _store) = setup();
+    let taken = target.place("f").unwrap().turn.temporary_name();
+    std::fs::create_dir(out.join(taken)).unwrap();
+    for content in [b"one", b"two"] {
+        assert_eq!(target.write(&inline("f", content), None).unwrap(), Written::New);
+    }
+}
+
+#[test]
+fn a_job_from_elsewhere_does_not_replace_what_its_retry_has_written() {
+    let ((_tmp, out, _, store), shared) = (setup(), Shared::default());
+    let to = Destination { dir: out.clone(), ..Destination::default() };
+    for (is_retry, content) in [(false, "draft"), (true, "final"), (false, "draft")] {
+        let mut target = Target::open(&to, store.clone(), shared.clone()).unwrap();
+        target.continues = is_retry;
+        let _ = target.write(&inline("f", content.as_bytes()), None);
+    }
+    assert_eq!(std::fs::read(out.join("f")).unwrap(), b"final");
+}
