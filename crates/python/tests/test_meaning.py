@@ -146,6 +146,25 @@ class Meaning(unittest.TestCase):
         first, second = (self.run_program(text, dice="import random\ndice = random.Random(1)\ndef roll(*_): return dice.random()") for _ in range(2))
         self.assertEqual((len(set(first.stdout.split())), first.stdout), (8, second.stdout), first.stderr)
 
+    def test_a_generator_inside_of_an_object_beside_a_task_is_seeded_for_each_call(self):
+        self.check(
+            """
+            import filch, tasks
+            seen = set()
+            for _ in range(2):  # Each has new workers.
+                with filch.Executor(1) as pool: seen.update(*pool.map(tasks.roll, range(2)))
+            print(len(seen))
+            """,
+            "8\n",
+            tasks="""
+            import filch, random
+            DICE, draw = {"red": random.Random(1)}, random.Random(2).random
+            def both(): return DICE["red"].random(), draw()
+            @filch.Filch().task
+            def roll(_): return both()
+            """,
+        )
+
     def test_what_the_import_has_made_stays_one_object(self):
         self.check(
             """
@@ -199,17 +218,18 @@ class Meaning(unittest.TestCase):
             """
             import filch, lib
             with filch.Executor(1) as pool:
-                for f in lib.read, lib.read, lambda: lib.seen: pool.submit(f).result()
+                for f in lib.read, lambda: lib.seen: pool.submit(f).result()
             """,
             lib="""
-            import dataclasses, os
+            import dataclasses, os, uuid
             @dataclasses.dataclass
-            class Settings: run: int
-            settings, HERE, WORDS, seen = Settings(os.getpid()), os.path.dirname(__file__), set("abcdef"), []
-            def read(): seen.append((settings.run, HERE, WORDS))
+            class Settings: run: uuid.UUID
+            settings, HERE, WORDS, seen, OUT = Settings(uuid.uuid4()), "sqlite:///" + os.path.dirname(__file__), set("abcdef"), [], f"/{os.getpid()}"
+            def read(): seen.append((settings.run, HERE, WORDS, OUT)); open("lost.txt", "w").close()
             """,
         )
-        self.assertEqual(re.findall(r"(\S+) is another value on workers", done.stderr), ["lib.settings"], done.stderr)
+        self.assertEqual(re.findall(r"another value than this program for (.*?):", done.stderr), ["lib.OUT, lib.settings"], done.stderr)
+        self.assertIn("lost.txt", done.stderr)
 
     def test_processes_of_a_function_of_a_module_have_what_the_program_has_set(self):
         lib = """

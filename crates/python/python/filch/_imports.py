@@ -22,7 +22,6 @@ from typing import Any, NamedTuple
 
 from ._inside import Inside, digest, has_identity, module_of
 from ._install import plain
-from ._main import fingerprint
 
 #: Values up to this size are compared part by part, larger ones as a whole.
 MOST = 1 << 20
@@ -41,8 +40,6 @@ class Variable(NamedTuple):
     whole: bytes | None
     #: The functions and classes in it, however deep.
     code: tuple
-    #: See `_main.fingerprint`.
-    fingerprint: bytes | None
 
     def same(self) -> bool:
         """Whether the value is as it was inside."""
@@ -263,11 +260,10 @@ def _variable(version: int, value: Any) -> Variable:
     parts = inside.parts()
     whole = digest(value, parts, LARGEST) if inside.large else None
     code = tuple({id(one): one for one in parts if type(one) is types.FunctionType or issubclass(type(one), type)}.values())
-    rest = inside, whole, code, None if version or inside.large else fingerprint(value)
     try:
-        return Variable(version, weakref.ref(value), *rest)
+        return Variable(version, weakref.ref(value), inside, whole, code)
     except TypeError:
-        return Variable(version, lambda: value, *rest)
+        return Variable(version, lambda: value, inside, whole, code)
 
 
 def _set_before(module: types.ModuleType) -> set[str]:

@@ -8,7 +8,6 @@ import io
 import itertools
 import operator
 import pickle
-import random
 import sys
 import types
 import weakref
@@ -19,7 +18,7 @@ from typing import Any
 from cloudpickle import cloudpickle
 
 from ._files import File, states
-from ._main import STATE, local
+from ._main import STATE, is_random, local
 
 #: Types whose values cannot change inside.
 _FIXED = frozenset([int, float, complex, str, bytes, bool, type(None), type(...), range, types.ModuleType])
@@ -249,12 +248,6 @@ def _does_something(kind: type) -> bool:
     """Whether to pickle values of this type does more than to read them: a query of Django asks the database, a proxy of Flask wants a request."""
     bases = [(module_of(base).partition(".")[0], base.__name__) for base in kind.__mro__]
     return any(package == "filch" or package in ("django", "werkzeug") and name in _LAZY for package, name in bases)
-
-
-def is_random(value: Any) -> bool:
-    """Whether a value is a generator of random numbers."""
-    kind = type(value)
-    return isinstance(value, random.Random) or kind.__name__ in ("Generator", "RandomState") and module_of(kind).startswith(("numpy.random", "torch"))
 
 
 class _Printer(pickle.Pickler):

@@ -112,10 +112,12 @@ def restore(imported: dict) -> None:
         if any(version for version, _ in variables.values()):
             importlib.import_module(place)
     # What is put back comes first, for the other values may name it.
-    for place, variables in imported.items():
-        for name, (version, about) in variables.items():
-            if not version:
-                as_imported(place, name, about)
+    unchanged = [(place, name, about) for place, variables in imported.items() for name, (version, about) in variables.items() if not version]
+    if others := ["%s.%s" % one[:2] for one in unchanged if not as_imported(*one)]:
+        sys.modules["filch_worker"].notes.append(
+            "workers have another value than this program for %s: they import your modules anew, at another time and without all of your files and "
+            "environment. If functions need your value, pass it as an argument, or give `env={…}` what it is made from" % ", ".join(others[:10])
+        )
     for place, variables in imported.items():
         for name, (version, packed) in variables.items():
             known = replaced.get((place, name))
@@ -134,42 +136,78 @@ def restore(imported: dict) -> None:
                     replace(place, name, version, value, packed)
 
 
-def as_imported(place: str, name: str, about: "bytes | int | None") -> None:
-    """Gives a variable the value of the import. `about`: the fingerprint of that of the program, or the number of a generator."""
-    is_first = (place, name) not in named
+def as_imported(place: str, name: str, about: "bytes | int | None") -> bool:
+    """Gives a variable the value of the import. `about`: the fingerprint of that of the program, or a number for the generators in it. Returns
+    false, once, if it is known to differ from that of the program."""
+    is_first, module = (place, name) not in named, sys.modules.get(place)
     replace(place, name, 0, None)
-    here = vars(sys.modules[place]) if place in sys.modules else {}
-    if type(about) is int and here.get(name) is not None:
-        generator(about, here[name])  # It is seeded, not replaced: other objects of the module may have it.
-    elif about and is_first and name in here and fingerprint(here[name]) not in (about, None):
-        sys.modules["filch_worker"].notes.append(
-            "%s.%s is another value on workers than in this program: they import the module anew, at another time and without all of your files "
-            "and environment. If functions need your value, pass it as an argument, or give `env={…}` what it is made from" % (place, name)
-        )
+    if not about or module is None or name not in vars(module):
+        return True
+    if type(about) is bytes:
+        return not is_first or fingerprint(module, name) in (about, None)
+    for number, one in enumerate(generators_in(vars(module)[name]), about):
+        generator(number, one)  # It is seeded, not replaced: other objects of the module may have it.
+    return True
 
 
-def fingerprint(value) -> "bytes | None":
-    """Returns a hash of a small setting that is the same in each process: of plain values, containers, dataclasses and models of pydantic. Absolute
-    paths count as equal. Returns `None` for everything else."""
+def is_random(value) -> bool:
+    """Whether a value is a generator of random numbers."""
+    kind, random = type(value), sys.modules.get("random")
+    return random is not None and isinstance(value, random.Random) or kind.__name__ in ("Generator", "RandomState") and str(kind.__module__).startswith(("numpy.random", "torch"))
+
+
+def generators_in(value) -> list:
+    """Returns the generators of random numbers in some data, as far as these can be pickled; not those of libraries, nor that of the system."""
+    found = []
+
+    class Finder(pickle.Pickler):
+        def reducer_override(self, obj):
+            if is_random(obj) and type(obj) not in local() and not only_one(obj):
+                found.append(obj)
+            is_left_out = is_random(obj) or type(obj) in local() or isinstance(obj, (type, types.FunctionType, types.ModuleType))
+            return (int, ()) if is_left_out and obj is not int else NotImplemented
+
+    try:
+        Finder(io.BytesIO(), 5, buffer_callback=lambda _: None).dump(value)
+    except Exception:
+        pass
+    return found
+
+
+#: Modules of types whose `repr` is their value.
+SHOWN = ("decimal", "fractions", "datetime", "uuid", "pydantic.networks", "pydantic_core._pydantic_core")
+
+
+def fingerprint(module: types.ModuleType, name: str) -> "bytes | None":
+    """Returns a hash of a small setting that is the same in each process, wherever the module is; `None` for other values. It is too short to
+    give a secret away."""
     import hashlib
 
-    room = iter(range(200))
+    room, root = iter(range(200)), os.path.abspath(module.__file__ or "")
+    for _ in range(module.__name__.count(".") + 1 + ("__path__" in vars(module))):
+        root = os.path.dirname(root)
 
     def text(one) -> str:
         kind, _ = type(one), next(room)
-        if kind in (str, bytes, int, float, bool, type(None)):
-            return "/" if kind is str and one.startswith("/") else repr(one)
+        if kind is str:
+            return one.replace(os.path.realpath(root), "").replace(root, "") if "/" in one else one
+        if kind in (bytes, int, float, bool, type(None)) or kind.__module__ in SHOWN:
+            return repr(one)
         if kind in (list, tuple):
             return "[%s]" % ",".join([text(part) for part in one])
         if kind in (set, frozenset, dict):
             return "{%s}" % ",".join(sorted([text(part) for part in (one.items() if kind is dict else one)]))
-        if hasattr(kind, "__dataclass_fields__") or hasattr(kind, "__pydantic_fields_set__"):
+        if issubclass(kind, enum.Enum):
+            return str(one._name_)
+        if kind.__name__ == "ndarray" and one.dtype.kind in "biu":  # Floats may differ with the processor.
+            return repr(one.flat[:200].tolist())
+        if hasattr(kind, "__dataclass_fields__") or hasattr(kind, "__pydantic_fields_set__") or kind.__name__.endswith(("Namespace", "SecretStr")):
             return text(vars(one))
         return "?"
 
     try:
-        found = text(value)
-        return None if found == "?" else hashlib.blake2b(found.encode(), digest_size=4).digest()
+        found = text(vars(module)[name])
+        return None if found == "?" or " at 0x" in found else hashlib.blake2b(found.encode(), digest_size=2).digest()
     except Exception:  # It is too large, or has no `__dict__`.
         return None
 

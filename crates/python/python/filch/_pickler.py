@@ -24,7 +24,8 @@ from cloudpickle import cloudpickle
 
 from . import _frames, _imports, _main, _names, _sharing, _worker
 from ._imports import is_own
-from ._inside import LOCAL, Inside, attribute_version, contents, is_random, module_of, module_with, running
+from ._inside import LOCAL, Inside, attribute_version, contents, module_of, module_with, running
+from ._main import is_random
 from ._names import Names
 
 #: Longest text of sources that travels with a function, for its tracebacks.
@@ -413,11 +414,20 @@ class Uses:
                     except Exception as error:
                         if _imports.was_code(place, name):
                             warnings.warn(f"{place}.{name} was replaced, and workers have it as its file says: {error}", stacklevel=7)
-                elif is_random(value) and type(value) not in LOCAL:
-                    self.draws = True
-                    found.setdefault(place, {})[name] = 0, seed(value) ^ 1  # A copy of it may travel, too.
                 else:  # A worker may have had a later call before.
-                    found.setdefault(place, {})[name] = 0, known.fingerprint
+                    found.setdefault(place, {})[name] = 0, self._about(module, name, known)
+
+    def _about(self, module: types.ModuleType, name: str, known: _imports.Variable) -> bytes | int | None:
+        """Returns what `_main.as_imported` needs for a variable that the program has not changed. Generators inside of objects count only beside a
+        task, which has them seeded when it travels without its module, too."""
+        value = vars(module)[name]
+        parts = known.inside.parts() if self._is_imported.get(module.__name__) else [value]
+        generators = [one for one in parts if is_random(one) and type(one) not in LOCAL]
+        self.note_modules(*(home[0].__name__ for home in map(_main.only_one, generators) if home))
+        if not generators:
+            return None if known.inside.large else _main.fingerprint(module, name)
+        self.draws = True
+        return seed(generators[0]) ^ 1 << 64  # A copy of it may travel, too.
 
     def _near(self) -> list[types.ModuleType]:
         """Returns the user's imported modules that the functions may use."""

@@ -800,13 +800,13 @@ _notes: set[str] = set()
 
 
 def _read_note(value: bytes) -> bytes:
-    """Prints the note before a result, and returns the result."""
+    """Prints the notes before a result, and returns the result."""
     end = 12 + int.from_bytes(value[8:12], "little")
-    text = value[12:end].decode(errors="replace")
-    what = text.partition("'")[0]
-    if what not in _notes and len(_notes) < 100:
-        _notes.add(what)
-        _show(f"filch: {text}\n", sys.stderr)
+    for text in value[12:end].decode(errors="replace").split("\0"):
+        what = text.partition("'")[0]
+        if what not in _notes and len(_notes) < 100:
+            _notes.add(what)
+            _show(f"filch: {text}\n", sys.stderr)
     return value[end:]
 
 

@@ -790,13 +790,15 @@ def look_around(directory: str, function, result: bytes) -> bool:
 
 
 def noted(parts: list) -> list:
-    """Puts the last note before a result. With a long one it goes to stderr, once."""
-    note = notes.pop().encode(errors="replace")
-    if len(note) + sum(len(part) + 128 for part in parts) <= LONG:
-        return [b"".join([NOTED, struct.pack("<I", len(note)), note, *joined(parts)])]
-    if note.partition(b"'")[0] not in printed_notes:
-        printed_notes.add(note.partition(b"'")[0])
-        os.write(2, b"filch: %s\n" % note)
+    """Puts the last notes before a result. With a long one they go to stderr, once."""
+    last = [notes.pop().encode(errors="replace") for _ in notes[:4]]
+    text = b"\0".join(last)
+    if len(text) + sum(len(part) + 128 for part in parts) <= LONG:
+        return [b"".join([NOTED, struct.pack("<I", len(text)), text, *joined(parts)])]
+    for note in last:
+        if note.partition(b"'")[0] not in printed_notes:
+            printed_notes.add(note.partition(b"'")[0])
+            os.write(2, b"filch: %s\n" % note)
     return parts
 
 
