@@ -244,3 +244,19 @@ fn commands_wait_for_those_that_may_keep_the_data() {
     get.wait().ok();
     c.down();
 }
+
+#[test]
+fn a_version_that_an_older_one_overtakes_is_named() {
+    let mut c = Cluster::start(2);
+    c.nodes[1].down();
+    let two = "for n in 1 2; do echo $n > x; filch data put x --copies 1; done; filch data rm x@1";
+    c.nodes[0].shell(two).run().ok();
+    c.nodes[0].down();
+    c.nodes[1].restart();
+    c.nodes[1].shell("echo new > x; filch data put x --copies 1").run().ok();
+    c.nodes[0].restart();
+    c.meshed();
+    let job = c.nodes[1].shell("filch run --data x true").run().ok();
+    job.tells(&["taking x@2, but x@1 seems to be newer"]);
+    c.down();
+}

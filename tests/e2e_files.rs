@@ -1198,7 +1198,7 @@ fn a_job_from_elsewhere_gains_nothing_by_knowing_a_file() {
 #[test]
 fn a_failed_task_brings_back_what_can_travel() {
     let c = Cluster::start(1);
-    let line = "filch run -q --collect 'echo why > log; mkdir env; ln -s /bin/sh env/sh; mkfifo p; touch ../x; exit 3'; echo $?; cat log; ls env";
+    let line = "filch run -q --collect 'echo why > log; mkdir env; ln -s /bin/sh env/sh; ln -s loop env; mkfifo p; touch ../x; exit 3'; echo $?; cat log; ls env";
     let moved = "echo mine > in; filch run -q --collect 'ln -s $TMPDIR t; mv in t/; ln -s t/in in; exit 1'; cat in";
     transcript(&c.nodes[0], &[(line, "3\nwhy\n"), (moved, "mine\n")]);
     c.down();

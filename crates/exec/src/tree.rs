@@ -244,7 +244,7 @@ impl<W: Write> Packer<'_, W> {
             }
             meta = match fs::metadata(at) {
                 Ok(meta) => meta,
-                Err(e) if e.kind() == io::ErrorKind::NotFound => {
+                Err(e) if e.kind() == io::ErrorKind::NotFound || self.selection.skips_odd => {
                     return odd(leads_nowhere(&target));
                 }
                 Err(e) => return Err(failed(e)),

@@ -147,6 +147,12 @@ async fn one(cx: &Context, text: &str) -> Result<Version, Error> {
                 let found = format!("{name}@{}", one.0.version);
                 cx.warn(format_args!("taking {found}, which may not be the newest version"));
             }
+            // A clock may be wrong, or that one was put while this one was away.
+            let later = all.all.iter().find(|(_, job)| job.created_ms > one.1.created_ms);
+            if let Some((other, _)) = later.filter(|_| version.is_empty()) {
+                let (taken, other) = (one.0.version, other.version);
+                cx.warn(format_args!("taking {name}@{taken}, but {name}@{other} seems to be newer; name one, or put the right one again"));
+            }
             Ok(one.clone())
         }
         [] => Err(Error::usage(
