@@ -19,8 +19,17 @@ pub fn open(dir: &Path) -> BlobStore {
     open_at(&dir.join("blobs"))
 }
 
+/// Opens a store, once the one before it has let go: the thread that guards lent files holds it while it looks at them.
 pub fn open_at(dir: &Path) -> BlobStore {
-    BlobStore::open(dir, options()).expect("open")
+    let until = std::time::Instant::now() + std::time::Duration::from_secs(60);
+    loop {
+        match BlobStore::open(dir, options()) {
+            Err(filch_blobs::OpenError::Locked { .. }) if std::time::Instant::now() < until => {
+                std::thread::yield_now()
+            }
+            store => return store.expect("open"),
+        }
+    }
 }
 
 impl Fixture {
