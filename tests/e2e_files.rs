@@ -1205,6 +1205,39 @@ fn a_failed_task_brings_back_what_can_travel() {
 }
 
 #[test]
+fn a_large_output_stays_in_the_others_that_have_it() {
+    let c = Cluster::start(1);
+    let both = "filch run -q --no-files -o best -o ckpt/ -o '*.csv' -o r.csv 'seq 9000 | tee r.csv > ckpt/2; ln -s ckpt/2 best'
+        cmp best ckpt/2 && cmp best r.csv";
+    let input =
+        "seq 9000 > a; filch run -q --collect -o b 'ln -s a b'; seq 9000 | cmp a && cmp a b";
+    let unwritten =
+        "mkdir a.gz; filch run -q --collect -o a.gz 'gzip a' 2> said; echo $?; seq 9000 | cmp a";
+    transcript(&c.nodes[0], &[(both, ""), (input, ""), (unwritten, "125\n")]);
+    c.down();
+}
+
+#[test]
+fn a_worker_has_its_own_inputs_beside_those_of_its_tasks() {
+    let c = Cluster::start(1);
+    let n = &c.nodes[0];
+    let worker = r#"cfg=$(cat cfg); exec > $FILCH_ANSWERS; echo '{"worker":1}'
+        while read -r line; do
+            task=$(echo "$line" | sed 's/.*"task":\([0-9]*\).*/\1/')
+            set -- $(echo "$line" | sed 's/.*"args":\[\([^]]*\)\].*/\1/; s/[",]/ /g')
+            echo $cfg $(cat $2) >> $1; echo '{"task":'$task',"ok":true,"file":"a"}'
+        done"#;
+    std::fs::write(n.work().join("w.sh"), worker).unwrap();
+    for cfg in ["old", "new"] {
+        let line = format!(
+            "seq 9000 > a; echo {cfg} > cfg; filch map -q --collect -i {{}} -i cfg -i w.sh --worker 'sh w.sh' {{in1}} {{in2}} ::: a > said && cmp a said && tail -n 1 a"
+        );
+        transcript(n, &[(&line, &format!("{cfg} {cfg}\n"))]);
+    }
+    c.down();
+}
+
+#[test]
 fn no_output_replaces_a_named_pipe() {
     let c = Cluster::start(1);
     let n = &c.nodes[0];

@@ -12,6 +12,7 @@ use filch_types::{Cause, Content, Mode, TaskOutput, text};
 use rustix::fs::{AtFlags, FileType, Mode as Bits, OFlags, ResolveFlags, Stat, openat2};
 use rustix::io::Errno;
 
+use crate::dirs::new_file;
 use crate::executor::Fault;
 use crate::host::{Host, HostError};
 
@@ -46,12 +47,20 @@ fn inline_len(c: &Content) -> usize {
     }
 }
 
+/// Treatment of a long file in the directory of a task.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Take {
+    Move,
+    /// It stays for other outputs.
+    Copy,
+}
+
 /// Adds the file at `from` in the open directory of a task to `output`, as `path`. Both are normalised, and differ if links lead
 /// from one to the other.
 pub(crate) fn collect(
-    path: &str,
-    from: &str,
+    (path, from): (&str, &str),
     (dir, fd): (&Path, BorrowedFd<'_>),
+    take: Take,
     host: &dyn Host,
     output: &mut TaskOutput,
 ) -> Result<(), CollectError> {
@@ -63,11 +72,20 @@ pub(crate) fn collect(
         (&file).read_exact(&mut bytes).map_err(|_| missing())?;
         Content::Inline(bytes)
     } else {
+        let at = if take == Take::Copy {
+            // Archives are made there, too.
+            let beside = dir.with_extension("tar");
+            let copied = new_file(&beside).and_then(|mut copy| io::copy(&mut &file, &mut copy));
+            copied
+                .map_err(|e| CollectError::Fault(Fault::once(format!("output `{from}`: {e}"))))?;
+            beside
+        } else {
+            // The file is moved out of its directory, which may be read-only. If that fails, it is copied.
+            let _ = unlock(fd, from);
+            dir.join(text::to_path(from))
+        };
         drop(file);
-        // The file is moved out of its directory, which may be read-only. If that fails, it is
-        // copied.
-        let _ = unlock(fd, from);
-        let kept = host.keep(&dir.join(text::to_path(from)), inline).map_err(|e| match e {
+        let kept = host.keep(&at, inline).map_err(|e| match e {
             HostError::Io(why) => HostError::Io(format!("output `{from}`: {why}")),
             e => e,
         });

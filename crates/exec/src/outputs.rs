@@ -14,7 +14,7 @@ use filch_types::result::OutFile;
 use filch_types::{Cause, Mode, Outcome, Output, OutputKind, TaskOutput, text};
 use rustix::fs::{Mode as Bits, OFlags, ResolveFlags, openat2};
 
-use crate::collect::{self, CollectError, inline_left};
+use crate::collect::{self, CollectError, Take, inline_left};
 use crate::declared::Declared;
 use crate::dirs::{Workspace, new_file};
 use crate::executor::Fault;
@@ -33,7 +33,7 @@ pub(crate) fn collect_changes(
     output: &mut TaskOutput,
 ) {
     if task.step.outputs.iter().any(Output::is_changes)
-        && let Err(CollectError::Fault(f)) = changes(task, workspace, None, host, output)
+        && let Err(CollectError::Fault(f)) = changes(task, workspace, (None, &[]), host, output)
     {
         tracing::warn!(why = f.why, "what a failed task has changed cannot be kept");
     }
@@ -84,13 +84,26 @@ fn collect(
     let Some((dir, fd)) = workspace.opened() else { return missing(first) };
     // Links are followed before anything is moved away.
     let sources: Vec<_> = paths.outputs.iter().map(|path| follow(dir, fd, path)).collect();
+    let outputs = task.step.outputs.iter().zip(&paths.outputs).zip(sources);
+    let mut outputs: Vec<_> = outputs.enumerate().collect();
+    // Single files come last: a large one is moved away, and would be missing in what contains it or leads to it.
+    let is_single = |wanted: &Output, source: &Result<Cow<'_, str>, _>| {
+        wanted.kind == OutputKind::Path
+            && source.as_ref().is_ok_and(|from| !collect::is_directory(fd, from))
+    };
+    outputs.sort_by_cached_key(|(_, ((wanted, _), source))| is_single(wanted, source));
+    let singles = outputs.iter().filter(|(_, ((wanted, _), source))| is_single(wanted, source));
+    let singles: Vec<PathBuf> =
+        singles.map(|(_, ((_, path), _))| text::to_path(path).into_owned()).collect();
     let mut taken: HashMap<String, usize> = HashMap::new();
-    let mut has_changes = false;
-    for ((wanted, path), source) in task.step.outputs.iter().zip(&paths.outputs).zip(sources) {
+    let (mut has_changes, mut order) = (false, Vec::new());
+    for (place, ((wanted, path), source)) in outputs {
+        order.truncate(output.files.len());
+        order.push(place);
         if wanted.kind == OutputKind::Changed {
             // All changes are one output, in whatever directories they are.
             if !std::mem::replace(&mut has_changes, true) {
-                changes(task, workspace, Some(workspace.removed()), host, output)?;
+                changes(task, workspace, (Some(workspace.removed()), &singles), host, output)?;
             }
             continue;
         }
@@ -111,7 +124,9 @@ fn collect(
             continue;
         }
         let file = match wanted.kind {
-            OutputKind::Path => collect::collect(path, &from, (dir, fd), host, output),
+            OutputKind::Path => {
+                collect::collect((path, &from), (dir, fd), Take::Move, host, output)
+            }
             _ => missing(path),
         };
         let found = match file {
@@ -119,16 +134,21 @@ fn collect(
             found => found,
         };
         may_lack(wanted.optional, path, found)?;
-        taken.insert(from.into_owned(), number);
+        taken.extend((number < output.files.len()).then(|| (from.into_owned(), number)));
     }
+    // Later steps get the files in the order of the outputs.
+    let mut files: Vec<_> = order.into_iter().zip(std::mem::take(&mut output.files)).collect();
+    files.sort_by_key(|(place, _)| *place);
+    output.files.extend(files.into_iter().map(|(_, file)| file));
     Ok(())
 }
 
 /// Adds everything that the task has made or changed, and what is `removed`, as far as that is declared. That is `None` if it has failed.
+/// `singles` are files that come back by themselves.
 fn changes(
     task: &Task<'_>,
     workspace: &Workspace,
-    removed: Option<Vec<PathBuf>>,
+    (removed, singles): (Option<Vec<PathBuf>>, &[PathBuf]),
     host: &dyn Host,
     output: &mut TaskOutput,
 ) -> Result<(), CollectError> {
@@ -143,7 +163,9 @@ fn changes(
         is_declared
     };
     let changed = &|path: &Path| match workspace.changed(path) {
-        Pick::Take | Pick::Open if !may_have(path) => Pick::Skip,
+        Pick::Take | Pick::Open if !may_have(path) || singles.iter().any(|one| one == path) => {
+            Pick::Skip
+        }
         pick => pick,
     };
     removed.retain(|path| declared.has_removal(path));

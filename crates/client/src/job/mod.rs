@@ -22,6 +22,7 @@ mod sharing;
 mod steps;
 #[cfg(test)]
 mod tests;
+mod worker_inputs;
 
 use std::path::PathBuf;
 

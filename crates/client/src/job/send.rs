@@ -13,6 +13,7 @@ use super::files::whole;
 use super::plan::{Plan, Task, tasks_of};
 use super::sharing::Sharing;
 use super::steps::finish;
+use super::worker_inputs::WorkerInputs;
 use super::{JobError, JobErrorKind, StepsPlan};
 use crate::submit::{StoredInput, Submit};
 use crate::{Client, ClientError, Values};
@@ -116,10 +117,13 @@ impl Plan {
     ) -> Result<Option<Bytes>, JobError> {
         let (mut writer, mut shared, mut inputs) =
             (Writer::default(), Sharing::default(), Vec::new());
+        let mut fixed = None;
         writer.name(&self.list.as_ref().map_or(Ok(Vec::new()), Reader::names)?)?;
         self.walk(&mut |task| {
             inputs = self.in_files(files, task)?;
             if self.own_inputs {
+                let fixed = fixed.get_or_insert_with(|| WorkerInputs::of(&self, task, &inputs));
+                fixed.take_from(&mut inputs);
                 shared.add(&inputs);
                 let (values, inputs) = (task.cx.values.to_vec(), std::mem::take(&mut inputs));
                 let number = Some(task.cx.index).filter(|n| *n != task.index);
@@ -131,6 +135,9 @@ impl Plan {
             self.step.tasks = tasks_of(self.list.insert(Reader::new(writer.finish().into())?));
         }
         (self.step.inputs, self.step.shared_inputs) = (inputs, shared.end());
+        if let Some(fixed) = fixed {
+            fixed.give_to(&mut self.step);
+        }
         let stdin = self.stdin_blobs();
         let read = match self.settings.stdin {
             _ if !self.step.program.is_command() => Read::Empty,

@@ -258,8 +258,14 @@ impl WorkerRunner {
             Some(name) => {
                 let mut file = TaskOutput::default();
                 let dir = attempt.workspace.opened().ok_or_else(|| CollectError::missing(name));
-                let taken = dir
-                    .and_then(|dir| collect::collect(name, name, dir, &*self.info.host, &mut file));
+                let take = if paths.outputs.is_empty() {
+                    collect::Take::Move
+                } else {
+                    collect::Take::Copy
+                };
+                let taken = dir.and_then(|dir| {
+                    collect::collect((name, name), dir, take, &*self.info.host, &mut file)
+                });
                 match (taken, file.files.pop()) {
                     (Ok(()), Some(file)) => file.content,
                     (Err(CollectError::Fault(f)), _) => return Err(f.into()),

@@ -28,7 +28,6 @@ pub(super) fn write(target: &mut Target, from: &TaskOutputs<'_>, out: &mut Outco
         Ok((dir, _)) => dir,
         Err(e) => return out.problems.push(problem(e.to_string())),
     };
-    let before = out.problems.len();
     let dir = if dir == "." { "" } else { &dir };
     let at = text::to_path(dir);
     let made = match declared.has(&at) {
@@ -49,7 +48,9 @@ pub(super) fn write(target: &mut Target, from: &TaskOutputs<'_>, out: &mut Outco
             Node::Link(to) => target.link(path, &to, &may).map(Some),
             // What a task made of a file that it removed may be among what could not be written.
             Node::Removed if makers.has(path) || declared.is_from_elsewhere(&place) => Ok(None),
-            Node::Removed if out.problems.len() > before => target.spare(path).map(|()| None),
+            Node::Removed if out.problems.len() > from.problems_before => {
+                target.spare(path).map(|()| None)
+            }
             // Of what is around the files that were sent, a task can remove directories, not links.
             Node::Removed if !declared.was_sent(&place) && !target.leads_here(path) => Ok(None),
             Node::Removed => target.remove(path).map(|()| None),

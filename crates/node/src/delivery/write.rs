@@ -69,6 +69,8 @@ pub(super) struct TaskOutputs<'a> {
     pub(super) manifest: &'a Manifest,
     /// True if the job has several outputs: a file that one names may be in the directory of another.
     may_clash: bool,
+    /// Number of problems before the first file of the task.
+    pub(super) problems_before: usize,
     pub(super) tools: &'a Tools,
 }
 
@@ -111,10 +113,22 @@ fn write_all(
     let mut declarations = Checker::new(manifest, &*tools.host);
     for of_task in files.chunk_by(|a, b| a.task == b.task) {
         let declared = of_task.first().map(|left| declarations.declared(left.task));
-        for left in of_task {
+        // What removes inputs comes last, and only if all else was written.
+        let is_top = |left: &&Left| left.file.path == "./";
+        let problems_before = out.problems.len();
+        for left in of_task.iter().filter(|left| !is_top(left)).chain(of_task.iter().filter(is_top))
+        {
             match &declared {
                 Some(Ok(declared)) => {
-                    let from = TaskOutputs { left, declared, makers, manifest, may_clash, tools };
+                    let from = TaskOutputs {
+                        left,
+                        declared,
+                        makers,
+                        manifest,
+                        may_clash,
+                        problems_before,
+                        tools,
+                    };
                     write(&mut target, &from, &mut out);
                 }
                 Some(Err(e)) => out.problems.push((left.file.path.clone(), e.to_string())),
