@@ -155,11 +155,13 @@ class Meaning(unittest.TestCase):
                 with filch.Executor(1) as pool: seen.update(*pool.map(tasks.roll, range(2)))
             print(len(seen))
             """,
-            "8\n",
+            "12\n",
             tasks="""
             import filch, random
-            DICE, draw = {"red": random.Random(1)}, random.Random(2).random
-            def both(): return DICE["red"].random(), draw()
+            def sampler(dice): return lambda: dice.random()
+            shared = random.Random(0)
+            RED, BLUE, draw = [shared, random.Random(1), bytes(2 << 20)], [shared, random.Random(2)], sampler(random.Random(3))
+            def both(): return RED[1].random(), BLUE[1].random(), draw()
             @filch.Filch().task
             def roll(_): return both()
             """,
@@ -230,6 +232,24 @@ class Meaning(unittest.TestCase):
         )
         self.assertEqual(re.findall(r"another value than this program for (.*?):", done.stderr), ["lib.OUT, lib.settings"], done.stderr)
         self.assertIn("lost.txt", done.stderr)
+
+    def test_a_note_comes_with_a_long_result_through_a_graph_and_with_an_error(self):
+        tasks = """
+            import filch, os, pathlib
+            app, OUT = filch.Filch(), pathlib.Path(str(os.getpid()))
+            def out(): return OUT
+            @app.task
+            def make(size): return out() and bytes(size)
+            @app.task
+            def count(data): return len(data)
+        """
+        for socket in None, nodes.Node(self).socket:
+            for call, size in ("len(make.delay(3 << 20).get())", 3 << 20), ("count.delay(make.delay(9000)).get()", 9000), ("make.delay(-1).get()", None):
+                with self.subTest(call, socket=socket):
+                    done = self.run_program(f"from tasks import make, count; print({call})", socket=socket, tasks=tasks)
+                    self.assertEqual(done.stdout, f"{size}\n" if size else "", done.stderr)
+                    if size or sys.version_info >= (3, 11):
+                        self.assertIn("another value than this program for tasks.OUT", done.stderr)
 
     def test_processes_of_a_function_of_a_module_have_what_the_program_has_set(self):
         lib = """

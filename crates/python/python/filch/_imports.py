@@ -22,6 +22,7 @@ from typing import Any, NamedTuple
 
 from ._inside import Inside, digest, has_identity, module_of
 from ._install import plain
+from ._main import is_random
 
 #: Values up to this size are compared part by part, larger ones as a whole.
 MOST = 1 << 20
@@ -40,6 +41,8 @@ class Variable(NamedTuple):
     whole: bytes | None
     #: The functions and classes in it, however deep.
     code: tuple
+    #: The same for generators of random numbers.
+    generators: tuple
 
     def same(self) -> bool:
         """Whether the value is as it was inside."""
@@ -260,10 +263,11 @@ def _variable(version: int, value: Any) -> Variable:
     parts = inside.parts()
     whole = digest(value, parts, LARGEST) if inside.large else None
     code = tuple({id(one): one for one in parts if type(one) is types.FunctionType or issubclass(type(one), type)}.values())
+    generators = tuple(filter(is_random, parts))
     try:
-        return Variable(version, weakref.ref(value), inside, whole, code)
+        return Variable(version, weakref.ref(value), inside, whole, code, generators)
     except TypeError:
-        return Variable(version, lambda: value, inside, whole, code)
+        return Variable(version, lambda: value, inside, whole, code, generators)
 
 
 def _set_before(module: types.ModuleType) -> set[str]:

@@ -101,6 +101,8 @@ replaced: dict = {}
 brought: dict = {}
 #: Those that functions have named, changed or not.
 named: set = set()
+#: The number that came last for an unchanged one, and the generators of random numbers in it.
+searched: dict = {}
 
 
 def restore(imported: dict) -> None:
@@ -144,8 +146,11 @@ def as_imported(place: str, name: str, about: "bytes | int | None") -> bool:
     if not about or module is None or name not in vars(module):
         return True
     if type(about) is bytes:
-        return not is_first or fingerprint(module, name) in (about, None)
-    for number, one in enumerate(generators_in(vars(module)[name]), about):
+        here = is_first and fingerprint(module, name)
+        return not here or here[:2] == about[:2] or here[2:] == about[2:]
+    if searched.get((place, name), (None,))[0] != about:
+        searched[place, name] = about, generators_in(vars(module)[name])
+    for number, one in enumerate(searched[place, name][1], about):
         generator(number, one)  # It is seeded, not replaced: other objects of the module may have it.
     return True
 
@@ -164,6 +169,8 @@ def generators_in(value) -> list:
         def reducer_override(self, obj):
             if is_random(obj) and type(obj) not in local() and not only_one(obj):
                 found.append(obj)
+            if type(obj) is types.FunctionType and "<" in obj.__qualname__:  # A closure or a lambda.
+                return int, (), ([cell.cell_contents for cell in obj.__closure__ or () if cell != types.CellType()], obj.__defaults__, obj.__kwdefaults__)
             is_left_out = is_random(obj) or type(obj) in local() or isinstance(obj, (type, types.FunctionType, types.ModuleType))
             return (int, ()) if is_left_out and obj is not int else NotImplemented
 
@@ -179,8 +186,8 @@ SHOWN = ("decimal", "fractions", "datetime", "uuid", "pydantic.networks", "pydan
 
 
 def fingerprint(module: types.ModuleType, name: str) -> "bytes | None":
-    """Returns a hash of a small setting that is the same in each process, wherever the module is; `None` for other values. It is too short to
-    give a secret away."""
+    """Returns two hashes of a small setting that are the same in each process: as it is, and without the place of the user's modules. `None` for
+    other values. They are too short to give a secret away."""
     import hashlib
 
     room, root = iter(range(200)), os.path.abspath(module.__file__ or "")
@@ -189,25 +196,28 @@ def fingerprint(module: types.ModuleType, name: str) -> "bytes | None":
 
     def text(one) -> str:
         kind, _ = type(one), next(room)
-        if kind is str:
-            return one.replace(os.path.realpath(root), "").replace(root, "") if "/" in one else one
-        if kind in (bytes, int, float, bool, type(None)) or kind.__module__ in SHOWN:
+        if kind is str or kind.__module__.startswith("pathlib"):
+            return str(one)
+        if kind in (bytes, int, float, bool, type(None)) or kind.__module__ in SHOWN or kind.__name__ in ("Timestamp", "datetime64", "int64"):
             return repr(one)
-        if kind in (list, tuple):
+        if kind is list or issubclass(kind, tuple):
             return "[%s]" % ",".join([text(part) for part in one])
-        if kind in (set, frozenset, dict):
-            return "{%s}" % ",".join(sorted([text(part) for part in (one.items() if kind is dict else one)]))
+        if kind in (set, frozenset, dict) or kind.__name__ in ("OrderedDict", "defaultdict"):
+            return "{%s}" % ",".join(sorted([text(part) for part in (one.items() if issubclass(kind, dict) else one)]))
+        if hasattr(kind, "__dataclass_fields__"):
+            return text([getattr(one, field, None) for field in kind.__dataclass_fields__])
         if issubclass(kind, enum.Enum):
             return str(one._name_)
         if kind.__name__ == "ndarray" and one.dtype.kind in "biu":  # Floats may differ with the processor.
             return repr(one.flat[:200].tolist())
-        if hasattr(kind, "__dataclass_fields__") or hasattr(kind, "__pydantic_fields_set__") or kind.__name__.endswith(("Namespace", "SecretStr")):
+        if hasattr(kind, "__pydantic_fields_set__") or kind.__name__.endswith(("Namespace", "SecretStr")):
             return text(vars(one))
         return "?"
 
     try:
         found = text(vars(module)[name])
-        return None if found == "?" or " at 0x" in found else hashlib.blake2b(found.encode(), digest_size=2).digest()
+        both = found, found.replace(os.path.realpath(root), "").replace(root, "")
+        return None if found == "?" or " at 0x" in found else b"".join(hashlib.blake2b(one.encode(), digest_size=2).digest() for one in both)
     except Exception:  # It is too large, or has no `__dict__`.
         return None
 

@@ -430,7 +430,12 @@ def _loggers() -> list[tuple[str, int, bool]]:
 
 def initializer(first: Callable[..., Any], args: tuple) -> bytes:
     """Packs what each worker calls before its first function. No two are equal."""
-    (packed, needs), uses = _settled(lambda uses: (dumps((first, args), "the initializer", uses), _needs(uses)))
+
+    def pack(uses: _pickler.Uses) -> tuple:
+        uses.prepares = True
+        return dumps((first, args), "the initializer", uses), _needs(uses)
+
+    (packed, needs), uses = _settled(pack)
     # A worker sees that a generator has changed, but not whether it was seeded or only used.
     may_seed = b"seed" in packed or any("seed" in name for name in uses.names)
     return pickle.dumps((os.urandom(8), *needs, may_seed)) + packed

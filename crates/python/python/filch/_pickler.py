@@ -14,6 +14,7 @@ import time
 import types
 import warnings
 import weakref
+import zlib
 from _locale import LC_ALL, setlocale  # Faster than that of `locale`.
 from collections import deque
 from collections.abc import Callable, Collection, Iterable, Mapping
@@ -173,6 +174,8 @@ class Uses:
     def __init__(self, function: bool = False) -> None:
         #: Whether it is one that is sent by itself, not an argument.
         self.function = function
+        #: Whether it is an initializer.
+        self.prepares = False
         #: The settings of `_ALWAYS` and the environment, in a form that is compared quickly; empty as long as nothing is to be compared.
         self._surroundings: tuple = ()
         #: What the program has set in modules, by their names.
@@ -419,15 +422,15 @@ class Uses:
 
     def _about(self, module: types.ModuleType, name: str, known: _imports.Variable) -> bytes | int | None:
         """Returns what `_main.as_imported` needs for a variable that the program has not changed. Generators inside of objects count only beside a
-        task, which has them seeded when it travels without its module, too."""
+        task, which has them seeded when it travels without its module, too, and for an initializer, which may seed them."""
         value = vars(module)[name]
-        parts = known.inside.parts() if self._is_imported.get(module.__name__) else [value]
+        parts = known.generators if self.prepares or self._is_imported.get(module.__name__) else [value]
         generators = [one for one in parts if is_random(one) and type(one) not in LOCAL]
         self.note_modules(*(home[0].__name__ for home in map(_main.only_one, generators) if home))
         if not generators:
             return None if known.inside.large else _main.fingerprint(module, name)
         self.draws = True
-        return seed(generators[0]) ^ 1 << 64  # A copy of it may travel, too.
+        return seed(generators[0]) ^ zlib.crc32(f"{module.__name__}.{name}".encode()) << 64  # It may be in other variables, too.
 
     def _near(self) -> list[types.ModuleType]:
         """Returns the user's imported modules that the functions may use."""

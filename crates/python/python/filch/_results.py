@@ -88,7 +88,7 @@ def get(number: int):
     if isinstance(packed, str):
         return worker.read(packed)
     if packed[:8] == worker.NOTED:
-        packed = packed[12 + int.from_bytes(packed[8:12], "little") :]
+        packed = worker.without_notes(packed)
     if (path := worker.shared(packed)) and not os.path.exists(path):
         raise gone("the result of an earlier call is gone: the program has dropped it, and its private node keeps no long results")
     return worker.unpack(packed)

@@ -632,7 +632,7 @@ class Session:
         if value == _worker.WITHDRAWN:
             what = "cancelled"
         if value and value[:8] == _worker.NOTED:
-            value = _read_note(value)
+            value = _worker.without_notes(value)
         path = _worker.shared(value) if what == "value" and value else None
         if pending and path and pending.job:
             self.taken[pending.job, pending.task] = pending
@@ -663,7 +663,7 @@ class Session:
                 except FileNotFoundError:
                     raise errors.NodeError("the result is gone: the node of this program has ended") from None
             ((_, what, value, path, _),) = (session(str(self.native.socket())) if self in _forked else self).calling.fetch(kept["job"], *kept["blob"].values())
-            return _worker.read(path) if what == "file" else _worker.unpack(_read_note(value) if value[:8] == _worker.NOTED else value)
+            return _worker.read(path) if what == "file" else _worker.unpack(value)
 
         call.kept, call._read = kept, read
         call.settle(None)
@@ -799,15 +799,15 @@ def _print(data: bytes, to: Any) -> None:
 _notes: set[str] = set()
 
 
-def _read_note(value: bytes) -> bytes:
-    """Prints the notes before a result, and returns the result."""
-    end = 12 + int.from_bytes(value[8:12], "little")
-    for text in value[12:end].decode(errors="replace").split("\0"):
-        what = text.partition("'")[0]
-        if what not in _notes and len(_notes) < 100:
-            _notes.add(what)
-            _show(f"filch: {text}\n", sys.stderr)
-    return value[end:]
+def _tell(text: str) -> None:
+    """Prints a note that has come with a result, once."""
+    what = text.partition("'")[0]
+    if what not in _notes and len(_notes) < 100:
+        _notes.add(what)
+        _show(f"filch: {text}\n", sys.stderr)
+
+
+_worker.tell = _tell
 
 
 def _complete(pending: Pending, what: str, value: bytes | None, text: str, stderr: str) -> None:

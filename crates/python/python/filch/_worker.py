@@ -14,7 +14,7 @@ the arguments follow, or are in a file.
 The data of an `Executor`'s call then have GATED, the number of the call (8 bytes), the length of a text (1 byte), and that text, which names the gate
 of the program: see `claim`. If the program has cancelled the call there, the result is WITHDRAWN.
 
-Before a result there can be a note for the person who called: NOTED, the length of the text (4 bytes), and the text.
+Before a result there can be notes for the person who called: NOTED, the length of the text (4 bytes), and the text, in which zeros end each note.
 """
 
 import faulthandler
@@ -96,8 +96,8 @@ FEW = 8
 sought = None
 #: What the person who calls should know. It goes back with the next result.
 notes: list = []
-#: Beginnings of those that went to stderr.
-printed_notes: set = set()
+#: Takes the notes of a result that is read. A worker passes them on, and the program prints them.
+tell = notes.append
 #: Results of other calls that the arguments name: values, or (job, first task, task after the last one).
 asked: list = []
 
@@ -328,11 +328,11 @@ class Functions:
         if self.initializer:
             with open(self.initializer, "rb") as file:
                 _, imported, settings, environment, may_seed = pickle.load(file)
-                filch_main.restore(imported)
+                filch_main.restore({place: {name: one for name, one in variables.items() if one[0]} for place, variables in imported.items()})
                 self.set(settings)
                 self.set_environment(head, environment)
                 first, args = self.load(file)
-                filch_main.restore(imported)  # Now its modules are there, with their generators.
+                filch_main.restore(imported)  # Now its modules are there, for the variables that the program has not changed.
             before = {name: read(sys.modules[name]) for name, (read, _) in SETTINGS.items() if name in sys.modules}
             states = filch_main.states() if may_seed else None
             directory, self.first = os.getcwd(), first  # Its cells last as long as it does.
@@ -397,6 +397,8 @@ def hinted(error: BaseException) -> BaseException:
             "workers have only those classes and functions of your program that a function names: name this one in it, too. "
             "If it has a library's decorator, such as that of cachetools, move it into a module"
         )
+    for text in notes[-4:] * hasattr(error, "add_note"):  # One of them may be the reason.
+        error.add_note(text)
     for text in sought.paths and sought.missed(), sought.unset and sought.withheld():
         if text and hasattr(error, "add_note"):
             error.add_note("the function %s" % text)
@@ -479,9 +481,10 @@ def joined(parts: list):
         at += -at % 64 + len(buffer)
 
 
-def write(parts: list, to) -> None:
-    """Writes a packed value into a file, which is given by its path or descriptor. The memory of an old file is used again."""
+def write(parts: list, to, said: bytes = b"") -> None:
+    """Writes notes and a packed value into a file, which is given by its path or descriptor. The memory of an old file is used again."""
     with open(os.open(to, os.O_WRONLY | os.O_CREAT, 0o600) if isinstance(to, str) else to, "wb") as file:
+        file.write(said)
         for piece in joined(parts):
             # The kernel slows down whoever writes much at once.
             for at in range(0, len(piece), PIECE):
@@ -557,6 +560,8 @@ def unpack(packed):
     """Returns the value. Its arrays use the memory of `packed`, and can be changed."""
     if packed[:8] not in MARKS:
         return pickle.loads(packed)
+    if packed[:8] == NOTED:
+        return unpack(without_notes(packed if type(packed) is bytes else memoryview(packed)))
     if packed[:8] == SHARED:
         return read(shared(packed))
     view = memoryview(packed)
@@ -789,17 +794,19 @@ def look_around(directory: str, function, result: bytes) -> bool:
     return bool(notes)
 
 
-def noted(parts: list) -> list:
-    """Puts the last notes before a result. With a long one they go to stderr, once."""
-    last = [notes.pop().encode(errors="replace") for _ in notes[:4]]
-    text = b"\0".join(last)
-    if len(text) + sum(len(part) + 128 for part in parts) <= LONG:
-        return [b"".join([NOTED, struct.pack("<I", len(text)), text, *joined(parts)])]
-    for note in last:
-        if note.partition(b"'")[0] not in printed_notes:
-            printed_notes.add(note.partition(b"'")[0])
-            os.write(2, b"filch: %s\n" % note)
-    return parts
+def noted() -> bytes:
+    """Returns the last notes as they stand before a result. Arrays behind them stay aligned."""
+    text = b"\0".join(notes.pop().encode(errors="replace") for _ in notes[:4])
+    text += bytes(-(12 + len(text)) % 64)
+    return NOTED + struct.pack("<I", len(text)) + text
+
+
+def without_notes(packed):
+    """Gives the notes before a result to `tell`, and returns the result."""
+    end = 12 + int.from_bytes(packed[8:12], "little")
+    for text in filter(None, bytes(packed[12:end]).decode(errors="replace").split("\0")):
+        tell(text)
+    return packed[end:]
 
 
 def asking(places: list) -> bytes:
@@ -901,15 +908,16 @@ def serve(tasks, answers, functions, main, memory) -> None:
             parts = pack_result(call(function, given, task["dir"], dumps, draw), dumps)
             if functions.versions:
                 functions.compare()
-            if look_around(task["dir"], function, parts[0]):
-                parts = noted(parts)
-            if len(parts) > 1 or len(parts[0]) > LONG:
+            said = noted() if look_around(task["dir"], function, parts[0]) else b""
+            if len(parts) > 1 or len(said) + len(parts[0]) > LONG:
                 short = memory and share(parts, memory, "%s-%d" % (task["job"], task["task"]))
                 if not short:
                     os.chdir(task["dir"])
-                    write(parts, ".result")
+                    write(parts, ".result", said)
                     answer["file"] = ".result"
-                parts = [short or b""]
+                parts = [said + short if short else b""]
+            elif said:
+                parts = [said + parts[0]]
         except Withdrawn:
             parts = [WITHDRAWN]
         except (KeyboardInterrupt, SystemExit) as error:
