@@ -1185,7 +1185,7 @@ class Meaning(unittest.TestCase):
             },
         )
         self.assertEqual(done.stdout, "0\n0\n0\n0\n", done.stderr)
-        self.assertRegex(done.stderr, r"count\(\) has looked for .*File\('../data'\).*\nfilch: up\(\) .*File\('../data'\).*\nfilch: cache\(\) has written to '../cache'")
+        self.assertRegex(done.stderr, r"count\(\) has looked for .*File\('../data'\).*\n.* for lib.ROOT: .*\nfilch: up\(\) .*File\('../data'\).*\nfilch: cache\(\) has written to '../cache'")
 
     def test_a_file_of_one_call_among_many_is_named(self):
         done = self.run_program(
