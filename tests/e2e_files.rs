@@ -959,6 +959,7 @@ fn an_input_that_is_moved_to_where_nothing_comes_back_stays() {
     let moves = [
         ("mkdir -p ../archive; mv $1 ../archive", Some("outside of the task's directory")),
         ("mv $1 .hidden", Some("is hidden")),
+        ("rm $1; mkfifo $1", Some("`a.csv` is neither a file nor a directory")),
         ("gzip $1; mkdir .done; mv $1.gz .done", Some("`.done/a.csv.gz`, which is hidden")),
         ("mv $1 .hidden; sed -i s/o/0/ .hidden", Some("is hidden")),
         ("gzip -c $1 > ../packed; rm $1", Some("`../packed`, which is outside")),
@@ -1200,7 +1201,20 @@ fn a_failed_task_brings_back_what_can_travel() {
     let c = Cluster::start(1);
     let line = "filch run -q --collect 'echo why > log; mkdir env; ln -s /bin/sh env/sh; ln -s loop env; mkfifo p; touch ../x; exit 3'; echo $?; cat log; ls env";
     let moved = "echo mine > in; filch run -q --collect 'ln -s $TMPDIR t; mv in t/; ln -s t/in in; exit 1'; cat in";
-    transcript(&c.nodes[0], &[(line, "3\nwhy\n"), (moved, "mine\n")]);
+    let hidden =
+        "filch run -q --collect 'mv in .bak; echo new > in; echo hid > log; exit 1'; cat in log";
+    let piped =
+        "filch run -q --collect 'mkfifo p; ln -sf p in; echo pipe > log; exit 1'; cat in log";
+    let long = "filch run -q --collect 'echo long > log; n=$(printf %0200d 0); for i in $(seq 30); do mkdir $n; cd -P $n; done; exit 1'
+        cat log; rm -rf 0*";
+    let lines = [
+        (line, "3\nwhy\n"),
+        (moved, "mine\n"),
+        (hidden, "mine\nhid\n"),
+        (piped, "mine\npipe\n"),
+        (long, "long\n"),
+    ];
+    transcript(&c.nodes[0], &lines);
     c.down();
 }
 
@@ -1213,7 +1227,8 @@ fn a_large_output_stays_in_the_others_that_have_it() {
         "seq 9000 > a; filch run -q --collect -o b 'ln -s a b'; seq 9000 | cmp a && cmp a b";
     let unwritten =
         "mkdir a.gz; filch run -q --collect -o a.gz 'gzip a' 2> said; echo $?; seq 9000 | cmp a";
-    transcript(&c.nodes[0], &[(both, ""), (input, ""), (unwritten, "125\n")]);
+    let small = "filch run -q -o s $(seq -f '-o l%g' 6) 'seq 1000 > s; for n in $(seq 6); do ln -s s l$n; done'; seq 1000 | cmp l6";
+    transcript(&c.nodes[0], &[(both, ""), (input, ""), (unwritten, "125\n"), (small, "")]);
     c.down();
 }
 
@@ -1234,6 +1249,15 @@ fn a_worker_has_its_own_inputs_beside_those_of_its_tasks() {
         );
         transcript(n, &[(&line, &format!("{cfg} {cfg}\n"))]);
     }
+    c.down();
+}
+
+#[test]
+fn a_file_with_the_longest_name_gets_one_beside_it() {
+    let c = Cluster::start(1);
+    let line = r#"n=$(printf 'ä%.0s' $(seq 127)); echo mine > $n
+        filch run -q --no-files --collect 'echo new > $(printf "ä%.0s" $(seq 127))' 2> /dev/null; cat $n ää*.filch-*"#;
+    transcript(&c.nodes[0], &[(line, "mine\nnew\n")]);
     c.down();
 }
 

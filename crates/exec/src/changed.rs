@@ -2,7 +2,7 @@
 //! made or changed, or to tell its user what does not come back.
 
 use std::cell::LazyCell;
-use std::collections::{HashMap, VecDeque};
+use std::collections::{BTreeMap, HashMap, VecDeque};
 use std::fs::{self, Metadata};
 use std::io;
 use std::os::unix::fs::MetadataExt;
@@ -98,8 +98,9 @@ impl Before {
             Some(old) if old.is_still(&meta) => Pick::Skip,
             None if is_kept_out => Pick::Skip,
             None if meta.is_dir() => Pick::Open,
-            _ if meta.is_dir() || meta.is_file() || meta.is_symlink() => Pick::Take,
-            _ => Pick::Skip,
+            // A new pipe or socket is a tool of the task. One in the place of an input is a change, which cannot travel.
+            None if !meta.is_file() && !meta.is_symlink() => Pick::Skip,
+            _ => Pick::Take,
         }
     }
 
@@ -116,7 +117,7 @@ impl Before {
         all
     }
 
-    /// Returns a new file that is no output, and an input that would be lost with it: the one that was moved there, or else
+    /// Returns the inputs that would be lost, each with a new file that is no output: the input that was moved there, or else
     /// the first that is `removed`, for the file may be what has become of it. What is in `.cache` does not count: by its name,
     /// nobody needs it.
     pub(crate) fn left_behind(
@@ -124,7 +125,8 @@ impl Before {
         dir: &Path,
         removed: &[PathBuf],
         is_output: &dyn Fn(&Path) -> bool,
-    ) -> Option<(PathBuf, PathBuf)> {
+    ) -> BTreeMap<PathBuf, PathBuf> {
+        let mut lost = BTreeMap::new();
         let by_file = LazyCell::new(|| {
             HashMap::<_, _>::from_iter(self.0.iter().map(|(path, stamp)| (stamp.file, path)))
         });
@@ -142,12 +144,12 @@ impl Before {
                         .and_then(|meta| by_file.get(&Stamp::of(&meta).file).copied());
                     let replaced = moved.filter(|input| self.pick(dir, input) != Pick::Skip);
                     if let Some(input) = replaced.or(removed.first()) {
-                        return Some((path, input.clone()));
+                        lost.entry(input.clone()).or_insert(path);
                     }
                 }
             }
         }
-        None
+        lost
     }
 
     /// Returns an example of each kind of change.

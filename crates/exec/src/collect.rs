@@ -1,10 +1,10 @@
-//! Collection of output files from the directory of a task that has ended: only regular files,
-//! reached without any symbolic link.
+//! Takes files and directories out of the directory of a task that has ended, without following any symbolic link on the way to them.
 
-use std::fs::File;
-use std::io::{self, Read};
+use std::fs::{self, File};
+use std::io::{self, BufWriter, Read, Write};
 use std::os::fd::{BorrowedFd, OwnedFd};
-use std::path::Path;
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
 
 use filch_types::limits;
 use filch_types::result::OutFile;
@@ -12,9 +12,10 @@ use filch_types::{Cause, Content, Mode, TaskOutput, text};
 use rustix::fs::{AtFlags, FileType, Mode as Bits, OFlags, ResolveFlags, Stat, openat2};
 use rustix::io::Errno;
 
-use crate::dirs::new_file;
+use crate::dirs::{Workspace, new_file};
 use crate::executor::Fault;
 use crate::host::{Host, HostError};
+use crate::tree::{self, Outside, Selection, Sparse, TreeError};
 
 /// The reason why outputs were not collected.
 #[derive(Debug)]
@@ -31,13 +32,28 @@ impl CollectError {
     }
 }
 
-/// Returns the number of inline bytes that a result still has room for.
+impl From<Fault> for CollectError {
+    fn from(fault: Fault) -> Self {
+        Self::Fault(fault)
+    }
+}
+
+/// Fails with an output that cannot travel.
+pub(crate) fn odd<T>(why: String) -> Result<T, CollectError> {
+    Err(CollectError::Task(Cause::OutputUnusable(why)))
+}
+
+/// Returns the number of inline bytes that the next output of a result may have.
 pub(crate) fn inline_left(output: &TaskOutput) -> usize {
-    let left = limits::INLINE_RESULT.saturating_sub(
+    inline_room(output).min(limits::INLINE_OUTPUT)
+}
+
+/// Returns the number of inline bytes that a result still has room for.
+fn inline_room(output: &TaskOutput) -> usize {
+    limits::INLINE_RESULT.saturating_sub(
         [&output.stdout.kept, &output.stderr.kept].into_iter().map(inline_len).sum::<usize>()
             + output.files.iter().map(|f| inline_len(&f.content)).sum::<usize>(),
-    );
-    left.min(limits::INLINE_OUTPUT)
+    )
 }
 
 fn inline_len(c: &Content) -> usize {
@@ -55,44 +71,136 @@ pub(crate) enum Take {
     Copy,
 }
 
-/// Adds the file at `from` in the open directory of a task to `output`, as `path`. Both are normalised, and differ if links lead
-/// from one to the other.
-pub(crate) fn collect(
-    (path, from): (&str, &str),
-    (dir, fd): (&Path, BorrowedFd<'_>),
-    take: Take,
-    host: &dyn Host,
-    output: &mut TaskOutput,
-) -> Result<(), CollectError> {
-    let missing = || CollectError::missing(path);
-    let (file, len, mode) = open(fd, from).map_err(|_| missing())?;
-    let inline = inline_left(output);
-    let content = if len <= inline as u64 {
-        let mut bytes = vec![0; len as usize];
-        (&file).read_exact(&mut bytes).map_err(|_| missing())?;
-        Content::Inline(bytes)
-    } else {
-        let at = if take == Take::Copy {
-            // Archives are made there, too.
-            let beside = dir.with_extension("tar");
-            let copied = new_file(&beside).and_then(|mut copy| io::copy(&mut &file, &mut copy));
-            copied
-                .map_err(|e| CollectError::Fault(Fault::once(format!("output `{from}`: {e}"))))?;
-            beside
+/// The open directory of a task that has ended, and the store that its outputs go to. Paths are normalised.
+pub(crate) struct Collector<'a> {
+    pub(crate) dir: &'a Path,
+    pub(crate) fd: BorrowedFd<'a>,
+    host: &'a dyn Host,
+    /// Inline bytes that the result still has room for.
+    room: usize,
+}
+
+impl<'a> Collector<'a> {
+    /// Returns the collector for a result that has `output` so far. `None` if the task has no directory.
+    pub(crate) fn of(
+        workspace: &'a Workspace,
+        host: &'a dyn Host,
+        output: &TaskOutput,
+    ) -> Option<Self> {
+        let (dir, fd) = workspace.opened()?;
+        Some(Self { dir, fd, host, room: inline_room(output) })
+    }
+
+    /// Returns true if there is a directory of this path.
+    pub(crate) fn is_directory(&self, path: &str) -> bool {
+        open_anyhow(self.fd, path)
+            .is_ok_and(|(_, stat, _)| FileType::from_raw_mode(stat.st_mode) == FileType::Directory)
+    }
+
+    /// Returns the regular file at `from` as the output `path`, or `None` if there is none.
+    pub(crate) fn file(
+        &mut self,
+        path: &str,
+        from: &str,
+        take: Take,
+    ) -> Result<Option<OutFile>, Fault> {
+        let Ok((mut file, len, mode)) = open(self.fd, from) else { return Ok(None) };
+        let content = if len <= self.inline_max() as u64 {
+            let mut bytes = vec![0; len as usize];
+            let Ok(()) = file.read_exact(&mut bytes) else { return Ok(None) };
+            Content::Inline(bytes)
         } else {
-            // The file is moved out of its directory, which may be read-only. If that fails, it is copied.
-            let _ = unlock(fd, from);
-            dir.join(text::to_path(from))
+            let at = if take == Take::Copy {
+                let copied =
+                    new_file(&self.beside()).and_then(|mut to| io::copy(&mut file, &mut to));
+                copied.map_err(|e| Fault::once(format!("output `{from}`: {e}")))?;
+                self.beside()
+            } else {
+                // The file is moved out of its directory, which may be read-only. If that fails, it is copied.
+                let _ = unlock(self.fd, from);
+                self.dir.join(text::to_path(from))
+            };
+            drop(file);
+            self.host.keep(&at, self.inline_max()).map_err(|e| match e {
+                HostError::Io(why) => HostError::Io(format!("output `{from}`: {why}")),
+                e => e,
+            })?
         };
-        drop(file);
-        let kept = host.keep(&at, inline).map_err(|e| match e {
-            HostError::Io(why) => HostError::Io(format!("output `{from}`: {why}")),
-            e => e,
+        Ok(Some(self.output(path.to_owned(), reachable(self.fd, from, mode), content)))
+    }
+
+    /// Returns the whole directory at `from` as the output `path`.
+    pub(crate) fn directory(
+        &mut self,
+        path: &str,
+        from: &str,
+    ) -> Result<Option<OutFile>, CollectError> {
+        let at = self.dir.join(text::to_path(from));
+        let found = self.pack(&at, &text::to_path(path), Selection::ALL)?;
+        let fd = self.fd;
+        Ok(found.map(|(mode, all)| self.output(format!("{path}/"), reachable(fd, from, mode), all)))
+    }
+
+    /// Returns the selected and the removed entries of the task's directory, or `None` if there are none.
+    pub(crate) fn selected(
+        &mut self,
+        some: Selection<'_>,
+    ) -> Result<Option<OutFile>, CollectError> {
+        let found = self.pack(self.dir, Path::new(""), some)?;
+        Ok(found.map(|(mode, content)| self.output("./".to_owned(), mode, content)))
+    }
+
+    /// Packs and stores the directory `at`, which messages call `inner`. Returns `None` if nothing in the task's directory itself is selected.
+    fn pack(
+        &self,
+        at: &Path,
+        inner: &Path,
+        some: Selection<'_>,
+    ) -> Result<Option<(Mode, Content)>, CollectError> {
+        let archive = self.beside();
+        let io = |e| CollectError::Fault(Fault::once(format!("cannot pack an output: {e}")));
+        let written = new_file(&archive).map_err(TreeError::from).and_then(|file| {
+            let mut file = BufWriter::new(Sparse(&file));
+            let entries = tree::pack_changes(at, Outside::Within(self.dir), some, &mut file)?;
+            file.flush()?;
+            Ok(entries)
         });
-        kept.map_err(|e| CollectError::Fault(e.into()))?
-    };
-    output.files.push(OutFile { path: path.to_owned(), mode: reachable(fd, from, mode), content });
-    Ok(())
+        let kept = match written {
+            Ok(0) if inner == Path::new("") => Ok(None),
+            Ok(_) => {
+                let kept = self.host.keep(&archive, self.inline_max());
+                kept.map(Some).map_err(|e| CollectError::Fault(e.into()))
+            }
+            Err(TreeError::Odd { path, why }) => {
+                odd(format!("`{}` {why}", inner.join(path).display()))
+            }
+            Err(TreeError::TooMany) => {
+                odd(format!("`{}` has {}", inner.display(), TreeError::TooMany))
+            }
+            Err(TreeError::Io { source, .. } | TreeError::Archive(source)) => Err(io(source)),
+        };
+        match fs::remove_file(&archive) {
+            // The archive was moved into the store.
+            Err(e) if e.kind() != io::ErrorKind::NotFound => return Err(io(e)),
+            _ => {}
+        }
+        let mode = Mode::of(fs::metadata(at).map_err(io)?.mode());
+        Ok(kept?.map(|content| (mode, content)))
+    }
+
+    /// Returns the place for an archive or a copy: beside the task's directory, so that it is no part of it.
+    fn beside(&self) -> PathBuf {
+        self.dir.with_extension("tar")
+    }
+
+    fn inline_max(&self) -> usize {
+        self.room.min(limits::INLINE_OUTPUT)
+    }
+
+    fn output(&mut self, path: String, mode: Mode, content: Content) -> OutFile {
+        self.room = self.room.saturating_sub(inline_len(&content));
+        OutFile { path, mode, content }
+    }
 }
 
 /// Opens a regular file, whatever its permissions. Returns it with its length and mode.
@@ -125,7 +233,7 @@ pub(crate) fn within(bits: u32, dir_mode: u32) -> u32 {
 }
 
 /// Returns the permissions that had an effect, given the directories on the way to a path.
-pub(crate) fn reachable(dir: BorrowedFd<'_>, path: &str, mode: Mode) -> Mode {
+fn reachable(dir: BorrowedFd<'_>, path: &str, mode: Mode) -> Mode {
     let parents = path.match_indices('/').filter_map(|(at, _)| path.get(..at));
     let bits = parents.fold(mode.bits(), |bits, parent| {
         let parent = text::to_path(parent);
@@ -133,12 +241,6 @@ pub(crate) fn reachable(dir: BorrowedFd<'_>, path: &str, mode: Mode) -> Mode {
         within(bits, stat.map_or(0, |s| s.st_mode))
     });
     Mode::of(bits)
-}
-
-/// Returns true if there is a directory of this path, reached without any symbolic link.
-pub(crate) fn is_directory(dir: BorrowedFd<'_>, path: &str) -> bool {
-    open_anyhow(dir, path)
-        .is_ok_and(|(_, stat, _)| FileType::from_raw_mode(stat.st_mode) == FileType::Directory)
 }
 
 /// Gives this user all permissions on the directories that lead to a file, and the permission to

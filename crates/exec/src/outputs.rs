@@ -4,38 +4,47 @@
 
 use std::borrow::Cow;
 use std::cell::{LazyCell, OnceCell};
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 use std::fs;
-use std::io::{BufWriter, ErrorKind, Write};
+use std::io::ErrorKind;
 use std::os::fd::BorrowedFd;
 use std::path::{Path, PathBuf};
 
 use filch_types::result::OutFile;
-use filch_types::{Cause, Mode, Outcome, Output, OutputKind, TaskOutput, text};
+use filch_types::{Cause, Content, Outcome, Output, OutputKind, TaskOutput, text};
 use rustix::fs::{Mode as Bits, OFlags, ResolveFlags, openat2};
 
-use crate::collect::{self, CollectError, Take, inline_left};
+use crate::collect::{CollectError, Collector, Take, odd};
 use crate::declared::Declared;
-use crate::dirs::{Workspace, new_file};
+use crate::dirs::Workspace;
 use crate::executor::Fault;
 use crate::executor_pool::clip;
 use crate::host::Host;
 use crate::pattern::Pattern;
 use crate::task::{Paths, Task};
-use crate::tree::{self, Outside, Pick, Selection, Sparse, TreeError};
+use crate::tree::{self, Pick, Selection};
 
-/// Adds what a failed task has made or changed to `output`, if the changes are its outputs: people look there
-/// for the reason. Leaves out what cannot travel. What it has removed stays: it may have stopped half-way.
+/// How a task has ended.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Ended {
+    Well,
+    /// It may have stopped half-way: what it has removed or hidden stays as it was, and what cannot travel is left out.
+    Failed,
+}
+
+/// Adds what a failed task has made or changed to `output`, if the changes are its outputs: people look there for the reason.
 pub(crate) fn collect_changes(
     task: &Task<'_>,
     workspace: &Workspace,
     host: &dyn Host,
     output: &mut TaskOutput,
 ) {
-    if task.step.outputs.iter().any(Output::is_changes)
-        && let Err(CollectError::Fault(f)) = changes(task, workspace, (None, &[]), host, output)
-    {
-        tracing::warn!(why = f.why, "what a failed task has changed cannot be kept");
+    let is_wanted = task.step.outputs.iter().any(Output::is_changes);
+    let collector = is_wanted.then(|| Collector::of(workspace, host, output)).flatten();
+    match collector.map(|mut from| changes(task, Ended::Failed, &[], workspace, &mut from)) {
+        Some(Ok(found)) => output.files.extend(found),
+        Some(Err(why)) => tracing::warn!(?why, "what a failed task has changed cannot be kept"),
+        None => {}
     }
     if check(task, host, output).is_err() {
         output.files.clear();
@@ -72,7 +81,7 @@ pub(crate) fn conclude(
     Ok(Outcome::Failed(cause, output))
 }
 
-/// Adds all outputs of a task that has ended to `output`.
+/// Adds all outputs of a task that has ended to `output`, in their order: later steps get them so.
 fn collect(
     task: &Task<'_>,
     paths: &Paths,
@@ -81,79 +90,77 @@ fn collect(
     output: &mut TaskOutput,
 ) -> Result<(), CollectError> {
     let Some(first) = paths.outputs.first() else { return Ok(()) };
-    let Some((dir, fd)) = workspace.opened() else { return missing(first) };
+    let mut collector =
+        Collector::of(workspace, host, output).ok_or_else(|| CollectError::missing(first))?;
     // Links are followed before anything is moved away.
-    let sources: Vec<_> = paths.outputs.iter().map(|path| follow(dir, fd, path)).collect();
-    let outputs = task.step.outputs.iter().zip(&paths.outputs).zip(sources);
-    let mut outputs: Vec<_> = outputs.enumerate().collect();
-    // Single files come last: a large one is moved away, and would be missing in what contains it or leads to it.
-    let is_single = |wanted: &Output, source: &Result<Cow<'_, str>, _>| {
+    let sources = paths.outputs.iter().map(|path| follow(collector.dir, collector.fd, path));
+    let outputs = task.step.outputs.iter().zip(&paths.outputs).zip(sources).enumerate();
+    let (files, packed): (Vec<_>, Vec<_>) = outputs.partition(|(_, ((wanted, _), source))| {
         wanted.kind == OutputKind::Path
-            && source.as_ref().is_ok_and(|from| !collect::is_directory(fd, from))
-    };
-    outputs.sort_by_cached_key(|(_, ((wanted, _), source))| is_single(wanted, source));
-    let singles = outputs.iter().filter(|(_, ((wanted, _), source))| is_single(wanted, source));
+            && source.as_ref().is_ok_and(|from| !collector.is_directory(from))
+    });
     let singles: Vec<PathBuf> =
-        singles.map(|(_, ((_, path), _))| text::to_path(path).into_owned()).collect();
-    let mut taken: HashMap<String, usize> = HashMap::new();
-    let (mut has_changes, mut order) = (false, Vec::new());
-    for (place, ((wanted, path), source)) in outputs {
-        order.truncate(output.files.len());
-        order.push(place);
-        if wanted.kind == OutputKind::Changed {
-            // All changes are one output, in whatever directories they are.
-            if !std::mem::replace(&mut has_changes, true) {
-                changes(task, workspace, (Some(workspace.removed()), &singles), host, output)?;
-            }
-            continue;
-        }
-        if wanted.kind == OutputKind::Pattern {
-            let pattern = Pattern::new(&task.pattern(wanted, paths), path);
-            let pick = &|path: &Path| pattern.pick(path);
-            let may_lead = &|to: &Path| pattern.has(to);
-            let picked = Selection { pick, may_lead, ..Selection::ALL };
-            let found = matches(path, picked, workspace, host, output);
-            may_lack(wanted.optional, path, found)?;
-            continue;
-        }
-        let from = source?;
-        let number = output.files.len();
-        if let Some(same) = taken.get(&*from).and_then(|n| output.files.get(*n)).cloned() {
-            let end = if same.path.ends_with('/') { "/" } else { "" };
-            output.files.push(OutFile { path: format!("{path}{end}"), ..same });
-            continue;
-        }
+        files.iter().map(|(_, ((_, path), _))| text::to_path(path).into_owned()).collect();
+    let (mut found, mut stored, mut has_changes) = (BTreeMap::new(), HashMap::new(), false);
+    // Single files come last: a large one is moved away, and would be missing in what contains it or leads to it.
+    for (number, ((wanted, path), source)) in packed.into_iter().chain(files) {
         let file = match wanted.kind {
-            OutputKind::Path => {
-                collect::collect((path, &from), (dir, fd), Take::Move, host, output)
+            // All changes are one output, in whatever directories they are.
+            OutputKind::Changed if std::mem::replace(&mut has_changes, true) => None,
+            OutputKind::Changed => changes(task, Ended::Well, &singles, workspace, &mut collector)?,
+            OutputKind::Pattern => {
+                let pattern = Pattern::new(&task.pattern(wanted, paths), path);
+                let pick = &|path: &Path| pattern.pick(path);
+                let may_lead = &|to: &Path| pattern.has(to);
+                collector.selected(Selection { pick, may_lead, ..Selection::ALL })?
             }
-            _ => missing(path),
+            kind => named(path, &source?, kind, &mut stored, &mut collector)?,
         };
-        let found = match file {
-            Err(CollectError::Task(_)) => directory(path, &from, workspace, host, output),
-            found => found,
-        };
-        may_lack(wanted.optional, path, found)?;
-        taken.extend((number < output.files.len()).then(|| (from.into_owned(), number)));
+        if file.is_none() && !wanted.optional && !wanted.is_changes() {
+            return Err(CollectError::missing(path));
+        }
+        found.extend(file.map(|file| (number, file)));
     }
-    // Later steps get the files in the order of the outputs.
-    let mut files: Vec<_> = order.into_iter().zip(std::mem::take(&mut output.files)).collect();
-    files.sort_by_key(|(place, _)| *place);
-    output.files.extend(files.into_iter().map(|(_, file)| file));
+    output.files.extend(found.into_values());
     Ok(())
 }
 
-/// Adds everything that the task has made or changed, and what is `removed`, as far as that is declared. That is `None` if it has failed.
-/// `singles` are files that come back by themselves.
+/// Returns the file or directory at `from` as the output `path`; they differ if links lead from one to the other. What is `stored`
+/// already, by its source, is not read again.
+fn named(
+    path: &str,
+    from: &str,
+    kind: OutputKind,
+    stored: &mut HashMap<String, OutFile>,
+    collector: &mut Collector<'_>,
+) -> Result<Option<OutFile>, CollectError> {
+    if let Some(same) = stored.get(from) {
+        let end = if same.path.ends_with('/') { "/" } else { "" };
+        return Ok(Some(OutFile { path: format!("{path}{end}"), ..same.clone() }));
+    }
+    let found = match kind {
+        _ if collector.is_directory(from) => collector.directory(path, from)?,
+        OutputKind::Path => collector.file(path, from, Take::Move)?,
+        _ => None,
+    };
+    // Inline bytes count each time.
+    let blob = found.as_ref().filter(|file| matches!(file.content, Content::Blob(..)));
+    stored.extend(blob.map(|file| (from.to_owned(), file.clone())));
+    Ok(found)
+}
+
+/// Returns everything that the task has made, changed or removed, as far as that is declared. `singles` are files that come back by
+/// themselves.
 fn changes(
     task: &Task<'_>,
+    ended: Ended,
+    singles: &[PathBuf],
     workspace: &Workspace,
-    (removed, singles): (Option<Vec<PathBuf>>, &[PathBuf]),
-    host: &dyn Host,
-    output: &mut TaskOutput,
-) -> Result<(), CollectError> {
+    collector: &mut Collector<'_>,
+) -> Result<Option<OutFile>, CollectError> {
     let declared = Declared::of(task).unwrap_or_default();
-    let (has_failed, mut removed) = (removed.is_none(), removed.unwrap_or_default());
+    let mut removed = if ended == Ended::Well { workspace.removed() } else { Vec::new() };
+    removed.retain(|path| declared.has_removal(path));
     let stray = OnceCell::new();
     let may_have = &|path: &Path| {
         let is_declared = declared.has(path);
@@ -162,50 +169,41 @@ fn changes(
         }
         is_declared
     };
-    let changed = &|path: &Path| match workspace.changed(path) {
+    let changed = |path: &Path| match workspace.changed(path) {
         Pick::Take | Pick::Open if !may_have(path) || singles.iter().any(|one| one == path) => {
             Pick::Skip
         }
         pick => pick,
     };
-    removed.retain(|path| declared.has_removal(path));
-    if let Some(name) = workspace.remove_strays().filter(|_| !has_failed) {
+    let above = workspace.remove_strays();
+    let is_taken = |path: &Path| path == Path::new("") || changed(path) != Pick::Skip;
+    let comes_back = |path: &Path| declared.names(path) || path.ancestors().all(is_taken);
+    let hidden = workspace.left_behind(&removed, &comes_back);
+    if let Some(name) = above.filter(|_| ended == Ended::Well) {
         return odd(format!(
             "of --collect lacks `../{}`, which is outside of the task's directory; start filch in a directory that has both",
             name.display()
         ));
     }
-    let is_taken = |path: &Path| path == Path::new("") || changed(path) != Pick::Skip;
-    let comes_back = |path: &Path| declared.names(path) || path.ancestors().all(is_taken);
-    if let Some((left, input)) = workspace.left_behind(&removed, &comes_back) {
+    if let Some((input, left)) = hidden.first_key_value().filter(|_| ended == Ended::Well) {
         let (input, left) = (input.display(), left.display());
         return odd(format!(
             "of --collect lacks `{left}`, which is hidden and comes back only if -o names it; so `{input}` stays as it is"
         ));
     }
-    let may_lead = &|to: &Path| declared.has_freely(to);
-    let picked =
-        Selection { pick: changed, may_have, may_lead, skips_odd: has_failed, removed: &removed };
-    may_lack(true, "", matches("", picked, workspace, host, output))?;
+    let found = collector.selected(Selection {
+        pick: &|path| if hidden.contains_key(path) { Pick::Skip } else { changed(path) },
+        may_have,
+        may_lead: &|to| declared.has_freely(to),
+        skips_odd: ended == Ended::Failed,
+        removed: &removed,
+    })?;
+    let Some(path) = stray.get().filter(|_| ended == Ended::Well) else { return Ok(found) };
     let up = "../".repeat(task.step.launch.below().split('/').count());
-    stray.get().map_or(Ok(()), |path| {
-        odd(format!(
-            "of --collect lacks `{up}{}`, which is in no directory that the command names; start filch in a directory that has both",
-            path.display()
-        ))
-    })
-}
-
-/// Ignores that an optional output is missing.
-fn may_lack(
-    optional: bool,
-    path: &str,
-    found: Result<(), CollectError>,
-) -> Result<(), CollectError> {
-    match found {
-        Err(CollectError::Task(Cause::OutputMissing(what))) if optional && what == path => Ok(()),
-        found => found,
-    }
+    odd(format!(
+        "of --collect lacks `{up}{}`, which is in no directory that the command names; start filch in a directory that has both",
+        path.display()
+    ))
 }
 
 /// Returns the path in the task's directory to which an output leads. Fails if it is a link that
@@ -228,91 +226,4 @@ fn follow<'a>(dir: &Path, fd: BorrowedFd<'_>, path: &'a str) -> Result<Cow<'a, s
         },
         Err(_) => Ok(path.into()),
     }
-}
-
-fn odd<T>(why: String) -> Result<T, CollectError> {
-    Err(CollectError::Task(Cause::OutputUnusable(why)))
-}
-
-/// Adds the selected and the removed entries of the task's directory.
-fn matches(
-    path: &str,
-    picked: Selection<'_>,
-    workspace: &Workspace,
-    host: &dyn Host,
-    output: &mut TaskOutput,
-) -> Result<(), CollectError> {
-    let Some((dir, _)) = workspace.opened() else { return missing(path) };
-    let found = pack(dir, dir, Path::new(""), picked, output, host)?;
-    match found {
-        None => missing(path),
-        Some(mut found) => {
-            "./".clone_into(&mut found.path);
-            output.files.push(found);
-            Ok(())
-        }
-    }
-}
-
-fn directory(
-    path: &str,
-    from: &str,
-    workspace: &Workspace,
-    host: &dyn Host,
-    output: &mut TaskOutput,
-) -> Result<(), CollectError> {
-    let Some((dir, fd)) = workspace.opened() else { return missing(path) };
-    if !collect::is_directory(fd, from) {
-        return missing(path);
-    }
-    let at = dir.join(text::to_path(from));
-    let found = pack(dir, &at, &text::to_path(path), Selection::ALL, output, host)?;
-    let mode = |found: &OutFile| collect::reachable(fd, from, found.mode);
-    output.files.extend(found.map(|found| OutFile { mode: mode(&found), ..found }));
-    Ok(())
-}
-
-fn missing<T>(path: &str) -> Result<T, CollectError> {
-    Err(CollectError::missing(path))
-}
-
-/// Packs a directory below `root`. `inner` is its path there. Returns `None` if nothing in the
-/// task's directory itself was selected.
-fn pack(
-    root: &Path,
-    at: &Path,
-    inner: &Path,
-    picked: Selection<'_>,
-    output: &TaskOutput,
-    host: &dyn Host,
-) -> Result<Option<OutFile>, CollectError> {
-    // The archive lies beside the task's directory, so that it does not contain itself.
-    let archive = root.with_extension("tar");
-    let io =
-        |e: std::io::Error| CollectError::Fault(Fault::once(format!("cannot pack an output: {e}")));
-    let written = new_file(&archive).map_err(TreeError::from).and_then(|file| {
-        let mut file = BufWriter::new(Sparse(&file));
-        let entries = tree::pack_changes(at, Outside::Within(root), picked, &mut file)?;
-        file.flush()?;
-        Ok(entries)
-    });
-    let kept = match written {
-        Ok(0) if inner == Path::new("") => Ok(None),
-        Ok(_) => {
-            let kept = host.keep(&archive, inline_left(output));
-            kept.map(Some).map_err(|e| CollectError::Fault(e.into()))
-        }
-        Err(TreeError::Odd { path, why }) => odd(format!("`{}` {why}", inner.join(path).display())),
-        Err(TreeError::TooMany) => odd(format!("`{}` has {}", inner.display(), TreeError::TooMany)),
-        Err(TreeError::Io { source, .. } | TreeError::Archive(source)) => Err(io(source)),
-    };
-    match std::fs::remove_file(&archive) {
-        // The archive was moved into the store.
-        Err(e) if e.kind() != ErrorKind::NotFound => return Err(io(e)),
-        _ => {}
-    }
-    let meta = std::fs::metadata(at).map_err(io)?;
-    let mode = Mode::of(std::os::unix::fs::MetadataExt::mode(&meta));
-    let path = format!("{}/", text::from_path(inner));
-    Ok(kept?.map(|content| OutFile { path, mode, content }))
 }

@@ -18,7 +18,7 @@ use filch_types::template::Template;
 use filch_types::{BlobId, Cause, Mode, Outcome, Output, Resources, TaskOutput, items};
 
 use crate::ExecConfig;
-use crate::collect::{self, CollectError};
+use crate::collect::{Collector, Take};
 use crate::command::env;
 use crate::executor::{Attempt, Executor, Fault, Runner, SlotInfo, Verdict};
 use crate::executor_pool::clip;
@@ -256,20 +256,12 @@ impl WorkerRunner {
         output.value = match &answer.file {
             None => CapturedOutput::Bytes(value).keep(&*self.info.host, &output)?.kept,
             Some(name) => {
-                let mut file = TaskOutput::default();
-                let dir = attempt.workspace.opened().ok_or_else(|| CollectError::missing(name));
-                let take = if paths.outputs.is_empty() {
-                    collect::Take::Move
-                } else {
-                    collect::Take::Copy
-                };
-                let taken = dir.and_then(|dir| {
-                    collect::collect((name, name), dir, take, &*self.info.host, &mut file)
-                });
-                match (taken, file.files.pop()) {
-                    (Ok(()), Some(file)) => file.content,
-                    (Err(CollectError::Fault(f)), _) => return Err(f.into()),
-                    _ => return Ok(Outcome::Failed(Cause::OutputMissing(name.clone()), output)),
+                let take = if paths.outputs.is_empty() { Take::Move } else { Take::Copy };
+                let from =
+                    Collector::of(attempt.workspace, &*self.info.host, &TaskOutput::default());
+                match from.map(|mut from| from.file(name, name, take)).transpose()?.flatten() {
+                    Some(file) => file.content,
+                    None => return Ok(Outcome::Failed(Cause::OutputMissing(name.clone()), output)),
                 }
             }
         };

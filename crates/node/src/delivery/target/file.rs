@@ -7,7 +7,7 @@ use std::os::fd::{AsFd, OwnedFd};
 use std::rc::Rc;
 
 use filch_types::result::OutFile;
-use filch_types::{BlobId, BlobRef, Content, Mode};
+use filch_types::{BlobId, BlobRef, Content, Mode, text};
 use rustix::fs::{
     AtFlags, FileType, Mode as Bits, OFlags, Stat, fstat, openat, renameat, statat, unlinkat,
 };
@@ -16,6 +16,9 @@ use rustix::io::Errno;
 use super::{DeliverError, NEW, Written};
 use crate::delivery::places::Turn;
 use crate::delivery::rights::{Replaced, Rights};
+
+/// Maximum length of the name of a file in bytes.
+const NAME_MAX: usize = 255;
 
 /// The place of a file in the directory, which may not exist yet.
 pub(super) struct TargetFile {
@@ -44,17 +47,15 @@ impl TargetFile {
         }
     }
 
-    /// Returns the place of a file whose name is longer by `ending`.
+    /// Returns the place of a file whose name is longer by `ending`. A name that has no room for that is cut.
     pub(super) fn beside(&self, ending: &str) -> Result<Self, DeliverError> {
         let dir = self.dir.try_clone().map_err(|e| self.failed(e))?;
-        let name = [&self.name, ending.as_bytes()].concat();
-        Ok(Self {
-            path: format!("{}{ending}", self.path),
-            dir,
-            name,
-            rights: self.rights,
-            turn: self.turn.clone(),
-        })
+        let own = |path: &str| text::to_bytes(path.rsplit('/').next().unwrap_or(path)).into_owned();
+        let mut path = self.path.clone();
+        while own(&path).len() + ending.len() > NAME_MAX && path.pop().is_some() {}
+        path.push_str(ending);
+        let name = own(&path);
+        Ok(Self { path, dir, name, rights: self.rights, turn: self.turn.clone() })
     }
 
     pub(super) fn stat(&self) -> Result<Stat, Errno> {
