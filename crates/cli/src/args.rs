@@ -99,6 +99,9 @@ impl Command {
         use Command::{Cancel, Explain, Fetch, Logs, Map, Retry, Run, Show, Submit, Wait, Watch};
         let makes = matches!(self, Run(_) | Map(_) | Submit(_) | Retry(_));
         let asks = matches!(self, Show(_) | Explain(_) | Logs(_) | Fetch(_) | Wait(_) | Watch(_));
-        makes || asks || matches!(self, Cancel(_))
+        makes
+            || asks
+            || matches!(self, Cancel(_))
+            || matches!(self, Self::Data(data) if data.waits())
     }
 }

@@ -43,6 +43,13 @@ impl Versions {
         };
         self.all.iter().filter(is).collect()
     }
+
+    /// Returns a version that was put after the one with the highest number, by the clocks of their nodes. A clock may be wrong, or
+    /// it was put while the other one was away.
+    pub fn overtaken(&self) -> Option<&NamedData> {
+        let (_, top) = self.all.first()?;
+        self.all.iter().find(|(_, job)| job.created_ms > top.created_ms).map(|(data, _)| data)
+    }
 }
 
 impl Client {

@@ -271,7 +271,10 @@ impl Session {
     ) -> PyResult<Bound<'py, PyBytes>> {
         let job = id(job)?;
         let read = async {
-            let mut chunks = self.client.logs(job, task, stderr, false).await?;
+            let mut chunks = match self.client.logs(job, task, stderr, false).await {
+                Err(ClientError::Problem(p)) if p.code == Code::NotStarted => return Ok(Vec::new()),
+                chunks => chunks?,
+            };
             let mut all = Vec::new();
             while let Some(chunk) = chunks.next().await? {
                 all.extend_from_slice(&chunk);
@@ -367,9 +370,17 @@ impl Session {
     async fn named(&self, text: &str) -> Result<(InFile, Vec<NodeId>), ClientError> {
         let (name, version) = text.split_once('@').unwrap_or((text, ""));
         let found = self.client.versions_with(name, version).await?;
-        let file = match found.named(version)[..] {
-            [] => None,
-            [(_, job)] => self.client.file_of(job).await?,
+        let overtaken = found.overtaken().filter(|_| version.is_empty());
+        let file = match (&found.named(version)[..], overtaken) {
+            ([], _) => None,
+            ([(_, job)], None) => self.client.file_of(job).await?,
+            ([(top, _)], Some(other)) => {
+                let (top, other) = (top.version, other.version);
+                let why = format!(
+                    "{name}@{other} seems to be newer than {name}@{top}; name one, or put the right one again"
+                );
+                return Err(std::io::Error::other(why).into());
+            }
             _ => {
                 let why =
                     format!("two nodes have put `{text}` at once; see `filch data log {name}`");

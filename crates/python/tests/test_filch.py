@@ -118,6 +118,11 @@ class Calls(unittest.TestCase):
         subprocess.run([_session.program(), "cancel", ids[1][:10], "--socket", node], check=True, capture_output=True)
         self.assertEqual([app.result(one).status for one in ids], ["REVOKED"] * 3)
 
+    def test_a_call_that_has_not_started_has_printed_nothing(self):
+        call = app.task(lambda: print("late"), name="late").apply_async(on=["absent"])
+        self.addCleanup(call.revoke)
+        self.assertEqual(call.logs(), "")
+
     def test_named_data_of_the_cluster(self):
         with tempfile.TemporaryDirectory() as here:
             pathlib.Path(here, "words.txt").write_text("few\n")

@@ -42,6 +42,13 @@ pub(crate) struct DataArgs {
     what: What,
 }
 
+impl DataArgs {
+    /// Returns true if the command waits for nodes that are away.
+    pub(crate) fn waits(&self) -> bool {
+        matches!(self.what, What::Get { .. })
+    }
+}
+
 #[derive(Debug, Subcommand)]
 enum What {
     /// Add a file or directory, or its next version
@@ -91,7 +98,6 @@ pub(crate) async fn run(args: DataArgs, cx: &mut Context) -> Result<u8, Error> {
         }
         What::Log { name } => print(&named(cx, &name, "").await?.all, cx)?,
         What::Get { name, dir, force } => {
-            cx.be_patient();
             let (_, job) = one(cx, &name).await?;
             content(cx, &job).await?;
             let args = FetchArgs::data(job.job, dir, force);
@@ -113,21 +119,23 @@ pub(crate) async fn run(args: DataArgs, cx: &mut Context) -> Result<u8, Error> {
 
 /// Returns the versions of a name, or of all, the newest first.
 async fn versions(cx: &Context, name: Option<&str>) -> Result<Versions, Error> {
-    Ok(told(cx, cx.client.versions(name).await?))
+    let found = cx.client.versions(name).await?;
+    warn_of_away(cx, &found);
+    Ok(found)
 }
 
 /// Says if versions may be missing.
-fn told(cx: &Context, found: Versions) -> Versions {
+fn warn_of_away(cx: &Context, found: &Versions) {
     if !found.away.is_empty() {
         let away = words::names(&found.away);
         cx.warn(format_args!("{away} did not answer: versions that only they keep are missing"));
     }
-    found
 }
 
 /// Returns the versions of a name that has some. Waits for members that are away if `version` may be with them.
 async fn named(cx: &Context, name: &str, version: &str) -> Result<Versions, Error> {
-    let found = told(cx, cx.client.versions_with(name, version).await?);
+    let found = cx.client.versions_with(name, version).await?;
+    warn_of_away(cx, &found);
     match found.all.is_empty() {
         true => {
             let text = format!("there are no data `{name}`");
@@ -147,9 +155,7 @@ async fn one(cx: &Context, text: &str) -> Result<Version, Error> {
                 let found = format!("{name}@{}", one.0.version);
                 cx.warn(format_args!("taking {found}, which may not be the newest version"));
             }
-            // A clock may be wrong, or that one was put while this one was away.
-            let later = all.all.iter().find(|(_, job)| job.created_ms > one.1.created_ms);
-            if let Some((other, _)) = later.filter(|_| version.is_empty()) {
+            if let Some(other) = all.overtaken().filter(|_| version.is_empty()) {
                 let (taken, other) = (one.0.version, other.version);
                 cx.warn(format_args!("taking {name}@{taken}, but {name}@{other} seems to be newer; name one, or put the right one again"));
             }

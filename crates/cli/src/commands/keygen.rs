@@ -49,12 +49,13 @@ pub(crate) fn run(args: &KeygenArgs, json: bool) -> Result<u8, Error> {
 /// Writes a key to a new file that only its owner can read.
 pub(crate) fn write(path: &Path, text: &str) -> Result<(), Error> {
     let file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(path);
-    match file {
-        Ok(mut file) => {
-            file.write_all(text.as_bytes())?;
-            file.sync_all()?;
-            Ok(())
-        }
+    let written = file.and_then(|mut file| {
+        let written = file.write_all(text.as_bytes()).and_then(|()| file.sync_all());
+        // A part of a key would be in the way of the next attempt.
+        written.inspect_err(|_| drop(std::fs::remove_file(path)))
+    });
+    match written {
+        Ok(()) => Ok(()),
         Err(e) if e.kind() == ErrorKind::AlreadyExists => Err(Error::usage(
             format!(
                 "{} exists and is not overwritten: it may be the key of a cluster",

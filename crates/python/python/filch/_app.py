@@ -596,7 +596,7 @@ class AsyncResult(Generic[R]):
         return self.cancel()
 
     def logs(self, stderr: bool = False) -> str:
-        """What the function printed."""
+        """What the function has printed so far."""
         read = self._app.session.native.logs(*self._place, stderr)
         return read.decode(errors="replace")
 
