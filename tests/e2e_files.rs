@@ -1275,17 +1275,6 @@ fn no_output_replaces_a_named_pipe() {
 }
 
 #[test]
-fn a_copy_of_a_directory_is_not_the_shared_one() {
-    let c = Cluster::start(1);
-    // The first task puts the copy into the place of the directory, as another machine would have it.
-    let line = "mkdir a; cd a; filch map -q --here true ::: 1; cp -a ../a ../copy
-        filch map -j 1 --here 'test {} = 2 || { mv ../a ../was; mv ../copy ../a; }; echo {}' ::: 1 2";
-    let done = c.nodes[0].shell(line).run().expect(1).tells(&["does not share it", ".filch-here-"]);
-    assert_eq!(done.text(), "1\n");
-    c.down();
-}
-
-#[test]
 fn a_node_goes_on_when_a_cleaner_has_removed_its_empty_directories() {
     let c = Cluster::start(1);
     let n = &c.nodes[0];
@@ -1297,6 +1286,15 @@ fn a_node_goes_on_when_a_cleaner_has_removed_its_empty_directories() {
             (&format!("{clean}; head -c 5000000 /dev/zero | filch run wc -c"), "5000000\n"),
         ],
     );
+    c.down();
+}
+
+#[test]
+fn a_file_that_is_being_delivered_is_no_input() {
+    let c = Cluster::start(1);
+    let line =
+        "mkdir -p d/e; touch d/e/a d/e/.filch-0123456789abcdef.part; filch run -i d ls -A d/e";
+    transcript(&c.nodes[0], &[(line, "a\n")]);
     c.down();
 }
 

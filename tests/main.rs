@@ -14,6 +14,7 @@ mod e2e_demo;
 mod e2e_disk;
 mod e2e_drain;
 mod e2e_files;
+mod e2e_here;
 mod e2e_needs;
 mod e2e_output;
 mod e2e_pause;

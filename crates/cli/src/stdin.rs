@@ -50,7 +50,7 @@ pub(crate) struct StdinArgs {
     #[arg(short, long, conflicts_with = "stdin")]
     no_stdin: bool,
     /// Pass stdin on also if a script or a loop shares it, and wait for it as long as it takes
-    #[arg(long)]
+    #[arg(long, conflicts_with_all = ["worker", "function"])]
     stdin: bool,
 }
 

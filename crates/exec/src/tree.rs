@@ -209,6 +209,10 @@ impl<W: Write> Packer<'_, W> {
             true => Pick::Skip,
             false => pick(inner),
         };
+        // What is left out may be gone by now.
+        if pick == Pick::Skip {
+            return Ok(());
+        }
         let mut meta = fs::symlink_metadata(at).map_err(failed)?;
         match pick {
             Pick::Take | Pick::Open => {}

@@ -324,6 +324,12 @@ impl Launch {
             _ => "",
         }
     }
+
+    /// Returns true if tasks may start outside of their own directory. An attempt then finds what another one has written, and changes it.
+    pub fn is_in_place(&self) -> bool {
+        let is_relative = |dir: &Template| matches!(dir.0.first(), Some(Part::Text(text)) if !text.starts_with('/'));
+        !self.workdir.iter().all(is_relative)
+    }
 }
 
 impl Step {

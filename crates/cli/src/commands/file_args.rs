@@ -29,7 +29,7 @@ pub(crate) struct FileArgs {
     no_files: bool,
     /// Run the tasks in this directory, which all nodes share, with this environment, and copy no
     /// files: as GNU parallel does
-    #[arg(long, conflicts_with_all = ["inputs", "outputs", "collect", "workdir"])]
+    #[arg(long, conflicts_with_all = ["inputs", "outputs", "collect", "workdir", "output_dir"])]
     pub(crate) here: bool,
     /// Run the tasks in this directory of their node; it may have placeholders
     #[arg(long, visible_alias = "wd", value_name = "DIR")]
@@ -69,11 +69,17 @@ impl FileArgs {
         job: JobBuilder,
         names: Option<&Names>,
     ) -> Result<JobBuilder, Error> {
+        // Nothing takes permissions away later, as when files come back.
+        let umask = (!self.is_apart()).then(filch_client::umask);
+        let job = job.each(|step| step.launch.umask = umask);
         if self.here {
             let dir = std::env::current_dir()?;
             let token = super::here::mark(&dir)?;
             let [dir, token] = [&dir, &token].map(|path| text::from_path(path).into_owned());
-            return Ok(shell_context::set(job, shell_context::environment(true)).each(|step| {
+            let mut env = shell_context::environment(true);
+            let zone = super::here::zone().filter(|_| std::env::var_os("TZ").is_none());
+            env.extend(zone.map(|zone| ("TZ".to_owned(), zone)));
+            return Ok(shell_context::set(job, env).each(|step| {
                 step.launch.workdir = vec![Template::literal(dir)];
                 step.launch.shared_by = Some(token);
             }));

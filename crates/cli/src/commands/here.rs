@@ -1,4 +1,4 @@
-//! The mark by which nodes know that they share the directory of a `--here` job.
+//! What a `--here` job needs: the mark by which nodes know that they share its directory, and the time zone.
 
 use std::fs::{self, DirEntry, Permissions};
 use std::io;
@@ -23,7 +23,9 @@ pub(super) fn mark(dir: &Path) -> Result<PathBuf, Error> {
         old.for_each(|old| _ = fs::remove_file(old.path()));
         // Some file systems have no links.
         let link = |at: &Path| symlink(IGNORE, at).or_else(|_| fs::File::create_new(at).map(drop));
-        let made = tempfile::Builder::new().prefix("").rand_bytes(12).make_in(all, link)?;
+        // Nodes take it only from this owner.
+        let owner = format!("{}-", fs::metadata(&all)?.uid());
+        let made = tempfile::Builder::new().prefix(&owner).rand_bytes(12).make_in(all, link)?;
         made.keep().map(|((), path)| path).map_err(|e| e.error)
     };
     make().map_err(|e| {
@@ -50,6 +52,13 @@ fn marks(dir: &Path) -> io::Result<PathBuf> {
     let _ = fs::set_permissions(&new, Permissions::from_mode(0o755));
     fs::write(new.path().join(IGNORE), "*\n")?;
     Ok(new.keep())
+}
+
+/// Returns this machine's time zone as a value of `TZ`, if it has one.
+pub(super) fn zone() -> Option<String> {
+    let file = fs::canonicalize("/etc/localtime").ok()?;
+    let name = file.to_str().and_then(|path| path.split_once("/zoneinfo/"));
+    Some(name.map_or(":/etc/localtime", |(_, name)| name).to_owned())
 }
 
 fn is_old(mark: &DirEntry) -> bool {

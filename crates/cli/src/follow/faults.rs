@@ -46,7 +46,7 @@ impl Faults {
     fn excluded(&mut self, u: &ExcludedNode) -> Option<String> {
         let (node, why) = (words::tame(&words::node(&u.node), 30), words::tame(&u.why, 200));
         let new = self.excluded.insert(u.node.id);
-        new.then(|| format!("filch: these tasks fail on {node}, and go to other nodes: {why}"))
+        new.then(|| format!("filch: these tasks fail on {node}, so other nodes take over: {why}"))
     }
 }
 

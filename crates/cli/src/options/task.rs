@@ -133,7 +133,7 @@ impl TaskOptions {
         step.limits.timeout = self.timeout;
         step.limits.speculate = !self.no_speculation;
         step.launch.nice = self.nice.unwrap_or(0);
-        step.launch.umask = self.umask;
+        step.launch.umask = self.umask.or(step.launch.umask);
         step.resources = Resources {
             cpus: self.cpus.unwrap_or(0),
             memory: self.mem.unwrap_or(0),

@@ -5,6 +5,7 @@ use std::ffi::OsStr;
 use std::fs::File;
 use std::io::{self, Read};
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
+use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use std::time::Duration;
 
@@ -28,6 +29,8 @@ pub(super) enum Refusal {
     Fault(String),
 }
 
+/// The user as whom NFS and namespaces show those that they do not know.
+const NOBODY: u32 = 65534;
 /// Exit code if a node lacks the directory to run in.
 const NO_DIRECTORY: i32 = 75;
 pub(super) const NOT_FOUND: i32 = 127;
@@ -89,11 +92,22 @@ fn enter(dir: &str, shared_by: Option<&str>) -> Result<(), Refusal> {
     if let Err(e) = std::env::set_current_dir(&path) {
         return refused(format!("this node has no such directory to run in ({e})"));
     }
-    shared_by.filter(|mark| !text::to_path(mark).exists()).map_or(Ok(()), |mark| {
+    shared_by.filter(|mark| !is_mark(&text::to_path(mark))).map_or(Ok(()), |mark| {
         refused(format!(
             "this node has another directory of that name: it does not share it, or `{mark}` was removed"
         ))
     })
+}
+
+/// Returns true if the mark of a shared directory is there. Any user could make a directory of that name on this machine, so it must
+/// belong to the one whose id begins its name, or to one as whom a file system shows others: this user, root or nobody.
+fn is_mark(mark: &Path) -> bool {
+    let maker = mark.file_name().and_then(|name| name.to_str()?.split_once('-')?.0.parse().ok());
+    let me = rustix::process::geteuid().as_raw();
+    let is_by = |meta: std::fs::Metadata| {
+        maker.is_none_or(|maker| [maker, me, 0, NOBODY].contains(&meta.uid()))
+    };
+    mark.exists() && mark.symlink_metadata().is_ok_and(is_by)
 }
 
 /// Starts the program in the present directory.

@@ -38,6 +38,7 @@ use crate::tools::Tools;
 pub use destination::Destination;
 pub use makers::Makers;
 use places::Places;
+pub(crate) use places::is_temporary;
 use stamps::Stamps;
 pub use state::Note;
 use state::Progress;

@@ -1,6 +1,7 @@
 //! Lets one delivery at a time look at a path and write it. Else two jobs could each find the file unchanged, and both replace it.
 
 use std::collections::HashSet;
+use std::path::Path;
 use std::sync::Arc;
 
 use filch_types::NodeId;
@@ -47,6 +48,13 @@ impl Turn {
         let hash = blake3::keyed_hash(self.places.node.as_bytes(), &self.place.2);
         format!(".filch-{}.part", &hash.to_hex()[..16])
     }
+}
+
+/// Returns true if a path is that of a file which a delivery has not completed.
+pub(crate) fn is_temporary(path: &Path) -> bool {
+    let name = path.file_name().and_then(|name| name.to_str());
+    let id = name.and_then(|name| name.strip_prefix(".filch-")?.strip_suffix(".part"));
+    id.is_some_and(|id| id.len() == 16 && id.bytes().all(|digit| digit.is_ascii_hexdigit()))
 }
 
 impl Drop for Turn {

@@ -31,6 +31,7 @@ use super::input::Query;
 use super::ndjson;
 use super::problem::{Fail, disk_full, fail, internal};
 use super::{App, SharedApp, input};
+use crate::delivery::is_temporary;
 
 /// Maximum size of a body that is received in memory.
 const SMALL: usize = 1024 * 1024;
@@ -154,9 +155,9 @@ impl Without {
 
     fn pick(&self, path: &FsPath) -> tree::Pick {
         match () {
-            () if self.paths.contains(path) => tree::Pick::Skip,
+            () if self.paths.contains(path) || is_temporary(path) => tree::Pick::Skip,
             () if self.above.contains(path) => tree::Pick::Enter,
-            () => tree::Pick::Take,
+            () => tree::Pick::Open,
         }
     }
 }

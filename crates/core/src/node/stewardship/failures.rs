@@ -63,7 +63,11 @@ impl Job {
                 // Other workers may wait for this answer.
                 cx.timers.set(Timer::Announce(self.id), cx.now);
             }
+            // The next attempt would build on what the failed one has left. The worker pauses all the same.
+            let step = self.manifest.spec.steps.get(usize::from(report.step));
+            let has_written = !report.lacks && step.is_some_and(|step| step.launch.is_in_place());
             match verdict {
+                Verdict::Elsewhere(_) if has_written => counts.push(report.step),
                 Verdict::Elsewhere(most) => back.extend(self.run_elsewhere(w, report, most, cx)),
                 Verdict::Counts => counts.push(report.step),
                 Verdict::Charged | Verdict::Wait => {}

@@ -226,6 +226,7 @@ impl JobProgress<'_> {
         let Some((n, step, _)) = self.spec.locate(tasks.lo) else { return false };
         // What took a node down is not tried on two at once.
         let may = step.limits.speculate
+            && !step.launch.is_in_place()
             && step.reduce().is_none()
             && self.fold.first_lost(tasks).is_none();
         let long = |most: u64| {

@@ -6,6 +6,7 @@
 
 use std::collections::BTreeMap;
 
+use filch_types::manifest::Step;
 use filch_types::ranges::{Range, RangeSet};
 use filch_types::result::{Cause, Content, Outcome};
 use filch_types::wire::FailureReport;
@@ -68,11 +69,11 @@ impl OpenFailures {
         }
         g.row = g.row.saturating_add(run.count);
         // A task that failed before needs no second opinion, and one with retries gets it by them.
-        if (again || step.retries > 0) && !g.stopped() && !lacks(&run.outcome) {
+        if (again || step.retries > 0) && !g.stopped() && !lacks(step, &run.outcome) {
             return Some(run);
         }
         // The exit code of a single task is an answer, whatever it is. A missing program gives none.
-        let only = step.tasks.count() == 1 && !lacks(&run.outcome);
+        let only = step.tasks.count() == 1 && !lacks(step, &run.outcome);
         if only || g.trusted() || self.count >= limits::MAX_OPEN_FAILURES {
             return Some(run);
         }
@@ -136,14 +137,15 @@ impl OpenFailures {
     pub fn report(&self, spec: &JobSpec, busy: impl Fn(Range) -> bool) -> Vec<FailureReport> {
         let mut out = Vec::new();
         for (n, g) in &self.steps {
-            let Some(last) = g.open.last() else { continue };
+            let step = spec.steps.get(usize::from(*n));
+            let (Some(last), Some(step)) = (g.open.last(), step) else { continue };
             let tasks: RangeSet = g.open.iter().map(ResultRun::range).collect();
             out.push(FailureReport {
                 step: *n,
                 tasks: tasks.iter().collect(),
                 stopped: g.stopped(),
                 busy: busy(spec.step_range(usize::from(*n))),
-                lacks: g.open.iter().all(|r| lacks(&r.outcome)),
+                lacks: g.open.iter().all(|r| lacks(step, &r.outcome)),
                 why: reason(&last.outcome),
             });
         }
@@ -152,9 +154,13 @@ impl OpenFailures {
 }
 
 /// Returns whether the program is missing or not executable, by the exit codes that shells use, or a worker says that it lacks something
-/// (`docs/workers.md`).
-fn lacks(outcome: &Outcome) -> bool {
+/// (`docs/workers.md`). For a command that runs in place, only if the node says that it has not started it: a shell may have written files.
+fn lacks(step: &Step, outcome: &Outcome) -> bool {
     match outcome {
+        Outcome::Failed(Cause::Exit(code), output) if step.launch.is_in_place() => {
+            let is_of_node = matches!(&output.stderr.kept, Content::Inline(said) if said.starts_with(b"filch: "));
+            is_of_node && matches!(code, 75 | 126 | 127)
+        }
         Outcome::Failed(Cause::Function(why), _) => why.ends_with("(missing on this node)"),
         _ => matches!(outcome, Outcome::Failed(Cause::Exit(126 | 127), _)),
     }

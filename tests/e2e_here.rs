@@ -1,0 +1,71 @@
+//! Tasks that run in a directory of the user, and work on real files.
+
+use crate::harness::{self, Cluster};
+
+#[test]
+fn a_copy_of_a_directory_is_not_the_shared_one() {
+    let c = Cluster::start(1);
+    // The first task puts the copy into the place of the directory, as another machine would have it.
+    let line = "mkdir a; cd a; filch map -q --here true ::: 1; cp -a ../a ../copy
+        filch map -j 1 --here 'test {} = 2 || { mv ../a ../was; mv ../copy ../a; }; echo {}' ::: 1 2";
+    let done = c.nodes[0].shell(line).run().expect(1).tells(&["does not share it", ".filch-here-"]);
+    assert_eq!(done.text(), "1\n");
+    c.down();
+}
+
+#[test]
+fn a_slow_task_has_its_files_for_itself() {
+    let c = Cluster::start(2);
+    // The last task ends when the same one of a later job has got a second attempt.
+    let line = r#"slow() { filch submit -q "$@" --array 1-30 "test \$FILCH_INDEX != 30 || { echo >> '$PWD'/$log; $wait; }"; }
+        log=here wait="until test -e '$PWD'/go; do sleep 0.05; done"; job=$(slow --here)
+        until test -e here; do sleep 0.05; done
+        log=apart wait="until test \$(wc -l < '$PWD'/apart) = 2; do sleep 0.05; done"; filch wait -q $(slow --no-files)
+        touch go; filch wait -q $job; wc -l < here"#;
+    assert_eq!(c.nodes[0].shell(line).run().ok().text(), "1\n");
+    c.down();
+}
+
+#[test]
+fn no_attempt_builds_on_what_a_failed_one_has_left() {
+    let c = Cluster::start(2);
+    for place in ["--here", "--wd $PWD"] {
+        for fails in ["no-such-program", "false"] {
+            let line = format!(
+                "rm -f *.out; filch map {place} 'test -e {{}}.out || {fails} > {{}}.out' ::: $(seq 12)"
+            );
+            c.nodes[0].shell(&line).run().expect(1).tells(&["12 of 12 tasks failed"]);
+        }
+    }
+    c.down();
+}
+
+#[test]
+fn a_node_on_which_all_tasks_fail_leaves_most_of_them_to_others() {
+    let c = Cluster::start(2);
+    let line = "filch map --here 'echo {} >> all; test $FILCH_NODE = n0 && sleep 0.02 && echo {}' ::: $(seq 100) | wc -l; wc -l < all";
+    let said = c.nodes[0].shell(line).run().text();
+    let counts: Vec<u32> = said.lines().map(|n| n.parse().unwrap()).collect();
+    assert!(counts[0] > 50 && counts[1] == 100, "{counts:?}");
+    c.down();
+}
+
+#[test]
+fn the_umask_is_that_of_the_user() {
+    let c = Cluster::start(1);
+    let line = "umask 077; filch run --here touch a; filch run --wd $PWD touch b; filch run --here --umask 027 touch c; stat -c %a a b c";
+    assert_eq!(c.nodes[0].shell(line).run().ok().text(), "600\n600\n640\n");
+    c.down();
+}
+
+#[test]
+fn a_mark_that_another_user_has_made_is_none() {
+    if !harness::root("a_mark_that_another_user_has_made_is_none") {
+        return;
+    }
+    let c = Cluster::start(1);
+    let line = "filch map -j 1 --here 'chown -h 1234 .filch-here-*/*; echo {}' ::: 1 2";
+    let done = c.nodes[0].shell(line).run().expect(1).tells(&["does not share it"]);
+    assert_eq!(done.text(), "1\n");
+    c.down();
+}
