@@ -233,6 +233,131 @@ class Meaning(unittest.TestCase):
         self.assertEqual(re.findall(r"another value than this program for (.*?):", done.stderr), ["lib.OUT, lib.settings"], done.stderr)
         self.assertIn("lost.txt", done.stderr)
 
+    def test_a_program_hears_of_an_array_that_differs_once_workers_import_its_module(self):
+        done = self.run_program(
+            """
+            import filch, config
+            config.N = 10
+            import tasks
+            print(tasks.plain.delay().get(), tasks.boxed.delay().get().n)
+            """,
+            config="N = 3",
+            tasks="""
+            import filch, config, numpy
+            app, GRID = filch.Filch(), numpy.linspace(0, 1, config.N)
+            class Box:
+                def __init__(self, n): self.n = n
+            @app.task
+            def plain(): return len(GRID)
+            @app.task
+            def boxed(): return Box(len(GRID))
+            """,
+        )
+        self.assertEqual(done.stdout, "10 3\n", done.stderr)
+        self.assertIn("another value than this program for tasks.GRID", done.stderr)
+
+    def test_a_long_result_that_was_found_by_its_id_outlasts_the_first_value(self):
+        self.check(
+            """
+            import filch, numpy
+            app = filch.Filch()
+            make, total = app.task(lambda v: numpy.full(400_000, v)), app.task(lambda a: a.sum())
+            result = make.delay(1)
+            first, kept = result.get(), app.result(result.id).get()
+            del result
+            make.delay(0).get()
+            del first
+            total.delay(numpy.full(400_000, 7)).get()
+            print(kept.min(), kept.max())
+            """,
+            "1 1\n",
+        )
+
+    def test_code_in_a_pending_result_has_what_the_program_has_set(self):
+        self.check(
+            """
+            import filch, models
+            app = filch.Filch()
+            models.LIMIT = 5
+            train = app.task(lambda kind: models.KINDS[kind]())
+            same = app.task(lambda model: model)
+            # Each has workers of its own.
+            use = lambda name, model: app.task(lambda model: model(), env={"NAME": name}).delay(model).get()
+            print(use("a", train.delay("object")), use("b", train.delay("function")), use("c", same.delay(model=train.delay("object"))))
+            """,
+            "5 5 5\n",
+            models="""
+            LIMIT = 100
+            def limit(): return LIMIT
+            class Model:
+                def __call__(self): return LIMIT
+            KINDS = {"object": Model, "function": lambda: limit}
+            """,
+        )
+
+    def test_functions_in_results_are_those_of_the_program(self):
+        self.check(
+            """
+            import filch
+            RATE = 2
+            def scale(x): return x * RATE
+            class Steps:
+                @staticmethod
+                def twice(x): return scale(scale(x))
+            def choose(): return scale, Steps.twice, lambda: RATE
+            with filch.Executor(1) as pool: one, other, inner = pool.submit(choose).result()
+            RATE = 3
+            print(one is scale, other is Steps.twice, one(1), inner())
+            """,
+            "True True 3 2\n",
+        )
+
+    def test_the_next_run_of_a_program_has_its_own_classes_in_results(self):
+        self.check(
+            """
+            import subprocess, sys, pathlib, filch
+            here = pathlib.Path(__file__).parent
+            (here / "other.py").write_text((here / "job.txt").read_text())
+            (here / "job.py").write_text((here / "job.txt").read_text())
+            app = filch.Filch()
+            def run(*words): return subprocess.check_output([sys.executable, here / words[0], app.session.native.socket(), *words[1:]], text=True).strip()
+            ids = run("job.py").split()
+            print(run("job.py", *ids), run("other.py", *ids))
+            """,
+            "True True caught False False other\n",
+            **{
+                "job.txt": """
+                import enum, sys, filch
+                app = filch.Filch(socket=sys.argv[1], detached=True)
+                Status = enum.Enum("Status", "OK BAD")
+                class Rejected(Exception): pass
+                @app.task
+                def check(n):
+                    if n: raise Rejected(n)
+                    return Status.BAD
+                is_bad = app.task(lambda status: status is Status.BAD)
+                if not sys.argv[2:]: sys.exit(print(check.delay(0).id, check.delay(1).id))
+                good, bad = map(app.result, sys.argv[2:])
+                print(is_bad.delay(good).get(), good.get() is Status.BAD, end=" ")
+                try: bad.get()
+                except Rejected: print("caught")
+                except Exception: print("other")
+                """
+            },
+        )
+
+    def test_an_exception_without_a_text_arrives(self):
+        self.check(
+            """
+            import filch
+            class Mute(Exception):
+                def __str__(self): raise ValueError
+            def fail(): raise Mute
+            with filch.Executor(1) as pool: print(type(pool.submit(fail).exception()) is Mute)
+            """,
+            "True\n",
+        )
+
     def test_a_note_comes_with_a_long_result_through_a_graph_and_with_an_error(self):
         tasks = """
             import filch, os, pathlib

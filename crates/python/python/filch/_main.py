@@ -190,7 +190,7 @@ def fingerprint(module: types.ModuleType, name: str) -> "bytes | None":
     other values. They are too short to give a secret away."""
     import hashlib
 
-    room, root = iter(range(200)), os.path.abspath(module.__file__ or "")
+    room, root = iter(range(5000)), os.path.abspath(module.__file__ or "")
     for _ in range(module.__name__.count(".") + 1 + ("__path__" in vars(module))):
         root = os.path.dirname(root)
 
@@ -208,8 +208,12 @@ def fingerprint(module: types.ModuleType, name: str) -> "bytes | None":
             return text([getattr(one, field, None) for field in kind.__dataclass_fields__])
         if issubclass(kind, enum.Enum):
             return str(one._name_)
-        if kind.__name__ == "ndarray" and one.dtype.kind in "biu":  # Floats may differ with the processor.
-            return repr(one.flat[:200].tolist())
+        if kind.__name__ == "ndarray" and one.dtype.kind == "f":  # Their last digits may differ with the processor.
+            return repr((one.shape, ["%.3g" % round(number, 6) for number in one.flat[:8].tolist()]))
+        if kind.__name__ == "ndarray" and one.dtype.kind in "biuU":
+            return repr((one.shape, one.flat[:200].tolist()))
+        if kind.__name__ in ("ndarray", "DataFrame", "Series"):
+            return repr(one.shape)
         if hasattr(kind, "__pydantic_fields_set__") or kind.__name__.endswith(("Namespace", "SecretStr")):
             return text(vars(one))
         return "?"
@@ -410,8 +414,8 @@ def settle(function, state: tuple) -> None:
     _set(take, function.__globals__, versions, values)
 
 
-#: Classes that `begun` has made, and that lack their attributes.
-unsettled: "weakref.WeakSet[type]" = weakref.WeakSet()
+#: Classes that `begun` has made and functions of results, as long as they lack their attributes.
+unsettled: weakref.WeakSet = weakref.WeakSet()
 
 
 def begun(make, *args):
@@ -594,6 +598,48 @@ def differ(one, other) -> bool:
         return True
 
 
+def address(code) -> "tuple | None":
+    """Returns where a class or a function is in the program's main module: the name of its file, and its own. `None` if that leads to something else."""
+    where = os.path.basename(getattr(sys.modules.get("__main__"), "__file__", None) or ""), code.__qualname__
+    return where if code.__module__ in ("__main__", "__mp_main__") and at(*where) is code else None
+
+
+def at(file: str, name: str):
+    """Returns what is at such an address in this process."""
+    found = sys.modules.get("__main__")
+    if os.path.basename(getattr(found, "__file__", None) or "") != file:
+        return None
+    for part in name.split("."):
+        found = vars(found).get(part) if isinstance(found, (type, types.ModuleType)) else None
+    return found.__func__ if type(found) is staticmethod else found
+
+
+def returned_class(where: tuple, make, *args):
+    """Returns the beginning of a class of a result. If another run of the program has sent it, that is the one of its name, as with pickle."""
+    from cloudpickle import cloudpickle
+
+    found = None if args[-2] in cloudpickle._DYNAMIC_CLASS_TRACKER_BY_ID else at(*where)
+    return found if isinstance(found, type) and found.__module__.endswith("main__") else begun(make, *args)
+
+
+def returned_function(where: tuple, make, *args):
+    """Returns the beginning of a function of a result: the program's own, if it has the same code. A worker may have it with old variables."""
+    found = None if "filch_worker" in sys.modules else at(*where)
+    if type(found) is not types.FunctionType or found.__code__ != args[0]:
+        found = make(*args)
+        unsettled.add(found)
+    return found
+
+
+def settle_returned_function(function, state: tuple) -> None:
+    """Completes a function of a result, unless it is the program's own."""
+    from cloudpickle import cloudpickle
+
+    if function in unsettled:
+        unsettled.remove(function)
+        cloudpickle._function_setstate(function, state)
+
+
 def settle_returned(cls: type, state: tuple) -> None:
     """Completes a class of a result, unless it was here before."""
     if cls in unsettled:
@@ -662,7 +708,10 @@ def dumps(value, protocol=None, buffer_callback=None, first=None) -> bytes:
                 return reduced
             reduced = writable(obj) if is_read_only(obj) else of_enumeration(obj) or super().reducer_override(obj)
             if isinstance(reduced, tuple) and reduced[-1] is cloudpickle._class_setstate:
-                return begun, beginning(obj, reduced), attributes(obj, reduced), None, None, settle_returned
+                begin = (returned_class, (where, *beginning(obj, reduced))) if (where := not first and address(obj)) else (begun, beginning(obj, reduced))
+                return *begin, attributes(obj, reduced), None, None, settle_returned
+            if isinstance(reduced, tuple) and reduced[-1] is cloudpickle._function_setstate and (where := not first and address(obj)):
+                return returned_function, (where, reduced[0], *reduced[1]), reduced[2], None, None, settle_returned_function
             return reduced
 
         def _function_getnewargs(self, func):

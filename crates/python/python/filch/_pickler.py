@@ -79,6 +79,21 @@ class _Variables:
         return vars, (self.module,)
 
 
+@functools.lru_cache(maxsize=4096)
+def _changed(place: str, name: str) -> _Changed:
+    return _Changed(place, name)
+
+
+class _Changed:
+    """Names a small variable of a module that the program has changed. It goes along with a pending result, as classes do: code in that may read it."""
+
+    def __init__(self, place: str, name: str):
+        self.__module__, self.__qualname__ = place, name
+
+    def __reduce__(self) -> tuple:
+        return str, (self.__module__,)  # A plain pickle with that name is made again, by `Pickler`.
+
+
 class _Cell:
     """A variable of a surrounding function that is one on a worker, too, in whichever pickles its functions arrive."""
 
@@ -185,8 +200,8 @@ class Uses:
         #: On a worker: the directory of the function that has brought this one along.
         self.brought_by: str | None = None
         self.files: set[str] = set()
-        #: The user's classes in its pickle.
-        self.pickled: dict[type, None] = {}
+        #: The user's classes in its pickle, and the changed variables of modules that it names.
+        self.pickled: dict[Any, None] = {}
         #: The tasks that it names, by their key.
         self.tasks: dict[str, Any] = {}
         #: Names in its code, and parts of the names of modules that it uses.
@@ -414,11 +429,16 @@ class Uses:
                     try:
                         packed = dumps(_Attribute(home, name, value) if home else value, uses=self, shared=filter(is_random, known.inside.parts()))
                         found.setdefault(place, {})[name] = known.version, packed
+                        if not known.inside.large:
+                            self.pickled[_changed(place, name)] = None
                     except Exception as error:
                         if _imports.was_code(place, name):
                             warnings.warn(f"{place}.{name} was replaced, and workers have it as its file says: {error}", stacklevel=7)
                 else:  # A worker may have had a later call before.
-                    found.setdefault(place, {})[name] = 0, self._about(module, name, known)
+                    about = self._about(module, name, known)
+                    # A fingerprint is compared once, so it waits until workers import its module.
+                    if type(about) is not bytes or self._is_imported.get(place, True):
+                        found.setdefault(place, {})[name] = 0, about
 
     def _about(self, module: types.ModuleType, name: str, known: _imports.Variable) -> bytes | int | None:
         """Returns what `_main.as_imported` needs for a variable that the program has not changed. Generators inside of objects count only beside a
@@ -484,11 +504,11 @@ class Uses:
         return found
 
     def classes(self) -> tuple[type, ...]:
-        """Returns the user's classes that the functions name or have."""
+        """Returns the user's classes that the functions name or have, and the changed variables of modules that they name."""
         found = [known.value for space, names in self._spaces.values() if space.own for known in names.values()]
         found += [value for _, _, value in self._checks] + list(self.pickled)
         own = {"__main__", *(module.__name__ for module in _imports.own())}
-        return tuple({id(one): one for one in found if isinstance(one, type) and one.__module__ in own}.values())
+        return tuple({id(one): one for one in found if isinstance(one, (type, _Changed)) and one.__module__ in own}.values())
 
     def culprit(self) -> str | None:
         """Returns the name of a variable that cannot be pickled."""
@@ -617,6 +637,10 @@ class Pickler(cloudpickle.Pickler):
         if kind is types.MethodType or kind is types.BuiltinMethodType:
             module = offered(obj)
             return (getattr, (self._owner(module, obj), obj.__name__)) if module else NotImplemented
+        if kind is _Changed:
+            self.uses.note(Names(frozenset([obj.__qualname__])))
+            self.uses.note_modules(obj.__module__)
+            return NotImplemented
         if reduced := _main.of_wrapper(obj):
             return reduced
         if kind is object:  # It means that it is the same wherever it is.

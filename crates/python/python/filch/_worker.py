@@ -532,12 +532,22 @@ def retire(path: str) -> None:
     """Keeps a file in memory that nobody uses any more, for the next long value: to get new memory takes as long as to write to it."""
     try:
         found = os.stat(path)
-        if forked or found.st_size > MAX_SPARE or found.st_nlink > 1:
+        if forked or found.st_size > MAX_SPARE or found.st_nlink > 1 or is_read(path):
             os.unlink(path)
         else:
             os.rename(path, spare(path))
     except OSError:
         pass
+
+
+def is_read(path: str) -> bool:
+    """Whether another value, of any process, still uses the memory of a file."""
+    with open(path, "rb") as file:
+        try:
+            fcntl.flock(file, fcntl.LOCK_EX | fcntl.LOCK_NB)
+        except OSError:
+            return True
+    return False
 
 
 def after_fork() -> None:
@@ -589,6 +599,11 @@ def read(path: str, last: bool = False):
             if last:
                 retire(path)
             return unpack(whole)
+        if not last:
+            try:  # For `is_read`. It lasts as long as the mapping.
+                fcntl.flock(file, fcntl.LOCK_SH | fcntl.LOCK_NB)
+            except OSError:
+                pass
         whole = mmap.mmap(file.fileno(), 0, access=mmap.ACCESS_COPY)
     mapped[whole] = path
     if last:
@@ -630,6 +645,14 @@ class Remade:
         return type(self.error).__new__, (type(self.error), *map(self.keep, args)), kept
 
 
+def text_of(value) -> str:
+    """Returns the text of a value, also if its `__str__` fails."""
+    try:
+        return str(value)
+    except Exception:
+        return "<%s>" % type(value).__name__
+
+
 def described(error: BaseException, dumps, function, args=(), kwargs={}) -> tuple:
     """Returns an exception in a form that can be pickled, or `None`, and three texts: its traceback, the call, and the name of this node."""
     trace = error.__traceback__
@@ -645,7 +668,7 @@ def described(error: BaseException, dumps, function, args=(), kwargs={}) -> tupl
             pickle.loads(dumps(value))
             return value
         except Exception:
-            return str(value)
+            return text_of(value)
 
     for form in (error, Remade(error), Remade(error, plain)):
         try:
@@ -928,7 +951,7 @@ def serve(tasks, answers, functions, main, memory) -> None:
                 parts, kind = [error.packed], ""
             else:
                 parts, kind = [dumps(logged(described(hinted(error), dumps, function, *(given or ())[:2])))], type(error).__name__ + ": "
-            why = ("%s%s" % (kind, error))[:400].encode(errors="backslashreplace").decode()  # The node takes no surrogates.
+            why = (kind + text_of(error))[:400].encode(errors="backslashreplace").decode()  # The node takes no surrogates.
             answer.update(ok=False, error=why + MISSING * isinstance(error, ModuleNotFoundError))
         for stream in (sys.stdout, sys.stderr, of_c):
             try:
