@@ -1154,6 +1154,28 @@ fn a_link_that_was_there_already_is_of_the_later_job() {
 }
 
 #[test]
+fn a_retry_starts_no_step_before_all_that_it_waits_for() {
+    let c = Cluster::start(1);
+    let n = &c.nodes[0];
+    let here = n.work().display().to_string();
+    let file = format!(
+        "[step.build]\nrun = 'test -e {here}/ok'\n[step.test]\nrun = 'until test -e {here}/ok; do sleep 0.05; done'\n\
+         [step.deploy]\nafter = ['build', 'test']\nrun = 'echo deployed'"
+    );
+    std::fs::write(n.work().join("job.toml"), file).unwrap();
+    let job = job_id(&n.filch(["submit", "job.toml"]).run().ok());
+    until("the build has failed", LONG, || {
+        let retry = n.filch(["retry", &job]).run();
+        check(retry.err.contains("try again when it has ended"), retry.err)
+    });
+    n.shell(&format!("filch cancel {job}; filch wait {job}; touch ok")).run().ok();
+    let retry = n.filch(["retry", "--failed", &job]).run();
+    assert_eq!(retry.tells(&["also waits for others", "runs those, too"]).text(), "");
+    assert_eq!(n.filch(["retry", &job]).run().ok().text(), "deployed\n");
+    c.down();
+}
+
+#[test]
 fn a_retry_does_not_undo_what_another_job_has_changed() {
     let c = Cluster::start(1);
     let line = "echo start > log; export GO=$(mktemp -u)

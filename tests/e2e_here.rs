@@ -69,3 +69,24 @@ fn a_mark_that_another_user_has_made_is_none() {
     assert_eq!(done.text(), "1\n");
     c.down();
 }
+
+#[test]
+fn a_task_that_has_met_a_full_disk_is_not_run_again() {
+    let c = Cluster::start(2);
+    let line = "filch run --here 'echo >> runs; echo a: No space left on device >&2; exit 3'; echo $? $(wc -l < runs)";
+    assert_eq!(c.nodes[0].shell(line).run().ok().text(), "3 1\n");
+    c.down();
+}
+
+#[test]
+fn files_are_refused_where_tasks_would_not_find_them() {
+    let c = Cluster::start(1);
+    for options in
+        ["--wd /tmp -i {}", "--wd sub --collect", "--wd /tmp --return x", "--here --transfer"]
+    {
+        let line = format!("touch a; filch map {options} cat ::: a");
+        c.nodes[0].shell(&line).run().expect(2).tells(&["starts in another one"]);
+    }
+    c.nodes[0].shell("filch map --wd ... --transfer cat ::: a").run().ok();
+    c.down();
+}

@@ -1,7 +1,7 @@
 //! Reasons why an attempt has no result.
 
 use filch_types::Cause;
-use filch_types::manifest::Program;
+use filch_types::manifest::{Program, Step};
 
 use crate::executor::{Fault, Verdict};
 use crate::executor_pool::{clip, failed, unusable};
@@ -33,6 +33,15 @@ impl Stop {
             }
             Stop::Function(text) => failed(Cause::Function(clip(&text).to_owned()), &text),
         })
+    }
+
+    /// Creates the end of an attempt that has met a fault after its program began. If that works in place, it has failed: another
+    /// attempt would build on what this one has left.
+    pub(crate) fn after_start(fault: Fault, step: &Step) -> Self {
+        match step.launch.is_in_place() && !fault.passing {
+            true => Stop::Function(fault.why),
+            false => Stop::Fault(fault),
+        }
     }
 
     /// Creates the end of an attempt by its time limit.

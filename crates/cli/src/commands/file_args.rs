@@ -63,6 +63,17 @@ impl FileArgs {
         !self.here && self.workdir.as_deref().is_none_or(|dir| dir == "...")
     }
 
+    /// Refuses files for tasks that start elsewhere than these are. `options` have all of them.
+    pub(crate) fn check_place(&self, options: &TaskOptions) -> Result<(), Error> {
+        if self.is_apart() || options.inputs.is_empty() && options.outputs.is_empty() {
+            return Ok(());
+        }
+        Err(Error::usage(
+            "inputs and outputs are in a directory that each task has for itself, and with --here or --wd it starts in another one",
+            "leave that option out; a line of shell can `cd`, and $FILCH_DIR is the task's directory",
+        ))
+    }
+
     /// Lets the tasks start in their directory, or lets files go along to their own one.
     pub(crate) fn write(
         &self,

@@ -26,7 +26,7 @@ pub(crate) struct RetryArgs {
     /// Id of the job, or its first 4 or more digits
     job: String,
     /// Run only tasks that failed, and those that waited for them; not those that `filch cancel`
-    /// ended
+    /// or --halt ended
     #[arg(long)]
     failed: bool,
     /// Use the input files as they are now in the working directory

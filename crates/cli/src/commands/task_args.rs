@@ -71,6 +71,7 @@ impl TaskArgs {
                 "options of filch go before the command, those of the program into the line",
             ));
         }
+        self.files.check_place(&options)?;
         let mut job = options.program(&words).unwrap_or_else(|| self.command(&words));
         job = self.found.iter().cloned().fold(job, |job, (file, nodes)| job.data(file, nodes));
         job =

@@ -90,7 +90,10 @@ impl CommandRunner {
         let run = self.prepare(attempt, &paths)?;
         let reply = self.execute(attempt, run);
         if self.part.take().is_some_and(|part| !part.is_intact()) {
-            return Err(Fault::once("the file that it read was changed meanwhile").into());
+            return Err(Stop::after_start(
+                Fault::once("the file that it read was changed meanwhile"),
+                attempt.task.step,
+            ));
         }
         let reply = reply?;
         let done = match reply {
@@ -124,7 +127,7 @@ impl CommandRunner {
             }
         }
         self.reset_logs(&done);
-        outcome.map_err(Stop::Fault)
+        outcome.map_err(|fault| Stop::after_start(fault, attempt.task.step))
     }
 
     /// Prepares directory, inputs and the request to the spawner.
@@ -301,6 +304,7 @@ impl CommandRunner {
             return Err(if full { Fault::lasting(why) } else { Fault::once(why) });
         }
         if cause.is_some()
+            && !attempt.task.step.launch.is_in_place()
             && let Some(said) = said
         {
             return Err(Fault::once(format!("a disk was full while the task ran: {said}")));

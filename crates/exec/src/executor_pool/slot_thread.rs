@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use filch_types::activity::Stretch;
+use filch_types::manifest::Step;
 use filch_types::manifest::{Program, Timeout};
 use filch_types::ranges::Range;
 use filch_types::{Cause, Content, JobId, Outcome, ResultRun, TaskOutput, Usage};
@@ -18,6 +19,7 @@ use crate::lock::lock;
 use crate::shortage::size;
 use crate::slot::{Next, Slot};
 use crate::slot_history::since_zero;
+use crate::stop::Stop;
 use crate::task::{ItemBlock, Plan, PlanError, Unusable};
 
 /// The state of a slot's thread.
@@ -136,7 +138,7 @@ impl SlotThread {
                     run_one(&mut self.runners[which], &shared.executors[which], &self.info, attempt)
                 }
             };
-            let verdict = self.unless_outgrown(verdict, &mut used);
+            let verdict = self.unless_outgrown(verdict, plan.step, &mut used);
             let now = Instant::now();
             let took = now.saturating_duration_since(began);
             self.track(batch.job, index, (began, now), &verdict);
@@ -164,13 +166,14 @@ impl SlotThread {
     }
 
     /// Returns what a task has come to; a fault of this machine if it was ended because that had no memory left.
-    fn unless_outgrown(&self, verdict: Verdict, used: &mut Usage) -> Verdict {
+    fn unless_outgrown(&self, verdict: Verdict, step: &Step, used: &mut Usage) -> Verdict {
         let Some(bytes) = self.slot.outgrown() else { return verdict };
         used.memory_kib = used.memory_kib.max(bytes >> 10);
-        Verdict::Bounced(Fault::once(format!(
-            "the machine had no memory left, and this task took {}: it runs again where there is room",
-            size(bytes)
-        )))
+        let next =
+            if step.launch.is_in_place() { "" } else { ": it runs again where there is room" };
+        let why =
+            format!("the machine had no memory left, and this task took {}{next}", size(bytes));
+        Stop::after_start(Fault::once(why), step).verdict(&step.program)
     }
 
     /// Returns the time at which a task that begins now has to end. The report thread looks from time to time

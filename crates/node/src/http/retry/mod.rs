@@ -12,7 +12,7 @@ use axum::response::Response;
 use filch_api::{Code, JobState, RetryRequest, SeenDirectory, SubmitLine, SubmitRequest};
 use filch_core::view::JobView;
 use filch_types::jobs::{Kept, MAX_LISTED, Wanted};
-use filch_types::manifest::InFile;
+use filch_types::manifest::{InFile, Timeout};
 use filch_types::ranges::{Range, RangeSet};
 use filch_types::{JobId, JobSpec, Manifest, Mode, Nonce};
 
@@ -41,6 +41,13 @@ pub async fn retry(
     let mut failed = request.failed;
     loop {
         let tasks = unsuccessful(&app, &view, &manifest, failed).await?;
+        let mut notes = vec![format!("{} again", count(tasks.len(), "task"))];
+        notes.extend(left_out(&app, &view, &manifest.spec, &tasks).await?);
+        if manifest.spec.steps.iter().any(|g| matches!(g.limits.timeout, Some(Timeout::Percent(_))))
+        {
+            notes
+                .push("a --timeout in percent holds only once some of these have succeeded".into());
+        }
         let foreign = is_foreign(&app, &view);
         if foreign && request.fresh {
             let why = format_args!(
@@ -51,7 +58,6 @@ pub async fn retry(
         }
         let old =
             Old { lists: lists(&app, &view, &manifest).await?, view, manifest, tasks, foreign };
-        let mut notes = vec![format!("{} again", count(old.tasks.len(), "task"))];
         let files = old.files(&app, &request, &mut notes).await?;
         let earlier = retries(&app, &old.view).await?;
         let nonce = old.nonce(&files, if request.fresh { &earlier } else { &[] });
@@ -199,13 +205,11 @@ async fn unsuccessful(
     manifest: &Manifest,
     failed: bool,
 ) -> Result<RangeSet, Fail> {
-    let (job, all) = (view.job, Range::new(0, manifest.spec.total()));
+    let (job, total) = (view.job, manifest.spec.total());
     let cancelled = view.state.is_over() && !failed;
     let read = move |n: &filch_core::Node| {
         if cancelled {
-            let winners = n.winners(job, all, usize::MAX).into_iter();
-            let succeeded: RangeSet = winners.filter(|w| w.success).map(|w| w.tasks).collect();
-            succeeded.gaps(all).into_iter().collect()
+            without_success(n, job, total)
         } else {
             let failed = n.failures(job, &RangeSet::default(), usize::MAX);
             failed.into_iter().map(|w| w.tasks).collect::<RangeSet>()
@@ -218,6 +222,38 @@ async fn unsuccessful(
         return Err(fail(Code::NothingToRetry, why));
     }
     Ok(repeat::with_dependents(&manifest.spec, &tasks))
+}
+
+/// Returns those of the `total` tasks of a job that have not succeeded.
+fn without_success(node: &filch_core::Node, job: JobId, total: u32) -> RangeSet {
+    let all = Range::new(0, total);
+    let winners = node.winners(job, all, usize::MAX).into_iter();
+    let succeeded: RangeSet = winners.filter(|w| w.success).map(|w| w.tasks).collect();
+    succeeded.gaps(all).into_iter().collect()
+}
+
+/// Returns a note on the tasks that have ended without success and are not among the repeated `tasks`. Refuses if one of these waits for
+/// a task that has not succeeded: the new job would not.
+async fn left_out(
+    app: &App,
+    view: &JobView,
+    spec: &JobSpec,
+    tasks: &RangeSet,
+) -> Result<Option<String>, Fail> {
+    let (job, total, is_over) = (view.job, spec.total(), view.state.is_over());
+    let mut others = app.driver.read(move |n| without_success(n, job, total)).await?;
+    tasks.iter().for_each(|r| others.remove(r));
+    let (waiting, job) = (repeat::with_dependents(spec, &others), job.short());
+    let all = format!("`filch retry {job}` runs those, too");
+    if tasks.iter().any(|r| waiting.overlapping(r).next().is_some()) {
+        let why = format!(
+            "what comes after the failed tasks of job {job} also waits for others, which have not succeeded"
+        );
+        let hint = if is_over { &all } else { "try again when it has ended" };
+        return Err(fail(Code::Refused, why).hint(hint));
+    }
+    let cancelled = count(others.len(), "cancelled task");
+    Ok((is_over && !others.is_empty()).then(|| format!("without {cancelled}; {all}")))
 }
 
 /// Returns the lists of values. Fetches them if they are not here.
