@@ -245,16 +245,17 @@ class Meaning(unittest.TestCase):
             tasks="""
             import filch, config, numpy
             app, GRID = filch.Filch(), numpy.linspace(0, 1, config.N)
+            STEP, SAME = GRID[1], numpy.sin(numpy.arange(9.0))
             class Box:
                 def __init__(self, n): self.n = n
             @app.task
             def plain(): return len(GRID)
             @app.task
-            def boxed(): return Box(len(GRID))
+            def boxed(): return Box(len(GRID) + 0 * int(STEP + SAME[0]))
             """,
         )
         self.assertEqual(done.stdout, "10 3\n", done.stderr)
-        self.assertIn("another value than this program for tasks.GRID", done.stderr)
+        self.assertIn("another value than this program for tasks.GRID, tasks.STEP:", done.stderr)
 
     def test_a_long_result_that_was_found_by_its_id_outlasts_the_first_value(self):
         self.check(
@@ -278,12 +279,13 @@ class Meaning(unittest.TestCase):
             """
             import filch, models
             app = filch.Filch()
-            models.LIMIT = 5
             train = app.task(lambda kind: models.KINDS[kind]())
             same = app.task(lambda model: model)
             # Each has workers of its own.
             use = lambda name, model: app.task(lambda model: model(), env={"NAME": name}).delay(model).get()
-            print(use("a", train.delay("object")), use("b", train.delay("function")), use("c", same.delay(model=train.delay("object"))))
+            early = train.delay("object")
+            models.LIMIT = 5
+            print(use("a", early), use("b", train.delay("function")), use("c", same.delay(model=train.delay("object"))))
             """,
             "5 5 5\n",
             models="""
@@ -345,6 +347,27 @@ class Meaning(unittest.TestCase):
                 """
             },
         )
+
+    def test_results_arrive_whatever_the_program_does_in_their_thread(self):
+        done = self.run_program(
+            """
+            import sys, threading, filch
+            class Tee:
+                def write(self, text): sys.__stdout__.write(text.upper())
+            class Exits:
+                def __reduce__(self): return sys.exit, ("no token",)
+            def leave(_):
+                if threading.current_thread() is not threading.main_thread(): sys.exit()
+            with filch.Executor(1) as pool:
+                sys.stdout = Tee()
+                pool.submit(print, "said").result()
+                sys.stdout = sys.__stdout__
+                print(repr(pool.submit(Exits).exception()))
+                pool.submit(int).add_done_callback(leave)
+                print(pool.submit(int).result())
+            """
+        )
+        self.assertEqual(done.stdout, "SAID\nSystemExit('no token')\n0\n", done.stderr)
 
     def test_an_exception_without_a_text_arrives(self):
         self.check(

@@ -58,9 +58,11 @@ class Future(_session.Interruptible):
 
     def _invoke_callbacks(self) -> None:
         before, _callbacks.here = getattr(_callbacks, "here", False), True
-        super()._invoke_callbacks()  # type: ignore[misc]
-        _callbacks.here = before
-        self._ended(self)
+        try:
+            super()._invoke_callbacks()  # type: ignore[misc]
+        finally:
+            _callbacks.here = before
+            self._ended(self)
 
     def result(self, timeout: float | None = None) -> Any:
         """Waits for the value. A callback cannot."""

@@ -196,9 +196,10 @@ def fingerprint(module: types.ModuleType, name: str) -> "bytes | None":
 
     def text(one) -> str:
         kind, _ = type(one), next(room)
+        is_array = kind.__module__ == "numpy" and hasattr(one, "flat")  # Or one of its numbers.
         if kind is str or kind.__module__.startswith("pathlib"):
             return str(one)
-        if kind in (bytes, int, float, bool, type(None)) or kind.__module__ in SHOWN or kind.__name__ in ("Timestamp", "datetime64", "int64"):
+        if kind in (bytes, int, float, bool, type(None)) or kind.__module__ in SHOWN or kind.__name__ in ("Timestamp", "datetime64"):
             return repr(one)
         if kind is list or issubclass(kind, tuple):
             return "[%s]" % ",".join([text(part) for part in one])
@@ -208,9 +209,12 @@ def fingerprint(module: types.ModuleType, name: str) -> "bytes | None":
             return text([getattr(one, field, None) for field in kind.__dataclass_fields__])
         if issubclass(kind, enum.Enum):
             return str(one._name_)
-        if kind.__name__ == "ndarray" and one.dtype.kind == "f":  # Their last digits may differ with the processor.
-            return repr((one.shape, ["%.3g" % round(number, 6) for number in one.flat[:8].tolist()]))
-        if kind.__name__ == "ndarray" and one.dtype.kind in "biuU":
+        if is_array and one.dtype.kind == "f":  # Their last digits may differ with the processor.
+            first = one.flat[:200].tolist()
+            most = max([abs(number) for number in first if 0 < abs(number) < 1e308], default=1)
+            digits = 9 if one.dtype.itemsize >= 8 else 4
+            return repr((one.shape, "%.*e" % (digits, most), [round(float(number / most), digits) + 0.0 for number in first]))
+        if is_array and one.dtype.kind in "biuU":
             return repr((one.shape, one.flat[:200].tolist()))
         if kind.__name__ in ("ndarray", "DataFrame", "Series"):
             return repr(one.shape)
@@ -611,7 +615,7 @@ def at(file: str, name: str):
         return None
     for part in name.split("."):
         found = vars(found).get(part) if isinstance(found, (type, types.ModuleType)) else None
-    return found.__func__ if type(found) is staticmethod else found
+    return found.__func__ if type(found) in (staticmethod, classmethod) else found
 
 
 def returned_class(where: tuple, make, *args):

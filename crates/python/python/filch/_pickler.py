@@ -200,7 +200,7 @@ class Uses:
         #: On a worker: the directory of the function that has brought this one along.
         self.brought_by: str | None = None
         self.files: set[str] = set()
-        #: The user's classes in its pickle, and the changed variables of modules that it names.
+        #: The user's classes in its pickle and in the variables of modules that it names, and those of these that are changed.
         self.pickled: dict[Any, None] = {}
         #: The tasks that it names, by their key.
         self.tasks: dict[str, Any] = {}
@@ -422,6 +422,7 @@ class Uses:
                 names, places = _names.in_values(value, *filter(_imports.defines, known.code))
                 self.note(names)
                 self.note_modules(*places)
+                self.pickled.update({one: None for one in known.code if isinstance(one, type) and _imports.defines(one) and "<" not in one.__qualname__})
                 if known.version:
                     if _imports.was_wrapped(place, name, value):
                         warnings.warn(f"{place}.{name} was wrapped under its own name, and workers call it as its file says: wrap it there", stacklevel=7)

@@ -21,6 +21,7 @@ import sysconfig
 import tempfile
 import threading
 import time
+import traceback
 import weakref
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from concurrent.futures import CancelledError, Future, wait
@@ -683,7 +684,7 @@ class Session:
             if left:
                 shutil.rmtree(left, ignore_errors=True)
 
-    def _hear(self, news: list[tuple[int, str, Any, str, Any]]) -> None:
+    def _hear(self, news: Iterable[tuple[int, str, Any, str, Any]]) -> None:
         """Takes news of calls."""
         calls = self.calls
         for number, what, value, text, more in news:
@@ -701,13 +702,13 @@ class Session:
             elif what == "printed":
                 try:
                     _print(value, sys.stdout)
-                except OSError as error:  # Such as a full disk. The function would have raised it.
+                except Exception as error:  # Such as a full disk. The function would have raised it.
                     if (pending := calls.pop(number, None)) is not None:
                         pending.future.set_exception(error)
                         self._ended(pending)
                 for line in list(self.told):
                     more = more.removeprefix(f"{line}\n".encode())
-                with contextlib.suppress(OSError):
+                with contextlib.suppress(Exception):
                     _print(more.partition(_worker.RAISED.encode())[0], sys.stderr)  # The program gets the exception itself.
             elif what == "value" and value[:8] not in _worker.MARKS and type(calls.get(number)) is Call and not self.lent:
                 # The same as below, in fewer steps.
@@ -717,12 +718,20 @@ class Session:
                     if type(result) not in _worker.PLAIN and (len(value) <= _LONG or pending.is_shared):
                         pending.packed = value
                     pending.settle(result)
-                except Exception as error:  # It cannot be unpickled here.
+                except (Exception, SystemExit) as error:  # It cannot be unpickled here.
                     pending.set_exception(error)
                 if pending.then or pending.uses:
                     self._ended(pending)
             else:
                 self._end(number, what, value, text, more)
+
+    def _hear_all(self, news: Iterator[tuple[int, str, Any, str, Any]]) -> None:
+        """Takes news of calls, also those after one at which code of the program has raised an exception: else no call would ever end."""
+        while True:
+            try:
+                return self._hear(news)
+            except (Exception, SystemExit):
+                _show(traceback.format_exc(), sys.stderr)
 
     def _collect(self) -> None:
         # A greenlet that waits in the native part would stop all others.
@@ -732,7 +741,7 @@ class Session:
             if self in _forked:  # Greenlets may survive a fork.
                 return
             before, self.returned = self.returned, []
-            self._hear(news)
+            self._hear_all(iter(news))
             # Who waits for the last value goes on when this thread does nothing more.
             over = self.private is not None and not (news and news[-1][1] == "value") and self.private.poll() is not None
             if over:
@@ -774,12 +783,13 @@ def _write(text: str, to: TextIO | None) -> None:
         except UnicodeEncodeError:
             encoding = getattr(to, "encoding", "ascii")
             to.write(text.encode(encoding, "backslashreplace").decode(encoding))
-        to.flush()
+        if hasattr(to, "flush"):  # `print` needs none.
+            to.flush()
 
 
 def _show(text: str, to: TextIO | None) -> None:
     """Prints a text if that is possible."""
-    with contextlib.suppress(OSError, ValueError):
+    with contextlib.suppress(Exception):
         _write(text, to)
 
 
@@ -840,7 +850,7 @@ def _complete(pending: Pending, what: str, value: bytes | None, text: str, stder
             future.set_exception(failure(what, value, text, stderr, pending.made))
             if pending.unread:
                 _unread.append(pending)
-    except Exception as error:  # A result that cannot be unpickled here.
+    except (Exception, SystemExit) as error:  # A result that cannot be unpickled here.
         if isinstance(error, FileNotFoundError) and _worker.shared(value or b""):
             hint = "the program has dropped it, and its private node keeps no long results. One that you start with `filch up` does"
             error = errors.NodeError(f"the result is gone: {hint}")
