@@ -347,6 +347,24 @@ fn a_job_that_only_a_removed_machine_keeps_saves_none_of_its_others() {
 }
 
 #[test]
+fn a_keeper_that_was_away_cancels_the_job_of_a_removed_machine() {
+    let test = "a_keeper_that_was_away_cancels_the_job_of_a_removed_machine";
+    let Some(w) = World::new(test) else { return };
+    join(&w, 1);
+    join(&w, 2);
+    w.filch(&["down"]).ok();
+    let submit = ["submit", "--copies", "2", "--array", "1-100", "--", "sleep", "6000"];
+    let job = job_id(&w.at_machine(1, &submit).run().ok());
+    for n in [2, 1] {
+        w.at_machine(n, &["down", "--grace", "0s"]).run().ok();
+    }
+    w.filch(&["up", "--detach"]).ok();
+    w.filch(&["remove", "desktop"]).ok();
+    w.at_machine(2, &["up", "--detach"]).run().ok();
+    w.at_machine(2, &["wait", &job]).run().tells(&["cancelled"]);
+}
+
+#[test]
 fn a_machine_does_not_hide_behind_another_name() {
     let Some(w) = World::new("a_machine_does_not_hide_behind_another_name") else { return };
     join(&w, 1);
@@ -369,16 +387,19 @@ fn tasks_of_a_job_that_only_a_removed_machine_keeps_end() {
     };
     join(&w, 1);
     join(&w, 2);
-    w.at_machine(1, &["submit", "--copies", "1", "--array", "1-1000", "--", "sleep", "6000"])
-        .run()
-        .ok();
+    let submit = ["submit", "--copies", "1", "--array", "1-1000", "--", "sleep", "6000"];
+    let job = job_id(&w.at_machine(1, &submit).run().ok());
     for (n, name) in [(0, "laptop"), (2, "attic")] {
         until(&format!("tasks run on {name}"), LONG, || {
             let this = w.at_machine(n, &["nodes", "--this", "--json"]).run().ok().json();
             check(this["running"] == this["slots"], this)
         });
     }
+    // One of the two reads along.
+    let next = job_id(&w.filch(&["submit", "--after", &job, "true"]).ok());
+    w.filch(&["show", &job]).ok();
     w.filch(&["remove", "desktop"]).ok();
+    assert_ne!(w.filch(&["wait", &next]).code(), 0);
     for name in ["laptop", "attic"] {
         assert_eq!(w.filch(&["run", "--on", name, "echo free"]).ok().text(), "free\n");
     }

@@ -216,7 +216,7 @@ pub enum Input {
         /// The tasks.
         tasks: Range,
     },
-    /// These nodes are no members any more. Tasks of jobs that only they keep end here, for nobody could cancel them.
+    /// These nodes are no members any more. Their jobs are cancelled. Those that only they keep end here, for nobody could cancel them.
     PutOut(Vec<NodeId>),
     /// A client searches for jobs, wherever they are kept. Answered with `Reply::Found` within twice
     /// the time limit of a request.

@@ -3,10 +3,11 @@
 //! Every member knows all certificates, and passes new ones on. The latest one about a node counts. A node shows its own one, and those of the
 //! members that lead from the founder to it, before it reaches any protocol: so somebody who does not know it yet can check it. What a node
 //! has signed counts as long as it may invite. So who puts a node out signs anew what that one has decided, as far as it knows of it.
+//! The first certificate of a node that has signed for others is passed on beside its latest one: a member that was away follows it to them.
 //!
 //! A cluster without certificates is an open one: everybody who has its key is a member.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use filch_types::codec::{self, CodecError};
 use filch_types::limits::MAX_NAME;
@@ -19,6 +20,8 @@ use serde::{Deserialize, Serialize};
 pub const MOST: usize = 4096;
 /// Maximum size of all certificates in bytes.
 pub const MAX_BYTES: usize = 2 * 1024 * 1024;
+/// Maximum number of first certificates that are passed on beside the latest ones.
+const MAX_FIRST: usize = 1024;
 /// Maximum number of certificates that a node shows.
 const MAX_PATH: usize = 32;
 /// Maximum size of what it shows.
@@ -59,9 +62,9 @@ pub struct Certificate {
 }
 
 impl Certificate {
-    /// Returns how often the node was put out, or more.
+    /// Returns a number that grows each time that the node is put out, and not when it is let in.
     pub fn removals(&self) -> u64 {
-        u64::from(self.round / 2)
+        u64::from(self.round).saturating_sub((self.rights != Rights::NONE).into())
     }
     fn signed(&self) -> Vec<u8> {
         let all = ("filch certificate", self.node, &self.name, self.round, self.rights);
@@ -99,7 +102,39 @@ pub enum Refused {
     TooMany,
 }
 
-type Table = BTreeMap<NodeId, Certificate>;
+/// Certificates by their nodes.
+#[derive(Default)]
+struct Table {
+    latest: BTreeMap<NodeId, Certificate>,
+    /// Those that have let in a node which may invite, if later ones have replaced them.
+    first: BTreeMap<NodeId, Certificate>,
+}
+
+impl Table {
+    fn get(&self, node: &NodeId) -> Option<&Certificate> {
+        self.latest.get(node)
+    }
+    fn has_room_for(&self, node: &NodeId) -> bool {
+        self.latest.len() < MOST || self.latest.contains_key(node)
+    }
+    fn insert(&mut self, new: Certificate) {
+        let is_in = new.rights != Rights::NONE;
+        match self.latest.insert(new.node, new) {
+            Some(old) if old.rights.include(Rights::INVITE) => {
+                self.first.entry(old.node).or_insert(old);
+            }
+            Some(old) if old.rights == Rights::NONE && is_in => drop(self.first.remove(&old.node)),
+            _ => {}
+        }
+    }
+    /// Returns the first certificates of the nodes that have signed some, and then all latest ones.
+    fn history(&self) -> Vec<Certificate> {
+        let signers: BTreeSet<NodeId> =
+            self.first.values().chain(self.latest.values()).map(|c| c.by).collect();
+        let first = self.first.values().filter(|c| signers.contains(&c.node)).take(MAX_FIRST);
+        first.chain(self.latest.values()).cloned().collect()
+    }
+}
 
 /// Adds what is news and was signed by somebody who may do that. Returns it.
 fn learn(table: &mut Table, mut said: Vec<Certificate>) -> Vec<Certificate> {
@@ -109,15 +144,14 @@ fn learn(table: &mut Table, mut said: Vec<Certificate>) -> Vec<Certificate> {
         let before = said.len();
         said.retain(|new| {
             let old = table.get(&new.node);
-            let room = old.is_some() || table.len() < MOST;
-            if !room || old.is_some_and(|old| !new.replaces(old)) {
+            if !table.has_room_for(&new.node) || old.is_some_and(|old| !new.replaces(old)) {
                 return false;
             }
             if !may(table, new.by, Rights::INVITE) {
                 return true;
             }
             if new.is_valid() {
-                table.insert(new.node, new.clone());
+                table.insert(new.clone());
                 news.push(new.clone());
             }
             false
@@ -169,12 +203,13 @@ impl Members {
         if !list.iter().all(Certificate::is_valid) {
             return Err(CodecError::Malformed("a signature is wrong".into()));
         }
-        let table = list.into_iter().map(|c| (c.node, c)).collect();
+        let mut table = Table::default();
+        list.into_iter().for_each(|c| table.insert(c));
         Ok(Self { table: RwLock::new(Some(table)), ..Self::open(secret) })
     }
     /// Returns all certificates, for the next start or for a new member.
     pub fn to_bytes(&self) -> Option<Vec<u8>> {
-        let list = self.all()?;
+        let list = self.history()?;
         codec::encode(&list, MAX_BYTES).ok()
     }
     /// Passes all certificates to `write`, for one caller at a time. Does nothing in an open cluster.
@@ -184,14 +219,18 @@ impl Members {
     }
     /// Returns all certificates, also of nodes that were put out; `None` in an open cluster.
     pub fn all(&self) -> Option<Vec<Certificate>> {
-        self.table.read().as_ref().map(|table| table.values().cloned().collect())
+        self.table.read().as_ref().map(|table| table.latest.values().cloned().collect())
+    }
+    /// Returns the same, after the earlier certificates that another member may need to check them.
+    pub(crate) fn history(&self) -> Option<Vec<Certificate>> {
+        self.table.read().as_ref().map(Table::history)
     }
     /// Makes an open cluster one with certificates, with this node as its first member.
     pub fn found(&self, name: &str, at_ms: u64) {
         let mut table = self.table.write();
         if table.is_none() {
-            let own = self.certify(&Table::new(), self.keys.id(), name, Rights::INVITE, at_ms);
-            *table = Some(Table::from([(own.node, own)]));
+            let table = table.insert(Table::default());
+            table.insert(self.certify(table, self.keys.id(), name, Rights::INVITE, at_ms));
         }
     }
     fn certify(
@@ -221,17 +260,18 @@ impl Members {
         if !may(table, self.keys.id(), Rights::INVITE) {
             return Err(Refused::NoRight);
         }
-        if table.len() >= MOST && !table.contains_key(&node) {
+        if !table.has_room_for(&node) {
             return Err(Refused::TooMany);
         }
         let mut new = vec![self.certify(table, node, name, rights, at_ms)];
         if rights == Rights::NONE {
-            let let_in =
-                table.values().filter(|c| c.by == node && may(table, c.node, Rights::MEMBER));
-            let others = let_in.filter(|c| c.node != node && c.node != self.keys.id());
+            let holds =
+                |c: &&Certificate| c.rights == Rights::NONE || may(table, c.node, Rights::MEMBER);
+            let decided = table.latest.values().filter(|c| c.by == node).filter(holds);
+            let others = decided.filter(|c| c.node != node && c.node != self.keys.id());
             new.extend(others.map(|c| self.certify(table, c.node, &c.name, c.rights, c.at_ms)));
         }
-        table.extend(new.iter().map(|c| (c.node, c.clone())));
+        new.iter().for_each(|c| table.insert(c.clone()));
         Ok(new)
     }
     /// Takes certificates that a member passes on. Returns those that are news.
@@ -239,8 +279,12 @@ impl Members {
         let mut table = self.table.write();
         let Some(table) = table.as_mut() else { return Vec::new() };
         // Who was put out may have let others in before.
-        let (ins, outs) = said.into_iter().partition(|c| c.rights.include(Rights::MEMBER));
-        [learn(table, ins), learn(table, outs)].concat()
+        let (ins, mut outs): (Vec<_>, _) =
+            said.into_iter().partition(|c| c.rights.include(Rights::MEMBER));
+        let ins = learn(table, ins);
+        // A node that has put out its host no longer depends on those who came before that.
+        outs.sort_by_key(|out| table.get(&out.by).is_none_or(|signer| signer.by != out.node));
+        [ins, learn(table, outs)].concat()
     }
     /// Takes what somebody shows who has the key, and is perhaps no member.
     pub(crate) fn look_at(&self, shown: Vec<Certificate>) {
@@ -279,7 +323,7 @@ impl Members {
     /// Returns a hash of all certificates; that of nothing in an open cluster.
     pub(crate) fn digest(&self) -> BlobId {
         let table = self.table.read();
-        let all = table.iter().flatten().flat_map(|(_, c)| c.sig.0);
+        let all = table.iter().flat_map(|table| table.latest.values()).flat_map(|c| c.sig.0);
         BlobId::of(&all.collect::<Vec<u8>>())
     }
 }
@@ -402,6 +446,61 @@ mod tests {
         d.decide(id(&b), "b", Rights::NONE, 0).unwrap();
         c.take(d.all().unwrap());
         assert!(meets(&c, &d) && meets(&d, &c) && !meets(&c, &b) && !meets(&c, &a));
+    }
+
+    #[test]
+    fn a_member_that_was_away_learns_of_every_removal() {
+        // Each of these is let in by the one before it. All orders of ids and of two removals are tried.
+        for ids in [[2, 3, 4, 5], [5, 4, 3, 2], [3, 5, 2, 4], [4, 2, 5, 3]] {
+            for (n, knows) in (0..256).flat_map(|n| [(n, false), (n, true)]) {
+                let [first, stolen, second, retired] = [0, 2, 4, 6].map(|shift| n >> shift & 3);
+                if first == stolen || [stolen, retired].contains(&second) || stolen == retired {
+                    continue;
+                }
+                let a = founder();
+                let away = join(&a, 9, Rights::INVITE);
+                let mut all: Vec<Members> = Vec::new();
+                for id in ids {
+                    all.push(join(all.last().unwrap_or(&a), id, Rights::INVITE));
+                }
+                let tell = |news: Vec<Certificate>| {
+                    all.iter().chain([&a]).for_each(|to| drop(to.take(news.clone())))
+                };
+                tell(all[3].history().unwrap());
+                if knows {
+                    away.take(a.history().unwrap());
+                }
+                tell(all[first].decide(id(&all[stolen]), "", Rights::NONE, 0).unwrap());
+                tell(all[second].decide(id(&all[retired]), "", Rights::NONE, 0).unwrap());
+                let restarted = Members::read(&[1; 32], &a.to_bytes().unwrap()).unwrap();
+                away.take(restarted.history().unwrap());
+                let case = (ids, knows, first, stolen, second, retired);
+                assert_eq!(away.digest(), a.digest(), "{case:?}");
+                for (n, one) in all.iter().enumerate() {
+                    assert_eq!(
+                        may(away.table.read().as_ref().unwrap(), id(one), Rights::MEMBER),
+                        n != stolen && n != retired,
+                        "{n} of {case:?}"
+                    );
+                }
+            }
+        }
+    }
+
+    #[test]
+    fn each_removal_counts_and_no_admission() {
+        let a = founder();
+        let b = join(&a, 2, Rights::INVITE);
+        let guest = join(&b, 3, Rights::INVITE);
+        a.take(b.history().unwrap());
+        let removals = || a.all().unwrap().iter().map(Certificate::removals).sum::<u64>();
+        for (node, rights) in
+            [(&b, Rights::NONE), (&guest, Rights::NONE), (&b, Rights::MEMBER), (&b, Rights::NONE)]
+        {
+            let before = removals();
+            a.decide(id(node), "", rights, 0).unwrap();
+            assert_eq!(removals() > before, rights == Rights::NONE);
+        }
     }
 
     #[test]

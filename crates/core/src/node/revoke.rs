@@ -156,14 +156,26 @@ impl Node {
         self.cx.emit(Output::Reply(client, Reply::Revoked(id)));
     }
 
-    /// Ends what runs here of jobs that only these nodes keep.
+    /// Ends the active jobs that these nodes have submitted or that only they keep. Whoever has put them out may not know of all.
     pub(super) fn on_put_out(&mut self, nodes: &[NodeId]) {
-        let orphans = self.jobs.values().filter(|job| {
-            job.replication.role() == Role::Helper
-                && job.replication.replicas().iter().all(|replica| nodes.contains(replica))
-        });
-        for id in orphans.map(|job| job.id).collect::<Vec<_>>() {
-            self.at(id, |job, cx| job.revoked_elsewhere(true, cx));
+        let is_out = |node: &NodeId| *node != self.cx.me && nodes.contains(node);
+        let mut ended = Vec::new();
+        for job in self.jobs.values() {
+            let is_orphan = job.replication.replicas().iter().all(is_out);
+            if is_orphan || is_out(&job.manifest.owner) && self.speaks_for(job.id) {
+                ended.push((job.id, job.replication.role(), job.state.is_over()));
+            }
+        }
+        for (id, role, is_over) in ended {
+            match role {
+                Role::Helper => self.at(id, |job, cx| job.revoked_elsewhere(true, cx)),
+                _ if is_over => {}
+                Role::Replica => {
+                    self.at(id, |job, cx| job.make_fact(FactBody::Cancel, FactOrigin::Here, cx))
+                }
+                // Nobody is left who could tell those who wait for it.
+                Role::Observer => self.delete_here(id, Vec::new()),
+            }
         }
     }
 
@@ -229,9 +241,13 @@ impl Node {
         if !delete {
             return self.at(id, |job, cx| job.cancel(asker, cx));
         }
+        self.delete_here(id, vec![asker]);
+    }
+
+    fn delete_here(&mut self, id: JobId, askers: Vec<Asker>) {
         let fact = filch_types::Fact { job: id, by: self.cx.me, body: FactBody::Delete };
         if let Ok(signed) = SignedFact::sign(&fact, &*self.cx.keys) {
-            self.delete_job(id, signed, vec![asker]);
+            self.delete_job(id, signed, askers);
         }
     }
 

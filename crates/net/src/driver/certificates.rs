@@ -18,7 +18,7 @@ impl Driver {
     }
 
     fn all_certificates(&self) -> Vec<Certificate> {
-        self.shared.members.all().unwrap_or_default()
+        self.shared.members.history().unwrap_or_default()
     }
 
     /// Asks a peer for what is new.

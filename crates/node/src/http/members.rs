@@ -159,15 +159,12 @@ pub async fn remove(State(app): State<SharedApp>, body: Body) -> Result<Json<Exp
     }
     let mut done = Expelled { nodes: Vec::new(), let_in: Vec::new() };
     for member in meant {
-        // Who is out already may not be known to all.
-        let news = match member.rights {
-            Rights::NONE => vec![member],
-            _ => members
-                .decide(member.node, &member.name, Rights::NONE, Clock.wall_ms())
-                .map_err(refused)?,
-        };
+        // Who is out already is put out anew: some may not know of it, or not believe who did it.
+        let news = members
+            .decide(member.node, &member.name, Rights::NONE, Clock.wall_ms())
+            .map_err(refused)?;
         done.nodes.extend(news.first().map(called));
-        done.let_in.extend(news.iter().skip(1).map(called));
+        done.let_in.extend(news.iter().filter(|c| c.rights != Rights::NONE).map(called));
         decided(&app, news).await?;
     }
     Ok(Json(done))

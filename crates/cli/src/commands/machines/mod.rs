@@ -140,7 +140,6 @@ pub(crate) fn remove(args: &RemoveArgs, global: &Global) -> Result<u8, Error> {
             if out.nodes.is_empty() {
                 return Err(Error::usage("no such member", "`filch members` lists them"));
             }
-            door.clear_up(&out)?;
             return Ok(Row { host: host.to_owned(), state: "out".to_owned(), ..Row::default() });
         }
         let arch = look(&ssh, host)?.arch;
@@ -149,7 +148,7 @@ pub(crate) fn remove(args: &RemoveArgs, global: &Global) -> Result<u8, Error> {
         // In an open cluster, the key that is deleted is all that made it a member.
         let state = match member(&members, host, &guest)? {
             Some(member) => {
-                door.clear_up(&door.expel(&member.id.to_string())?)?;
+                door.expel(&member.id.to_string())?;
                 format!("member {} is out", words::tame(&member.name, 200))
             }
             None if members.open => "removed".to_owned(),
@@ -204,19 +203,18 @@ impl Door {
     fn members(&self) -> Result<Admissions, Error> {
         Ok(self.runtime.block_on(self.client.members())?)
     }
+    /// Puts a member out, cancels its jobs, and names whom it had let in.
     fn expel(&self, node: &str) -> Result<Expelled, Error> {
-        Ok(self.runtime.block_on(self.client.expel(node))?)
-    }
-    /// Cancels the jobs of who was put out, and names whom they had let in.
-    fn clear_up(&self, out: &Expelled) -> Result<(), Error> {
+        // Afterwards, those who keep them cancel them by themselves.
+        let active = self.client.jobs(Some(routes::MAX_PAGE), Some(JobState::Active), true);
+        let jobs = self.runtime.block_on(active).map(|list| list.jobs).unwrap_or_default();
+        let out = self.runtime.block_on(self.client.expel(node))?;
         for guest in &out.let_in {
             let (name, id) = (words::node(guest), guest.id.short());
             say(format_args!(
                 "it had let in {name}, which stays: `filch remove {id}` puts it out, too"
             ));
         }
-        let active = self.client.jobs(Some(routes::MAX_PAGE), Some(JobState::Active), true);
-        let jobs = self.runtime.block_on(active)?.jobs;
         let theirs = jobs.iter().filter(|job| out.nodes.iter().any(|node| node.id == job.owner.id));
         let mut cancelled = 0;
         for job in theirs {
@@ -224,7 +222,7 @@ impl Door {
             match self.runtime.block_on(self.client.cancel(job.job)) {
                 Ok(_) => cancelled += 1,
                 Err(e) => say(format_args!(
-                    "job {} of it is not cancelled: {e}; if no member keeps it, its tasks end all the same",
+                    "job {} of it is not cancelled yet: {e}; each member ends its tasks when it hears of the removal",
                     job.job.short()
                 )),
             }
@@ -232,7 +230,7 @@ impl Door {
         if cancelled > 0 {
             say(format_args!("{} of it cancelled", words::count(cancelled, "job")));
         }
-        Ok(())
+        Ok(out)
     }
 }
 
