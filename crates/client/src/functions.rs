@@ -338,7 +338,12 @@ impl Sender {
             tasks: Generator::Items { list: list.id, len, count },
             env: f.env.iter().map(|(k, v)| (k.clone(), Template::literal(v))).collect(),
             inputs: inputs.collect(),
-            limits: TaskLimits { timeout: f.timeout.map(Timeout::from), ..TaskLimits::default() },
+            // Callers use a result before it is final, so there must be no second one.
+            limits: TaskLimits {
+                timeout: f.timeout.map(Timeout::from),
+                speculate: false,
+                ..TaskLimits::default()
+            },
             retries: f.retries,
             resources: f.needs.resources.clone(),
             nodes: f.needs.nodes.clone(),

@@ -259,7 +259,7 @@ impl Session {
         finish(py, &self.runtime, list)
     }
 
-    /// Returns what a task wrote to stdout or stderr so far, or only the `first` part of it.
+    /// Returns what a task wrote to stdout or stderr so far, or only the `first` part of it, which is an error before the task begins.
     #[pyo3(signature = (job, task, stderr, first=false))]
     fn logs<'py>(
         &self,
@@ -272,7 +272,9 @@ impl Session {
         let job = id(job)?;
         let read = async {
             let mut chunks = match self.client.logs(job, task, stderr, false).await {
-                Err(ClientError::Problem(p)) if p.code == Code::NotStarted => return Ok(Vec::new()),
+                Err(ClientError::Problem(p)) if p.code == Code::NotStarted && !first => {
+                    return Ok(Vec::new());
+                }
                 chunks => chunks?,
             };
             let mut all = Vec::new();

@@ -65,6 +65,12 @@ class Cluster(unittest.TestCase):
         options = ["--lan", "--cluster-key", self.dir / "key", "--slots", "1"]
         return nodes.Node(self, *options, name=f"n{n}", directory=self.dir, prefix=("ip", "netns", "exec", name))
 
+    def test_a_call_gets_a_result_of_which_its_node_has_not_heard_yet(self):
+        make = self.app.task(lambda n: __import__("time").sleep(0.05) or bytes([n]) + os.urandom(8000), name="make")
+        use = self.app.task(lambda data: data[0], name="use")
+        used = [use.delay(made) for made in [make.delay(n) for n in range(200)]]
+        self.assertEqual([one.get(timeout=120) for one in used], [*range(200)])
+
     def test_a_killed_node_loses_no_call(self):
         def where(n):
             import os

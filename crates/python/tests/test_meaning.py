@@ -297,6 +297,19 @@ class Meaning(unittest.TestCase):
             """,
         )
 
+    def test_a_call_needs_no_module_that_has_only_made_its_argument(self):
+        self.check(
+            """
+            import filch, model
+            model.RATE = 5
+            app = filch.Filch()
+            train, report = app.task(lambda: model.rate()), app.task(lambda score: score + 1, env={"LACKS": "1"})
+            print(report.delay(train.delay()).get())
+            """,
+            "6\n",
+            model="import os\nif 'LACKS' in os.environ: import absent\nRATE = 1\ndef rate(): return RATE",
+        )
+
     def test_functions_in_results_are_those_of_the_program(self):
         self.check(
             """

@@ -6,7 +6,7 @@ use std::io::{Read, Write};
 use std::os::unix::fs::{MetadataExt, PermissionsExt};
 use std::path::{Path as FsPath, PathBuf};
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use axum::Json;
 use axum::body::Body;
@@ -342,6 +342,9 @@ fn full_or(e: &std::io::Error) -> Problem {
     if filch_disk::is_full(e) { disk_full(&e.to_string()) } else { internal(e) }
 }
 
+/// Time for which a request for a blob waits until a result of its active job names it.
+const RESULT_ON_ITS_WAY: Duration = Duration::from_secs(30);
+
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct BlobQuery {
@@ -393,9 +396,22 @@ async fn here(app: &SharedApp, id: &str, options: BlobQuery) -> Result<BlobRef, 
 /// Fetches the blob from the nodes that keep the job. Its length is in the results or inputs of the
 /// job.
 async fn bring(app: &SharedApp, blob: BlobId, job: &str) -> Result<(), Fail> {
-    let (view, _) = input::current_job(app, job).await?;
-    let Some(len) = length(app, &view, blob).await? else {
-        return Err(fail(Code::NoSuchBlob, format_args!("{blob}: the job does not name it")));
+    let (mut view, _) = input::current_job(app, job).await?;
+    // Whoever asks may have seen the result on another node, a moment before it arrives here.
+    let (until, mut pause) = (Instant::now() + RESULT_ON_ITS_WAY, Duration::from_millis(5));
+    let len = loop {
+        match length(app, &view, blob).await? {
+            Some(len) => break len,
+            None if view.state.is_over() || Instant::now() >= until => {
+                return Err(fail(
+                    Code::NoSuchBlob,
+                    format_args!("{blob}: the job does not name it"),
+                ));
+            }
+            None => tokio::time::sleep(pause).await,
+        }
+        pause = (pause * 2).min(input::LOOK);
+        view = input::current_job(app, job).await?.0;
     };
     let from = input::others(app, &view);
     match app.fetcher.fetch(&[BlobRef { id: blob, len }], &from, &|_| ()).await {

@@ -49,7 +49,7 @@ impl<T: DeserializeOwned, S: Sync> FromRequestParts<S> for Query<T> {
 /// Time that a node waits for what others know of a job.
 const CATCH_UP: Duration = Duration::from_secs(10);
 /// Maximum time between two checks whether the node has caught up.
-const LOOK: Duration = Duration::from_millis(200);
+pub const LOOK: Duration = Duration::from_millis(200);
 
 /// Returns the job as [`job`] does. If it is not kept here, the node receives news of it from now
 /// on.

@@ -110,9 +110,12 @@ def restore(imported: dict) -> None:
     import importlib
 
     # All before the first change, for they import variables from each other.
-    for place, variables in imported.items():
-        if any(version for version, _ in variables.values()):
+    for place in [place for place, variables in imported.items() if any(version for version, _ in variables.values())]:
+        try:
             importlib.import_module(place)
+        except ImportError as error:  # Code that needs the module fails in the same way. It may only have made an argument.
+            imported = {other: variables for other, variables in imported.items() if other != place}
+            sys.modules["filch_worker"].notes.append("a node cannot import %r, so it lacks what this program has set there: %s" % (place, error))
     # What is put back comes first, for the other values may name it.
     unchanged = [(place, name, about) for place, variables in imported.items() for name, (version, about) in variables.items() if not version]
     if others := ["%s.%s" % one[:2] for one in unchanged if not as_imported(*one)]:
