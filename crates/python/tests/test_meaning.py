@@ -310,6 +310,60 @@ class Meaning(unittest.TestCase):
             model="import os\nif 'LACKS' in os.environ: import absent\nRATE = 1\ndef rate(): return RATE",
         )
 
+    def test_the_text_of_a_file_is_its_path(self):
+        self.check(
+            """
+            import glob, pathlib, filch
+            count = filch.Filch().task(lambda directory: len(glob.glob(f"{directory}/*.csv")))
+            print(count.delay(filch.File(pathlib.Path(__file__).with_name("data"))).get())
+            """,
+            "2\n",
+            **{"data/a.csv": "", "data/b.csv": ""},
+        )
+
+    def test_a_call_with_a_result_has_its_own_large_file_or_says_why_not(self):
+        done = self.run_program(
+            """
+            import os, pathlib, time, filch
+            app, batch = filch.Filch(), pathlib.Path(__file__).with_name("batch")
+            first = app.task(lambda _, file: file.read_bytes()[0])
+            def call(result, n):
+                batch.write_bytes(bytes([n]) * 2_000_000)
+                return first.delay(result, filch.File(batch))
+            model = app.task(lambda: 1).delay()
+            model.get()
+            print([one.get() for one in [call(model, n) for n in range(10)]] == [*range(10)])
+            @app.task
+            def wait(path):
+                while os.path.exists(path): time.sleep(0.01)
+            gone = wait.delay(str(batch))
+            read, unread = call(gone, 1), first.delay(gone, filch.File(batch))
+            batch.unlink()
+            try: read.get()
+            except OSError: print("failed")
+            while not unread._call.future.done(): time.sleep(0.01)
+            """
+        )
+        self.assertEqual(done.stdout, "True\nfailed\n", done.stderr)
+        self.assertIn("FileNotFoundError", done.stderr)
+
+    def test_a_task_passes_on_long_results_and_options(self):
+        self.check(
+            """
+            import os, time, filch
+            app = filch.Filch()
+            @app.task(env={"MODE": "usual"})
+            def make(): return os.environ["MODE"] * 1_000_000
+            @app.task
+            def begin(text): return text[:5]
+            @app.task
+            def outer(): return begin.delay(made := make.apply_async(env={"MODE": "other"})).id, made.id
+            begun, made = map(app.result, outer.delay().get())
+            print(begun.get(), len(made.get()))
+            """,
+            "other 5000000\n",
+        )
+
     def test_functions_in_results_are_those_of_the_program(self):
         self.check(
             """

@@ -47,6 +47,10 @@ class Luggage:
             self._copies = self._copies or remove_with(self, tempfile.mkdtemp(prefix="filch-files-"))
             self.files[number] = place, shutil.copy(path, os.path.join(self._copies, str(number)))
 
+    def has_large(self) -> bool:
+        """Whether `hold` has left files where they are."""
+        return bool(self._seen)
+
     def check(self) -> None:
         """Raises `OSError` if a file has changed since `hold`."""
         for path, state in self._seen.items():
@@ -122,6 +126,9 @@ class File(os.PathLike[str]):
         self._path = path
 
     def __fspath__(self) -> str:
+        return str(self.path)
+
+    def __str__(self) -> str:
         return str(self.path)
 
     def __repr__(self) -> str:

@@ -86,8 +86,8 @@ def passed_on(task: Task) -> tuple[list[tuple[str, bytes]], _pickler.Uses]:
     setup["requirements"] = sorted(task.options["requirements"])
     function, uses = pickle.loads((here / _TASKS).read_bytes()).get(task.key), _pickler.Uses()
     if function is None:  # It is of a module that this worker has imported.
-        function, uses = _pack.function(task.run, task.name, {**head, "environment": {**head["environment"], **task.options["env"]}})
+        function, uses = _pack.function(task.run, task.name, head)
     uses.brought_by, uses.draws = place, True  # Only the program knows whether it does.
     files = [(name, (home / name).read_bytes()) for name in _WORKER]
-    files += [("setup.json", json.dumps(setup).encode()), ("call/function", function)]
+    files += [("setup.json", json.dumps(setup).encode()), ("call/function", function), ("call/nested", json.dumps(task.options["env"]).encode())]
     return files + [(f"call/{name}", (here / name).read_bytes()) for name in (_CLIENT, _TASKS)], uses

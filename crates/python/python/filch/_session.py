@@ -368,11 +368,13 @@ class Session:
             if luggage:
                 luggage.check()
             ticket = self.calling.call(function, (number, made, data, long, luggage.files if luggage else [], pending.has_more), after, pending)
+            if luggage:
+                self._check_read(luggage, number)
             if pending.needed:
                 self.calling.need(number)
             return ticket
         except BaseException:
-            del self.calls[number]
+            self.calls.pop(number, None)
             self._take_back(number)
             raise
         finally:
@@ -381,6 +383,14 @@ class Session:
             if long:
                 # The node took it away, if it could.
                 pathlib.Path(long).unlink(missing_ok=True)
+
+    def _check_read(self, luggage: _files.Luggage, number: int) -> None:
+        """Raises `OSError` if a file of a call has changed while the node read it, and takes the call back if that is still possible."""
+        try:
+            luggage.check()
+        except OSError:
+            self.calling.recall(number)
+            raise
 
     def _hold(self, function: Any, given: tuple, pending: Pending, found: Sequence[Any]) -> None:
         """Sends a call when the results that its arguments name are there."""
@@ -398,8 +408,10 @@ class Session:
                 places = [self._place(call) if isinstance(call, Pending) else call for call in found]
                 self._send(function, (number, made, _worker.asking(places) + data, long, luggage), pending, sorted({*after, *others}))
             except Exception as error:
-                pending.future.set_exception(error)
-                self._ended(pending)
+                self.calls.pop(number, None)
+                if not pending.future.done():
+                    pending.future.set_exception(error)
+                self._ended_unsent(pending)
 
         for call in uses:
             call.unread = None  # Who reads the result of this call hears of it.
@@ -407,6 +419,8 @@ class Session:
             self.calling.need(call.number)
         pending.uses = uses
         pending.session = self
+        if luggage and luggage.has_large() and all(call.future.done() for call in uses):
+            return send([])  # Before the program changes its files.
         self.graph.hold(_graph.Held(pending, uses, send))
         if others or pending.hurried or pending.detached or _nested.worker:
             pending.hurried = False
@@ -449,8 +463,12 @@ class Session:
         else:
             why = "was not sent, because the node was away when the result that it needs was due: make this call again"
             pending.future.set_exception(errors.NodeError(f"{pending.made} {why}") if reason.lost else reason.future.exception())
-            if pending.unread:
-                _unread.append(pending)
+        self._ended_unsent(pending)
+
+    def _ended_unsent(self, pending: Pending) -> None:
+        """Tells all who wait for a call that has ended without the node."""
+        if pending.unread and not pending.future.cancelled():
+            _unread.append(pending)
         self._ended(pending)
         with _news:
             _news.notify_all()

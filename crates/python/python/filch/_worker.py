@@ -245,6 +245,9 @@ class Functions:
             if known is None:
                 with open(os.path.join(place, "function"), "rb") as file:
                     head = pickle.load(file)
+                    if os.path.exists(place + "/nested"):  # A task has called it, perhaps with other variables than the program would.
+                        with open(place + "/nested") as variables:
+                            head["environment"].update(json.load(variables))
                     for name, text in head["sources"].items():
                         linecache.cache[name] = len(text), None, text.splitlines(True), name
                     self.prepare(head)
@@ -933,7 +936,8 @@ def serve(tasks, answers, functions, main, memory) -> None:
                 functions.compare()
             said = noted() if look_around(task["dir"], function, parts[0]) else b""
             if len(parts) > 1 or len(said) + len(parts[0]) > LONG:
-                short = memory and share(parts, memory, "%s-%d" % (task["job"], task["task"]))
+                # Only the program takes care of files in memory.
+                short = memory and not os.path.exists(task["call"] + "/nested") and share(parts, memory, "%s-%d" % (task["job"], task["task"]))
                 if not short:
                     os.chdir(task["dir"])
                     write(parts, ".result", said)
