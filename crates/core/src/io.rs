@@ -216,8 +216,13 @@ pub enum Input {
         /// The tasks.
         tasks: Range,
     },
-    /// These nodes are no members any more. Their jobs are cancelled. Those that only they keep end here, for nobody could cancel them.
-    PutOut(Vec<NodeId>),
+    /// Nodes are no members any more. Tasks of jobs that only they keep end here, for nobody could cancel them.
+    PutOut {
+        /// All of them, with those that are out only because their host is.
+        all: Vec<NodeId>,
+        /// Those that somebody has removed. Their jobs end for good.
+        removed: Vec<NodeId>,
+    },
     /// A client searches for jobs, wherever they are kept. Answered with `Reply::Found` within twice
     /// the time limit of a request.
     Find {

@@ -2,12 +2,12 @@
 //!
 //! Every member knows all certificates, and passes new ones on. The latest one about a node counts. A node shows its own one, and those of the
 //! members that lead from the founder to it, before it reaches any protocol: so somebody who does not know it yet can check it. What a node
-//! has signed counts as long as it may invite. So who puts a node out signs anew what that one has decided, as far as it knows of it.
-//! The first certificate of a node that has signed for others is passed on beside its latest one: a member that was away follows it to them.
+//! has signed counts as long as it may invite. So who puts a node out signs anew for those that it has let in, as far as it knows of them.
+//! Earlier certificates of a node that has signed for others are passed on, too: a member that was away follows them to those.
 //!
 //! A cluster without certificates is an open one: everybody who has its key is a member.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use filch_types::codec::{self, CodecError};
 use filch_types::limits::MAX_NAME;
@@ -20,8 +20,8 @@ use serde::{Deserialize, Serialize};
 pub const MOST: usize = 4096;
 /// Maximum size of all certificates in bytes.
 pub const MAX_BYTES: usize = 2 * 1024 * 1024;
-/// Maximum number of first certificates that are passed on beside the latest ones.
-const MAX_FIRST: usize = 1024;
+/// Maximum number of earlier certificates that are passed on beside the latest ones.
+const MAX_EARLIER: usize = 1024;
 /// Maximum number of certificates that a node shows.
 const MAX_PATH: usize = 32;
 /// Maximum size of what it shows.
@@ -106,8 +106,8 @@ pub enum Refused {
 #[derive(Default)]
 struct Table {
     latest: BTreeMap<NodeId, Certificate>,
-    /// Those that have let in a node which may invite, if later ones have replaced them.
-    first: BTreeMap<NodeId, Certificate>,
+    /// Those that have let in a node which may invite, if later ones have replaced them. With their rounds.
+    earlier: BTreeMap<(NodeId, u32), Certificate>,
 }
 
 impl Table {
@@ -118,47 +118,74 @@ impl Table {
         self.latest.len() < MOST || self.latest.contains_key(node)
     }
     fn insert(&mut self, new: Certificate) {
-        let is_in = new.rights != Rights::NONE;
-        match self.latest.insert(new.node, new) {
-            Some(old) if old.rights.include(Rights::INVITE) => {
-                self.first.entry(old.node).or_insert(old);
-            }
-            Some(old) if old.rights == Rights::NONE && is_in => drop(self.first.remove(&old.node)),
-            _ => {}
+        let old =
+            self.latest.insert(new.node, new).filter(|old| old.rights.include(Rights::INVITE));
+        if let Some(old) = old.filter(|_| self.earlier.len() < MOST) {
+            self.earlier.insert((old.node, old.round), old);
         }
     }
-    /// Returns the first certificates of the nodes that have signed some, and then all latest ones.
+    /// Returns whether a certificate would count, if its signer may decide.
+    fn is_news(&self, new: &Certificate) -> bool {
+        self.has_room_for(&new.node) && self.get(&new.node).is_none_or(|old| new.replaces(old))
+    }
+    /// Returns the earlier certificates of the nodes that have signed some, and then all latest ones.
     fn history(&self) -> Vec<Certificate> {
         let signers: BTreeSet<NodeId> =
-            self.first.values().chain(self.latest.values()).map(|c| c.by).collect();
-        let first = self.first.values().filter(|c| signers.contains(&c.node)).take(MAX_FIRST);
-        first.chain(self.latest.values()).cloned().collect()
+            self.earlier.values().chain(self.latest.values()).map(|c| c.by).collect();
+        let earlier = self.earlier.values().filter(|c| signers.contains(&c.node)).take(MAX_EARLIER);
+        earlier.chain(self.latest.values()).cloned().collect()
     }
-}
-
-/// Adds what is news and was signed by somebody who may do that. Returns it.
-fn learn(table: &mut Table, mut said: Vec<Certificate>) -> Vec<Certificate> {
-    let mut news = Vec::new();
-    // Whoever signed one may be let in by another one of them.
-    loop {
-        let before = said.len();
-        said.retain(|new| {
-            let old = table.get(&new.node);
-            if !table.has_room_for(&new.node) || old.is_some_and(|old| !new.replaces(old)) {
-                return false;
+    /// Returns the certificates that have let in a node, those that have let in their signers, and so on.
+    fn path(&self, node: NodeId) -> Vec<Certificate> {
+        let (mut path, mut seen, mut next) =
+            (Vec::new(), BTreeSet::from([node]), VecDeque::from([node]));
+        while let Some(node) = next.pop_front().filter(|_| path.len() < MAX_PATH) {
+            let latest = self.get(&node).filter(|c| c.rights != Rights::NONE);
+            let earlier = self.earlier.range((node, 0)..=(node, u32::MAX)).map(|(_, c)| c);
+            for c in latest.into_iter().chain(earlier.take(MAX_PATH / 8)) {
+                path.push(c.clone());
+                next.extend(seen.insert(c.by).then_some(c.by));
             }
-            if !may(table, new.by, Rights::INVITE) {
-                return true;
-            }
-            if new.is_valid() {
-                table.insert(new.clone());
-                news.push(new.clone());
-            }
-            false
-        });
-        if said.len() == before {
-            return news;
         }
+        path.truncate(MAX_PATH);
+        path
+    }
+    /// Adds the admissions that are news and were signed by somebody who may do that. Returns them.
+    fn let_in(&mut self, mut said: Vec<Certificate>) -> Vec<Certificate> {
+        let mut news = Vec::new();
+        said.sort_by_key(|c| c.round);
+        // Whoever signed one may be let in by another one of them.
+        loop {
+            let before = said.len();
+            said.retain(|new| {
+                if !self.is_news(new) {
+                    return false;
+                }
+                if !may(self, new.by, Rights::INVITE) {
+                    return true;
+                }
+                if new.is_valid() {
+                    self.insert(new.clone());
+                    news.push(new.clone());
+                }
+                false
+            });
+            if said.len() == before {
+                return news;
+            }
+        }
+    }
+    /// Does the same for removals. Who may sign them is judged before any of them counts, for their order is not known.
+    fn put_out(&mut self, mut said: Vec<Certificate>) -> Vec<Certificate> {
+        said.retain(|new| self.is_news(new) && may(self, new.by, Rights::INVITE) && new.is_valid());
+        said.retain(|new| {
+            let is_news = self.is_news(new);
+            if is_news {
+                self.insert(new.clone());
+            }
+            is_news
+        });
+        said
     }
 }
 
@@ -265,10 +292,12 @@ impl Members {
         }
         let mut new = vec![self.certify(table, node, name, rights, at_ms)];
         if rights == Rights::NONE {
-            let holds =
-                |c: &&Certificate| c.rights == Rights::NONE || may(table, c.node, Rights::MEMBER);
-            let decided = table.latest.values().filter(|c| c.by == node).filter(holds);
-            let others = decided.filter(|c| c.node != node && c.node != self.keys.id());
+            // Not whom it has put out: a thief may have done that.
+            let let_in = table
+                .latest
+                .values()
+                .filter(|c| c.by == node && may(table, c.node, Rights::MEMBER));
+            let others = let_in.filter(|c| c.node != node && c.node != self.keys.id());
             new.extend(others.map(|c| self.certify(table, c.node, &c.name, c.rights, c.at_ms)));
         }
         new.iter().for_each(|c| table.insert(c.clone()));
@@ -279,17 +308,15 @@ impl Members {
         let mut table = self.table.write();
         let Some(table) = table.as_mut() else { return Vec::new() };
         // Who was put out may have let others in before.
-        let (ins, mut outs): (Vec<_>, _) =
-            said.into_iter().partition(|c| c.rights.include(Rights::MEMBER));
-        let ins = learn(table, ins);
-        // A node that has put out its host no longer depends on those who came before that.
-        outs.sort_by_key(|out| table.get(&out.by).is_none_or(|signer| signer.by != out.node));
-        [ins, learn(table, outs)].concat()
+        let (ins, outs) = said.into_iter().partition(|c| c.rights.include(Rights::MEMBER));
+        [table.let_in(ins), table.put_out(outs)].concat()
     }
     /// Takes what somebody shows who has the key, and is perhaps no member.
-    pub(crate) fn look_at(&self, shown: Vec<Certificate>) {
+    pub(crate) fn look_at(&self, mut shown: Vec<Certificate>) {
         // Nobody else shows so many, or one that is made up.
         if shown.len() <= MAX_PATH && shown.iter().all(Certificate::is_valid) {
+            // A removal counts only together with what its signer has signed anew.
+            shown.retain(|c| c.rights != Rights::NONE);
             let news = self.take(shown);
             self.shown.lock().extend(news);
         }
@@ -300,18 +327,7 @@ impl Members {
     }
     /// Returns what this node shows to others. Empty in an open cluster.
     pub(crate) fn shown(&self) -> Vec<Certificate> {
-        self.path(self.keys.id())
-    }
-    fn path(&self, node: NodeId) -> Vec<Certificate> {
-        let table = self.table.read();
-        let Some(table) = table.as_ref() else { return Vec::new() };
-        let mut path: Vec<Certificate> = Vec::new();
-        let mut next = table.get(&node);
-        while let Some(c) = next.filter(|c| path.iter().all(|p| p.node != c.node)) {
-            path.push(c.clone());
-            next = table.get(&c.by).filter(|_| path.len() < MAX_PATH);
-        }
-        path
+        self.table.read().as_ref().map_or_else(Vec::new, |table| table.path(self.keys.id()))
     }
     /// Returns what is decided about a node: `None` if nothing is.
     pub fn rights(&self, node: NodeId) -> Option<Rights> {
@@ -329,187 +345,4 @@ impl Members {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn node(n: u8) -> Members {
-        Members::open(&[n; 32])
-    }
-    fn id(members: &Members) -> NodeId {
-        members.keys.id()
-    }
-    /// Lets `new` in, as `filch add` does.
-    fn join(by: &Members, new: u8, rights: Rights) -> Members {
-        let id = id(&node(new));
-        by.decide(id, &format!("node {new}"), rights, 0).unwrap();
-        Members::read(&[new; 32], &by.to_bytes().unwrap()).unwrap()
-    }
-    /// Returns what `at` decides about a node that comes with what it shows.
-    fn meets(at: &Members, other: &Members) -> bool {
-        at.look_at(other.shown());
-        at.rights(id(other)).is_some_and(|rights| rights.include(Rights::MEMBER))
-    }
-    fn founder() -> Members {
-        let a = node(1);
-        a.found("a", 0);
-        a
-    }
-
-    #[test]
-    fn every_wrong_bit_in_the_saved_certificates_is_noticed() {
-        let saved = founder().to_bytes().unwrap();
-        for at in 0..saved.len() {
-            let mut damaged = saved.clone();
-            damaged[at] ^= 1;
-            assert!(Members::read(&[1; 32], &damaged).is_err(), "byte {at}");
-        }
-    }
-
-    #[test]
-    fn who_was_let_in_by_a_member_is_one_for_everybody() {
-        let a = founder();
-        let b = join(&a, 2, Rights::INVITE);
-        let c = join(&a, 3, Rights::MEMBER);
-        // Nobody has told `c` of `b` and `d`.
-        let d = join(&b, 4, Rights::MEMBER);
-        assert!(meets(&c, &d) && meets(&d, &c) && meets(&a, &d));
-        // Without the right to invite, a certificate is worth nothing.
-        assert_eq!(c.decide(id(&node(5)), "e", Rights::MEMBER, 0).unwrap_err(), Refused::NoRight);
-        let own = node(3);
-        own.found("c", 0);
-        own.decide(id(&node(5)), "e", Rights::MEMBER, 0).unwrap();
-        let e = Members::read(&[5; 32], &own.to_bytes().unwrap()).unwrap();
-        assert!(!meets(&a, &e), "it comes from another cluster");
-        assert!(meets(&node(9), &e), "an open cluster asks for no certificate");
-    }
-
-    #[test]
-    fn who_was_put_out_stays_out_with_everything_that_it_had() {
-        let a = founder();
-        let (b, c) = (join(&a, 2, Rights::INVITE), join(&a, 3, Rights::INVITE));
-        let d = join(&b, 4, Rights::INVITE);
-        a.take(b.all().unwrap());
-        let before = b.to_bytes().unwrap();
-        a.decide(id(&b), "b", Rights::NONE, 0).unwrap();
-        assert!(!meets(&a, &b) && meets(&a, &d), "whom it has let in stays");
-        assert!(meets(&c, &b), "it was away, and has not heard of it");
-        c.take(a.all().unwrap());
-        assert!(!meets(&c, &b) && meets(&c, &d) && c.digest() == a.digest());
-        // A copy of its data lets nobody in, not even a new node that it certifies.
-        let copy = Members::read(&[2; 32], &before).unwrap();
-        let thief = join(&copy, 8, Rights::INVITE);
-        for _ in 0..5 {
-            copy.decide(id(&b), "b", Rights::INVITE, 0).unwrap();
-            copy.decide(id(&a), "a", Rights::NONE, 0).unwrap();
-        }
-        assert!(!meets(&c, &copy) && !meets(&c, &thief) && meets(&c, &a));
-        // Nor does somebody help who was away and still believes it.
-        let away = Members::read(&[4; 32], &before).unwrap();
-        away.take(copy.all().unwrap());
-        assert!(c.take(away.all().unwrap()).is_empty());
-        // Somebody can let it in again.
-        c.decide(id(&b), "b", Rights::MEMBER, 0).unwrap();
-        assert_eq!(a.take(c.all().unwrap()).len(), 1);
-        assert!(meets(&a, &b));
-    }
-
-    #[test]
-    fn guests_of_a_removed_node_of_whom_the_remover_knew_nothing_are_out_for_all() {
-        let a = founder();
-        let (b, c) = (join(&a, 2, Rights::INVITE), join(&a, 3, Rights::INVITE));
-        a.decide(id(&b), "b", Rights::NONE, 0).unwrap();
-        let e = join(&b, 5, Rights::INVITE);
-        let f = join(&e, 6, Rights::INVITE);
-        assert!(meets(&c, &e) && meets(&c, &f), "it was away");
-        c.take(a.all().unwrap());
-        let d = join(&c, 4, Rights::INVITE);
-        for member in [&a, &c, &d] {
-            assert!(!meets(member, &e) && !meets(member, &f) && meets(member, &c));
-        }
-        c.decide(id(&e), "e", Rights::NONE, 0).unwrap();
-        assert!(!meets(&c, &f), "it is not signed anew");
-        c.decide(id(&f), "f", Rights::MEMBER, 0).unwrap();
-        a.take(c.all().unwrap());
-        assert!(meets(&a, &f) && !meets(&a, &e));
-    }
-
-    #[test]
-    fn who_removes_its_host_stays() {
-        let a = founder();
-        let (b, c) = (join(&a, 2, Rights::INVITE), join(&a, 3, Rights::INVITE));
-        assert!(meets(&b, &c));
-        let d = join(&b, 4, Rights::INVITE);
-        b.decide(id(&a), "a", Rights::NONE, 0).unwrap();
-        c.take(b.all().unwrap());
-        assert!(meets(&c, &b) && meets(&b, &c) && meets(&c, &d) && !meets(&c, &a));
-        d.take(b.all().unwrap());
-        d.decide(id(&b), "b", Rights::NONE, 0).unwrap();
-        c.take(d.all().unwrap());
-        assert!(meets(&c, &d) && meets(&d, &c) && !meets(&c, &b) && !meets(&c, &a));
-    }
-
-    #[test]
-    fn a_member_that_was_away_learns_of_every_removal() {
-        // Each of these is let in by the one before it. All orders of ids and of two removals are tried.
-        for ids in [[2, 3, 4, 5], [5, 4, 3, 2], [3, 5, 2, 4], [4, 2, 5, 3]] {
-            for (n, knows) in (0..256).flat_map(|n| [(n, false), (n, true)]) {
-                let [first, stolen, second, retired] = [0, 2, 4, 6].map(|shift| n >> shift & 3);
-                if first == stolen || [stolen, retired].contains(&second) || stolen == retired {
-                    continue;
-                }
-                let a = founder();
-                let away = join(&a, 9, Rights::INVITE);
-                let mut all: Vec<Members> = Vec::new();
-                for id in ids {
-                    all.push(join(all.last().unwrap_or(&a), id, Rights::INVITE));
-                }
-                let tell = |news: Vec<Certificate>| {
-                    all.iter().chain([&a]).for_each(|to| drop(to.take(news.clone())))
-                };
-                tell(all[3].history().unwrap());
-                if knows {
-                    away.take(a.history().unwrap());
-                }
-                tell(all[first].decide(id(&all[stolen]), "", Rights::NONE, 0).unwrap());
-                tell(all[second].decide(id(&all[retired]), "", Rights::NONE, 0).unwrap());
-                let restarted = Members::read(&[1; 32], &a.to_bytes().unwrap()).unwrap();
-                away.take(restarted.history().unwrap());
-                let case = (ids, knows, first, stolen, second, retired);
-                assert_eq!(away.digest(), a.digest(), "{case:?}");
-                for (n, one) in all.iter().enumerate() {
-                    assert_eq!(
-                        may(away.table.read().as_ref().unwrap(), id(one), Rights::MEMBER),
-                        n != stolen && n != retired,
-                        "{n} of {case:?}"
-                    );
-                }
-            }
-        }
-    }
-
-    #[test]
-    fn each_removal_counts_and_no_admission() {
-        let a = founder();
-        let b = join(&a, 2, Rights::INVITE);
-        let guest = join(&b, 3, Rights::INVITE);
-        a.take(b.history().unwrap());
-        let removals = || a.all().unwrap().iter().map(Certificate::removals).sum::<u64>();
-        for (node, rights) in
-            [(&b, Rights::NONE), (&guest, Rights::NONE), (&b, Rights::MEMBER), (&b, Rights::NONE)]
-        {
-            let before = removals();
-            a.decide(id(node), "", rights, 0).unwrap();
-            assert_eq!(removals() > before, rights == Rights::NONE);
-        }
-    }
-
-    #[test]
-    fn a_changed_certificate_is_worth_nothing() {
-        let a = founder();
-        let b = join(&a, 2, Rights::MEMBER);
-        let mut shown = a.all().unwrap();
-        shown.iter_mut().for_each(|c| (c.rights, c.round) = (Rights::INVITE, 7));
-        assert!(a.take(shown.clone()).is_empty() && b.take(shown).is_empty());
-        assert!(codec::encode(&vec![a.shown().remove(0); MAX_PATH], MAX_SHOWN).is_ok());
-    }
-}
+mod tests;

@@ -119,7 +119,7 @@ impl Node {
             Input::Revoke { client, job, delete } => self.on_revoke(client, job, delete),
             Input::Leave { client, job } => self.on_leave(client, job),
             Input::RevokeTasks { client, job, tasks } => self.on_revoke_tasks(client, job, tasks),
-            Input::PutOut(nodes) => self.on_put_out(&nodes),
+            Input::PutOut { all, removed } => self.on_put_out(&all, &removed),
             Input::Find { client, wanted } => self.on_find(client, wanted),
             Input::Watch(job) => self.on_watch(job),
             Input::Pause(why) => self.on_pause(why),

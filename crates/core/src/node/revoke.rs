@@ -156,25 +156,26 @@ impl Node {
         self.cx.emit(Output::Reply(client, Reply::Revoked(id)));
     }
 
-    /// Ends the active jobs that these nodes have submitted or that only they keep. Whoever has put them out may not know of all.
-    pub(super) fn on_put_out(&mut self, nodes: &[NodeId]) {
-        let is_out = |node: &NodeId| *node != self.cx.me && nodes.contains(node);
-        let mut ended = Vec::new();
-        for job in self.jobs.values() {
-            let is_orphan = job.replication.replicas().iter().all(is_out);
-            if is_orphan || is_out(&job.manifest.owner) && self.speaks_for(job.id) {
-                ended.push((job.id, job.replication.role(), job.state.is_over()));
-            }
-        }
-        for (id, role, is_over) in ended {
-            match role {
-                Role::Helper => self.at(id, |job, cx| job.revoked_elsewhere(true, cx)),
-                _ if is_over => {}
-                Role::Replica => {
+    /// Ends what runs here of jobs that only nodes keep which are `out`, and the active jobs of those that were `removed`: whoever
+    /// has done that may not know of all.
+    pub(super) fn on_put_out(&mut self, out: &[NodeId], removed: &[NodeId]) {
+        for id in self.jobs.keys().copied().collect::<Vec<_>>() {
+            let Some(job) = self.jobs.get(&id) else { continue };
+            let is_kept_by =
+                |nodes: &[NodeId]| job.replication.replicas().iter().all(|r| nodes.contains(r));
+            let is_theirs =
+                job.manifest.owner != self.cx.me && removed.contains(&job.manifest.owner);
+            match job.replication.role() {
+                Role::Helper if is_kept_by(out) => {
+                    self.at(id, |job, cx| job.revoked_elsewhere(true, cx))
+                }
+                _ if job.state.is_over() || !is_theirs => {}
+                // Nobody is left who could tell those who wait for it.
+                Role::Observer if is_kept_by(removed) => self.delete_here(id, Vec::new()),
+                _ if self.speaks_for(id) => {
                     self.at(id, |job, cx| job.make_fact(FactBody::Cancel, FactOrigin::Here, cx))
                 }
-                // Nobody is left who could tell those who wait for it.
-                Role::Observer => self.delete_here(id, Vec::new()),
+                _ => {}
             }
         }
     }

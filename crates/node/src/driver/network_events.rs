@@ -110,7 +110,9 @@ impl Pump {
             }
             NetEvent::Reachable(peer, addresses) => self.app.remembered.learn(peer, addresses),
             NetEvent::Certificates => {
-                self.app.inbox.push(Input::PutOut(http::members::put_out(&self.app)));
+                let (all, removed) =
+                    (http::members::put_out(&self.app), http::members::removed(&self.app));
+                self.app.inbox.push(Input::PutOut { all, removed });
                 tokio::spawn(http::members::keep_at_last(self.app.clone()));
             }
             NetEvent::Refused { who, why, other_key } => {

@@ -72,6 +72,12 @@ pub fn put_out(app: &App) -> Vec<NodeId> {
     all.map(|c| c.node).filter(|node| !is_member(app, *node)).collect()
 }
 
+/// Returns those of them that somebody has removed.
+pub fn removed(app: &App) -> Vec<NodeId> {
+    let all = app.net.members().all().into_iter().flatten();
+    all.filter(|c| c.rights == Rights::NONE).map(|c| c.node).collect()
+}
+
 /// `GET /v1/members`.
 pub async fn list(State(app): State<SharedApp>) -> Result<Json<Admissions>, Fail> {
     let Some(all) = app.net.members().all() else {
@@ -164,7 +170,7 @@ pub async fn remove(State(app): State<SharedApp>, body: Body) -> Result<Json<Exp
             .decide(member.node, &member.name, Rights::NONE, Clock.wall_ms())
             .map_err(refused)?;
         done.nodes.extend(news.first().map(called));
-        done.let_in.extend(news.iter().filter(|c| c.rights != Rights::NONE).map(called));
+        done.let_in.extend(news.iter().skip(1).map(called));
         decided(&app, news).await?;
     }
     Ok(Json(done))
