@@ -307,9 +307,11 @@ impl Members {
     pub(crate) fn take(&self, said: Vec<Certificate>) -> Vec<Certificate> {
         let mut table = self.table.write();
         let Some(table) = table.as_mut() else { return Vec::new() };
-        // Who was put out may have let others in before.
-        let (ins, outs) = said.into_iter().partition(|c| c.rights.include(Rights::MEMBER));
-        [table.let_in(ins), table.put_out(outs)].concat()
+        // Who was put out, or came back with fewer rights, may have decided something before.
+        let (hosts, others): (_, Vec<_>) =
+            said.into_iter().partition(|c| c.rights.include(Rights::INVITE));
+        let (guests, outs) = others.into_iter().partition(|c| c.rights.include(Rights::MEMBER));
+        [table.let_in(hosts), table.put_out(outs), table.let_in(guests)].concat()
     }
     /// Takes what somebody shows who has the key, and is perhaps no member.
     pub(crate) fn look_at(&self, mut shown: Vec<Certificate>) {

@@ -180,6 +180,18 @@ fn whom_a_thief_has_put_out_stays_for_those_who_knew_of_the_theft() {
 }
 
 #[test]
+fn what_a_member_has_decided_holds_when_it_comes_back_with_fewer_rights() {
+    let a = founder();
+    let [stolen, away, b] = [2, 3, 4].map(|n| join(&a, n, Rights::INVITE));
+    a.take(b.decide(id(&stolen), "", Rights::NONE, 0).unwrap());
+    for rights in [Rights::NONE, Rights::MEMBER] {
+        a.decide(id(&b), "", rights, 0).unwrap();
+    }
+    away.take(a.history().unwrap());
+    assert!(away.digest() == a.digest() && !meets(&away, &stolen));
+}
+
+#[test]
 fn what_a_member_shows_puts_out_nobody() {
     let a = founder();
     let (b, c) = (join(&a, 2, Rights::INVITE), join(&a, 3, Rights::INVITE));

@@ -165,10 +165,13 @@ pub async fn remove(State(app): State<SharedApp>, body: Body) -> Result<Json<Exp
     }
     let mut done = Expelled { nodes: Vec::new(), let_in: Vec::new() };
     for member in meant {
-        // Who is out already is put out anew: some may not know of it, or not believe who did it.
-        let news = members
-            .decide(member.node, &member.name, Rights::NONE, Clock.wall_ms())
-            .map_err(refused)?;
+        // Some may not know that it is out already, or not believe the other member who has put it out.
+        let news = match member.rights {
+            Rights::NONE if member.by == app.net.id() => vec![member],
+            _ => members
+                .decide(member.node, &member.name, Rights::NONE, Clock.wall_ms())
+                .map_err(refused)?,
+        };
         done.nodes.extend(news.first().map(called));
         done.let_in.extend(news.iter().skip(1).map(called));
         decided(&app, news).await?;
