@@ -321,6 +321,38 @@ class Meaning(unittest.TestCase):
             **{"data/a.csv": "", "data/b.csv": ""},
         )
 
+    def test_each_directory_has_a_place_of_its_own(self):
+        self.check(
+            """
+            import os, pathlib, filch
+            here = pathlib.Path(__file__).parent
+            (here / "a/logs").mkdir(parents=True)
+            inside = filch.Filch().task(lambda *all: [(one.name, os.listdir(one)) for one in all])
+            print(inside.delay(*(filch.File(here / path) for path in ("a/logs", "b/logs", "b/logs/.."))).get())
+            """,
+            "[('logs', []), ('logs', ['x.txt']), ('b', ['logs'])]\n",
+            **{"b/logs/x.txt": ""},
+        )
+
+    def test_a_task_does_not_pass_on_its_own_variables_of_the_environment(self):
+        self.check(
+            """
+            import os, tasks
+            os.environ["DB"] = "primary"
+            print(tasks.app.result(tasks.report.delay().get()).get())
+            """,
+            "primary\n",
+            tasks="""
+            import os, filch
+            app = filch.Filch()
+            def database(): return os.environ["DB"]
+            @app.task
+            def store(): return database()
+            @app.task(env={"DB": "replica"})
+            def report(): return database() and store.delay().id
+            """,
+        )
+
     def test_a_call_with_a_result_has_its_own_large_file_or_says_why_not(self):
         done = self.run_program(
             """

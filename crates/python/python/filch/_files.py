@@ -31,6 +31,12 @@ class Luggage:
         #: Copies of files, which last as long as this, and the state of those that were too large.
         self._copies = ""
         self._seen: dict[str, tuple] = {}
+        self._places = 0
+
+    def place(self, name: str) -> str:
+        """Returns a place in the task's directory for a file or directory, which no other one has."""
+        self._places += 1
+        return f"filch-files/{self._places - 1}/{name}"
 
     def hold(self) -> None:
         """Keeps the files as they are now, for a call that is sent later: small ones are copied, and others must stay as they are."""
@@ -66,6 +72,7 @@ class Luggage:
         """Forgets all, for the arguments are pickled once more."""
         self.files.clear()
         self.results.clear()
+        self._places = 0
 
 
 #: Luggage of the arguments that are pickled right now. `None` on a worker.
@@ -137,7 +144,7 @@ class File(os.PathLike[str]):
     @property
     def name(self) -> str:
         """The last component of the path; it is the same on all sides."""
-        return self._path.name
+        return os.path.basename(os.path.realpath(self._path)) if self._path.name in ("", "..") else self._path.name
 
     def read_bytes(self) -> bytes:
         """Returns the contents."""
@@ -161,7 +168,7 @@ class File(os.PathLike[str]):
         luggage = travelling.get()
         if luggage is None:
             return self._whole(directories, parts, protocol >= 5)
-        place = f"filch-files/{len(luggage.files)}/{self.name}"
+        place = luggage.place(self.name)
         files = [(os.path.normpath(f"{place}/{part}"), os.path.realpath(file, strict=True)) for part, file in parts]
         if any(_NOT_UTF8.search(there + here) for there, here in files):  # The node takes no such names.
             return self._whole(directories, parts, False)
@@ -199,7 +206,7 @@ class Data:
         luggage = travelling.get()
         if luggage is None:
             raise TypeError(f"{self!r} can be an argument of a call, but nothing else")
-        place = f"filch-files/{len(luggage.files)}/{self.name.partition('@')[0]}"
+        place = luggage.place(self.name.partition("@")[0])
         luggage.files.append((place, f"data:{self.name}"))
         return _arrived, (place, [])
 

@@ -400,7 +400,7 @@ def head(private: bool, env: Mapping[str, str], words: frozenset[str]) -> Callab
         named = None if private else uses.texts.union(words, *map(_words, uses.sources().values()))
         environment, zone = _surroundings.environment(named)
         return {
-            "argv": sys.argv, "environment": {**environment, **env}, "zone": zone,
+            "argv": sys.argv, "environment": environment, "env": dict(env), "zone": zone,
             "near": _surroundings.near(), "above": _surroundings.near(".."),
             "umask": _surroundings.umask(), "settings": uses.settings, "versions": uses.versions(),
             "start": _start_method(), "loggers": _loggers(), "withheld": sorted(_surroundings.variables(os.environ).keys() - environment.keys() - env.keys()),

@@ -247,7 +247,7 @@ class Functions:
                     head = pickle.load(file)
                     if os.path.exists(place + "/nested"):  # A task has called it, perhaps with other variables than the program would.
                         with open(place + "/nested") as variables:
-                            head["environment"].update(json.load(variables))
+                            head["env"] = json.load(variables)
                     for name, text in head["sources"].items():
                         linecache.cache[name] = len(text), None, text.splitlines(True), name
                     self.prepare(head)
@@ -351,7 +351,7 @@ class Functions:
 
     def set_environment(self, head: dict, further: dict) -> None:
         """Sets the variables of the environment that a function has, and further ones."""
-        environment = {"PATH": self.path, **further, **head["environment"]}
+        environment = {"PATH": self.path, **further, **head["environment"], **head["env"]}
         if environment != self.environment:
             for name in self.environment.keys() - environment.keys() - self.own:
                 os.environ.pop(name, None)
