@@ -396,6 +396,24 @@ class Meaning(unittest.TestCase):
             "other 5000000\n",
         )
 
+    def test_a_call_that_takes_a_pending_number_needs_no_module_of_the_one_that_makes_it(self):
+        self.check(
+            """
+            import filch, models
+            app = filch.Filch()
+            score = app.task(lambda kind: models.KINDS[kind]().score, env={"HAS_DRIVER": "yes"})
+            add = app.task(lambda a, b=0: a + b, env={"HAS_DRIVER": "no"})
+            print(add.delay(score.delay("small")).get(), add.delay(1, b=score.delay("small")).get())
+            """,
+            "7 8\n",
+            models="""
+            import os
+            if os.environ.get("HAS_DRIVER") == "no": import driver
+            class Model: score = 7
+            KINDS = {"small": Model}
+            """,
+        )
+
     def test_functions_in_results_are_those_of_the_program(self):
         self.check(
             """

@@ -607,7 +607,7 @@ class AsyncResult(Generic[R]):
         luggage.results.append(self)
         # Of one that was found by its id, it is not known which classes it may have.
         classes = list(_pickler.sent_classes.values()) if self._found else self._classes
-        return _main.result, (len(luggage.results) - 1, *classes)
+        return _main.result, (len(luggage.results) - 1, *_pickler.along(classes))
 
     def __await__(self) -> Generator[Any, None, R]:
         import asyncio  # Takes longer to import than everything else here.

@@ -380,7 +380,7 @@ class _Along(tuple):
 def function(call: Callable[..., Any], name: str, head: Callable[[_pickler.Uses], dict] | dict, classes: tuple[type, ...] = ()) -> tuple[bytes, _pickler.Uses]:
     """Packs a function, and returns what it uses. It travels by value if it is of the main program or a notebook, else by the name of its module,
     which travels too. `head`: what a worker must know besides, or what makes that (see `head`). `classes` go along."""
-    whole, what = _Along((call, *classes)) if classes else call, f"the function {name}()"
+    whole, what = _Along((call, *_pickler.along(classes))) if classes else call, f"the function {name}()"
     (packed, imported), uses = _settled(lambda uses: (dumps(whole, what, uses), uses.imported(_names_in_unimported)), function=True)
     # Code may count on a submodule that another part of the program has imported.
     below = [name for name in list(sys.modules) if "." in name and uses.reaches(name)]

@@ -94,6 +94,21 @@ class _Changed:
         return str, (self.__module__,)  # A plain pickle with that name is made again, by `Pickler`.
 
 
+class _Optional:
+    """Stands for a class that goes along in case a pending result has it. A node that cannot import its module does without."""
+
+    def __init__(self, cls: type):
+        self.cls = cls
+
+    def __reduce__(self) -> tuple:
+        return str, (self.cls.__module__,)  # As for `_Changed`.
+
+
+def along(classes: Iterable[Any]) -> list[Any]:
+    """Returns what is pickled for the classes of a pending result."""
+    return [_Optional(one) if isinstance(one, type) and one.__module__ != "__main__" else one for one in classes]
+
+
 class _Cell:
     """A variable of a surrounding function that is one on a worker, too, in whichever pickles its functions arrive."""
 
@@ -642,6 +657,8 @@ class Pickler(cloudpickle.Pickler):
             self.uses.note(Names(frozenset([obj.__qualname__])))
             self.uses.note_modules(obj.__module__)
             return NotImplemented
+        if kind is _Optional:
+            return _main.optional, (dumps(obj.cls, uses=self.uses),)
         if reduced := _main.of_wrapper(obj):
             return reduced
         if kind is object:  # It means that it is the same wherever it is.
