@@ -259,14 +259,14 @@ async fn tell(
     wrong: usize,
     cx: &Context,
 ) -> Result<(), Error> {
-    let mut rows = vec![["NODE", "RESULTS", "STOLEN TASKS"].map(str::to_owned).to_vec()];
+    let mut rows = vec![["NODE", "RESULTS", ""].map(str::to_owned).to_vec()];
     let mut objects = Vec::new();
     for (n, node) in nodes.iter().enumerate() {
         let alive = killed != Some(n);
         let stolen = if alive { Some(node.client.node().await?.counters.stolen) } else { None };
         objects.push(json!({"name": node.name, "results": node.results, "stolen": stolen}));
-        let stolen = stolen.map_or("killed half-way".to_owned(), |n| n.to_string());
-        rows.push(vec![node.name.to_owned(), node.results.to_string(), stolen]);
+        let fate = if alive { "" } else { "killed half-way" };
+        rows.push(vec![node.name.to_owned(), node.results.to_string(), fate.to_owned()]);
     }
     let killed = killed.map(|n| NAMES[n]);
     let answer = json!({"tasks": TASKS, "wrong": wrong, "killed": killed, "nodes": objects});
