@@ -170,8 +170,13 @@ fn machines_that_have_only_ssh_join_and_leave() {
     assert!(w.filch(&["members"]).text().contains("desktop"));
     fs::rename(&real, &program).unwrap();
 
+    // The node has a copy of the key that its configuration names.
+    let (named, config) = (w.at("named.key"), w.at("attic").join(".config/filch/config.toml"));
+    fs::copy(&key, &named).unwrap();
+    let text = fs::read_to_string(&config).unwrap();
+    fs::write(config, format!("{text}cluster_key = '{}'", named.display())).unwrap();
     w.with_ssh(&["remove", "--uninstall", "attic"]).ok();
-    assert!(!key.exists() && !w.at("attic").join(".local/bin/filch").exists());
+    assert!(!key.exists() && !named.exists() && !w.at("attic").join(".local/bin/filch").exists());
     until("it has left", LONG, || {
         let nodes = w.filch(&["nodes"]).text();
         let states: Vec<_> =

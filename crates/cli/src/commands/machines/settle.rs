@@ -413,7 +413,7 @@ fn replace(path: &Path, text: &str) -> Result<(), Error> {
 
 /// Ends the node, and removes its key and what starts it.
 fn undo(global: &Global) -> Result<u8, Error> {
-    let key = key_file(global)?;
+    let keys = [key_file(global)?, config(global)?.data_dir.join("cluster.key")];
     start::undo(global)?;
     if let Some(path) = filch_node::default_file()
         && let Ok(text) = fs::read_to_string(&path)
@@ -421,10 +421,12 @@ fn undo(global: &Global) -> Result<u8, Error> {
     {
         if rest.is_empty() { fs::remove_file(&path)? } else { replace(&path, rest)? }
     }
-    if let Err(e) = fs::remove_file(key)
-        && e.kind() != std::io::ErrorKind::NotFound
-    {
-        return Err(e.into());
+    for key in keys {
+        if let Err(e) = fs::remove_file(key)
+            && e.kind() != std::io::ErrorKind::NotFound
+        {
+            return Err(e.into());
+        }
     }
     Ok(0)
 }
