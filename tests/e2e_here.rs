@@ -90,3 +90,34 @@ fn files_are_refused_where_tasks_would_not_find_them() {
     c.nodes[0].shell("filch map --wd ... --transfer cat ::: a").run().ok();
     c.down();
 }
+
+#[test]
+fn failed_commands_of_a_log_are_not_repeated_without_their_directory() {
+    let c = Cluster::start(1);
+    for place in ["--here", "--wd $PWD"] {
+        let line = format!(
+            "rm -f mended made; filch map {place} --joblog log \"test -e $PWD/mended && echo {{}} > made\" ::: 1
+            touch mended; filch map --joblog log --retry-failed; echo $?
+            filch map {place} --joblog log --retry-failed; cat made; echo log*"
+        );
+        let done = c.nodes[0].shell(&line).run().ok().tells(&["would not find their files"]);
+        assert_eq!(done.text(), "2\n1\nlog\n");
+    }
+    c.down();
+}
+
+#[test]
+fn a_worker_in_place_is_not_kept_for_the_next_job() {
+    let c = Cluster::start(1);
+    let line = r#"for word in old new; do
+        cat > worker.sh <<END
+echo '{"worker":1}' >> \$FILCH_ANSWERS
+while read -r task; do
+    number=\$(echo "\$task" | sed 's/.*"task":\([0-9]*\).*/\1/')
+    printf '{"task":%s,"ok":true,"len":3}\n$word' \$number >> \$FILCH_ANSWERS
+done
+END
+        filch map --wd $PWD --worker "sh $PWD/worker.sh" ::: $(seq 8) | sort -u; done"#;
+    assert_eq!(c.nodes[0].shell(line).run().ok().text(), "old\nnew\n");
+    c.down();
+}

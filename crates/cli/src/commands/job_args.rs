@@ -37,8 +37,16 @@ pub(crate) struct JobArgs {
 }
 
 impl JobArgs {
+    /// Returns the option that the tasks need besides their commands in a log; an empty text if none would be enough.
+    pub(crate) fn unlogged(&self) -> Option<&'static str> {
+        let files = &self.task.files;
+        let place =
+            if files.here { Some("--here") } else { files.workdir.as_ref().map(|_| "--wd") };
+        self.exceeds_log().then_some("").or(place)
+    }
+
     /// Returns true if the tasks get or give back something that their commands in a log do not show.
-    pub(crate) fn exceeds_log(&self) -> bool {
+    fn exceeds_log(&self) -> bool {
         let task = self.task.all_options();
         let lists = [&task.inputs, &task.outputs, &task.env, &self.task.data];
         let is_command = task.worker.is_none() && task.function.is_none();
@@ -48,13 +56,21 @@ impl JobArgs {
             || self.source.is_array()
     }
 
-    /// Takes the lines of this file as commands, whatever was given. They end with a NUL byte. `exceeded` is what
-    /// [`JobArgs::exceeds_log`] said when they were logged.
-    pub(crate) fn take_commands(&mut self, file: &Path, exceeded: bool) -> Result<(), Error> {
-        if self.exceeds_log() || exceeded {
+    /// Takes the lines of this file as commands, whatever was given. They end with a NUL byte. `needed` is what
+    /// [`JobArgs::unlogged`] said when they were logged.
+    pub(crate) fn take_commands(&mut self, file: &Path, needed: Option<&str>) -> Result<(), Error> {
+        if self.exceeds_log() || needed == Some("") {
             return Err(Error::usage(
                 "--retry-failed takes the commands from --joblog, which does not know -i, -o, --data, --env, --array, --pipe and --worker",
                 "give the whole command again, with --resume-failed",
+            ));
+        }
+        if let Some(option) = needed.filter(|_| self.unlogged().is_none()) {
+            return Err(Error::usage(
+                format!(
+                    "--retry-failed: the tasks of this log ran with {option}, and would not find their files without it"
+                ),
+                "give that option again",
             ));
         }
         self.words.clear();

@@ -122,8 +122,8 @@ async fn send(
     while let Some((plan, names)) = next {
         let continued = planner.args.task.limited_with.is_some();
         let options = Options { continued, ..output.options(&names, continued, &command)? };
-        if planner.args.exceeds_log() {
-            options.keep.joblog.iter().try_for_each(|log| log.mark_incomplete())?;
+        if let Some(option) = planner.args.unlogged() {
+            options.keep.joblog.iter().try_for_each(|log| log.mark_incomplete(option))?;
         }
         let submitted = submit(cx, plan, after.clone()).await?;
         let id = submitted.pending.submission.job;

@@ -37,7 +37,7 @@ impl OutputArgs {
         }
         let mut file = NamedTempFile::new()?;
         file.write_all(&Joblog::failed(path)?)?;
-        job.take_commands(file.path(), Joblog::is_incomplete(path))?;
+        job.take_commands(file.path(), Joblog::marked(path).as_deref())?;
         Ok(Some(file))
     }
 

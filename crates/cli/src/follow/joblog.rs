@@ -68,7 +68,7 @@ fn beside(log: &Path) -> PathBuf {
     path.into()
 }
 
-/// Returns the path of the empty file which says that the commands in a log are not all of their tasks.
+/// Returns the path of the file which says that the commands in a log are not all of their tasks.
 fn mark(log: &Path) -> PathBuf {
     beside(log).with_extension("filch-files")
 }
@@ -243,22 +243,23 @@ impl Joblog {
             .map_err(|e| unwritten(&path, &e))
     }
 
-    /// Notes that the tasks have files, variables or the like, which the commands in the log do not show.
-    pub(crate) fn mark_incomplete(&self) -> Result<(), Error> {
+    /// Notes that the tasks have something which the commands in the log do not show. `option` is the one that makes up for
+    /// it; empty for files, variables and the like.
+    pub(crate) fn mark_incomplete(&self, option: &str) -> Result<(), Error> {
         let path = mark(&self.path);
-        let made = self.has_jobs.then(|| File::create(&path));
+        let made = self.has_jobs.then(|| std::fs::write(&path, option));
         made.transpose().map(drop).map_err(|e| unwritten(&path, &e))
     }
 
-    /// Returns whether [`Joblog::mark_incomplete`] was called for a log.
-    pub(crate) fn is_incomplete(log: &Path) -> bool {
-        mark(log).exists()
+    /// Returns what [`Joblog::mark_incomplete`] has noted for a log.
+    pub(crate) fn marked(log: &Path) -> Option<String> {
+        mark(log).exists().then(|| std::fs::read_to_string(mark(log)).unwrap_or_default())
     }
 
     /// Forgets that, unless the log has failed tasks.
     pub(crate) fn unmark(log: &Path) {
         let is_good = |logged: Logged| logged.tasks.values().all(|good| *good);
-        if Self::is_incomplete(log) && Self::read(log).is_ok_and(is_good) {
+        if mark(log).exists() && Self::read(log).is_ok_and(is_good) {
             let _ = std::fs::remove_file(mark(log));
         }
     }

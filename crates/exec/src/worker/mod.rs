@@ -13,9 +13,9 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use filch_types::manifest::{InFile, Launch, Program, Step};
+use filch_types::manifest::{InFile, Launch, Program};
 use filch_types::template::Template;
-use filch_types::{BlobId, Cause, Mode, Outcome, Output, Resources, TaskOutput, items};
+use filch_types::{BlobId, Cause, JobId, Mode, Outcome, Output, Resources, TaskOutput, items};
 
 use crate::ExecConfig;
 use crate::collect::{Collector, Take};
@@ -73,17 +73,21 @@ struct WorkerKind {
     resources: Resources,
     gpus: Vec<u16>,
     files: Vec<(String, BlobId, Mode)>,
+    /// The only job of a worker that runs in place: its files may have changed before the next one.
+    job: Option<JobId>,
 }
 
 impl WorkerKind {
-    fn of(step: &Step, argv: &[String], gpus: &[u16]) -> Self {
+    fn of(attempt: &Attempt<'_>, argv: &[String]) -> Self {
+        let step = attempt.task.step;
         let own = step.inputs.iter().filter(|f| !f.path.starts_with(CALL));
         Self {
             argv: argv.to_vec(),
             env: step.env.clone(),
             launch: step.launch.clone(),
             resources: step.resources.clone(),
-            gpus: gpus.to_vec(),
+            gpus: attempt.gpus.to_vec(),
+            job: step.launch.is_in_place().then_some(attempt.job),
             files: own.map(|f| (f.path.clone(), f.blob, f.mode)).collect(),
         }
     }
@@ -199,7 +203,7 @@ impl WorkerRunner {
     /// Makes sure that a worker can take the task: the running one if it is suitable, otherwise a
     /// new one.
     fn ready(&mut self, attempt: &Attempt<'_>, argv: &[String]) -> Result<(), Stop> {
-        let key = WorkerKind::of(attempt.task.step, argv, attempt.gpus);
+        let key = WorkerKind::of(attempt, argv);
         if let Some(worker) = &mut self.worker
             && worker.key == key
             && !worker.has_grown(self.info.config.worker_growth)
