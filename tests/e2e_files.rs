@@ -1225,6 +1225,9 @@ fn a_failed_task_brings_back_what_can_travel() {
     let moved = "echo mine > in; filch run -q --collect 'ln -s $TMPDIR t; mv in t/; ln -s t/in in; exit 1'; cat in";
     let hidden =
         "filch run -q --collect 'mv in .bak; echo new > in; echo hid > log; exit 1'; cat in log";
+    let aside = "for to in ../orig '$(mktemp)' .in; do
+        filch run -q --collect \"mv in $to; gzip .in; echo new > in; exit 1\"; cat in; done
+        echo old > notes; filch run -q --collect -i notes 'echo why >> notes; exit 1'; cat notes";
     let piped =
         "filch run -q --collect 'mkfifo p; ln -sf p in; echo pipe > log; exit 1'; cat in log";
     let long = "filch run -q --collect 'echo long > log; n=$(printf %0200d 0); for i in $(seq 30); do mkdir $n; cd -P $n; done; exit 1'
@@ -1233,6 +1236,7 @@ fn a_failed_task_brings_back_what_can_travel() {
         (line, "3\nwhy\n"),
         (moved, "mine\n"),
         (hidden, "mine\nhid\n"),
+        (aside, "mine\nmine\nmine\nold\nwhy\n"),
         (piped, "mine\npipe\n"),
         (long, "long\n"),
     ];

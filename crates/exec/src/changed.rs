@@ -25,6 +25,8 @@ struct Stamp {
     file: Option<(u64, u64, i64, i64)>,
     /// Time of the last change that no program can set back. A further link to the file changes it, too.
     touched: (i64, i64),
+    /// Time at which the file was made, if the disk knows it. A new one may get the inode of one that was removed.
+    born: Option<SystemTime>,
 }
 
 impl Stamp {
@@ -40,6 +42,7 @@ impl Stamp {
             mode: meta.mode(),
             file: (!meta.is_dir()).then_some(file),
             touched: (meta.ctime(), meta.ctime_nsec()),
+            born: meta.created().ok(),
         }
     }
 }
@@ -104,6 +107,14 @@ impl Before {
         }
     }
 
+    /// Returns true if another file has taken the place of an input.
+    pub(crate) fn is_replaced(&self, dir: &Path, path: &Path) -> bool {
+        let identity = |stamp: &Stamp| stamp.file.map(|(inode, ..)| (inode, stamp.born));
+        let Some(old) = self.0.get(path) else { return false };
+        fs::symlink_metadata(dir.join(path))
+            .is_ok_and(|meta| identity(&Stamp::of(&meta)) != identity(old))
+    }
+
     /// Returns the entries that are not there any more, sorted.
     pub(crate) fn removed(&self, dir: &Path) -> Vec<PathBuf> {
         let gone = |path: &&PathBuf| {
@@ -117,7 +128,7 @@ impl Before {
         all
     }
 
-    /// Returns the inputs that would be lost, each with a new file that is no output: the input that was moved there, or else
+    /// Returns the first input that would be lost, with a new file that is no output: the input that was moved there, or else
     /// the first that is `removed`, for the file may be what has become of it. What is in `.cache` does not count: by its name,
     /// nobody needs it.
     pub(crate) fn left_behind(
@@ -125,7 +136,7 @@ impl Before {
         dir: &Path,
         removed: &[PathBuf],
         is_output: &dyn Fn(&Path) -> bool,
-    ) -> BTreeMap<PathBuf, PathBuf> {
+    ) -> Option<(PathBuf, PathBuf)> {
         let mut lost = BTreeMap::new();
         let by_file = LazyCell::new(|| {
             HashMap::<_, _>::from_iter(self.0.iter().map(|(path, stamp)| (stamp.file, path)))
@@ -149,7 +160,7 @@ impl Before {
                 }
             }
         }
-        lost
+        lost.pop_first()
     }
 
     /// Returns an example of each kind of change.

@@ -28,7 +28,7 @@ use crate::tree::{self, Pick, Selection};
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Ended {
     Well,
-    /// It may have stopped half-way: what it has removed or hidden stays as it was, and what cannot travel is left out.
+    /// It may have stopped half-way: what it has removed or replaced stays as it was, and what cannot travel is left out.
     Failed,
 }
 
@@ -173,26 +173,27 @@ fn changes(
         Pick::Take | Pick::Open if !may_have(path) || singles.iter().any(|one| one == path) => {
             Pick::Skip
         }
+        Pick::Take if ended == Ended::Failed && workspace.is_replaced(path) => Pick::Skip,
         pick => pick,
     };
     let above = workspace.remove_strays();
     let is_taken = |path: &Path| path == Path::new("") || changed(path) != Pick::Skip;
     let comes_back = |path: &Path| declared.names(path) || path.ancestors().all(is_taken);
-    let hidden = workspace.left_behind(&removed, &comes_back);
+    let hidden = (ended == Ended::Well).then(|| workspace.left_behind(&removed, &comes_back));
     if let Some(name) = above.filter(|_| ended == Ended::Well) {
         return odd(format!(
             "of --collect lacks `../{}`, which is outside of the task's directory; start filch in a directory that has both",
             name.display()
         ));
     }
-    if let Some((input, left)) = hidden.first_key_value().filter(|_| ended == Ended::Well) {
+    if let Some((input, left)) = hidden.flatten() {
         let (input, left) = (input.display(), left.display());
         return odd(format!(
             "of --collect lacks `{left}`, which is hidden and comes back only if -o names it; so `{input}` stays as it is"
         ));
     }
     let found = collector.selected(Selection {
-        pick: &|path| if hidden.contains_key(path) { Pick::Skip } else { changed(path) },
+        pick: &changed,
         may_have,
         may_lead: &|to| declared.has_freely(to),
         skips_odd: ended == Ended::Failed,
