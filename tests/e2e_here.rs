@@ -119,5 +119,21 @@ done
 END
         filch map --wd $PWD --worker "sh $PWD/worker.sh" ::: $(seq 8) | sort -u; done"#;
     assert_eq!(c.nodes[0].shell(line).run().ok().text(), "old\nnew\n");
+    let each = c.nodes[0].shell("filch map --wd {} --worker 'sh worker.sh' ::: a b").run();
+    each.expect(2).tells(&["the directory", "starts once for many tasks"]);
+    c.down();
+}
+
+#[test]
+fn a_node_that_lacks_the_program_of_a_worker_leaves_its_tasks_to_others() {
+    let c = Cluster::start(2);
+    let line = r#"cat > worker.sh <<'END'
+test $FILCH_NODE = n1 && { touch tried; exec no-such-program; }
+until test -e tried; do sleep 0.05; done
+echo '{"worker":1}' >> $FILCH_ANSWERS
+while read -r task; do echo "$task" | sed 's/.*"task":\([0-9]*\).*/{"task":\1,"ok":true}/' >> $FILCH_ANSWERS; done
+END
+        filch map --here --worker 'sh worker.sh' ::: $(seq 40)"#;
+    c.nodes[0].shell(line).run().ok();
     c.down();
 }

@@ -330,10 +330,10 @@ const LINES: &[(&str, &str)] = &[
     ),
     // Nor does it know what else tasks get.
     (
-        "for more in '--array 10-12' '--env SEED={} -a numbers' --pipe; do seq 2 > numbers
+        "for more in '--array 10-12' '--env SEED={} -a numbers' --pipe '--wd {//}'; do seq 2 > numbers
             filch map --joblog more.tsv $more 'exit 1' < numbers; filch map --joblog more.tsv --retry-failed; echo $?; rm more.tsv* numbers
         done; filch map --joblog typo.tsv --retry-failed; echo $?",
-        "2\n2\n2\n2\n",
+        "2\n2\n2\n2\n2\n",
     ),
     // Pieces have no values that keep their results apart.
     (

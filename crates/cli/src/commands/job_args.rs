@@ -54,6 +54,7 @@ impl JobArgs {
             || !is_command
             || self.pipe.pipe
             || self.source.is_array()
+            || self.task.files.workdir.as_ref().is_some_and(|dir| dir.contains('{'))
     }
 
     /// Takes the lines of this file as commands, whatever was given. They end with a NUL byte. `needed` is what
@@ -61,7 +62,7 @@ impl JobArgs {
     pub(crate) fn take_commands(&mut self, file: &Path, needed: Option<&str>) -> Result<(), Error> {
         if self.exceeds_log() || needed == Some("") {
             return Err(Error::usage(
-                "--retry-failed takes the commands from --joblog, which does not know -i, -o, --data, --env, --array, --pipe and --worker",
+                "--retry-failed takes the commands from --joblog, which does not know -i, -o, --data, --env, --array, --pipe, --worker and placeholders in --wd",
                 "give the whole command again, with --resume-failed",
             ));
         }

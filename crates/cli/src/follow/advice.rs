@@ -148,6 +148,9 @@ impl Advice {
                     ),
                 }
             }
+            _ if !self.apart && self.has_path => {
+                format!("install `{name}` on that node, or leave the node out with --not-on")
+            }
             _ if Path::new(name).is_file() => {
                 format!("a program of this directory is called `./{name}`, and then goes along")
             }

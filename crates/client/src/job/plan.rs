@@ -301,7 +301,12 @@ fn launch(
         if !dir.starts_with('/') {
             step.launch.workdir.push(Template::literal(text::from_path(&crate::working_dir()?)));
         }
-        step.launch.workdir.push(scope.template(dir, "the directory")?);
+        let place = scope.template(dir, "the directory")?;
+        if place.varies() && !step.program.is_command() {
+            let why = "this program starts once for many tasks";
+            return Err(JobError::misplaced("{}", "the directory", dir, why));
+        }
+        step.launch.workdir.push(place);
     }
     Ok(())
 }

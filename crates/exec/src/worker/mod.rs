@@ -15,7 +15,9 @@ use std::time::Duration;
 
 use filch_types::manifest::{InFile, Launch, Program};
 use filch_types::template::Template;
-use filch_types::{BlobId, Cause, JobId, Mode, Outcome, Output, Resources, TaskOutput, items};
+use filch_types::{
+    BlobId, Cause, Content, JobId, Mode, Outcome, Output, Resources, TaskOutput, items,
+};
 
 use crate::ExecConfig;
 use crate::collect::{Collector, Take};
@@ -153,7 +155,7 @@ impl WorkerRunner {
                 Reply::Answer(answer, value) => {
                     return self.conclude(attempt, &paths, answer, value);
                 }
-                Reply::Broken(cause) => return self.broken(cause),
+                Reply::Broken(cause) => return self.broken(cause, attempt),
                 // Another worker gets the task.
                 Reply::Unread => sent = false,
             }
@@ -278,9 +280,17 @@ impl WorkerRunner {
     }
 
     /// Returns the result of a task during which the worker ended, with the output until then.
-    fn broken(&mut self, cause: Cause) -> Result<Outcome, Stop> {
+    fn broken(&mut self, cause: Cause, attempt: &Attempt<'_>) -> Result<Outcome, Stop> {
         let output = self.output()?;
-        self.worker = None;
+        let had_no_task = self.worker.take().is_some_and(|worker| !worker.greeted);
+        // Only what has not started in place is tried on another node.
+        if let (Cause::Exit(126 | 127), Content::Inline(said)) = (&cause, &output.stderr.kept)
+            && had_no_task
+            && attempt.task.step.launch.is_in_place()
+        {
+            let why = format!("the worker did not start: {}", String::from_utf8_lossy(said).trim());
+            return Err(Stop::Failed(cause, Some(why)));
+        }
         Ok(Outcome::Failed(cause, output))
     }
 

@@ -27,7 +27,7 @@ const CALLS: usize = 8;
 pub(super) struct Worker {
     pub key: WorkerKind,
     pub process: Process,
-    greeted: bool,
+    pub greeted: bool,
     has_answered: bool,
     /// Directories with files below `call/`, the newest one last.
     calls: VecDeque<PathBuf>,
