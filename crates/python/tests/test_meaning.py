@@ -443,7 +443,7 @@ class Meaning(unittest.TestCase):
             ids = run("job.py").split()
             print(run("job.py", *ids), run("other.py", *ids))
             """,
-            "True True caught False False other\n",
+            "True True True caught False False False other\n",
             **{
                 "job.txt": """
                 import enum, sys, filch
@@ -457,7 +457,8 @@ class Meaning(unittest.TestCase):
                 is_bad = app.task(lambda status: status is Status.BAD)
                 if not sys.argv[2:]: sys.exit(print(check.delay(0).id, check.delay(1).id))
                 good, bad = map(app.result, sys.argv[2:])
-                print(is_bad.delay(good).get(), good.get() is Status.BAD, end=" ")
+                same = app.task(lambda value: value, env={"WORKER": "other"})
+                print(same.delay(good).get() is Status.BAD, is_bad.delay(good).get(), good.get() is Status.BAD, end=" ")
                 try: bad.get()
                 except Rejected: print("caught")
                 except Exception: print("other")
@@ -1732,6 +1733,20 @@ class Meaning(unittest.TestCase):
         """
         first, second = self.run_program(text), self.run_program(text)
         self.assertEqual((len(set(first.stdout.split())), first.stdout), (12, second.stdout), first.stderr)
+
+    @unittest.skipUnless(importlib.util.find_spec("joblib"), "joblib is not installed")
+    def test_the_items_of_a_batch_of_joblib_have_their_own_files(self):
+        self.check(
+            """
+            import filch, joblib
+            def render(n):
+                with open("out.txt", "a") as out: out.write(str(n))
+                return filch.File("out.txt")
+            with joblib.parallel_config(backend="filch"):
+                print(*(file.path.read_text() for file in joblib.Parallel(batch_size=4)(map(joblib.delayed(render), range(12)))))
+            """,
+            "0 1 2 3 4 5 6 7 8 9 10 11\n",
+        )
 
     @unittest.skipUnless(importlib.util.find_spec("joblib"), "joblib is not installed")
     def test_all_batches_of_joblib_have_the_settings_of_the_caller(self):

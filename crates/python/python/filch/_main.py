@@ -605,10 +605,14 @@ def differ(one, other) -> bool:
         return True
 
 
+#: Classes of results that this process did not have, with their addresses.
+stand_ins: "weakref.WeakKeyDictionary[type, tuple]" = weakref.WeakKeyDictionary()
+
+
 def address(code) -> "tuple | None":
     """Returns where a class or a function is in the program's main module: the name of its file, and its own. `None` if that leads to something else."""
     where = os.path.basename(getattr(sys.modules.get("__main__"), "__file__", None) or ""), code.__qualname__
-    return where if code.__module__ in ("__main__", "__mp_main__") and at(*where) is code else None
+    return where if code.__module__ in ("__main__", "__mp_main__") and at(*where) is code else stand_ins.get(code)
 
 
 def at(file: str, name: str):
@@ -625,8 +629,13 @@ def returned_class(where: tuple, make, *args):
     """Returns the beginning of a class of a result. If another run of the program has sent it, that is the one of its name, as with pickle."""
     from cloudpickle import cloudpickle
 
-    found = None if args[-2] in cloudpickle._DYNAMIC_CLASS_TRACKER_BY_ID else at(*where)
-    return found if isinstance(found, type) and found.__module__.endswith("main__") else begun(make, *args)
+    known = cloudpickle._DYNAMIC_CLASS_TRACKER_BY_ID.get(args[-2])
+    if known is not None and known not in stand_ins:
+        return known
+    found = at(*where)
+    if not isinstance(found, type) or not found.__module__.endswith("main__"):
+        stand_ins[found := begun(make, *args)] = where
+    return found
 
 
 def returned_function(where: tuple, make, *args):
@@ -830,6 +839,16 @@ def optional(packed: bytes):
         return pickle.loads(packed)
     except ImportError:
         return None
+
+
+def each_alone(items: list) -> list:
+    """Makes the calls of a batch of joblib as if each had come alone, with an empty directory."""
+
+    def call(function, args, kwargs):
+        return function(*args, **kwargs)
+
+    worker, call.__qualname__ = sys.modules["filch_worker"], getattr(items[0][0], "__qualname__", "a function")
+    return worker.call_each(call, [items, worker.RAISES, None], os.getcwd(), dumps, draw)[0]
 
 
 def apply(function, /, *args, **kwargs):

@@ -15,6 +15,7 @@ from typing import Any
 
 from joblib.parallel import AutoBatchingMixin, ParallelBackendBase
 
+from . import _main
 from ._app import Filch
 from ._executor import Executor
 
@@ -50,11 +51,12 @@ class FilchBackend(AutoBatchingMixin, ParallelBackendBase):
         slots = sum(node.slots for node in self._app.nodes())
         return max(1, slots + 1 + n_jobs) if n_jobs < 0 else n_jobs
 
-    def submit(self, func: Callable[[], Any], callback: Callable[[Future], None] | None = None) -> Future:
+    def submit(self, func: Any, callback: Callable[[Future], None] | None = None) -> Future:
         """Sends a batch."""
         if self._pool is None:
             self._pool = Executor(app=self._app, **{**self._options, **self._first})
             self._pool._ends_round = False  # joblib's own workers serve all calls of `Parallel`, too.
+        func.items = [(_main.each_alone, (func.items,), {})]
         try:
             future = self._context.copy().run(self._pool.submit, func)
         except Exception as error:  # Later batches are sent in callbacks, whose errors nobody sees.
@@ -68,7 +70,7 @@ class FilchBackend(AutoBatchingMixin, ParallelBackendBase):
 
     def retrieve_result_callback(self, out: Future) -> Any:
         """The results of a batch."""
-        return out.result()
+        return out.result()[0]
 
     def terminate(self) -> None:
         """The call is over."""
