@@ -103,6 +103,11 @@ impl Calling {
         graph.records().take(most).map(|record| Ticket { record: record.clone() }).collect()
     }
 
+    /// Returns the jobs of calls that have no result.
+    fn jobs(&self) -> Vec<String> {
+        lock(&self.0.get().graph).jobs().iter().map(ToString::to_string).collect()
+    }
+
     /// Returns the number of calls without a result, and of those among them that the node does not have yet.
     fn counts(&self) -> (usize, usize) {
         lock(&self.0.get().graph).counts()

@@ -1,7 +1,7 @@
 //! The calls that have no result yet. Those whose arguments are plain values and results of other calls wait here for these results. Whatever
 //! else can happen is left to Python (`_graph.py`), which gets such a call back.
 
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 use std::hash::{BuildHasherDefault, Hasher};
 use std::io::Write;
 use std::sync::Arc;
@@ -153,6 +153,11 @@ impl Graph {
     /// Returns the calls that have no result.
     pub fn records(&self) -> impl Iterator<Item = &Arc<Record>> {
         self.open.values().map(|open| &open.record)
+    }
+
+    /// Returns the jobs of those that the node has.
+    pub fn jobs(&self) -> BTreeSet<JobId> {
+        self.open.values().filter_map(|open| Some(open.place()?.0)).collect()
     }
 
     /// Returns whether another call needs the result of this one.

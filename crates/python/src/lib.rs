@@ -307,6 +307,19 @@ impl Session {
         }
     }
 
+    /// Returns whether a job is on as many disks as it should be, or on `most`, or on those of all nodes that are there.
+    fn has_copies(&self, py: Python<'_>, job: &str, most: u8) -> PyResult<bool> {
+        finish(py, &self.runtime, async {
+            let job = self.client.job(job).await?.summary;
+            let want = job.want_copies.min(most);
+            if job.copies == 0 || job.copies >= want {
+                return Ok(job.copies > 0);
+            }
+            let nodes = self.client.nodes().await?.nodes;
+            Ok(nodes.iter().filter(|n| n.alive && !n.draining).count() <= job.copies.into())
+        })
+    }
+
     /// Returns the nodes that take tasks: the name of each, its slots, and the versions of Python that
     /// it has, such as `python3.11`.
     fn nodes(&self, py: Python<'_>) -> PyResult<Vec<(String, u16, Vec<String>)>> {

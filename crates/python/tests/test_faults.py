@@ -59,6 +59,22 @@ class Faults(unittest.TestCase):
             for place in (home, (home / "memory").resolve()):
                 self.assertEqual(place.stat().st_mode & 0o777, 0o700, place)
 
+    def test_a_call_outlasts_its_node_once_its_id_was_read_or_its_program_has_ended(self):
+        node = nodes.Node(self, "--slots", "0")
+        for then in "f.delay(data).id; os.kill(int(input()), 9); os._exit(0)", "f.delay(data)":
+            text = f"""
+                import atexit, os
+                atexit.register(lambda: os.kill(int(input()), 9))
+                import filch
+                f, data = filch.Filch(detached=True).task(len), os.urandom(50_000_000)
+                {then}
+                """
+            self.program(text, node).communicate(str(node.process.pid), nodes.LIMIT)
+            node.process.wait(nodes.LIMIT)
+            node.start()
+        listed = subprocess.run([filch(), "ls", "--json", "--socket", node.socket], capture_output=True, text=True).stdout
+        self.assertEqual(sum(json.loads(line).get("jobs", 1) for line in listed.splitlines()), 2, listed)
+
     def test_cancel_ends_one_call_only(self):
         wait = nodes.Node(self, "--slots", "1").app().task(wait_for)
         calls = [wait.delay(str(self.file)) for _ in range(20)]

@@ -16,7 +16,7 @@ from concurrent.futures import CancelledError, Future
 from concurrent.futures import TimeoutError as FutureTimeout
 from typing import TYPE_CHECKING, Any, Generic, NamedTuple, ParamSpec, TypeVar, overload
 
-from . import _environment, _files, _habits, _main, _nested, _pack, _pickler, _progress, _session, _surroundings, _wheels, _worker, errors
+from . import _copies, _environment, _files, _habits, _main, _nested, _pack, _pickler, _progress, _session, _surroundings, _wheels, _worker, errors
 
 P = ParamSpec("P")
 R = TypeVar("R", covariant=True)
@@ -467,11 +467,15 @@ class AsyncResult(Generic[R]):
 
     @property
     def id(self) -> str:
-        """Names the result for any program: `app.result(id)`. Waits for a moment if the call is not sent yet."""
-        place = self._place
-        if self._call and not self._found:
+        """Names the result for any program: `app.result(id)`. Waits until the node has the call on its disk."""
+        return self._id(lasts=True)
+
+    def _id(self, lasts: bool) -> str:
+        if self._place and self._call and not self._found:
+            if lasts:
+                _copies.wait_for_one(self._origin[1], self._call)
             self._origin[1].share(self._call)
-        return "%s:%d" % place
+        return "%s:%d" % self._place
 
     @property
     def status(self) -> str:
@@ -625,4 +629,4 @@ class AsyncResult(Generic[R]):
         what = call.made if call else ""
         if call and not call.job:
             return f"<result of {what or 'a call'}, which {'was not' if call.future.done() else 'is being'} sent>"
-        return f"<result {self.id}{' of ' * bool(what)}{what}>"
+        return f"<result {self._id(lasts=False)}{' of ' * bool(what)}{what}>"

@@ -27,7 +27,7 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 from concurrent.futures import CancelledError, Future, wait
 from typing import Any, TextIO
 
-from . import _files, _graph, _imports, _install, _nested, _surroundings, _waits, _worker, errors
+from . import _copies, _files, _graph, _imports, _install, _nested, _surroundings, _waits, _worker, errors
 
 #: Arguments longer than this go through a file.
 _LONG = 1 << 16
@@ -270,6 +270,8 @@ class Session:
         self.returned: list[str] = []
         #: Calls whose result comes here and could not come a second time, or need not, by job and task.
         self.taken: weakref.WeakValueDictionary[tuple[str, int], Pending] = weakref.WeakValueDictionary()
+        #: The job that was last seen on the node's disk.
+        self.on_disk: str | None = None
         self.listener = threading.Thread(target=self._collect, name=_LISTENER, daemon=True)
         self.listener.start()
         if not _nested.worker:
@@ -508,7 +510,7 @@ class Session:
         return path
 
     def send_all(self) -> None:
-        """Waits until the node has all calls. Those that need results are sent before these are there, unless the node ends with this program."""
+        """Waits until the cluster has all calls. Those that need results are sent before these are there, unless the node ends with this program."""
         if self.private is None:
             self.hurry([*map(self.adopt, self.calling.hurry(None)), *list(self.graph.held)])
             while self.calling.counts()[1]:
@@ -517,6 +519,7 @@ class Session:
                 if not pending.job:
                     pending.wait_sent()
             self.native.leave()
+            _copies.wait_for_all(self)
 
     def outlook(self) -> str:
         """Says whether calls without a result go on."""

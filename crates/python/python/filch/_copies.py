@@ -1,0 +1,55 @@
+"""Waits until calls are on disks. A node answers for a call before that, and the program sends it again if the node has lost it; so nobody else may
+count on it until then."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Iterator
+from typing import TYPE_CHECKING
+
+from . import _worker, errors
+
+if TYPE_CHECKING:
+    from ._session import Pending, Session
+
+#: Seconds after which the program hears what its end waits for, and after which nothing waits any longer.
+_LONG, _MOST = 3, 60
+
+
+def _looks() -> Iterator[float]:
+    """Yields the seconds since the first time, more and more seldom, until `_MOST`."""
+    began = time.monotonic()
+    while (took := time.monotonic() - began) < _MOST:
+        yield took
+        time.sleep(min(0.1, 0.0001 + took / 4))
+
+
+def _has(session: Session, job: str, most: int) -> bool:
+    """Whether a job has the copies that it can have, up to `most`."""
+    try:
+        return session.native.has_copies(job, most)
+    except errors.NodeError:  # Its calls end, or get another job.
+        return False
+
+
+def wait_for_one(session: Session, call: Pending) -> None:
+    """Waits until the node has a call on its disk, so that its id holds after a restart. One that has ended was there before it began."""
+    if session.private is None and call.job != session.on_disk:
+        for _ in _looks():
+            if call.future.done():
+                return
+            if _has(session, job := str(call.job), 1):
+                session.on_disk = job
+                return
+
+
+def wait_for_all(session: Session) -> None:
+    """Waits until the calls without a result have their copies, as `filch submit` does, so that this machine may be turned off."""
+    kept: set[str] = set()
+    for took in _looks():
+        kept.update([job for job in session.calling.jobs() if job not in kept and _has(session, job, 255)])
+        if kept.issuperset(session.calling.jobs()):
+            return
+        if took > _LONG:
+            _worker.tell("the arguments of calls are still being stored and copied; this program waits for that, up to a minute")
+    _worker.tell("some calls do not have all their copies yet: leave this node running, `filch ls` shows when they do")
