@@ -877,7 +877,7 @@ fn collect_replaces_only_what_the_task_got() {
             (
                 r#"job=$(filch submit -q --collect -i d --no-files "echo half | tee d/r >> d/new; test -e '$PWD'/well && echo whole | tee d/r >> d/new")
                 filch wait $job; touch well; filch retry $job; echo $?; cat d/r* d/new*"#,
-                "0\nwhole\nb\nhalf\nwhole\n",
+                "0\nwhole\nb\nhalf\nwhole\nb\nhalf\n",
             ),
             // Another directory has taken the place of the one that went along.
             (
@@ -1227,7 +1227,9 @@ fn a_failed_task_brings_back_what_can_travel() {
         "filch run -q --collect 'mv in .bak; echo new > in; echo hid > log; exit 1'; cat in log";
     let aside = "for to in ../orig '$(mktemp)' .in; do
         filch run -q --collect \"mv in $to; gzip .in; echo new > in; exit 1\"; cat in; done
-        echo old > notes; filch run -q --collect -i notes 'echo why >> notes; exit 1'; cat notes";
+        echo old > notes; filch run -q --collect -i notes 'echo why >> notes; exit 1'; cat notes notes.filch-failed
+        mkdir d real; echo x > d/x; echo real > real/x
+        filch run -q --collect -i d \"rm -r d; ln -s $PWD/real d; cat in > in2; : > in; exit 1\" 2>&1 | grep -c in.filch-failed; cat d/x real/x in";
     let piped =
         "filch run -q --collect 'mkfifo p; ln -sf p in; echo pipe > log; exit 1'; cat in log";
     let long = "filch run -q --collect 'echo long > log; n=$(printf %0200d 0); for i in $(seq 30); do mkdir $n; cd -P $n; done; exit 1'
@@ -1236,7 +1238,7 @@ fn a_failed_task_brings_back_what_can_travel() {
         (line, "3\nwhy\n"),
         (moved, "mine\n"),
         (hidden, "mine\nhid\n"),
-        (aside, "mine\nmine\nmine\nold\nwhy\n"),
+        (aside, "mine\nmine\nmine\nold\nold\nwhy\n1\nx\nreal\nmine\n"),
         (piped, "mine\npipe\n"),
         (long, "long\n"),
     ];
@@ -1337,5 +1339,39 @@ fn a_job_finds_nothing_that_another_one_has_written_above_its_directory() {
     let c = Cluster::of(&[NodeOptions { slots: Some(1), ..NodeOptions::default() }]);
     let line = "filch run 'test -e ../cache && echo old; echo new | tee ../cache'";
     transcript(&c.nodes[0], &[(line, "new\n"), (line, "new\n")]);
+    c.down();
+}
+
+#[test]
+fn a_retry_with_fresh_files_sends_no_old_results() {
+    let c = Cluster::start(1);
+    let n = &c.nodes[0];
+    let first = "mkdir data; echo 1 > data/a; echo old > data/report; echo exit 1 > tool.sh
+        filch run -i data -o data/report sh tool.sh";
+    n.shell(first).run().expect(1);
+    let job = n.jobs().unwrap()[0].job;
+    let same = n.shell(&format!("filch retry {job}")).run().expect(1);
+    assert!(!same.err.contains("has changed"), "{same:?}");
+    let again = format!(
+        "echo 2 > data/a; echo 'cat data/a >> data/report' > tool.sh; filch retry --fresh {job}; cat data/report"
+    );
+    assert_eq!(n.shell(&again).run().ok().text(), "2\n");
+    c.down();
+}
+
+#[test]
+fn a_log_that_is_resumed_changes_no_file_twice() {
+    let c = Cluster::start(1);
+    let n = &c.nodes[0];
+    let job = "job() { filch map --joblog data/log $1 -i data --collect \"until test -e $PWD/go; do sleep 0.05; done; echo x >> data/{}\" ::: a b; }";
+    let cut = "mkdir data; touch data/a data/b; job 2> said & until grep -qs accepted said; do sleep 0.05; done; pkill -P $!; wait $!; touch go";
+    n.shell(&format!("{job}; {cut}")).run().ok();
+    n.filch(["wait", &n.jobs().unwrap()[0].job.to_string()]).run().ok();
+    let again =
+        n.shell(&format!("{job}; touch data/README; job --resume; cat data/a data/b")).run();
+    assert_eq!(again.ok().tells(&["count all the same"]).text(), "x\nx\n");
+    // With another number of slots, tasks would have other values.
+    let spread = "filch map -m --joblog shares echo ::: 1; filch map -m --joblog shares --resume echo ::: 2 1";
+    n.shell(spread).run().expect(2).tells(&["give -n in place of -m"]);
     c.down();
 }

@@ -5,6 +5,7 @@ use std::cell::LazyCell;
 use std::collections::{BTreeMap, HashMap, VecDeque};
 use std::fs::{self, Metadata};
 use std::io;
+use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
@@ -13,7 +14,11 @@ use filch_types::{Change, Unclaimed, limits, text};
 use rustix::fs::{AtFlags, CWD, Timespec, Timestamps, UTIME_OMIT, utimensat};
 
 use crate::declared::is_hidden;
+use crate::dirs::remove_tree;
 use crate::tree::Pick;
+
+/// End of the name under which an input comes back that a failed task has changed.
+pub(crate) const ASIDE: &str = ".filch-failed";
 
 /// Maximum number of entries that are looked at for examples of changes.
 const MAX_LOOKED_AT: usize = 20_000;
@@ -25,8 +30,6 @@ struct Stamp {
     file: Option<(u64, u64, i64, i64)>,
     /// Time of the last change that no program can set back. A further link to the file changes it, too.
     touched: (i64, i64),
-    /// Time at which the file was made, if the disk knows it. A new one may get the inode of one that was removed.
-    born: Option<SystemTime>,
 }
 
 impl Stamp {
@@ -42,7 +45,6 @@ impl Stamp {
             mode: meta.mode(),
             file: (!meta.is_dir()).then_some(file),
             touched: (meta.ctime(), meta.ctime_nsec()),
-            born: meta.created().ok(),
         }
     }
 }
@@ -107,12 +109,32 @@ impl Before {
         }
     }
 
-    /// Returns true if another file has taken the place of an input.
-    pub(crate) fn is_replaced(&self, dir: &Path, path: &Path) -> bool {
-        let identity = |stamp: &Stamp| stamp.file.map(|(inode, ..)| (inode, stamp.born));
-        let Some(old) = self.0.get(path) else { return false };
-        fs::symlink_metadata(dir.join(path))
-            .is_ok_and(|meta| identity(&Stamp::of(&meta)) != identity(old))
+    /// Moves what has become of inputs to names beside them, so that it replaces nothing. Returns the first of these inputs that
+    /// is a visible file.
+    pub(crate) fn set_aside(&self, dir: &Path) -> io::Result<Option<PathBuf>> {
+        let now = |path: &Path| fs::symlink_metadata(dir.join(path)).ok();
+        let differs = |(path, old): &(&PathBuf, &Stamp)| {
+            now(path).is_some_and(|meta| Stamp::of(&meta).file != old.file)
+        };
+        let mut changed: Vec<&PathBuf> =
+            self.0.iter().filter(differs).map(|(path, _)| path).collect();
+        // A link in the place of a directory goes first, so that nothing is moved where it leads.
+        changed.sort_unstable();
+        let mut first = None;
+        for path in changed
+            .into_iter()
+            .filter(|path| !path.as_os_str().as_bytes().ends_with(ASIDE.as_bytes()))
+        {
+            let Some(meta) = now(path) else { continue };
+            let (from, mut to) = (dir.join(path), dir.join(path).into_os_string());
+            to.push(ASIDE);
+            match fs::rename(&from, to) {
+                Ok(()) if meta.is_file() && !is_hidden(path) => _ = first.get_or_insert(path),
+                Ok(()) => {}
+                Err(_) => remove_tree(&from)?,
+            }
+        }
+        Ok(first.cloned())
     }
 
     /// Returns the entries that are not there any more, sorted.

@@ -82,6 +82,11 @@ impl Declared {
         Ok(all)
     }
 
+    /// Returns the files and directories that its outputs name without a pattern.
+    pub fn named(&self) -> &[PathBuf] {
+        &self.paths
+    }
+
     /// Returns whether the task may leave something at this path, relative to its directory.
     pub fn has(&self, path: &Path) -> bool {
         self.has_freely(path) || self.changes.is_some() && self.is_beside(path)

@@ -183,9 +183,10 @@ impl Workspace {
         self.work.as_ref().map_or_else(Vec::new, |work| self.before.removed(&work.path))
     }
 
-    /// Returns true if the task has put another file into the place of an input.
-    pub(crate) fn is_replaced(&self, path: &Path) -> bool {
-        self.work.as_ref().is_some_and(|work| self.before.is_replaced(&work.path, path))
+    /// Moves the inputs that the task has changed to other names, and returns one of them.
+    pub(crate) fn set_aside(&self) -> io::Result<Option<PathBuf>> {
+        let work = self.work.as_ref().filter(|work| work.in_place());
+        work.map_or(Ok(None), |work| self.before.set_aside(&work.path))
     }
 
     /// Returns an input that would be lost, with a file that the task has made in its working directory and that is no output.

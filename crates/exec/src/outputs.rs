@@ -14,6 +14,7 @@ use filch_types::result::OutFile;
 use filch_types::{Cause, Content, Outcome, Output, OutputKind, TaskOutput, text};
 use rustix::fs::{Mode as Bits, OFlags, ResolveFlags, openat2};
 
+use crate::changed::ASIDE;
 use crate::collect::{CollectError, Collector, Take, odd};
 use crate::declared::Declared;
 use crate::dirs::Workspace;
@@ -28,27 +29,35 @@ use crate::tree::{self, Pick, Selection};
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Ended {
     Well,
-    /// It may have stopped half-way: what it has removed or replaced stays as it was, and what cannot travel is left out.
+    /// It may have stopped half-way: what it has removed stays as it was, and what cannot travel is left out.
     Failed,
 }
 
-/// Adds what a failed task has made or changed to `output`, if the changes are its outputs: people look there for the reason.
-pub(crate) fn collect_changes(
+/// Returns the output of a failed task, with what it has made if the changes are its outputs: people look there for the reason. It may
+/// have stopped half-way, so it replaces no input. `printed` returns its streams, with a note at the end.
+pub(crate) fn of_failure(
     task: &Task<'_>,
     workspace: &Workspace,
     host: &dyn Host,
-    output: &mut TaskOutput,
-) {
+    printed: impl FnOnce(&str) -> Result<TaskOutput, Fault>,
+) -> Result<TaskOutput, Fault> {
     let is_wanted = task.step.outputs.iter().any(Output::is_changes);
-    let collector = is_wanted.then(|| Collector::of(workspace, host, output)).flatten();
+    let Some(Ok(input)) = is_wanted.then(|| workspace.set_aside()) else { return printed("") };
+    let note = input.map(|input| {
+        let input = input.strip_prefix(task.step.launch.below()).unwrap_or(&input).display();
+        format!("filch: a task that fails changes no input; its `{input}` comes back as `{input}{ASIDE}`\n")
+    });
+    let mut output = printed(&note.unwrap_or_default())?;
+    let collector = Collector::of(workspace, host, &output);
     match collector.map(|mut from| changes(task, Ended::Failed, &[], workspace, &mut from)) {
         Some(Ok(found)) => output.files.extend(found),
         Some(Err(why)) => tracing::warn!(?why, "what a failed task has changed cannot be kept"),
         None => {}
     }
-    if check(task, host, output).is_err() {
+    if check(task, host, &output).is_err() {
         output.files.clear();
     }
+    Ok(output)
 }
 
 /// Fails if other nodes would refuse a directory of this result. They would take this node for a liar, and try the task elsewhere.
@@ -173,7 +182,6 @@ fn changes(
         Pick::Take | Pick::Open if !may_have(path) || singles.iter().any(|one| one == path) => {
             Pick::Skip
         }
-        Pick::Take if ended == Ended::Failed && workspace.is_replaced(path) => Pick::Skip,
         pick => pick,
     };
     let above = workspace.remove_strays();

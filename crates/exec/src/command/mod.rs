@@ -6,13 +6,15 @@ mod logs;
 mod pipe;
 mod room;
 
+use std::io::Write;
+
 use filch_types::manifest::{Program, Stdin, TaskLimits, Timeout};
 use filch_types::{Cause, JobId, Outcome, Output, TaskOutput, text};
 
 use crate::dirs::mend;
 use crate::executor::{Attempt, Executor, Fault, Runner, SlotInfo, Verdict};
 use crate::host::Part;
-use crate::output_capture::unread;
+use crate::output_capture::{CapturedOutput, unread};
 use crate::outputs;
 use crate::spawner::proto::{Done, Ended, FromSpawner, Input, Run, Status};
 use crate::stage_inputs;
@@ -310,14 +312,12 @@ impl CommandRunner {
             return Err(Fault::once(format!("a disk was full while the task ran: {said}")));
         }
         // Only what counts is stored.
-        let mut output = self.output(done)?;
+        let (host, printed) = (&*self.info.host, |note: &str| self.output(done, note));
         if let Some(cause) = cause {
-            let host = &*self.info.host;
-            outputs::collect_changes(&attempt.task, attempt.workspace, host, &mut output);
+            let output = outputs::of_failure(&attempt.task, attempt.workspace, host, printed)?;
             return Ok(Outcome::Failed(cause, output));
         }
-        let host = &*self.info.host;
-        outputs::conclude(&attempt.task, paths, attempt.workspace, host, output)
+        outputs::conclude(&attempt.task, paths, attempt.workspace, host, printed("")?)
     }
 
     /// Returns true if a program in a pipe of the task is missing on this node.
@@ -339,15 +339,24 @@ impl CommandRunner {
         attempt.task.step.outputs.is_empty() && !told
     }
 
-    fn output(&self, done: &Done) -> Result<TaskOutput, Fault> {
+    fn output(&self, done: &Done, note: &str) -> Result<TaskOutput, Fault> {
         let mut output = TaskOutput::default();
-        if done.stdout.bytes == 0 && done.stderr.bytes == 0 {
+        if done.stdout.bytes == 0 && done.stderr.bytes == 0 && note.is_empty() {
             return Ok(output);
         }
         let Some(logs) = &self.logs else { return Ok(output) };
         let host = &*self.info.host;
         output.stdout = logs.out.take(done.stdout).map_err(unread)?.keep(host, &output)?;
-        output.stderr = logs.err.take(done.stderr).map_err(unread)?.keep(host, &output)?;
+        let mut stderr = logs.err.take(done.stderr).map_err(unread)?;
+        match &mut stderr {
+            _ if note.is_empty() => {}
+            CapturedOutput::Bytes(text) => text.extend_from_slice(note.as_bytes()),
+            CapturedOutput::File(path) => {
+                let file = std::fs::File::options().append(true).open(path);
+                file.and_then(|mut file| file.write_all(note.as_bytes())).map_err(unread)?;
+            }
+        }
+        output.stderr = stderr.keep(host, &output)?;
         Ok(output)
     }
 
