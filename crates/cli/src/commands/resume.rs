@@ -10,7 +10,7 @@ use filch_client::{ClientError, Plan, PlannedTask, Rows, Values};
 use filch_types::manifest::InFile;
 use filch_types::ranges::Range;
 use filch_types::template::Template;
-use filch_types::{BlobId, JobId, limits, text};
+use filch_types::{BlobId, JobId, Output, limits, text};
 use tempfile::NamedTempFile;
 
 use super::fetch::written;
@@ -91,8 +91,12 @@ impl OutputArgs {
                 continue;
             }
             let detail = match cx.client.job(&job.to_string()).await {
-                // It was deleted.
-                Err(ClientError::Problem(_)) => continue,
+                Err(ClientError::Problem(_)) => {
+                    cx.warn(format_args!(
+                        "filch: job {short} of this log is gone: tasks that the log lacks run anew, also if they have run"
+                    ));
+                    continue;
+                }
                 detail => detail?,
             };
             let code = self.follow_again(cx, args, path, detail).await?;
@@ -118,7 +122,13 @@ impl OutputArgs {
         let logged = self.logged(path)?.tasks;
         let is_open = |task: &u32| !logged.contains_key(&values.number(*task).saturating_add(1));
         let mut open: BTreeSet<u32> = (0..spec.total()).filter(is_open).collect();
-        let (what, changed) = changed(cx, args, &detail, &values, &open).await?;
+        let (what, mut changed) = changed(cx, args, &detail, &values, &open).await?;
+        let collects = spec.steps.iter().flat_map(|step| &step.outputs).any(Output::is_changes);
+        if collects && !std::mem::take(&mut changed).is_empty() {
+            cx.say(format_args!(
+                "filch: {what} has changed since job {short} of this log. Its results count all the same: with --collect, a second run would build on them"
+            ));
+        }
         if !changed.is_empty() {
             let tasks = words::count(changed.len() as u64, "task");
             cx.say(format_args!(
@@ -196,6 +206,14 @@ impl OutputArgs {
             && let Some(old) = Joblog::command_of(path, number)
         {
             let path = path.display();
+            if planner.args.source.spreads() {
+                return Err(Error::usage(
+                    format!(
+                        "task {number} was `{old}` according to {path}, and is `{new}` now: -m shares the values among the slots that are there"
+                    ),
+                    "give -n in place of -m, with the number of values that a task had",
+                ));
+            }
             cx.warn(format_args!(
                 "filch: task {number} was `{old}` according to {path}, and is `{new}` now. --resume leaves out what has the number of a logged task; without {path} all tasks run"
             ));

@@ -105,8 +105,13 @@ fn ingest(
 }
 
 /// Reads a file or directory of the user into the store as it is now. Blocks.
-pub fn read(store: &BlobStore, incoming: &FsPath, path: &str) -> Result<IngestedFile, Problem> {
-    ingest(store, incoming, 0, path, (Take::Copy, &Without::new(&[])))
+pub fn read(
+    store: &BlobStore,
+    incoming: &FsPath,
+    path: &str,
+    without: &Without,
+) -> Result<IngestedFile, Problem> {
+    ingest(store, incoming, 0, path, (Take::Copy, without))
 }
 
 /// Reads a part of a file into the store. Blocks.
@@ -141,13 +146,13 @@ fn room(store: &BlobStore, dir: &FsPath) -> Result<(), Problem> {
 
 /// Paths that are left out of directories, and all directories above them.
 #[derive(Default)]
-struct Without {
+pub struct Without {
     paths: HashSet<PathBuf>,
     above: HashSet<PathBuf>,
 }
 
 impl Without {
-    fn new(paths: &[String]) -> Self {
+    pub fn new(paths: &[String]) -> Self {
         let paths: HashSet<PathBuf> = paths.iter().map(|p| text::to_path(p).into_owned()).collect();
         let above = paths.iter().flat_map(|path| path.ancestors().skip(1)).map(FsPath::to_owned);
         Self { above: above.collect(), paths }

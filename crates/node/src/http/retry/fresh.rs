@@ -1,18 +1,21 @@
 //! Compares the input files of an old job with those that are in the directory of the user now.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::{Path, PathBuf};
 
 use filch_api::{Code, IngestedFile, Problem};
+use filch_exec::{Checker, tree};
 use filch_types::items::DATA;
 use filch_types::manifest::{DATA_DIR, InFile};
-use filch_types::{BlobId, Mode, text};
+use filch_types::{BlobId, Manifest, Mode, text};
 
 use super::count;
 use super::repeat::InputVisitor;
 use crate::http::problem::{Fail, fail};
+use crate::tools::Tools;
 
-/// Input files that are no files of the user: standard input, and the data of a worker's task.
-const UNNAMED: [&str; 2] = ["stdin", DATA];
+/// Name of standard input among the input files, and of a piece of `--pipe`.
+const STDIN: &str = "stdin";
 
 /// Input files by their paths, as they are now.
 pub type Files = BTreeMap<String, IngestedFile>;
@@ -36,12 +39,41 @@ impl OldInputs {
     pub fn of(visit: impl FnOnce(&mut InputVisitor<'_>) -> Result<(), Fail>) -> Result<Self, Fail> {
         let mut had = BTreeMap::new();
         visit(&mut |file: &mut InFile| {
-            let this = Some((file.blob, file.mode)).filter(|_| !file.moved);
+            let this = Some((file.blob, file.mode)).filter(|_| !file.moved && file.path != STDIN);
             let known = had.entry(file.path.clone()).or_insert(this);
             *known = known.filter(|_| *known == this);
         })?;
-        had.retain(|path, _| !UNNAMED.contains(&path.as_str()) && !path.starts_with(DATA_DIR));
+        had.retain(|path, _| path != DATA && !path.starts_with(DATA_DIR));
         Ok(Self(had))
+    }
+
+    /// Returns what the outputs of the job name in its input directories below `dir`, unless it was in there then. Such results stay
+    /// out, as for a new job. Blocks.
+    pub fn results(&self, dir: &str, manifest: &Manifest, tools: &Tools) -> Vec<String> {
+        let dirs = self.0.iter().filter(|(path, _)| path.ends_with('/'));
+        let dirs: Vec<(PathBuf, BlobId)> = dirs
+            .filter_map(|(path, had)| {
+                Some((text::to_path(dir).join(text::to_path(path)), had.as_ref()?.0))
+            })
+            .collect();
+        let (mut checker, mut results) = (Checker::new(manifest, &*tools.host), BTreeSet::new());
+        for task in (0..manifest.spec.total()).take_while(|_| !dirs.is_empty()) {
+            let declared = checker.declared(task).unwrap_or_default();
+            let named = declared.named().iter().map(|path| text::to_path(dir).join(path));
+            let is_inside =
+                |path: &PathBuf| dirs.iter().any(|(dir, _)| path.starts_with(dir) && path != dir);
+            results.extend(named.filter(|path| is_inside(path) && path.symlink_metadata().is_ok()));
+        }
+        for (dir, archive) in dirs.iter().take_while(|_| !results.is_empty()).collect::<Vec<_>>() {
+            let had = &mut |inner: &Path, _, _: tree::Node<'_>| {
+                results.remove(&dir.join(inner));
+                Ok(())
+            };
+            if !tools.store.open_read(*archive, 0).is_ok_and(|file| tree::each(file, had).is_ok()) {
+                results.retain(|path| !path.starts_with(dir));
+            }
+        }
+        results.iter().map(|path| text::from_path(path).into_owned()).collect()
     }
 
     /// Reads the files below `dir`. Blocks.

@@ -16,6 +16,7 @@ use filch_types::manifest::{InFile, Timeout};
 use filch_types::ranges::{Range, RangeSet};
 use filch_types::{JobId, JobSpec, Manifest, Mode, Nonce};
 
+use super::files::Without;
 use super::problem::{Fail, fail, internal};
 use super::{App, SharedApp, files, find, input, ndjson, submit};
 use crate::clock::Clock;
@@ -320,7 +321,11 @@ impl Old {
         };
         let (store, incoming, here) = (app.store.clone(), app.incoming.clone(), dir.to_owned());
         let had = OldInputs::of(|look| self.repeat(&Left::default(), look).map(drop))?;
-        let compare = move || had.compare(&here, |path| files::read(&store, &incoming, path));
+        let (manifest, tools) = (self.manifest.clone(), app.tools.clone());
+        let compare = move || {
+            let without = Without::new(&had.results(&here, &manifest, &tools));
+            had.compare(&here, |path| files::read(&store, &incoming, path, &without))
+        };
         let now = tokio::task::spawn_blocking(compare).await.map_err(internal)??;
         now.tell(dir, request.fresh, notes)?;
         if !request.fresh {
