@@ -401,7 +401,7 @@ pub async fn follow_task(
     news: mpsc::Sender<News>,
 ) {
     let how = Follow { task: Some(task), ..how() };
-    let open = streams.open(job, &how).await;
+    let open = streams.open(job, &how, Instant::now()).await;
     let updates = open.map(|open| Following::begin(&streams, how, open));
     follow(streams.client(), updates, BTreeMap::from([(task, id)]), (false, &|_| false), &news)
         .await;

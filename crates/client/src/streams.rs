@@ -51,6 +51,8 @@ struct Followed {
     parked: u32,
     /// True if the events of the node are read.
     listening: bool,
+    /// Time at which a follower last gave up waiting for the node.
+    given_up: Option<Instant>,
 }
 
 impl Streams {
@@ -112,15 +114,17 @@ impl Streams {
         self.0.followed.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Opens a stream of results. If other programs have all streams of the node, waits for one.
+    /// Opens a stream of results. If other programs have all streams of the node, waits for one. Its follower has had none `since` then.
     pub(crate) async fn open(
         &self,
         job: JobId,
         how: &Follow,
+        since: Instant,
     ) -> Result<(Updates, OwnedSemaphorePermit), ClientError> {
         let until = Instant::now() + self.client().patience;
         loop {
             let permit = self.permit().await;
+            self.check(since).await?;
             match self.client().results(job, how).await {
                 Err(ClientError::Problem(p))
                     if p.code == Code::Refused && Instant::now() < until => {}
@@ -128,6 +132,24 @@ impl Streams {
             }
             drop(permit);
             sleep(RETRY).await;
+        }
+    }
+
+    /// Tells all followers that the node has stayed away for too long. Else each would wait as long again, once it has a stream.
+    fn give_up(&self) {
+        let mut followed = self.followed();
+        followed.given_up = Some(Instant::now());
+        followed.jobs.values().for_each(|job| _ = job.send(()));
+    }
+
+    /// Fails if a follower has given up since this time, and the node is still away.
+    async fn check(&self, since: Instant) -> Result<(), ClientError> {
+        if self.followed().given_up.is_none_or(|given_up| given_up < since) {
+            return Ok(());
+        }
+        match self.client().impatient().node().await {
+            Err(e @ ClientError::NoNode { .. }) => Err(ClientError::Gone(e.to_string())),
+            _ => Ok(()),
         }
     }
 
@@ -222,7 +244,14 @@ impl Following {
 
     /// Returns the next update, or `None` after the last one. Results may come twice.
     pub(crate) async fn next(&mut self) -> Result<Option<Update>, ClientError> {
-        let update = self.receive().await?;
+        let began = Instant::now();
+        let update = self.receive().await;
+        if update.as_ref().is_err_and(ClientError::may_pass)
+            && self.streams.followed().given_up.is_none_or(|at| at < began)
+        {
+            self.streams.give_up();
+        }
+        let update = update?;
         if let Some(Update::Result(r)) = &update {
             self.seen.insert(Range::new(r.task, r.task.saturating_add(r.count)));
         }
@@ -232,11 +261,12 @@ impl Following {
     async fn receive(&mut self) -> Result<Option<Update>, ClientError> {
         loop {
             let Some((updates, _)) = &mut self.open else {
+                let since = Instant::now();
                 self.streams.wait_for_event(&mut self.events).await;
                 // A large job gives up its stream many times.
                 let first = self.seen.iter().next().filter(|first| first.lo == 0);
                 self.how.from = first.map(|first| format!("o{}", first.hi));
-                self.open = match self.streams.open(self.job, &self.how).await {
+                self.open = match self.streams.open(self.job, &self.how, since).await {
                     Err(e) if is_deleted(&e) => return Ok(None),
                     opened => Some(opened?),
                 };
@@ -246,6 +276,8 @@ impl Following {
                 return Ok(Some(update));
             }
             self.events.mark_unchanged();
+            // Somebody has to wait to the end for a node that is away.
+            let may_yield = !updates.is_away();
             tokio::select! {
                 biased;
                 update = updates.next() => {
@@ -256,7 +288,7 @@ impl Following {
                     }
                     return update;
                 }
-                () = self.streams.wanted() => self.open = None,
+                () = self.streams.wanted(), if may_yield => self.open = None,
             }
         }
     }

@@ -89,6 +89,11 @@ impl Updates {
         self.job
     }
 
+    /// Returns true while it waits for the node to come back.
+    pub(crate) fn is_away(&self) -> bool {
+        matches!(self.source, Connection::Away { .. })
+    }
+
     /// Notes that the job is on enough disks, under this id, so that it is never submitted again.
     pub fn accepted(&mut self, job: JobId) {
         (self.job, self.how.submit) = (job, None);

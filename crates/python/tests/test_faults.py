@@ -75,6 +75,50 @@ class Faults(unittest.TestCase):
         listed = subprocess.run([filch(), "ls", "--json", "--socket", node.socket], capture_output=True, text=True).stdout
         self.assertEqual(sum(json.loads(line).get("jobs", 1) for line in listed.splitlines()), 2, listed)
 
+    def test_a_call_of_a_task_outlasts_the_node_once_that_task_has_ended(self):
+        node = nodes.Node(self, "--slots", "1")
+        text = """
+            import os, filch
+            app = filch.Filch(detached=True)
+            child = app.task(len, gpus=9)
+            @app.task
+            def parent(): child.delay(os.urandom(50_000_000))
+            pid = int(input())
+            parent.delay().get()
+            os.kill(pid, 9)
+            """
+        self.program(text, node).communicate(str(node.process.pid), nodes.LIMIT)
+        node.process.wait(nodes.LIMIT)
+        node.start()
+        self.assertIn("len(", subprocess.run([filch(), "ls", "--calls", "--socket", node.socket], capture_output=True, text=True).stdout)
+
+    def test_a_detached_graph_goes_on_after_ctrl_c(self):
+        node = nodes.Node(self, "--slots", "1")
+        text = f"""
+            import filch, test_faults
+            app = filch.Filch(detached=True)
+            @app.task
+            def note(_): open({str(self.runs)!r}, "a").write("begun")
+            note.delay(app.task(test_faults.wait_for).delay({str(self.file)!r}))
+            raise KeyboardInterrupt
+            """
+        self.program(text, node).communicate(timeout=nodes.LIMIT)
+        self.file.touch()
+        nodes.until(self, lambda: self.count() == 2, "the call that has waited for the other one runs")
+
+    def test_all_calls_end_together_if_the_node_stays_away(self):
+        node = nodes.Node(self, "--slots", "0")
+        text = """
+            import os, filch
+            from concurrent.futures import wait
+            f, pid = filch.Filch().task(abs), int(input())
+            calls = [call for n in range(1000) if (call := f.delay(n)).id]
+            os.kill(pid, 9)
+            print(len({call.id for call in calls}), len(wait([call.future for call in calls]).done))
+            """
+        out, err = self.program(text, node, FILCH_RECONNECT="3s").communicate(str(node.process.pid), nodes.LIMIT)
+        self.assertEqual(out, "1000 1000\n", err)
+
     def test_cancel_ends_one_call_only(self):
         wait = nodes.Node(self, "--slots", "1").app().task(wait_for)
         calls = [wait.delay(str(self.file)) for _ in range(20)]

@@ -238,8 +238,8 @@ class Task(_habits.OfTasks, Generic[P, R]):
             if luggage.classes:
                 classes = _one_of_equal(tuple(dict.fromkeys((*classes, *luggage.classes))))
         _, ticket = session.call(function, data, luggage, call, app.detached, _worker.called(name, args, kwargs))
-        if _nested.worker and not call.wait_sent():  # The worker may end soon.
-            call.result()
+        if _nested.worker:
+            _nested.keep(session, call)
         result = AsyncResult(app, call)
         result._classes, result._origin = classes, (app, session, classes)
         setattr(result, "_own" if classes else "_ticket", ticket)

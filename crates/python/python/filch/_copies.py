@@ -3,8 +3,9 @@ count on it until then."""
 
 from __future__ import annotations
 
+import itertools
 import time
-from collections.abc import Iterator
+from collections.abc import Callable, Iterable, Iterator
 from typing import TYPE_CHECKING
 
 from . import _worker, errors
@@ -34,22 +35,25 @@ def _has(session: Session, job: str, most: int) -> bool:
 
 def wait_for_one(session: Session, call: Pending) -> None:
     """Waits until the node has a call on its disk, so that its id holds after a restart. One that has ended was there before it began."""
-    if session.private is None and call.job != session.on_disk:
-        for _ in _looks():
-            if call.future.done():
-                return
-            if _has(session, job := str(call.job), 1):
-                session.on_disk = job
-                return
+    for _ in _looks() if session.private is None else ():
+        job = str(call.job)
+        if call.future.done():
+            return
+        if job in (call.on_disk, session.on_disk) or _has(session, job, 1):
+            call.on_disk = session.on_disk = job
+            return
 
 
-def wait_for_all(session: Session) -> None:
-    """Waits until the calls without a result have their copies, as `filch submit` does, so that this machine may be turned off."""
+def wait_for_all(session: Session, jobs: Callable[[], Iterable[str]]) -> None:
+    """Waits until the `jobs` of calls without a result have their copies, as `filch submit` does, so that this machine may be turned off."""
     kept: set[str] = set()
     for took in _looks():
-        kept.update([job for job in session.calling.jobs() if job not in kept and _has(session, job, 255)])
-        if kept.issuperset(session.calling.jobs()):
+        left = set(jobs()) - kept
+        kept.update(itertools.takewhile(lambda job: _has(session, job, 255), left))
+        if left <= kept:
             return
+        if session.is_away():
+            return _worker.tell("the node has gone away, and may have lost the last calls: `filch up` starts it again, `filch ls` shows what it has")
         if took > _LONG:
             _worker.tell("the arguments of calls are still being stored and copied; this program waits for that, up to a minute")
     _worker.tell("some calls do not have all their copies yet: leave this node running, `filch ls` shows when they do")

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import functools
 import importlib.util
 import json
 import os
@@ -10,10 +11,11 @@ import pickle
 import sys
 from typing import TYPE_CHECKING, Any
 
-from . import _pack, _pickler, errors
+from . import _copies, _pack, _pickler, errors
 
 if TYPE_CHECKING:
     from ._app import Task
+    from ._session import Call, Session
 
 _CLIENT, _TASKS = "client.so", "tasks"
 #: Files that the node gives to every worker.
@@ -23,6 +25,24 @@ _ONLY_NAMED = "a task can call tasks that it names, as in `f.delay(1)`. Let the 
 
 #: The module of the worker; `None` if this process is none.
 worker: Any = sys.modules.get("filch_worker")
+
+
+#: The calls that the running function has made.
+_made: list[Call] = []
+
+
+def keep(session: Session, call: Call) -> None:
+    """On a worker: waits until the node has a call, for the worker may end soon. The function's own result waits for its copies: once that counts,
+    nobody makes the call again."""
+    if not call.wait_sent():
+        call.result()
+    _made.append(call)
+    worker.before_result = functools.partial(_wait_for_copies, session)
+
+
+def _wait_for_copies(session: Session) -> None:
+    made, worker.before_result = [_made.pop() for _ in range(len(_made))], None
+    _copies.wait_for_all(session, lambda: [str(call.job) for call in made if not call.future.done()])
 
 
 def refuse_in_import() -> None:

@@ -60,6 +60,8 @@ class Pending:
     number = sys.maxsize
     job: str | None = None
     task = 0
+    #: Its job, once that was seen on the node's disk.
+    on_disk: str | None = None
     #: Whether it goes on when the program is interrupted.
     detached = False
     #: The name of the function, as long as nobody has looked at the result.
@@ -519,7 +521,7 @@ class Session:
                 if not pending.job:
                     pending.wait_sent()
             self.native.leave()
-            _copies.wait_for_all(self)
+            _copies.wait_for_all(self, self.calling.jobs)
 
     def outlook(self) -> str:
         """Says whether calls without a result go on."""
@@ -1052,7 +1054,7 @@ def _at_exit() -> None:
     if interrupted:
         interrupt()
     for one in list(_sessions.values()):
-        if not interrupted:
+        if not interrupted or any(call.detached and not call.is_shared for call in one.open()):
             one.send_all()
         if one.private is None or one.private.stdin is None:
             continue

@@ -60,6 +60,8 @@ MAX_SPARE = 1 << 28
 forked = False
 #: The process that answers the node.
 serving = os.getpid()
+#: What the running function has left to do before its result may count.
+before_result = None
 #: Functions that are kept unpickled.
 KEPT = 32
 #: Bytes of earlier versions of one function that are kept. Each has its own copy of a variable that has changed.
@@ -932,6 +934,8 @@ def serve(tasks, answers, functions, main, memory) -> None:
             main.earlier_attempts = task["attempt"] - 1 if task["attempt"] > 1 and os.path.exists(task["call"] + "/retries") else 0
             given = read(task["file"]) if "file" in task else unpack(data)
             parts = pack_result(call(function, given, task["dir"], dumps, draw), dumps)
+            if before_result:
+                before_result()
             if functions.versions:
                 functions.compare()
             said = noted() if look_around(task["dir"], function, parts[0]) else b""
