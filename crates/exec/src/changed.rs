@@ -5,7 +5,6 @@ use std::cell::LazyCell;
 use std::collections::{BTreeMap, HashMap, VecDeque};
 use std::fs::{self, Metadata};
 use std::io;
-use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
@@ -14,11 +13,7 @@ use filch_types::{Change, Unclaimed, limits, text};
 use rustix::fs::{AtFlags, CWD, Timespec, Timestamps, UTIME_OMIT, utimensat};
 
 use crate::declared::is_hidden;
-use crate::dirs::remove_tree;
 use crate::tree::Pick;
-
-/// End of the name under which an input comes back that a failed task has changed.
-pub(crate) const ASIDE: &str = ".filch-failed";
 
 /// Maximum number of entries that are looked at for examples of changes.
 const MAX_LOOKED_AT: usize = 20_000;
@@ -109,34 +104,6 @@ impl Before {
         }
     }
 
-    /// Moves what has become of inputs to names beside them, so that it replaces nothing. Returns the first of these inputs that
-    /// is a visible file.
-    pub(crate) fn set_aside(&self, dir: &Path) -> io::Result<Option<PathBuf>> {
-        let now = |path: &Path| fs::symlink_metadata(dir.join(path)).ok();
-        let differs = |(path, old): &(&PathBuf, &Stamp)| {
-            now(path).is_some_and(|meta| Stamp::of(&meta).file != old.file)
-        };
-        let mut changed: Vec<&PathBuf> =
-            self.0.iter().filter(differs).map(|(path, _)| path).collect();
-        // A link in the place of a directory goes first, so that nothing is moved where it leads.
-        changed.sort_unstable();
-        let mut first = None;
-        for path in changed
-            .into_iter()
-            .filter(|path| !path.as_os_str().as_bytes().ends_with(ASIDE.as_bytes()))
-        {
-            let Some(meta) = now(path) else { continue };
-            let (from, mut to) = (dir.join(path), dir.join(path).into_os_string());
-            to.push(ASIDE);
-            match fs::rename(&from, to) {
-                Ok(()) if meta.is_file() && !is_hidden(path) => _ = first.get_or_insert(path),
-                Ok(()) => {}
-                Err(_) => remove_tree(&from)?,
-            }
-        }
-        Ok(first.cloned())
-    }
-
     /// Returns the entries that are not there any more, sorted.
     pub(crate) fn removed(&self, dir: &Path) -> Vec<PathBuf> {
         let gone = |path: &&PathBuf| {
@@ -150,7 +117,7 @@ impl Before {
         all
     }
 
-    /// Returns the first input that would be lost, with a new file that is no output: the input that was moved there, or else
+    /// Returns the inputs that would be lost, each with a new file that is no output: the input that was moved there, or else
     /// the first that is `removed`, for the file may be what has become of it. What is in `.cache` does not count: by its name,
     /// nobody needs it.
     pub(crate) fn left_behind(
@@ -158,7 +125,7 @@ impl Before {
         dir: &Path,
         removed: &[PathBuf],
         is_output: &dyn Fn(&Path) -> bool,
-    ) -> Option<(PathBuf, PathBuf)> {
+    ) -> BTreeMap<PathBuf, PathBuf> {
         let mut lost = BTreeMap::new();
         let by_file = LazyCell::new(|| {
             HashMap::<_, _>::from_iter(self.0.iter().map(|(path, stamp)| (stamp.file, path)))
@@ -182,7 +149,7 @@ impl Before {
                 }
             }
         }
-        lost.pop_first()
+        lost
     }
 
     /// Returns an example of each kind of change.

@@ -6,6 +6,7 @@ mod fresh;
 mod large_inputs;
 mod trash;
 
+use std::collections::BTreeMap;
 use std::fs::{self, File, Permissions};
 use std::io;
 use std::os::fd::{AsFd, BorrowedFd};
@@ -183,19 +184,14 @@ impl Workspace {
         self.work.as_ref().map_or_else(Vec::new, |work| self.before.removed(&work.path))
     }
 
-    /// Moves the inputs that the task has changed to other names, and returns one of them.
-    pub(crate) fn set_aside(&self) -> io::Result<Option<PathBuf>> {
-        let work = self.work.as_ref().filter(|work| work.in_place());
-        work.map_or(Ok(None), |work| self.before.set_aside(&work.path))
-    }
-
-    /// Returns an input that would be lost, with a file that the task has made in its working directory and that is no output.
+    /// Returns the inputs that would be lost, each with a file that the task has made in its working directory and that is no output.
     pub(crate) fn left_behind(
         &self,
         removed: &[PathBuf],
         is_output: &dyn Fn(&Path) -> bool,
-    ) -> Option<(PathBuf, PathBuf)> {
-        self.before.left_behind(&self.work.as_ref()?.path, removed, is_output)
+    ) -> BTreeMap<PathBuf, PathBuf> {
+        let work = self.work.as_ref();
+        work.map(|work| self.before.left_behind(&work.path, removed, is_output)).unwrap_or_default()
     }
 
     /// Notes the job of the next attempt. It finds nothing in `..` that tasks of another job have put there.

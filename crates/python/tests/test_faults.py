@@ -82,9 +82,11 @@ class Faults(unittest.TestCase):
             app = filch.Filch(detached=True)
             child = app.task(len, gpus=9)
             @app.task
-            def parent(): child.delay(os.urandom(50_000_000))
+            def parent():
+                child.delay(os.urandom(50_000_000))
+                raise ValueError
             pid = int(input())
-            parent.delay().get()
+            parent.delay().future.exception()
             os.kill(pid, 9)
             """
         self.program(text, node).communicate(str(node.process.pid), nodes.LIMIT)
@@ -105,6 +107,30 @@ class Faults(unittest.TestCase):
         self.program(text, node).communicate(timeout=nodes.LIMIT)
         self.file.touch()
         nodes.until(self, lambda: self.count() == 2, "the call that has waited for the other one runs")
+
+    def test_a_detached_executor_sends_its_queue_before_the_program_ends(self):
+        node = nodes.Node(self, "--slots", "2")
+        text = f"""
+            import filch
+            def note(): open({str(self.runs)!r}, "a").write("begun")
+            pool = filch.Executor(1, app=filch.Filch(detached=True))
+            for _ in range(10): pool.submit(note)
+            """
+        self.program(text, node).communicate(timeout=nodes.LIMIT)
+        nodes.until(self, lambda: self.count() == 10, "all calls run")
+
+    def test_a_forked_process_reads_the_id_of_a_call_that_runs(self):
+        node = nodes.Node(self, "--slots", "0")
+        text = """
+            import os, filch
+            call = filch.Filch().task(abs).delay(1)
+            call.logs()
+            if not os.fork(): print(call.id, flush=True), os._exit(0)
+            os.wait()
+            print(call.id)
+            """
+        child, parent = self.program(text, node).communicate(timeout=nodes.LIMIT)[0].split()
+        self.assertEqual(child, parent)
 
     def test_all_calls_end_together_if_the_node_stays_away(self):
         node = nodes.Node(self, "--slots", "0")

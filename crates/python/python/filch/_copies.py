@@ -5,7 +5,7 @@ from __future__ import annotations
 
 import itertools
 import time
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Iterator
 from typing import TYPE_CHECKING
 
 from . import _worker, errors
@@ -15,12 +15,14 @@ if TYPE_CHECKING:
 
 #: Seconds after which the program hears what its end waits for, and after which nothing waits any longer.
 _LONG, _MOST = 3, 60
+#: Seconds for which a task waits for other nodes. They count to its time limit, and a node that sleeps is missed only later.
+_IN_TASK = 1
 
 
-def _looks() -> Iterator[float]:
-    """Yields the seconds since the first time, more and more seldom, until `_MOST`."""
+def _looks(most: float = _MOST) -> Iterator[float]:
+    """Yields the seconds since the first time, more and more seldom, until `most`."""
     began = time.monotonic()
-    while (took := time.monotonic() - began) < _MOST:
+    while (took := time.monotonic() - began) < most:
         yield took
         time.sleep(min(0.1, 0.0001 + took / 4))
 
@@ -37,18 +39,29 @@ def wait_for_one(session: Session, call: Pending) -> None:
     """Waits until the node has a call on its disk, so that its id holds after a restart. One that has ended was there before it began."""
     for _ in _looks() if session.private is None else ():
         job = str(call.job)
-        if call.future.done():
+        if call.future.done() or call.lost:  # The latter after a fork: the session is that of the parent.
             return
         if job in (call.on_disk, session.on_disk) or _has(session, job, 1):
             call.on_disk = session.on_disk = job
             return
 
 
-def wait_for_all(session: Session, jobs: Callable[[], Iterable[str]]) -> None:
-    """Waits until the `jobs` of calls without a result have their copies, as `filch submit` does, so that this machine may be turned off."""
+def wait_in_task(session: Session, calls: list[Pending]) -> None:
+    """Waits until the calls that a task has made are on the disk of its node, and for a moment until they are on another one."""
+    for call in calls:
+        wait_for_one(session, call)
+    left = {str(call.job): call for call in calls}
+    for _ in _looks(_IN_TASK):
+        left = {job: call for job, call in left.items() if not call.future.done() and not _has(session, job, 2)}
+        if not left:
+            return
+
+
+def wait_for_all(session: Session) -> None:
+    """Waits until the calls without a result have their copies, as `filch submit` does, so that this machine may be turned off."""
     kept: set[str] = set()
     for took in _looks():
-        left = set(jobs()) - kept
+        left = set(session.calling.jobs()) - kept
         kept.update(itertools.takewhile(lambda job: _has(session, job, 255), left))
         if left <= kept:
             return

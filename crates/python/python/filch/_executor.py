@@ -324,10 +324,15 @@ class Executor(futures.Executor):
 
 
 def _at_exit() -> None:
-    """Waits until the executors have done everything, as the standard library does, unless Ctrl-C ended the program."""
+    """Waits until the executors have done everything, as the standard library does, unless Ctrl-C ended the program. Detached calls need only be sent."""
     for one in _alive():
-        if not _session.is_interrupted() and not one._app.detached:
-            one._wait()
+        if not one._app.detached:
+            if not _session.is_interrupted():
+                one._wait()
+        elif one._queue:
+            _worker.tell(f"{len(one._queue)} detached calls wait in this program for their turn, because of max_workers; it ends when they are sent, and Ctrl-C drops them")
+            while one._queue or one._pumping:
+                time.sleep(0.05)
 
 
 def _interrupt() -> None:

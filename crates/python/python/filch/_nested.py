@@ -42,7 +42,7 @@ def keep(session: Session, call: Call) -> None:
 
 def _wait_for_copies(session: Session) -> None:
     made, worker.before_result = [_made.pop() for _ in range(len(_made))], None
-    _copies.wait_for_all(session, lambda: [str(call.job) for call in made if not call.future.done()])
+    _copies.wait_in_task(session, made)
 
 
 def refuse_in_import() -> None:

@@ -521,7 +521,7 @@ class Session:
                 if not pending.job:
                     pending.wait_sent()
             self.native.leave()
-            _copies.wait_for_all(self, self.calling.jobs)
+            _copies.wait_for_all(self)
 
     def outlook(self) -> str:
         """Says whether calls without a result go on."""

@@ -934,8 +934,6 @@ def serve(tasks, answers, functions, main, memory) -> None:
             main.earlier_attempts = task["attempt"] - 1 if task["attempt"] > 1 and os.path.exists(task["call"] + "/retries") else 0
             given = read(task["file"]) if "file" in task else unpack(data)
             parts = pack_result(call(function, given, task["dir"], dumps, draw), dumps)
-            if before_result:
-                before_result()
             if functions.versions:
                 functions.compare()
             said = noted() if look_around(task["dir"], function, parts[0]) else b""
@@ -961,6 +959,8 @@ def serve(tasks, answers, functions, main, memory) -> None:
                 parts, kind = [dumps(logged(described(hinted(error), dumps, function, *(given or ())[:2])))], type(error).__name__ + ": "
             why = (kind + text_of(error))[:400].encode(errors="backslashreplace").decode()  # The node takes no surrogates.
             answer.update(ok=False, error=why + MISSING * isinstance(error, ModuleNotFoundError))
+        if before_result:
+            before_result()
         for stream in (sys.stdout, sys.stderr, of_c):
             try:
                 stream.flush()
