@@ -122,13 +122,7 @@ impl OutputArgs {
         let logged = self.logged(path)?.tasks;
         let is_open = |task: &u32| !logged.contains_key(&values.number(*task).saturating_add(1));
         let mut open: BTreeSet<u32> = (0..spec.total()).filter(is_open).collect();
-        let (what, mut changed) = changed(cx, args, &detail, &values, &open).await?;
-        let collects = spec.steps.iter().flat_map(|step| &step.outputs).any(Output::is_changes);
-        if collects && !std::mem::take(&mut changed).is_empty() {
-            cx.say(format_args!(
-                "filch: {what} has changed since job {short} of this log. Its results count all the same: with --collect, a second run would build on them"
-            ));
-        }
+        let (what, changed) = changed(cx, args, &detail, &values, &open).await?;
         if !changed.is_empty() {
             let tasks = words::count(changed.len() as u64, "task");
             cx.say(format_args!(
@@ -254,7 +248,8 @@ impl OutputArgs {
 }
 
 /// Returns which of these tasks of an earlier job would get other files or variables now, after the first
-/// that differs. A file that a job has written here, or that is gone, is no change.
+/// that differs. A file that a job has written here, or that is gone, is no change. With --collect only the single files of a task count,
+/// and it warns of others: a second run would build on what the first one has changed.
 async fn changed(
     cx: &Context,
     args: &JobArgs,
@@ -280,20 +275,27 @@ async fn changed(
             other.insert(*path);
         }
     }
-    let other = |files: &[InFile]| {
-        let file = files.iter().find(|file| other.contains(file.path.as_str()));
-        file.map(|file| format!("`{}`", file.path))
-    };
+    let differs = |file: &&InFile| other.contains(file.path.as_str());
+    let other =
+        |files: &[InFile]| files.iter().find(differs).map(|file| format!("`{}`", file.path));
     let for_all = args.other_variable(&step.env).or_else(|| other(&step.inputs));
-    let (mut what, mut changed) = (None, BTreeSet::new());
-    for (task, files) in &own {
-        // A task cannot run again once its result has removed its files.
-        if let Some(found) = for_all.clone().or_else(|| other(files))
-            && files.iter().all(is_here)
-        {
+    let collects = step.outputs.iter().any(Output::is_changes);
+    let (mut what, mut stays, mut changed) = (None, None, BTreeSet::new());
+    // A task cannot run again once its result has removed its files.
+    for (task, files) in own.iter().filter(|(_, files)| files.iter().all(is_here)) {
+        let Some(found) = other(files).or_else(|| for_all.clone()) else { continue };
+        if collects && files.iter().filter(differs).all(|file| file.path.ends_with('/')) {
+            stays.get_or_insert(found);
+        } else {
             what.get_or_insert(found);
             changed.insert(*task);
         }
+    }
+    if let Some(what) = stays {
+        let job = detail.summary.job.short();
+        cx.warn(format_args!(
+            "filch: {what} has changed since job {job} of this log. Its results count all the same: with --collect, a second run would build on them"
+        ));
     }
     Ok((what.unwrap_or_default(), changed))
 }

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use filch_api::{Code, IngestedFile, Problem};
 use filch_exec::{Checker, tree};
@@ -47,24 +48,35 @@ impl OldInputs {
         Ok(Self(had))
     }
 
-    /// Returns what the outputs of the job name in its input directories below `dir`, unless it was in there then. Such results stay
+    /// Returns what the outputs of these jobs name, below `to`, in the input directories below `dir`, unless it was in there then. Such results stay
     /// out, as for a new job. Blocks.
-    pub fn results(&self, dir: &str, manifest: &Manifest, tools: &Tools) -> Vec<String> {
+    pub fn results(
+        &self,
+        (dir, to): (&str, &Path),
+        jobs: &[Arc<Manifest>],
+        tools: &Tools,
+    ) -> Vec<String> {
         let dirs = self.0.iter().filter(|(path, _)| path.ends_with('/'));
         let dirs: Vec<(PathBuf, BlobId)> = dirs
             .filter_map(|(path, had)| {
                 Some((text::to_path(dir).join(text::to_path(path)), had.as_ref()?.0))
             })
             .collect();
-        let (mut checker, mut results) = (Checker::new(manifest, &*tools.host), BTreeSet::new());
-        for task in (0..manifest.spec.total()).take_while(|_| !dirs.is_empty()) {
-            let declared = checker.declared(task).unwrap_or_default();
-            let named = declared.named().iter().map(|path| text::to_path(dir).join(path));
-            let is_inside =
-                |path: &PathBuf| dirs.iter().any(|(dir, _)| path.starts_with(dir) && path != dir);
-            results.extend(named.filter(|path| is_inside(path) && path.symlink_metadata().is_ok()));
+        let is_inside =
+            |path: &PathBuf| dirs.iter().any(|(dir, _)| path.starts_with(dir) && path != dir);
+        let mut results = BTreeSet::new();
+        for manifest in jobs.iter().filter(|_| !dirs.is_empty()) {
+            let mut checker = Checker::new(manifest, &*tools.host);
+            for task in 0..manifest.spec.total() {
+                let declared = checker.declared(task).unwrap_or_default();
+                let named = declared.named().iter().map(|path| to.join(path));
+                results.extend(
+                    named.filter(|path| is_inside(path) && path.symlink_metadata().is_ok()),
+                );
+            }
         }
-        for (dir, archive) in dirs.iter().take_while(|_| !results.is_empty()).collect::<Vec<_>>() {
+        let has_any = !results.is_empty();
+        for (dir, archive) in dirs.iter().filter(|_| has_any) {
             let had = &mut |inner: &Path, _, _: tree::Node<'_>| {
                 results.remove(&dir.join(inner));
                 Ok(())

@@ -125,6 +125,15 @@ async fn retries(app: &App, old: &JobView) -> Result<Vec<(JobView, Arc<Manifest>
     Ok(all)
 }
 
+/// Returns a job, and the earlier ones that it repeats, as far as this node has them.
+fn with_origins(node: &filch_core::Node, last: Arc<Manifest>) -> Vec<Arc<Manifest>> {
+    let own: Vec<JobId> = node.nonces().filter_map(|nonce| node.submitted(&nonce)).collect();
+    let origin = |retry: &Arc<Manifest>| {
+        node.job(*own.iter().find(|job| repeats(&retry.nonce, **job))?)?.manifest
+    };
+    std::iter::successors(Some(last), origin).take(own.len() + 1).collect()
+}
+
 /// Returns the retries among `going` that repeat tasks of a job which stays, also by way of other retries.
 pub fn of_kept_jobs(node: &filch_core::Node, going: &HashSet<JobId>) -> HashSet<JobId> {
     let mut jobs = node.jobs();
@@ -322,8 +331,10 @@ impl Old {
         let (store, incoming, here) = (app.store.clone(), app.incoming.clone(), dir.to_owned());
         let had = OldInputs::of(|look| self.repeat(&Left::default(), look).map(drop))?;
         let (manifest, tools) = (self.manifest.clone(), app.tools.clone());
+        let jobs = app.driver.read(move |node| with_origins(node, manifest)).await?;
+        let to = app.deliveries.destination(self.view.job).map_or_else(|| dir.into(), |to| to.dir);
         let compare = move || {
-            let without = Without::new(&had.results(&here, &manifest, &tools));
+            let without = Without::new(&had.results((&here, &to), &jobs, &tools));
             had.compare(&here, |path| files::read(&store, &incoming, path, &without))
         };
         let now = tokio::task::spawn_blocking(compare).await.map_err(internal)??;
