@@ -877,7 +877,7 @@ fn collect_replaces_only_what_the_task_got() {
             (
                 r#"job=$(filch submit -q --collect -i d --no-files "echo half | tee d/r >> d/new; test -e '$PWD'/well && echo whole | tee d/r >> d/new")
                 filch wait $job; touch well; filch retry $job; echo $?; cat d/r* d/new*"#,
-                "0\nwhole\nb\nhalf\nwhole\nb\nhalf\n",
+                "0\nwhole\nb\nhalf\nwhole\n",
             ),
             // Another directory has taken the place of the one that went along.
             (
@@ -1223,23 +1223,22 @@ fn a_failed_task_brings_back_what_can_travel() {
     let c = Cluster::start(1);
     let line = "filch run -q --collect 'echo why > log; mkdir env; ln -s /bin/sh env/sh; ln -s loop env; mkfifo p; touch ../x; exit 3'; echo $?; cat log; ls env";
     let moved = "echo mine > in; filch run -q --collect 'ln -s $TMPDIR t; mv in t/; ln -s t/in in; exit 1'; cat in";
-    let hidden =
-        "filch run -q --collect 'mv in .bak; echo new > in; echo hid > log; exit 1'; cat in log";
-    let aside = "for to in ../orig '$(mktemp)' .in; do
-        filch run -q --collect \"mv in $to; gzip .in; echo new > in; exit 1\"; cat in; done
-        echo old > notes; filch run -q --collect -i notes 'echo why >> notes; exit 1'; cat notes notes.filch-failed
-        mkdir d real; echo x > d/x; echo real > real/x
-        filch run -q --collect -i d \"rm -r d; ln -s $PWD/real d; cat in > in2; : > in; exit 1\" 2>&1 | grep -c in.filch-failed; cat d/x real/x in";
-    let piped =
-        "filch run -q --collect 'mkfifo p; ln -sf p in; echo pipe > log; exit 1'; cat in log";
+    let aside = r#"rm -rf .filch-failed; for to in ../orig '$(mktemp)' .in; do
+        filch run -q --collect "mv in $to; gzip .in; echo new > in; exit 1"; cat in; done; find .filch-failed -name in | xargs cat"#;
+    let together = r#"rm -r .filch-failed; mkdir d; echo old > d/db
+        filch run -q --collect -i d 'echo half >> d/db; echo undo > d/journal; ln -s db d/link; exit 1' 2>&1 | grep -c 'are in .filch-failed/'
+        cat d/* .filch-failed/*/d/*; filch run -q -i . 'ls -A | grep failed | wc -l'"#;
+    let others = "for does in 'chmod 0 in' 'mkfifo p; ln -sf p in' 'cp -p in t; echo your > in; touch -r t in'; do
+        filch run -q --collect -i in \"$does; exit 1\"; cat in; done; find in -perm 0
+        mkdir sub; cd sub; filch run -q --collect 'echo up >> ../in; exit 1'; cat ../in .filch-failed/*/in";
     let long = "filch run -q --collect 'echo long > log; n=$(printf %0200d 0); for i in $(seq 30); do mkdir $n; cd -P $n; done; exit 1'
         cat log; rm -rf 0*";
     let lines = [
         (line, "3\nwhy\n"),
         (moved, "mine\n"),
-        (hidden, "mine\nhid\n"),
-        (aside, "mine\nmine\nmine\nold\nold\nwhy\n1\nx\nreal\nmine\n"),
-        (piped, "mine\npipe\n"),
+        (aside, "mine\nmine\nmine\nnew\nnew\nnew\n"),
+        (together, "1\nold\nold\nhalf\nundo\nold\nhalf\n0\n"),
+        (others, "mine\nmine\nmine\nmine\nmine\nup\n"),
         (long, "long\n"),
     ];
     transcript(&c.nodes[0], &lines);
@@ -1356,6 +1355,11 @@ fn a_retry_with_fresh_files_sends_no_old_results() {
         "echo 2 > data/a; echo 'cat data/a >> data/report' > tool.sh; filch retry --fresh {job}; cat data/report"
     );
     assert_eq!(n.shell(&again).run().ok().text(), "2\n");
+    // Nor those of earlier retries, wherever they went.
+    let chain = r#"mkdir d; touch d/in; last() { filch ls --json | head -1 | cut -d'"' -f4; }
+        filch map -i d --output-dir d/o -o {}.out "test -e $PWD/go{} && find d -type f | wc -l > {out}" ::: 1 2 3
+        for n in 1 2 3; do touch go$n; filch retry --fresh $(last); done; cat d/o/*"#;
+    assert_eq!(n.shell(chain).run().ok().text(), "1\n1\n1\n");
     c.down();
 }
 

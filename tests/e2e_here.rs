@@ -119,6 +119,11 @@ done
 END
         filch map --wd $PWD --worker "sh $PWD/worker.sh" ::: $(seq 8) | sort -u; done"#;
     assert_eq!(c.nodes[0].shell(line).run().ok().text(), "old\nnew\n");
+    // Input that comes slowly makes several jobs.
+    let parts = r#"sed -i '1i echo >> starts' worker.sh; : > out
+        for n in $(seq 12); do echo $n; until test $(wc -l < out) = $n; do sleep 0.02; done; done |
+        filch map --here --worker 'sh worker.sh' > out; test $(wc -l < starts) -le 2"#;
+    c.nodes[0].shell(parts).run().ok();
     let each = c.nodes[0].shell("filch map --wd {} --worker 'sh worker.sh' ::: a b").run();
     each.expect(2).tells(&["the directory", "starts once for many tasks"]);
     c.down();

@@ -19,7 +19,7 @@ const LINES: &[(&str, &str)] = &[
     ("find . -maxdepth 1 -name '*.log' -print0 | filch map -0 wc -l | sort", "1 ./a.log\n2 ./b.log\n"),
     // As if it had run here: also what is removed, closed or made, and what a failed task wrote.
     (
-        "cp a.log c.txt; filch map --collect 'chmod 600 {}; mkdir made; echo {/.} > {/.}.err; exit 1' ::: c.txt
+        "cp a.log c.txt; filch map --collect chmod 600 ::: c.txt; filch map --collect 'mkdir made; echo {/.} > {/.}.err; exit 1' ::: c.txt
         stat -c %a c.txt; cat c.err; ls -d made; filch map --collect mv {} d.txt ::: c.txt; ls ?.txt
         filch map --collect rm ::: d.txt; ls ?.txt c.err; rm -r c.err made",
         "600\nc\nmade\nd.txt\nc.err\n",

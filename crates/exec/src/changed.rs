@@ -104,6 +104,11 @@ impl Before {
         }
     }
 
+    /// Returns the first input that is there, but not as it was.
+    pub(crate) fn changed_input(&self, dir: &Path) -> Option<&Path> {
+        self.0.keys().map(PathBuf::as_path).filter(|path| self.pick(dir, path) == Pick::Take).min()
+    }
+
     /// Returns the entries that are not there any more, sorted.
     pub(crate) fn removed(&self, dir: &Path) -> Vec<PathBuf> {
         let gone = |path: &&PathBuf| {
@@ -117,7 +122,7 @@ impl Before {
         all
     }
 
-    /// Returns the inputs that would be lost, each with a new file that is no output: the input that was moved there, or else
+    /// Returns the first input that would be lost, with a new file that is no output: the input that was moved there, or else
     /// the first that is `removed`, for the file may be what has become of it. What is in `.cache` does not count: by its name,
     /// nobody needs it.
     pub(crate) fn left_behind(
@@ -125,7 +130,7 @@ impl Before {
         dir: &Path,
         removed: &[PathBuf],
         is_output: &dyn Fn(&Path) -> bool,
-    ) -> BTreeMap<PathBuf, PathBuf> {
+    ) -> Option<(PathBuf, PathBuf)> {
         let mut lost = BTreeMap::new();
         let by_file = LazyCell::new(|| {
             HashMap::<_, _>::from_iter(self.0.iter().map(|(path, stamp)| (stamp.file, path)))
@@ -149,7 +154,7 @@ impl Before {
                 }
             }
         }
-        lost
+        lost.pop_first()
     }
 
     /// Returns an example of each kind of change.

@@ -21,6 +21,9 @@ use crate::pattern::Pattern;
 use crate::task::{Paths, Plan, PlanError, Task, Unusable};
 use crate::tree::{self, Node};
 
+/// Directory in the user's one that has a directory for each task which has changed an input and failed.
+pub const FAILED: &str = ".filch-failed";
+
 /// The outputs that one task declares.
 #[derive(Default)]
 pub struct Declared {
@@ -89,7 +92,19 @@ impl Declared {
 
     /// Returns whether the task may leave something at this path, relative to its directory.
     pub fn has(&self, path: &Path) -> bool {
-        self.has_freely(path) || self.changes.is_some() && self.is_beside(path)
+        self.has_freely(path)
+            || self.changes.is_some() && self.is_beside(path)
+            || self.of_failure(path).is_some_and(|inner| inner == Path::new("") || self.has(inner))
+    }
+
+    /// Returns the path that a file had in the directory of a failed task, if this is its place below [`FAILED`].
+    fn of_failure<'p>(&self, path: &'p Path) -> Option<&'p Path> {
+        let mut parts = path.strip_prefix(self.here.join(FAILED)).ok()?.components();
+        let is_plain =
+            matches!(parts.next()?, Component::Normal(name) if !is_hidden(name.as_ref()));
+        Some(parts.as_path()).filter(|inner| {
+            is_plain && self.changes.is_some() && !inner.starts_with(self.here.join(FAILED))
+        })
     }
 
     /// Returns whether the path is named, was sent, or is visible in the working directory. Only such ones may be links, and their targets.
@@ -161,7 +176,7 @@ impl Declared {
     /// Returns whether an entry of an archived directory is an output. `dir` is the path of the directory.
     /// Nobody who writes to an output must change something else through a link.
     pub fn has_entry(&self, dir: &Path, path: &Path, node: &Node<'_>) -> bool {
-        let path = dir.join(path);
+        let path = self.of_failure(dir).unwrap_or(dir).join(path);
         let leads = |to| tree::leads_to(&path, to).is_some_and(|to| self.has_freely(&to));
         match node {
             Node::Removed => self.has_removal(&path),
@@ -314,6 +329,17 @@ impl<'a> Checker<'a> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_place_of_a_failed_task_has_only_what_it_could_leave_elsewhere() {
+        let collects = Declared { changes: Some(vec!["d".into()]), ..Declared::default() };
+        let (place, has) = (Path::new(".filch-failed/j-0"), |path| collects.has(Path::new(path)));
+        assert!(collects.has(place) && has(".filch-failed/j-0/d/.git/index"));
+        assert!(!has(".filch-failed/j-0/.git/config") && !has(".filch-failed/.git/config"));
+        assert!(!has(".filch-failed") && !Declared::default().has(place));
+        let link = |to: &str| collects.has_entry(place, Path::new("l"), &Node::Link(to.into()));
+        assert!(link("d") && !link("../../.bashrc"));
+    }
 
     #[test]
     fn no_link_leads_above_the_working_directory_unless_that_was_sent() {

@@ -6,7 +6,6 @@ mod fresh;
 mod large_inputs;
 mod trash;
 
-use std::collections::BTreeMap;
 use std::fs::{self, File, Permissions};
 use std::io;
 use std::os::fd::{AsFd, BorrowedFd};
@@ -184,14 +183,18 @@ impl Workspace {
         self.work.as_ref().map_or_else(Vec::new, |work| self.before.removed(&work.path))
     }
 
-    /// Returns the inputs that would be lost, each with a file that the task has made in its working directory and that is no output.
+    /// Returns an input that the task has changed, or in whose place it has put something else.
+    pub(crate) fn changed_input(&self) -> Option<&Path> {
+        self.before.changed_input(&self.work.as_ref()?.path)
+    }
+
+    /// Returns an input that would be lost, with a file that the task has made in its working directory and that is no output.
     pub(crate) fn left_behind(
         &self,
         removed: &[PathBuf],
         is_output: &dyn Fn(&Path) -> bool,
-    ) -> BTreeMap<PathBuf, PathBuf> {
-        let work = self.work.as_ref();
-        work.map(|work| self.before.left_behind(&work.path, removed, is_output)).unwrap_or_default()
+    ) -> Option<(PathBuf, PathBuf)> {
+        self.before.left_behind(&self.work.as_ref()?.path, removed, is_output)
     }
 
     /// Notes the job of the next attempt. It finds nothing in `..` that tasks of another job have put there.

@@ -56,6 +56,8 @@ pub struct SlotInfo {
 /// One attempt at one task.
 pub struct Attempt<'a> {
     pub job: JobId,
+    /// First job of the command that has made this one.
+    pub first: JobId,
     pub attempt: u64,
     /// A part of a divisible task, if not the whole task is to run.
     pub part: Option<&'a Content>,

@@ -14,11 +14,10 @@ use filch_types::result::OutFile;
 use filch_types::{Cause, Content, Outcome, Output, OutputKind, TaskOutput, text};
 use rustix::fs::{Mode as Bits, OFlags, ResolveFlags, openat2};
 
-use crate::changed::ASIDE;
 use crate::collect::{CollectError, Collector, Take, odd};
-use crate::declared::Declared;
+use crate::declared::{Declared, FAILED};
 use crate::dirs::Workspace;
-use crate::executor::Fault;
+use crate::executor::{Attempt, Fault};
 use crate::executor_pool::clip;
 use crate::host::Host;
 use crate::pattern::Pattern;
@@ -33,23 +32,32 @@ enum Ended {
     Failed,
 }
 
-/// Returns the output of a failed task, with what it has made if the changes are its outputs: people look there for the reason. It may
-/// have stopped half-way, so it replaces no input. `printed` returns its streams, with a note at the end.
+/// Returns the output of a failed task, with what it has made if the changes are its outputs: people look there for the reason. If it has
+/// changed an input, all of that goes into a directory of its own: it may have stopped half-way, and its files belong together. `printed` returns
+/// its streams, with a note at the end.
 pub(crate) fn of_failure(
-    task: &Task<'_>,
-    workspace: &Workspace,
+    attempt: &Attempt<'_>,
     host: &dyn Host,
     printed: impl FnOnce(&str) -> Result<TaskOutput, Fault>,
 ) -> Result<TaskOutput, Fault> {
-    let is_wanted = task.step.outputs.iter().any(Output::is_changes);
-    let Some(Ok(input)) = is_wanted.then(|| workspace.set_aside()) else { return printed("") };
-    let note = input.map(|input| {
-        let input = input.strip_prefix(task.step.launch.below()).unwrap_or(&input).display();
-        format!("filch: a task that fails changes no input; its `{input}` comes back as `{input}{ASIDE}`\n")
+    let (task, workspace) = (&attempt.task, &*attempt.workspace);
+    if !task.step.outputs.iter().any(Output::is_changes) {
+        return printed("");
+    }
+    let aside = format!("{FAILED}/{}-{}/", attempt.job.short(), task.index);
+    let note = workspace.changed_input().map(|input| {
+        format!(
+            "filch: this task has failed, so `{}` stays as it was; all its files are in {aside}\n",
+            input.display()
+        )
     });
-    let mut output = printed(&note.unwrap_or_default())?;
+    let mut output = printed(note.as_deref().unwrap_or_default())?;
     let collector = Collector::of(workspace, host, &output);
     match collector.map(|mut from| changes(task, Ended::Failed, &[], workspace, &mut from)) {
+        Some(Ok(Some(all))) if note.is_some() => {
+            let path = Path::new(task.step.launch.below()).join(aside).display().to_string();
+            output.files.push(OutFile { path, ..all });
+        }
         Some(Ok(found)) => output.files.extend(found),
         Some(Err(why)) => tracing::warn!(?why, "what a failed task has changed cannot be kept"),
         None => {}

@@ -1,6 +1,9 @@
 //! Options for files besides `-i` and `-o`: those that go along by themselves, and the ones that GNU
 //! parallel has.
 
+use std::path::PathBuf;
+use std::sync::OnceLock;
+
 use clap::Args;
 use filch_client::{JobBuilder, Plan};
 use filch_types::template::Template;
@@ -85,7 +88,10 @@ impl FileArgs {
         let job = job.each(|step| step.launch.umask = umask);
         if self.here {
             let dir = std::env::current_dir()?;
-            let token = super::here::mark(&dir)?;
+            // All jobs of this command have the same one, so that they share their workers.
+            static MARK: OnceLock<PathBuf> = OnceLock::new();
+            let token = MARK.get().cloned().map_or_else(|| super::here::mark(&dir), Ok)?;
+            let _ = MARK.set(token.clone());
             let [dir, token] = [&dir, &token].map(|path| text::from_path(path).into_owned());
             let mut env = shell_context::environment(true);
             let zone = super::here::zone().filter(|_| std::env::var_os("TZ").is_none());

@@ -78,8 +78,9 @@ impl TaskArgs {
             shell_context::set(job, shell_context::variables(words.iter().chain(&options.worker)));
         job = options.write(self.files.write(job, names)?, names)?;
         Ok(self.whole.write(job.deliver_to("."), self.slots).limits(|limits| {
-            limits.with =
-                self.limited_with.filter(|_| limits.at_once.is_some() || limits.delay_ms > 0);
+            // A worker in place serves the jobs of one command.
+            let shares = limits.at_once.is_some() || limits.delay_ms > 0 || !self.files.is_apart();
+            limits.with = self.limited_with.filter(|_| shares);
         }))
     }
     fn command(&self, words: &[String]) -> JobBuilder {

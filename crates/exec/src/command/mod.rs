@@ -314,7 +314,7 @@ impl CommandRunner {
         // Only what counts is stored.
         let (host, printed) = (&*self.info.host, |note: &str| self.output(done, note));
         if let Some(cause) = cause {
-            let output = outputs::of_failure(&attempt.task, attempt.workspace, host, printed)?;
+            let output = outputs::of_failure(attempt, host, printed)?;
             return Ok(Outcome::Failed(cause, output));
         }
         outputs::conclude(&attempt.task, paths, attempt.workspace, host, printed("")?)

@@ -9,6 +9,7 @@ mod process;
 mod python;
 mod running;
 
+use std::collections::VecDeque;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -62,9 +63,17 @@ impl Executor for WorkerExecutor {
         matches!(program, Program::Worker { .. })
     }
     fn runner(&self, slot: &SlotInfo) -> Box<dyn Runner> {
-        Box::new(WorkerRunner { info: slot.clone(), serial: 0, worker: None })
+        Box::new(WorkerRunner {
+            info: slot.clone(),
+            serial: 0,
+            worker: None,
+            served: VecDeque::new(),
+        })
     }
 }
+
+/// Number of commands that take turns in a slot without a new worker each time.
+const SERVED: usize = 64;
 
 /// Properties that two jobs must have in common to share a worker.
 #[derive(PartialEq, Eq)]
@@ -75,8 +84,6 @@ struct WorkerKind {
     resources: Resources,
     gpus: Vec<u16>,
     files: Vec<(String, BlobId, Mode)>,
-    /// The only job of a worker that runs in place: its files may have changed before the next one.
-    job: Option<JobId>,
 }
 
 impl WorkerKind {
@@ -89,7 +96,6 @@ impl WorkerKind {
             launch: step.launch.clone(),
             resources: step.resources.clone(),
             gpus: attempt.gpus.to_vec(),
-            job: step.launch.is_in_place().then_some(attempt.job),
             files: own.map(|f| (f.path.clone(), f.blob, f.mode)).collect(),
         }
     }
@@ -99,6 +105,8 @@ struct WorkerRunner {
     info: SlotInfo,
     serial: u64,
     worker: Option<Worker>,
+    /// First jobs of the last commands whose workers ran in place. The present worker has started after these did.
+    served: VecDeque<JobId>,
 }
 
 impl Runner for WorkerRunner {
@@ -206,7 +214,14 @@ impl WorkerRunner {
     /// new one.
     fn ready(&mut self, attempt: &Attempt<'_>, argv: &[String]) -> Result<(), Stop> {
         let key = WorkerKind::of(attempt, argv);
+        // Somebody may have changed the script, or replaced the directory, before this command.
+        let is_new = key.launch.is_in_place() && !self.served.contains(&attempt.first);
+        if is_new {
+            self.served.truncate(SERVED);
+            self.served.push_front(attempt.first);
+        }
         if let Some(worker) = &mut self.worker
+            && !is_new
             && worker.key == key
             && !worker.has_grown(self.info.config.worker_growth)
             && !worker.process.was_lowered()

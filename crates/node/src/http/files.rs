@@ -161,6 +161,7 @@ impl Without {
     fn pick(&self, path: &FsPath) -> tree::Pick {
         match () {
             () if self.paths.contains(path) || is_temporary(path) => tree::Pick::Skip,
+            () if path.ends_with(filch_exec::FAILED) => tree::Pick::Skip,
             () if self.above.contains(path) => tree::Pick::Enter,
             () => tree::Pick::Open,
         }
