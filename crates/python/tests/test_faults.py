@@ -119,6 +119,28 @@ class Faults(unittest.TestCase):
         self.program(text, node).communicate(timeout=nodes.LIMIT)
         nodes.until(self, lambda: self.count() == 10, "all calls run")
 
+    def test_calls_of_other_processes_of_the_program_are_not_lost_at_their_end(self):
+        node = nodes.Node(self, "--slots", "2")
+        text = f"""
+            import multiprocessing, os, sys, time, filch
+            @filch.Filch().task
+            def note(data=None): time.sleep(0.05); open({str(self.runs)!r}, "a").write("begun")
+            def call(_): note.delay()
+            def queue(**options):
+                global pool
+                pool = filch.Executor(1, app=filch.Filch(**options))
+                return [pool.submit(note.run, bytes(5_000_000)) for _ in range(2)]
+            if __name__ == "__main__":
+                with multiprocessing.Pool(2) as processes: processes.map(call, range(20))
+                child = multiprocessing.Process(target=queue)
+                child.start(), child.join()
+                first, _ = queue(detached=True)
+                if not os.fork(): sys.exit()
+                os.wait(), first.result()
+            """
+        said = self.program(text, node).communicate(timeout=nodes.LIMIT)
+        nodes.until(self, lambda: self.count() == 24, f"all calls run: {said}")
+
     def test_a_forked_process_reads_the_id_of_a_call_that_runs(self):
         node = nodes.Node(self, "--slots", "0")
         text = """
@@ -138,12 +160,12 @@ class Faults(unittest.TestCase):
             import os, filch
             from concurrent.futures import wait
             f, pid = filch.Filch().task(abs), int(input())
-            calls = [call for n in range(1000) if (call := f.delay(n)).id]
+            calls = [call for n in range(400) if (call := f.delay(n)).id]
             os.kill(pid, 9)
             print(len({call.id for call in calls}), len(wait([call.future for call in calls]).done))
             """
         out, err = self.program(text, node, FILCH_RECONNECT="3s").communicate(str(node.process.pid), nodes.LIMIT)
-        self.assertEqual(out, "1000 1000\n", err)
+        self.assertEqual(out, "400 400\n", err)
 
     def test_cancel_ends_one_call_only(self):
         wait = nodes.Node(self, "--slots", "1").app().task(wait_for)

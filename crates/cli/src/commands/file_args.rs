@@ -1,9 +1,6 @@
 //! Options for files besides `-i` and `-o`: those that go along by themselves, and the ones that GNU
 //! parallel has.
 
-use std::path::PathBuf;
-use std::sync::OnceLock;
-
 use clap::Args;
 use filch_client::{JobBuilder, Plan};
 use filch_types::template::Template;
@@ -88,10 +85,7 @@ impl FileArgs {
         let job = job.each(|step| step.launch.umask = umask);
         if self.here {
             let dir = std::env::current_dir()?;
-            // All jobs of this command have the same one, so that they share their workers.
-            static MARK: OnceLock<PathBuf> = OnceLock::new();
-            let token = MARK.get().cloned().map_or_else(|| super::here::mark(&dir), Ok)?;
-            let _ = MARK.set(token.clone());
+            let token = super::here::mark(&dir)?;
             let [dir, token] = [&dir, &token].map(|path| text::from_path(path).into_owned());
             let mut env = shell_context::environment(true);
             let zone = super::here::zone().filter(|_| std::env::var_os("TZ").is_none());

@@ -133,10 +133,8 @@ impl SlotThread {
                 Ok(task) => {
                     let (job, attempt, part) = (batch.job, batch.attempt, batch.part.as_ref());
                     let (workspace, used, gpus) = (&mut self.workspace, &mut used, &batch.gpus);
-                    let first =
-                        batch.manifest.spec.limits.as_ref().and_then(|l| l.with).unwrap_or(job);
                     let attempt =
-                        Attempt { job, first, attempt, part, task, gpus, control, workspace, used };
+                        Attempt { job, attempt, part, task, gpus, control, workspace, used };
                     run_one(&mut self.runners[which], &shared.executors[which], &self.info, attempt)
                 }
             };

@@ -240,6 +240,8 @@ class Task(_habits.OfTasks, Generic[P, R]):
         _, ticket = session.call(function, data, luggage, call, app.detached, _worker.called(name, args, kwargs))
         if _nested.worker:
             _nested.keep(session, call)
+        elif session.is_of_pool:
+            call.wait_sent()
         result = AsyncResult(app, call)
         result._classes, result._origin = classes, (app, session, classes)
         setattr(result, "_own" if classes else "_ticket", ticket)
@@ -314,7 +316,7 @@ class Task(_habits.OfTasks, Generic[P, R]):
         )
         if any(self.app.packages) or options["requirements"]:
             session.tell_of_packages()
-        plain = not (uses.draws or self.app.detached or _nested.worker)
+        plain = not (uses.draws or self.app.detached or _nested.worker or session.is_of_pool)
         classes = tuple({id(one): one for one in (*uses.classes(), *given)}.values())
         return Declared(self.app, self.name, session, handle, uses, data, plain, classes, max(1, sum(node.slots for node in nodes)), {})
 

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import atexit
 import collections
 import functools
 import inspect
@@ -209,6 +208,10 @@ class Executor(futures.Executor):
             with _session.waiting(), self._lock:
                 self._lock.wait_for(lambda: not self._open)
 
+    def _has_unsent(self) -> bool:
+        with self._lock:
+            return bool(self._queue or self._pumping)
+
     def _forget(self, future: Future) -> None:
         with self._lock:
             self._open.discard(future)
@@ -300,9 +303,9 @@ class Executor(futures.Executor):
                 if not future.set_running_or_notify_cancel():
                     continue
                 self._running += 1
-            future.add_done_callback(functools.partial(self._ended, session))
-            self._pumping.add(threading.get_ident())
+                self._pumping.add(threading.get_ident())
             try:
+                future.add_done_callback(functools.partial(self._ended, session))
                 send()
             except BaseException as error:
                 future.set_exception(error)
@@ -329,10 +332,11 @@ def _at_exit() -> None:
         if not one._app.detached:
             if not _session.is_interrupted():
                 one._wait()
-        elif one._queue:
+            continue
+        if one._queue:
             _worker.tell(f"{len(one._queue)} detached calls wait in this program for their turn, because of max_workers; it ends when they are sent, and Ctrl-C drops them")
-            while one._queue or one._pumping:
-                time.sleep(0.05)
+        while one._has_unsent():
+            time.sleep(0.01)
 
 
 def _interrupt() -> None:
@@ -342,6 +346,12 @@ def _interrupt() -> None:
             one._cancel_queue()
 
 
+def _after_fork() -> None:
+    """Leaves the open calls to the parent: nothing here would end them."""
+    for one in _alive():
+        one._open, one._queue, one._pumping, one._running, one._lock = set(), collections.deque(), set(), 0, threading.Condition()
+
+
 def _alive() -> list[Executor]:
     """Returns all executors, although other threads may make some meanwhile."""
     return [one for ref in _executors.valuerefs() if (one := ref()) is not None]
@@ -349,7 +359,8 @@ def _alive() -> list[Executor]:
 
 _executors: weakref.WeakValueDictionary[int, Executor] = weakref.WeakValueDictionary()
 _session.before_interrupt.append(_interrupt)
-atexit.register(_at_exit)  # Before that of the sessions, which were there first.
+_session.before_exit.append(_at_exit)
+os.register_at_fork(after_in_child=_after_fork)
 
 
 def _name(fn: Callable[..., Any]) -> str:

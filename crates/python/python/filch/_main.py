@@ -837,7 +837,7 @@ def optional(packed: bytes):
     """Returns a pickled value, or `None` if this node lacks a module for it."""
     try:
         return pickle.loads(packed)
-    except ImportError:
+    except Exception:  # Such as an `OSError` for a library of a GPU.
         return None
 
 

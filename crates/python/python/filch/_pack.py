@@ -413,7 +413,7 @@ def _start_method() -> str | None:
     """Returns how the program starts processes, unless that is the usual way."""
     processes = sys.modules.get("multiprocessing")
     method = processes and processes.get_start_method(allow_none=True)
-    return method if method and method != processes.get_all_start_methods()[0] else None
+    return method if method and method in processes.get_all_start_methods()[1:] else None  # Not that of joblib's own workers.
 
 
 def _loggers() -> list[tuple[str, int, bool]]:

@@ -249,11 +249,14 @@ class Session:
             memory = pathlib.Path(socket).with_name("memory")
             self.memory = str(memory.resolve()) if memory.is_dir() else None
             self.native = _filch.Session(socket, private=True)
-        if self.private is None and not _nested.worker:
-            self.native.attend()
         processes = sys.modules.get("multiprocessing.util")
-        if processes and sys.modules["multiprocessing"].parent_process() and not _nested.worker:  # It ends without what is registered with `atexit`.
-            processes.Finalize(None, _at_exit, exitpriority=10)
+        is_child = bool(processes and sys.modules["multiprocessing"].parent_process() and not _nested.worker)
+        #: Whether it is usual that this process gets killed, as those of `with multiprocessing.Pool()` are. Each call is sent at once then, and goes on.
+        self.is_of_pool = is_child and sys.modules["multiprocessing"].current_process().daemon and self.private is None
+        if self.private is None and not _nested.worker and not self.is_of_pool:
+            self.native.attend()
+        if processes and is_child:  # It ends without what is registered with `atexit`.
+            processes.Finalize(None, _end, exitpriority=10)
         #: Has all calls that are sent, and those with plain arguments that are still to be.
         self.calling = _filch.Calling(self.native)
         #: Decides whether a call of an `Executor` begins or is cancelled. What the node says of a call is out of date when it arrives.
@@ -1071,8 +1074,18 @@ def _at_exit() -> None:
 
 
 _exiting = _is_broken_off = False
-atexit.register(_tell_unread)  # The last one comes first.
-atexit.register(_at_exit)
+#: What is called when the program ends, before the sessions do.
+before_exit: list[Callable[[], None]] = []
+
+
+@atexit.register
+def _end() -> None:
+    """Does all that is left at the end of the program, also if Ctrl-C ends one of the waits."""
+    with contextlib.ExitStack() as steps:
+        for step in _tell_unread, _at_exit, *before_exit:  # The last one comes first.
+            steps.callback(step)
+
+
 with contextlib.suppress(RuntimeError):  # The main thread has ended already.
     importlib.import_module("concurrent.futures.thread")  # It waits for its threads in the same way, and has to do so later.
     threading._register_atexit(_before_threads_end)  # type: ignore[attr-defined]
@@ -1089,6 +1102,7 @@ def _after_fork() -> None:
             pending.lost, pending.session = True, None  # Who asks for its result asks the node again.
             pending.is_of_parent = one.private is not None
     _sessions.clear()
+    _unread.clear()
 
 
 def _before_fork() -> None:

@@ -80,6 +80,10 @@ def program() -> str:
     return name if name and not name.startswith("-") else "Python"
 
 
+#: In the command lines of processes that multiprocessing or joblib has started.
+_STARTED = b"from multiprocessing.", b"loky.backend.popen_loky"
+
+
 @functools.lru_cache(maxsize=1)
 def run() -> str:
     """Names this run of the program. Processes that were forked or that multiprocessing has started belong to the run of their parent, also if that
@@ -89,7 +93,7 @@ def run() -> str:
         while True:
             fields = (place / "stat").read_bytes().rpartition(b")")[2].split()
             parent = place.with_name(fields[_PARENT].decode())
-            is_part = int(fields[_FLAGS]) & _FORKED or b"from multiprocessing." in (place / "cmdline").read_bytes()
+            is_part = int(fields[_FLAGS]) & _FORKED or any(map((place / "cmdline").read_bytes().__contains__, _STARTED))
             # The parent of an orphan is another program.
             if not is_part or not os.path.exists(parent / "exe") or not os.path.samefile(parent / "exe", place / "exe"):
                 # After `exec` only the place of the stack is another one.
