@@ -124,6 +124,10 @@ END
         for n in $(seq 12); do echo $n; until test $(wc -l < out) = $n; do sleep 0.02; done; done |
         filch map --here --worker 'sh worker.sh' > out; test $(wc -l < starts) -le 2"#;
     c.nodes[0].shell(parts).run().ok();
+    let retried = r#"cp worker.sh good.sh; sed -i s/true/false/ worker.sh; : > said
+        { echo 1; until grep -q failed said; do sleep 0.02; done; echo 2; } | filch map --here --worker 'sh worker.sh' > out 2> said
+        cp good.sh worker.sh; filch retry $(filch ls --json | head -1 | cut -d'"' -f4)"#;
+    assert_eq!(c.nodes[0].shell(retried).run().ok().text(), "new\n");
     let each = c.nodes[0].shell("filch map --wd {} --worker 'sh worker.sh' ::: a b").run();
     each.expect(2).tells(&["the directory", "starts once for many tasks"]);
     c.down();

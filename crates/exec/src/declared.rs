@@ -163,14 +163,14 @@ impl Declared {
 
     /// Returns whether the submitter has sent what is at this path, if all changes are outputs.
     pub fn was_sent(&self, path: &Path) -> bool {
-        self.changes.iter().flatten().any(|input| path.starts_with(input))
+        let is_sent = |inner: &Path| inner.iter().all(|name| name != FAILED);
+        self.changes.iter().flatten().any(|input| path.strip_prefix(input).is_ok_and(is_sent))
     }
 
     /// Returns whether it is a result that the task has removed this path: only if the submitter has
     /// sent it, or something in it.
     pub fn has_removal(&self, path: &Path) -> bool {
-        let sent = |input: &PathBuf| path.starts_with(input) || input.starts_with(path);
-        self.changes.as_ref().is_some_and(|inputs| inputs.iter().any(sent))
+        self.was_sent(path) || self.changes.iter().flatten().any(|input| input.starts_with(path))
     }
 
     /// Returns whether an entry of an archived directory is an output. `dir` is the path of the directory.
@@ -338,6 +338,7 @@ mod tests {
         assert!(!has(".filch-failed/j-0/.git/config") && !has(".filch-failed/.git/config"));
         assert!(!has(".filch-failed") && !Declared::default().has(place));
         let link = |to: &str| collects.has_entry(place, Path::new("l"), &Node::Link(to.into()));
+        assert!(!collects.has_removal(Path::new("d/.filch-failed/j-0/in")));
         assert!(link("d") && !link("../../.bashrc"));
     }
 

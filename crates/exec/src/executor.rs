@@ -7,6 +7,7 @@ use std::time::Duration;
 use filch_types::manifest::Program;
 use filch_types::{Content, JobId, Outcome, Usage};
 
+use crate::Batch;
 use crate::config::ExecConfig;
 use crate::control::Control;
 use crate::dirs::Workspace;
@@ -69,6 +70,31 @@ pub struct Attempt<'a> {
     pub workspace: &'a mut Workspace,
     /// Usage of the attempt. The executor fills in what it knows, except the times.
     pub used: &'a mut Usage,
+}
+
+impl<'a> Attempt<'a> {
+    /// Creates the attempt at one task of a batch.
+    pub(crate) fn of(
+        batch: &'a Batch,
+        task: Task<'a>,
+        control: Control<'a>,
+        workspace: &'a mut Workspace,
+        used: &'a mut Usage,
+    ) -> Self {
+        let Batch { job, attempt, part, gpus, manifest, .. } = batch;
+        let first = manifest.spec.limits.as_ref().and_then(|limits| limits.with).unwrap_or(*job);
+        Self {
+            job: *job,
+            first,
+            attempt: *attempt,
+            part: part.as_ref(),
+            task,
+            gpus,
+            control,
+            workspace,
+            used,
+        }
+    }
 }
 
 /// The result of an attempt.

@@ -131,10 +131,7 @@ impl SlotThread {
             let verdict = match plan.task(index) {
                 Err(e) => Verdict::Done(unusable(program, &e)),
                 Ok(task) => {
-                    let (job, attempt, part) = (batch.job, batch.attempt, batch.part.as_ref());
-                    let (workspace, used, gpus) = (&mut self.workspace, &mut used, &batch.gpus);
-                    let attempt =
-                        Attempt { job, attempt, part, task, gpus, control, workspace, used };
+                    let attempt = Attempt::of(batch, task, control, &mut self.workspace, &mut used);
                     run_one(&mut self.runners[which], &shared.executors[which], &self.info, attempt)
                 }
             };

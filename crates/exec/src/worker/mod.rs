@@ -93,7 +93,8 @@ impl WorkerKind {
         Self {
             argv: argv.to_vec(),
             env: step.env.clone(),
-            launch: step.launch.clone(),
+            // Each job of a command has its own mark.
+            launch: Launch { shared_by: None, ..step.launch.clone() },
             resources: step.resources.clone(),
             gpus: attempt.gpus.to_vec(),
             files: own.map(|f| (f.path.clone(), f.blob, f.mode)).collect(),
@@ -105,7 +106,7 @@ struct WorkerRunner {
     info: SlotInfo,
     serial: u64,
     worker: Option<Worker>,
-    /// First jobs of the last commands whose workers ran in place. The present worker has started after these did.
+    /// First jobs of the last commands for which a worker has answered in place. The present one has started after these did.
     served: VecDeque<JobId>,
 }
 
@@ -161,6 +162,10 @@ impl WorkerRunner {
             *attempt.used = worker.used;
             match reply {
                 Reply::Answer(answer, value) => {
+                    if worker.key.launch.is_in_place() && !self.served.contains(&attempt.first) {
+                        self.served.truncate(SERVED);
+                        self.served.push_front(attempt.first);
+                    }
                     return self.conclude(attempt, &paths, answer, value);
                 }
                 Reply::Broken(cause) => return self.broken(cause, attempt),
@@ -216,10 +221,6 @@ impl WorkerRunner {
         let key = WorkerKind::of(attempt, argv);
         // Somebody may have changed the script, or replaced the directory, before this command.
         let is_new = key.launch.is_in_place() && !self.served.contains(&attempt.first);
-        if is_new {
-            self.served.truncate(SERVED);
-            self.served.push_front(attempt.first);
-        }
         if let Some(worker) = &mut self.worker
             && !is_new
             && worker.key == key

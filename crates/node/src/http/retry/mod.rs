@@ -400,6 +400,11 @@ impl Old {
                 to.check_owners().map_err(|e| fail(Code::DirectoryUnusable, e).hint(hint))?;
                 (deliver_to, umask) = (Some(to.dir.display().to_string()), to.umask);
             }
+        } else if let Some(limits) = &mut spec.limits
+            && spec.steps.iter().any(|g| g.launch.is_in_place())
+        {
+            // It is another command, which gets new workers.
+            limits.with = None;
         }
         let old = app.deliveries.destination(self.view.job);
         let is_fresh = |to: &std::path::Path| {
