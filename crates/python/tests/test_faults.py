@@ -141,6 +141,20 @@ class Faults(unittest.TestCase):
         said = self.program(text, node).communicate(timeout=nodes.LIMIT)
         nodes.until(self, lambda: self.count() == 24, f"all calls run: {said}")
 
+    def test_the_calls_end_for_which_a_killed_process_of_a_pool_has_waited(self):
+        node = nodes.Node(self, "--slots", "1")
+        text = f"""
+            import multiprocessing, filch, test_faults
+            def work(): filch.Filch().task(test_faults.wait_for).delay({str(self.file)!r}).get()
+            if __name__ == "__main__":
+                with multiprocessing.Pool(1) as pool: pool.apply_async(work), input()
+            """
+        program = self.program(text, node)
+        nodes.until(self, self.count, "the call runs")
+        program.communicate("\n", nodes.LIMIT)
+        listed = lambda: subprocess.run([filch(), "ls", "--socket", node.socket], capture_output=True, text=True).stdout
+        nodes.until(self, lambda: "cancelled" in listed(), "the call is cancelled")
+
     def test_a_forked_process_reads_the_id_of_a_call_that_runs(self):
         node = nodes.Node(self, "--slots", "0")
         text = """

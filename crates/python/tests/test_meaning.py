@@ -487,6 +487,20 @@ class Meaning(unittest.TestCase):
         )
         self.assertEqual(done.stdout, "SAID\nSystemExit('no token')\n0\n", done.stderr)
 
+    def test_a_call_runs_that_is_made_after_the_private_node_has_ended(self):
+        self.check(
+            """
+            import atexit, pathlib, sys
+            mark = pathlib.Path(__file__).with_name("mark")
+            # Later versions of Python start no thread by then, and say so.
+            atexit.register(lambda: print(sys.version_info >= (3, 12) or (touch.delay(mark), mark.exists())[1]))
+            import filch
+            touch = filch.Filch().task(lambda path: path and path.touch())
+            touch.delay(None).get()
+            """,
+            "True\n",
+        )
+
     def test_an_exception_without_a_text_arrives(self):
         self.check(
             """

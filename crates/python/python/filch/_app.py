@@ -240,8 +240,10 @@ class Task(_habits.OfTasks, Generic[P, R]):
         _, ticket = session.call(function, data, luggage, call, app.detached, _worker.called(name, args, kwargs))
         if _nested.worker:
             _nested.keep(session, call)
-        elif session.is_of_pool:
+        elif session.is_of_pool and not _session.is_in_callback():
             call.wait_sent()
+        elif session.is_late and not _session.is_in_callback():
+            futures.wait([call.future])
         result = AsyncResult(app, call)
         result._classes, result._origin = classes, (app, session, classes)
         setattr(result, "_own" if classes else "_ticket", ticket)
@@ -316,7 +318,7 @@ class Task(_habits.OfTasks, Generic[P, R]):
         )
         if any(self.app.packages) or options["requirements"]:
             session.tell_of_packages()
-        plain = not (uses.draws or self.app.detached or _nested.worker or session.is_of_pool)
+        plain = not (uses.draws or self.app.detached or _nested.worker or session.is_of_pool or session.is_late)
         classes = tuple({id(one): one for one in (*uses.classes(), *given)}.values())
         return Declared(self.app, self.name, session, handle, uses, data, plain, classes, max(1, sum(node.slots for node in nodes)), {})
 

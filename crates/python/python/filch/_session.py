@@ -251,8 +251,10 @@ class Session:
             self.native = _filch.Session(socket, private=True)
         processes = sys.modules.get("multiprocessing.util")
         is_child = bool(processes and sys.modules["multiprocessing"].parent_process() and not _nested.worker)
-        #: Whether it is usual that this process gets killed, as those of `with multiprocessing.Pool()` are. Each call is sent at once then, and goes on.
-        self.is_of_pool = is_child and sys.modules["multiprocessing"].current_process().daemon and self.private is None
+        #: Whether this is a process that `with multiprocessing.Pool()` kills, and has never waited for a result. Each call is sent at once then, and goes on.
+        self.is_of_pool = is_child and "PoolWorker" in sys.modules["multiprocessing"].current_process().name and self.private is None
+        #: Whether its private node has started too late for the end of the program to wait for it. Each call does so then.
+        self.is_late = _exiting and self.private is not None
         if self.private is None and not _nested.worker and not self.is_of_pool:
             self.native.attend()
         if processes and is_child:  # It ends without what is registered with `atexit`.
@@ -1031,6 +1033,10 @@ def interrupt() -> None:
 @contextlib.contextmanager
 def waiting() -> Iterator[None]:
     """Surrounds a wait for calls. Ctrl-C cancels them there, for the program may catch it."""
+    for one in list(_sessions.values()):
+        if one.is_of_pool:  # Nobody else will want its results.
+            one.is_of_pool = False
+            one.native.attend()
     try:
         if _is_broken_off and threading.current_thread() is not threading.main_thread():
             interrupt()
@@ -1064,6 +1070,7 @@ def _at_exit() -> None:
         wait([pending.future for pending in one.open()])
         while one.nested and not interrupted and one.busy():
             time.sleep(_PACE / 5)
+        one.over = True
         one.private.stdin.close()
         try:
             one.private.wait(5)

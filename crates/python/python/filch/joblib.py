@@ -45,11 +45,11 @@ class FilchBackend(AutoBatchingMixin, ParallelBackendBase):
         self._context = contextvars.copy_context()
 
     def effective_n_jobs(self, n_jobs: int) -> int:
-        """All slots of the cluster for -1."""
+        """All slots of the cluster for -1. At least 2, for with 1 joblib runs all in this program."""
         if n_jobs == 0:
             raise ValueError("n_jobs == 0 in Parallel has no meaning")
         slots = sum(node.slots for node in self._app.nodes())
-        return max(1, slots + 1 + n_jobs) if n_jobs < 0 else n_jobs
+        return max(2, slots + 1 + n_jobs) if n_jobs < 0 else n_jobs
 
     def submit(self, func: Any, callback: Callable[[Future], None] | None = None) -> Future:
         """Sends a batch."""
