@@ -1379,3 +1379,20 @@ fn a_log_that_is_resumed_changes_no_file_twice() {
     n.shell(spread).run().expect(2).tells(&["give -n in place of -m"]);
     c.down();
 }
+
+#[test]
+fn a_job_that_has_halted_has_its_files_or_says_why_not() {
+    let c = Cluster::start(2);
+    let job = "filch map -q -j1 --halt now,success=1";
+    let large =
+        format!("{job} -o 'r{{}}' 'head -c 30M /dev/urandom > {{out}}' ::: 1 2 3 && wc -c < r1");
+    let blocked = format!(
+        "mkdir -p s/1; {job} -o 's/{{}}' 'echo > {{out}}' ::: 1 2 3 2> said; echo $?; grep -c 'not written' said"
+    );
+    // The log may lack results that come later, so it keeps their job.
+    let resumed = "touch a b c; job() { filch map -q -j1 --joblog log $1 --collect \"test {} != b -o -e $PWD/go && echo x >> {}\" ::: a b c; }
+        job '--halt now,fail=1'; wc -l < log.filch-jobs; touch go; job --resume-failed; cat a b c; echo log*";
+    let lines = [(&*large, "31457280\n"), (&*blocked, "4\n1\n"), (resumed, "1\nx\nx\nx\nlog\n")];
+    transcript(&c.nodes[0], &lines);
+    c.down();
+}

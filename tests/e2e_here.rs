@@ -103,6 +103,10 @@ fn failed_commands_of_a_log_are_not_repeated_without_their_directory() {
         let done = c.nodes[0].shell(&line).run().ok().tells(&["would not find their files"]);
         assert_eq!(done.text(), "2\n1\nlog\n");
     }
+    let mixed =
+        "filch map --env X=5 --joblog log false ::: 1 2; filch map --here --joblog +log true ::: 2
+        filch map --here --joblog log --retry-failed";
+    c.nodes[0].shell(mixed).run().expect(2).tells(&["--resume-failed"]);
     c.down();
 }
 

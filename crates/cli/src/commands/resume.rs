@@ -235,9 +235,13 @@ impl OutputArgs {
         }
         let mut open = Vec::new();
         for (job, _) in Joblog::jobs(path).into_iter().filter(|_| code > 0) {
-            let detail = cx.client.job(&job.to_string()).await;
-            let delivery = detail.ok().and_then(|detail| detail.delivery);
-            if delivery.is_some_and(|d| d.failed > d.clashes + d.changed) {
+            let Ok(detail) = cx.client.job(&job.to_string()).await else { continue };
+            let mut outputs =
+                detail.spec.iter().flat_map(|spec| &spec.steps).flat_map(|g| &g.outputs);
+            // Results that were on their way still change files here.
+            let may_have_more =
+                detail.summary.state == JobState::Cancelled && outputs.any(Output::is_changes);
+            if may_have_more || detail.delivery.is_some_and(|d| d.failed > d.clashes + d.changed) {
                 open.push(job);
             }
         }

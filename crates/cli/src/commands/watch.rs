@@ -20,7 +20,8 @@ const PACE: Duration = Duration::from_secs(5);
 
 /// Follow one job until it ends: progress, speed, failures, what runs where
 ///
-/// In a pipe, prints a line every few seconds. `filch wait` prints the results instead.
+/// In a pipe, prints a line every few seconds. `filch wait` prints the results instead, and
+/// waits for output files.
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:

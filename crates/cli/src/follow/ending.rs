@@ -73,7 +73,9 @@ pub(crate) fn halted(job: &JobDetail) -> Option<u8> {
     let halt = job.spec.as_ref()?.limits.as_ref()?.halt?;
     let ended = state == JobState::Cancelled && halt.reached(c.failed, c.succeeded, c.total);
     let failed = halt.what == Counted::Failed || halt.what == Counted::Any && c.failed > 0;
-    ended.then_some(if failed { code::FAILED } else { 0 })
+    ended.then(|| {
+        exit(if failed { JobState::Failed } else { JobState::Succeeded }, job.delivery.as_ref())
+    })
 }
 
 /// Returns the exit code of a command that finds a job ended.

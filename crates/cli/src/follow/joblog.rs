@@ -247,6 +247,9 @@ impl Joblog {
     /// it; empty for files, variables and the like.
     pub(crate) fn mark_incomplete(&self, option: &str) -> Result<(), Error> {
         let path = mark(&self.path);
+        // No option serves the tasks of two commands that need different ones.
+        let option =
+            if Self::marked(&self.path).is_some_and(|old| old != option) { "" } else { option };
         let made = self.has_jobs.then(|| std::fs::write(&path, option));
         made.transpose().map(drop).map_err(|e| unwritten(&path, &e))
     }

@@ -368,6 +368,8 @@ impl Following<'_> {
                     let detail = self.cx.client.job(&self.job.to_string()).await.ok();
                     if let Some(halt) = detail.as_ref().and_then(halted) {
                         self.note(format_args!("{HALTED}: {}", words::counts(&counts)));
+                        let lines = delivery.iter().flat_map(|d| not_written(self.job, d));
+                        lines.for_each(|line| self.cx.warn(line));
                         return Ok(Some(halt));
                     }
                     if let Some(why) = detail.and_then(|d| words::in_vain(&d.after)) {

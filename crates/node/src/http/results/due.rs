@@ -22,8 +22,7 @@ impl Reader {
     /// Checks the tasks in `todo` and sends results that are due.
     pub(super) async fn look(&mut self, over: bool, lines: &mut Lines) -> Result<(), Stop> {
         let visible_is_enough = self.stage == Stage::Visible
-            || over
-                && (!self.owner || !self.follow || self.view().await?.state == JobState::Cancelled);
+            || over && (!self.owner || !self.follow || self.is_given_up().await?);
         while !self.todo.is_empty() {
             let mut ranges = Vec::new();
             let mut tasks = 0;
@@ -58,6 +57,13 @@ impl Reader {
             }
         }
         Ok(())
+    }
+
+    /// Returns true if nobody waits for the files of the job: it is cancelled, and has none that `--halt` may have ended it for.
+    async fn is_given_up(&self) -> Result<bool, Stop> {
+        let halts = self.manifest.spec.limits.as_ref().is_some_and(|limits| limits.halt.is_some());
+        let is_awaited = halts && self.app.deliveries.view(self.job).is_some();
+        Ok(!is_awaited && self.view().await?.state == JobState::Cancelled)
     }
 
     /// Sends results up to the first task whose result may still come. Returns true if there is one.
