@@ -126,12 +126,13 @@ class Faults(unittest.TestCase):
             @filch.Filch().task
             def note(data=None): time.sleep(0.05); open({str(self.runs)!r}, "a").write("begun")
             def call(_): note.delay()
+            def rename(): multiprocessing.current_process().name = "mine"
             def queue(**options):
                 global pool
                 pool = filch.Executor(1, app=filch.Filch(**options))
                 return [pool.submit(note.run, bytes(5_000_000)) for _ in range(2)]
             if __name__ == "__main__":
-                with multiprocessing.Pool(2) as processes: processes.map(call, range(20))
+                with multiprocessing.Pool(2, rename) as processes: processes.map(call, range(20))
                 child = multiprocessing.Process(target=queue)
                 child.start(), child.join()
                 first, _ = queue(detached=True)

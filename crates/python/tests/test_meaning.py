@@ -501,6 +501,20 @@ class Meaning(unittest.TestCase):
             "True\n",
         )
 
+    def test_a_private_node_runs_the_calls_that_callbacks_make_at_the_end(self):
+        self.check(
+            """
+            import atexit, pathlib, time
+            mark = pathlib.Path(__file__).with_name("mark")
+            atexit.register(lambda: print(mark.exists()))
+            import filch
+            app = filch.Filch()
+            touch = app.task(lambda: (time.sleep(0.2), mark.touch()))
+            app.task(time.sleep).delay(0.2).future.add_done_callback(lambda _: touch.delay())
+            """,
+            "True\n",
+        )
+
     def test_an_exception_without_a_text_arrives(self):
         self.check(
             """
@@ -1758,8 +1772,9 @@ class Meaning(unittest.TestCase):
                 return filch.File("out.txt")
             with joblib.parallel_config(backend="filch"):
                 print(*(file.path.read_text() for file in joblib.Parallel(batch_size=4)(map(joblib.delayed(render), range(12)))))
+                print(joblib.effective_n_jobs(None))
             """,
-            "0 1 2 3 4 5 6 7 8 9 10 11\n",
+            "0 1 2 3 4 5 6 7 8 9 10 11\n1\n",
         )
 
     @unittest.skipUnless(importlib.util.find_spec("joblib"), "joblib is not installed")

@@ -236,6 +236,8 @@ class Session:
         self.memory: str | None = None
         #: Whether its node has ended for good, or it belongs to the process from which this one was forked.
         self.over = False
+        #: Whether news are being handled, and so callbacks may run; and whether those have made calls at the end of the program.
+        self.is_hearing = self.has_called = False
         #: Whether tasks may have called tasks.
         self.nested = False
         try:
@@ -252,7 +254,7 @@ class Session:
         processes = sys.modules.get("multiprocessing.util")
         is_child = bool(processes and sys.modules["multiprocessing"].parent_process() and not _nested.worker)
         #: Whether this is a process that `with multiprocessing.Pool()` kills, and has never waited for a result. Each call is sent at once then, and goes on.
-        self.is_of_pool = is_child and "PoolWorker" in sys.modules["multiprocessing"].current_process().name and self.private is None
+        self.is_of_pool = is_child and self.private is None and _is_in_pool()
         #: Whether its private node has started too late for the end of the program to wait for it. Each call does so then.
         self.is_late = _exiting and self.private is not None
         if self.private is None and not _nested.worker and not self.is_of_pool:
@@ -528,6 +530,18 @@ class Session:
             self.native.leave()
             _copies.wait_for_all(self)
 
+    def finish(self, with_callbacks: bool) -> None:
+        """Waits for the open calls, and for those that their callbacks make. Not for all: a daemon thread may go on calling for ever."""
+        self.has_called = True
+        while True:
+            while with_callbacks and self.is_hearing:
+                time.sleep(_GATHER / 5)
+            if not self.has_called:
+                return
+            self.has_called = False
+            wait([pending.future for pending in self.open()])
+            self.has_called &= with_callbacks
+
     def outlook(self) -> str:
         """Says whether calls without a result go on."""
         if self.is_away():
@@ -769,7 +783,11 @@ class Session:
             if self in _forked:  # Greenlets may survive a fork.
                 return
             before, self.returned = self.returned, []
+            self.is_hearing = True
+            number = next(numbers) if _exiting else None
             self._hear_all(iter(news))
+            self.has_called |= number is not None and next(numbers) > number + 1
+            self.is_hearing = False
             # Who waits for the last value goes on when this thread does nothing more.
             over = self.private is not None and not (news and news[-1][1] == "value") and self.private.poll() is not None
             if over:
@@ -980,6 +998,12 @@ def program() -> str:
     return found
 
 
+def _is_in_pool() -> bool:
+    """Whether `multiprocessing.Pool` has started this process."""
+    target = getattr(sys.modules["multiprocessing"].current_process(), "_target", None)
+    return getattr(target, "__module__", None) == "multiprocessing.pool"
+
+
 def _private_node() -> tuple[subprocess.Popen, str]:
     """Starts a node that ends with this process: its standard input is a pipe that closes then."""
     node = subprocess.Popen(
@@ -1067,7 +1091,7 @@ def _at_exit() -> None:
             one.send_all()
         if one.private is None or one.private.stdin is None:
             continue
-        wait([pending.future for pending in one.open()])
+        one.finish(with_callbacks=not interrupted)
         while one.nested and not interrupted and one.busy():
             time.sleep(_PACE / 5)
         one.over = True

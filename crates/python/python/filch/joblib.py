@@ -44,8 +44,10 @@ class FilchBackend(AutoBatchingMixin, ParallelBackendBase):
         """A call of `Parallel` begins."""
         self._context = contextvars.copy_context()
 
-    def effective_n_jobs(self, n_jobs: int) -> int:
+    def effective_n_jobs(self, n_jobs: int | None) -> int:
         """All slots of the cluster for -1. At least 2, for with 1 joblib runs all in this program."""
+        if n_jobs is None:  # scikit-learn asks so for what it does by default.
+            return 1
         if n_jobs == 0:
             raise ValueError("n_jobs == 0 in Parallel has no meaning")
         slots = sum(node.slots for node in self._app.nodes())
