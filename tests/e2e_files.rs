@@ -1391,8 +1391,14 @@ fn a_job_that_has_halted_has_its_files_or_says_why_not() {
     );
     // The log may lack results that come later, so it keeps their job.
     let resumed = "touch a b c; job() { filch map -q -j1 --joblog log $1 --collect \"test {} != b -o -e $PWD/go && echo x >> {}\" ::: a b c; }
-        job '--halt now,fail=1'; wc -l < log.filch-jobs; touch go; job --resume-failed; cat a b c; echo log*";
-    let lines = [(&*large, "31457280\n"), (&*blocked, "4\n1\n"), (resumed, "1\nx\nx\nx\nlog\n")];
+        job '--halt now,fail=1'; wc -l < log.filch-jobs; touch go; job --resume; echo $?; job --resume-failed; cat a b c; echo log*";
+    let in_vain = format!("{job} gzip ::: a b c; echo $?");
+    let lines = [
+        (&*large, "31457280\n"),
+        (&*blocked, "4\n1\n"),
+        (resumed, "1\n0\nx\nx\nx\nlog\n"),
+        (&*in_vain, "4\n"),
+    ];
     transcript(&c.nodes[0], &lines);
     c.down();
 }

@@ -153,6 +153,7 @@ impl OutputArgs {
         Ok(match follow(cx, job, None, Some(values), options).await? {
             // What was cancelled before runs anew, and so does what has failed if that is wanted.
             code::CANCELLED if state.is_over() => code,
+            code::FAILED if state == JobState::Cancelled => code,
             code::FAILED if !self.resume => code,
             // The files that have changed here belong to tasks that run anew.
             code::INFRASTRUCTURE if !changed.is_empty() => code,
@@ -233,14 +234,12 @@ impl OutputArgs {
         if code > code::INFRASTRUCTURE || hangup::is_gone() {
             return code;
         }
-        let mut open = Vec::new();
-        for (job, _) in Joblog::jobs(path).into_iter().filter(|_| code > 0) {
+        let (mut open, halts) = (Vec::new(), planner.args.task.whole.halt.is_some());
+        for (job, _) in Joblog::jobs(path).into_iter().filter(|_| code > 0 || halts) {
             let Ok(detail) = cx.client.job(&job.to_string()).await else { continue };
-            let mut outputs =
-                detail.spec.iter().flat_map(|spec| &spec.steps).flat_map(|g| &g.outputs);
             // Results that were on their way still change files here.
             let may_have_more =
-                detail.summary.state == JobState::Cancelled && outputs.any(Output::is_changes);
+                detail.summary.state == JobState::Cancelled && detail.delivery.is_some();
             if may_have_more || detail.delivery.is_some_and(|d| d.failed > d.clashes + d.changed) {
                 open.push(job);
             }

@@ -364,30 +364,42 @@ impl Following<'_> {
                 if self.log().is_some() && hangup::left_early().await {
                     self.log().into_iter().for_each(Joblog::take_back);
                 }
-                if state == JobState::Cancelled {
-                    let detail = self.cx.client.job(&self.job.to_string()).await.ok();
-                    if let Some(halt) = detail.as_ref().and_then(halted) {
-                        self.note(format_args!("{HALTED}: {}", words::counts(&counts)));
-                        let lines = delivery.iter().flat_map(|d| not_written(self.job, d));
-                        lines.for_each(|line| self.cx.warn(line));
-                        return Ok(Some(halt));
-                    }
-                    if let Some(why) = detail.and_then(|d| words::in_vain(&d.after)) {
-                        self.cx.warn(why);
-                    }
-                }
-                self.summary(&counts, state, delivery.as_ref());
-                let mut code = exit(state, delivery.as_ref());
-                if self.files && delivery.is_none() && state != JobState::Deleted {
-                    self.cx.warn(undelivered(self.job));
-                    code = code.max(code::INFRASTRUCTURE);
-                }
-                // The next command of a script may remove the files that the tasks were for.
-                let kept = self.keep.results.is_some();
-                let in_vain = code == 0 && !kept && self.printer.was_in_vain();
-                Ok(Some(if in_vain { code::INFRASTRUCTURE } else { code }))
+                Ok(Some(self.conclude(&counts, state, delivery.as_ref()).await))
             }
         }
+    }
+
+    /// Says how the job has ended, and returns the exit code.
+    async fn conclude(
+        &mut self,
+        counts: &Counts,
+        state: JobState,
+        delivery: Option<&Delivery>,
+    ) -> u8 {
+        let detail = match state {
+            JobState::Cancelled => self.cx.client.job(&self.job.to_string()).await.ok(),
+            _ => None,
+        };
+        let mut code = if let Some(halt) = detail.as_ref().and_then(halted) {
+            self.note(format_args!("{HALTED}: {}", words::counts(counts)));
+            let lines = delivery.iter().flat_map(|d| not_written(self.job, d));
+            lines.for_each(|line| self.cx.warn(line));
+            halt
+        } else {
+            detail
+                .and_then(|d| words::in_vain(&d.after))
+                .into_iter()
+                .for_each(|why| self.cx.warn(why));
+            self.summary(counts, state, delivery);
+            exit(state, delivery)
+        };
+        if self.files && delivery.is_none() && state != JobState::Deleted {
+            self.cx.warn(undelivered(self.job));
+            code = code.max(code::INFRASTRUCTURE);
+        }
+        // The next command of a script may remove the files that the tasks were for.
+        let in_vain = code == 0 && self.keep.results.is_none() && self.printer.was_in_vain();
+        if in_vain { code::INFRASTRUCTURE } else { code }
     }
 
     fn submit(&mut self, line: Result<SubmitLine, ClientError>) -> Result<(), Error> {
