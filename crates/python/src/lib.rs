@@ -16,7 +16,7 @@ use std::time::Duration;
 
 use filch_client::api::files::StoredBlob;
 use filch_client::api::routes::MAX_PAGE;
-use filch_client::api::{Code, JobState, Member, TaskCause, TaskState};
+use filch_client::api::{Code, Disk, JobState, Member, TaskCause, TaskState};
 use filch_client::needs::Needs;
 use filch_client::types::items::DATA;
 use filch_client::types::manifest::InFile;
@@ -307,7 +307,7 @@ impl Session {
         }
     }
 
-    /// Returns whether a job is on as many disks as it should be, or on `most`, or on those of all nodes that are there.
+    /// Returns whether a job is on as many disks as it should be, or on `most`, or on those of all nodes that are there and have room.
     fn has_copies(&self, py: Python<'_>, job: &str, most: u8) -> PyResult<bool> {
         finish(py, &self.runtime, async {
             let job = self.client.job(job).await?.summary;
@@ -316,7 +316,8 @@ impl Session {
                 return Ok(job.copies > 0);
             }
             let nodes = self.client.nodes().await?.nodes;
-            Ok(nodes.iter().filter(|n| n.alive && !n.draining).count() <= job.copies.into())
+            let could = |n: &&Member| n.this || n.alive && !n.draining && n.disk != Disk::Full;
+            Ok(nodes.iter().filter(could).count() <= job.copies.into())
         })
     }
 

@@ -59,6 +59,20 @@ class Faults(unittest.TestCase):
             for place in (home, (home / "memory").resolve()):
                 self.assertEqual(place.stat().st_mode & 0o777, 0o700, place)
 
+    def test_calls_of_an_exit_handler_that_runs_after_that_of_filch_are_not_lost(self):
+        node = nodes.Node(self, "--slots", "0")
+        text = """
+            import atexit, os
+            atexit.register(lambda: (f.delay(f.delay(f.delay(1))), os._exit(0)))
+            import filch
+            f = filch.Filch().task(abs)
+            f.delay(1), f.delay(1)
+            """
+        program = self.program(text, node)
+        self.assertEqual((program.communicate(timeout=nodes.LIMIT)[1], program.returncode), ("", 0))
+        listed = subprocess.run([filch(), "ls", "--json", "--socket", node.socket], capture_output=True, text=True).stdout
+        self.assertEqual(sum(json.loads(line)["counts"]["total"] for line in listed.splitlines()), 5)
+
     def test_a_call_outlasts_its_node_once_its_id_was_read_or_its_program_has_ended(self):
         node = nodes.Node(self, "--slots", "0")
         for then in "f.delay(data).id; os.kill(int(input()), 9); os._exit(0)", "f.delay(data)":

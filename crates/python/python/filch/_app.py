@@ -213,7 +213,7 @@ class Task(_habits.OfTasks, Generic[P, R]):
         given = [one._origin[2] for one in args if type(one) is AsyncResult and one._own and id(one._origin[2]) not in known.takes]
         if given and known.plain and not kwargs:
             known, has_changed = self._taking(known, given), True
-        if has_changed and known.plain:
+        if has_changed and known.plain and not known.session.is_late:
             quick, is_current = known.quick()
             if is_current:
                 self._quick = quick
@@ -243,7 +243,7 @@ class Task(_habits.OfTasks, Generic[P, R]):
         elif session.is_of_pool and not _session.is_in_callback():
             call.wait_sent()
         elif session.is_late and not _session.is_in_callback():
-            futures.wait([call.future])
+            session.see_off()
         result = AsyncResult(app, call)
         result._classes, result._origin = classes, (app, session, classes)
         setattr(result, "_own" if classes else "_ticket", ticket)
@@ -318,7 +318,7 @@ class Task(_habits.OfTasks, Generic[P, R]):
         )
         if any(self.app.packages) or options["requirements"]:
             session.tell_of_packages()
-        plain = not (uses.draws or self.app.detached or _nested.worker or session.is_of_pool or session.is_late)
+        plain = not (uses.draws or self.app.detached or _nested.worker or session.is_of_pool)
         classes = tuple({id(one): one for one in (*uses.classes(), *given)}.values())
         return Declared(self.app, self.name, session, handle, uses, data, plain, classes, max(1, sum(node.slots for node in nodes)), {})
 
@@ -350,7 +350,7 @@ class Declared(NamedTuple):
     def quick(self) -> tuple[Callable[..., Any], bool]:
         """Returns what makes calls with plain arguments as long as nothing changes, and whether nothing has changed until now."""
         keys, parts, wholes, rest, kept = self.uses.places()
-        places = [*keys, (vars(self.session), "over")], parts, wholes, [*rest, self.data.rests] if self.data else rest, kept
+        places = [*keys, (vars(self.session), "over"), (vars(self.session), "is_late")], parts, wholes, [*rest, self.data.rests] if self.data else rest, kept
         of_results = _session.numbers, (self.app, self.session, self.classes), "_own" if self.classes else "_ticket", self.takes
         quick = self.session.calling.quick(self.handle, places, of_results)
         return quick.call, not self.session.over and (not keys or self.uses.same())

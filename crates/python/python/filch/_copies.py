@@ -59,7 +59,7 @@ def wait_in_task(session: Session, calls: list[Pending]) -> None:
 
 def wait_for_all(session: Session) -> None:
     """Waits until the calls without a result have their copies, as `filch submit` does, so that this machine may be turned off."""
-    kept: set[str] = set()
+    kept = session.copied
     for took in _looks():
         left = set(session.calling.jobs()) - kept
         kept.update(itertools.takewhile(lambda job: _has(session, job, 255), left))

@@ -255,8 +255,8 @@ class Session:
         is_child = bool(processes and sys.modules["multiprocessing"].parent_process() and not _nested.worker)
         #: Whether this is a process that `with multiprocessing.Pool()` kills, and has never waited for a result. Each call is sent at once then, and goes on.
         self.is_of_pool = is_child and self.private is None and _is_in_pool()
-        #: Whether its private node has started too late for the end of the program to wait for it. Each call does so then.
-        self.is_late = _exiting and self.private is not None
+        #: Whether it is too late for the end of the program to wait for its calls. Each call does so then.
+        self.is_late = _exiting
         if self.private is None and not _nested.worker and not self.is_of_pool:
             self.native.attend()
         if processes and is_child:  # It ends without what is registered with `atexit`.
@@ -281,6 +281,8 @@ class Session:
         self.taken: weakref.WeakValueDictionary[tuple[str, int], Pending] = weakref.WeakValueDictionary()
         #: The job that was last seen on the node's disk.
         self.on_disk: str | None = None
+        #: Jobs that were seen with all their copies at the end of the program.
+        self.copied: set[str] = set()
         self.listener = threading.Thread(target=self._collect, name=_LISTENER, daemon=True)
         self.listener.start()
         if not _nested.worker:
@@ -518,29 +520,37 @@ class Session:
             raise
         return path
 
-    def send_all(self) -> None:
-        """Waits until the cluster has all calls. Those that need results are sent before these are there, unless the node ends with this program."""
-        if self.private is None:
-            self.hurry([*map(self.adopt, self.calling.hurry(None)), *list(self.graph.held)])
-            while self.calling.counts()[1]:
-                time.sleep(_GATHER / 5)
-            for pending in list(self.calls.values()):
-                if not pending.job:
-                    pending.wait_sent()
-            self.native.leave()
-            _copies.wait_for_all(self)
+    def see_off(self, is_interrupted: bool = False) -> None:
+        """Waits until the end of this program would lose no call. After Ctrl-C, only detached ones count."""
+        if self.private is not None:
+            self._run_all(with_theirs=not is_interrupted)
+        elif not is_interrupted or any(call.detached and not call.is_shared for call in self.open()):
+            self._send_all()
 
-    def finish(self, with_callbacks: bool) -> None:
-        """Waits for the open calls, and for those that their callbacks make. Not for all: a daemon thread may go on calling for ever."""
+    def _send_all(self) -> None:
+        """Waits until the cluster has all calls. Those that need results are sent before these are there."""
+        self.hurry([*map(self.adopt, self.calling.hurry(None)), *list(self.graph.held)])
+        while self.calling.counts()[1]:
+            time.sleep(_GATHER / 5)
+        for pending in list(self.calls.values()):
+            if not pending.job:
+                pending.wait_sent()
+        self.native.leave()
+        _copies.wait_for_all(self)
+
+    def _run_all(self, with_theirs: bool) -> None:
+        """Waits for the open calls, and for those that they and their callbacks make. Not for all: a daemon thread may go on calling for ever."""
         self.has_called = True
         while True:
-            while with_callbacks and self.is_hearing:
+            while with_theirs and self.is_hearing:
                 time.sleep(_GATHER / 5)
             if not self.has_called:
-                return
+                break
             self.has_called = False
             wait([pending.future for pending in self.open()])
-            self.has_called &= with_callbacks
+            self.has_called &= with_theirs
+        while with_theirs and self.nested and self.busy():
+            time.sleep(_PACE / 5)
 
     def outlook(self) -> str:
         """Says whether calls without a result go on."""
@@ -1087,13 +1097,10 @@ def _at_exit() -> None:
     if interrupted:
         interrupt()
     for one in list(_sessions.values()):
-        if not interrupted or any(call.detached and not call.is_shared for call in one.open()):
-            one.send_all()
+        one.see_off(interrupted)
+        one.is_late = True
         if one.private is None or one.private.stdin is None:
             continue
-        one.finish(with_callbacks=not interrupted)
-        while one.nested and not interrupted and one.busy():
-            time.sleep(_PACE / 5)
         one.over = True
         one.private.stdin.close()
         try:
