@@ -9,7 +9,7 @@ use rustix::process::{Pid, Signal, kill_process};
 
 use crate::harness;
 use crate::harness::cluster::job_id;
-use crate::harness::cmd::fresh;
+use crate::harness::cmd::{Done, fresh};
 use crate::harness::{Cluster, Cmd, FILCH, LONG, Node, NodeOptions, check, each, tree, until};
 
 /// Three of five nodes hold the job. All five are asked while it runs and when it has ended, then
@@ -153,6 +153,49 @@ fn nothing_waits_for_a_job_that_a_success_cancels() {
     let first = job_id(&c.filch(["submit", "--halt", "now,success=1", "sleep 600"]).run().ok());
     c.filch(["submit", "--after", &first, "true"]).run().refused(2, &["--halt", "filch wait"]);
     c.down();
+}
+
+/// Has a job end on other nodes while its submitter's is killed or stopped. Returns what `then` does as soon as that is back.
+fn ends_while_away(submit: &str, away: Signal, then: &str) -> Done {
+    let with = |slots| NodeOptions { slots: Some(slots), ..NodeOptions::default() };
+    let mut c = Cluster::of(&[with(0), with(1), with(1)]);
+    let wait = format!("until test -e {}; do sleep 0.05; done", c.path("go").display());
+    let id = job_id(&c.nodes[0].shell(&submit.replace("WAIT", &wait)).run().ok());
+    if away == Signal::KILL {
+        c.nodes[0].kill();
+    } else {
+        c.nodes[0].signal(away);
+    }
+    std::fs::write(c.path("go"), "").unwrap();
+    c.nodes[1].over(&id, LONG);
+    if away == Signal::KILL {
+        c.nodes[0].restart();
+    } else {
+        c.nodes[0].signal(Signal::CONT);
+    }
+    let done = c.nodes[0].shell(&then.replace("JOB", &id)).run();
+    c.down();
+    done
+}
+
+#[test]
+fn a_submitter_that_was_away_when_its_job_halted_gets_all_results() {
+    let submit = "filch submit -j1 --halt now,success=2 -o 'r{}' 'WAIT; head -c 20M /dev/zero > {out}; echo {}' ::: 1 2 3 4";
+    each([Signal::KILL, Signal::STOP], |away| {
+        let done = ends_while_away(
+            submit,
+            away,
+            "filch wait JOB > said && sort said && cat r1 r2 | wc -c",
+        );
+        assert_eq!(done.ok().text(), "1\n2\n41943040\n", "{away:?}");
+    });
+}
+
+#[test]
+fn a_node_that_has_just_started_knows_what_failed_without_it() {
+    let submit = "filch submit 'WAIT; echo {}; test {} != 2' ::: 1 2 3";
+    ends_while_away(submit, Signal::KILL, "filch retry JOB").tells(&["1 task again"]);
+    assert_eq!(ends_while_away(submit, Signal::KILL, "filch logs JOB").text(), "1\n2\n3\n");
 }
 
 #[test]

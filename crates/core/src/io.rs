@@ -231,7 +231,7 @@ pub enum Input {
         /// Selection.
         wanted: Wanted,
     },
-    /// A client reads a job that this node may not keep: become an observer and sync its facts until told otherwise.
+    /// A client reads a job that this node may not keep: become an observer and sync its facts until told otherwise. A replica asks those who may be ahead of it.
     Watch(JobId),
     /// Takes no tasks as long as there is a reason, and gives back what has not started.
     Pause(Option<Pause>),

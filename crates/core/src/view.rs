@@ -103,7 +103,7 @@ pub struct JobView {
     pub excluded: Vec<Excluded>,
     /// Jobs that must succeed before this one starts, with their ends.
     pub after: Vec<(JobId, Option<JobState>)>,
-    /// Whether others have told of more results, or of the job's end, than is known here yet.
+    /// Whether others may know of more results, or of the job's end, than this node. `Input::Watch` has it ask them.
     pub behind: bool,
     /// Whether a final result cannot come here, because no node has its blobs. The owner knows it all the same.
     pub lacks_final: bool,

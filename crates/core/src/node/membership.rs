@@ -29,6 +29,7 @@ impl Job {
         if self.replication.replicas().contains(&p) {
             self.sync.differs(&p);
             self.sync.may_hold(&p);
+            self.sync.may_be_ahead(&[p]);
             self.outbox.try_soon();
             self.outbox.end_quiet();
             if !self.outbox.is_empty() {
@@ -57,6 +58,7 @@ impl Job {
     /// Handles the end of a suspend of the machine or the process.
     pub(super) fn woke_up(&mut self, cx: &mut Cx) {
         self.steward_woke_up(cx);
+        self.sync.may_be_ahead(self.replication.replicas());
         // Nobody else grants a job that nobody else keeps.
         if self.replication.replicas() != [cx.me] {
             self.work.stood_still(cx.now);

@@ -149,7 +149,7 @@ impl Job {
             after: self.facts.fold().awaited().iter().collect(),
             delay: self.delay(cx),
             excluded: self.excluded(cx),
-            behind: behind(self),
+            behind: behind(self) || self.members_ahead(cx).next().is_some(),
             lacks_final: self.facts.lacks_final(),
             jobs: 1,
             since_ms: self.manifest.created_ms,
@@ -336,6 +336,11 @@ impl Node {
         let Some(job) = self.jobs.get(&id) else { return RangeSet::default() };
         let fold = job.facts.fold();
         fold.done().gaps(Range::new(0, fold.total())).into_iter().collect()
+    }
+
+    /// Returns whether facts of a job, or the blobs that they name, are on their way to this disk.
+    pub fn is_receiving(&self, id: JobId) -> bool {
+        self.jobs.get(&id).is_some_and(|job| !job.facts.none_coming())
     }
 
     /// Returns the tasks whose final results are gone: this disk has lost them, and nobody else who keeps the job has them.

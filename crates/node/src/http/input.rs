@@ -16,7 +16,7 @@ use tokio::time::Instant;
 
 use super::App;
 pub use super::find::job;
-use super::find::names;
+use super::find::{meet, names};
 use super::problem::{Fail, fail};
 use crate::events::{Happening, job_of};
 use crate::transfer::TransferError;
@@ -47,7 +47,7 @@ impl<T: DeserializeOwned, S: Sync> FromRequestParts<S> for Query<T> {
 }
 
 /// Time that a node waits for what others know of a job.
-const CATCH_UP: Duration = Duration::from_secs(10);
+pub const CATCH_UP: Duration = Duration::from_secs(10);
 /// Maximum time between two checks whether the node has caught up.
 pub const LOOK: Duration = Duration::from_millis(200);
 
@@ -62,13 +62,20 @@ pub async fn watched_job(app: &App, text: &str) -> Result<JobView, Fail> {
 }
 
 /// Returns the job as [`watched_job`] does, with its manifest, once this node has as many results
-/// as others told of, or has waited for them long enough.
+/// as others, or has waited for them long enough.
 pub async fn current_job(app: &App, text: &str) -> Result<(JobView, Arc<Manifest>), Fail> {
     let mut events = app.events.watch();
     let view = watched_job(app, text).await?;
     let (mut view, manifest) = with_manifest(app, view, &mut events).await?;
+    if view.role == Role::Replica && !view.state.is_over() {
+        meet(app, others(app, &view).len()).await;
+        view = known_job(app, view.job).await?;
+    }
     let until = Instant::now() + CATCH_UP;
     while view.behind && Instant::now() < until {
+        if view.role == Role::Replica {
+            app.inbox.push(Input::Watch(view.job));
+        }
         let next = (Instant::now() + LOOK).min(until);
         let _ = tokio::time::timeout_at(next, events.recv()).await;
         view = known_job(app, view.job).await?;

@@ -82,6 +82,9 @@ impl Job {
             cx.event(Event::Results(id, news.touched.into_iter().map(|(r, _)| r).collect()));
         }
         self.try_pin(cx);
+        if news.cancel && origin == FactOrigin::Elsewhere {
+            self.sync.may_be_ahead(self.replication.replicas());
+        }
         self.refresh_state(news.cancel, cx);
         self.maybe_drop(cx);
     }

@@ -113,13 +113,27 @@ impl Job {
         cx.respond(token, Response::FactIds { buckets: covered, facts, more });
     }
 
-    /// Has this node read along for a client.
+    /// Has this node read along for a client, or catch up if it keeps the job.
     pub fn on_watch(&mut self, cx: &mut Cx) {
         self.replication.read_along();
         if self.replication.role() == Role::Observer {
             cx.timers.sooner(Timer::AntiEntropy(self.id), cx.now);
         }
+        let unasked = self.members_ahead(cx).filter(|p| !cx.compares_with(*p, self.id));
+        for p in unasked.collect::<Vec<_>>() {
+            self.compare_with(p, cx);
+        }
         self.refresh_state(false, cx);
+    }
+
+    /// Returns the living members of R that may have results which this replica lacks: one of the two was away, or a cancel has
+    /// come, which is quicker than results with their files.
+    pub fn members_ahead(&self, cx: &Cx) -> impl Iterator<Item = NodeId> {
+        let fold = self.facts.fold();
+        let lacks =
+            self.replication.role() == Role::Replica && self.replication.held() && !fold.complete();
+        let is_ahead = move |p: &NodeId| self.sync.ahead.contains(p) && !self.sync.lacks(p);
+        self.living_members(cx).filter(move |p| lacks && is_ahead(p))
     }
 
     /// Compares the facts here with those of another node, if they may differ.

@@ -18,6 +18,8 @@ pub(crate) struct Sync {
     settled: BTreeSet<NodeId>,
     /// Members of R that answered a digest with none: they do not keep the job, nothing is to be compared with them.
     non_holders: BTreeSet<NodeId>,
+    /// Members of R that may have results which never came here, until the facts have been compared.
+    ahead: BTreeSet<NodeId>,
     /// The last summary heard, for views of nodes that are not the steward.
     summary: Option<Summary>,
 }
@@ -38,6 +40,14 @@ impl Sync {
     /// Notes that the facts here have changed: they are to be compared with everybody.
     pub fn facts_changed(&mut self) {
         self.settled.clear();
+    }
+    /// Notes that members of R may have results which never came here.
+    pub fn may_be_ahead(&mut self, members: &[NodeId]) {
+        self.ahead.extend(members);
+    }
+    /// Notes that a member of R has no facts but those that are here, or that cannot be kept.
+    pub fn caught_up(&mut self, with: &NodeId) {
+        self.ahead.remove(with);
     }
     /// Returns whether a node is known not to keep the job.
     pub fn lacks(&self, p: &NodeId) -> bool {

@@ -9,7 +9,8 @@ use axum::extract::{Path, State};
 use axum::http::HeaderMap;
 use axum::response::Response;
 use filch_api::{JobState, ResultLine, SubmitLine, routes};
-use filch_core::view::JobView;
+use filch_core::Input;
+use filch_core::view::{JobView, Role};
 use filch_types::ranges::{Range, RangeSet};
 use filch_types::{JobId, Manifest};
 use serde::Deserialize;
@@ -120,6 +121,8 @@ struct Reader {
     todo: RangeSet,
     /// Tasks that will never have a result, once that is known.
     absent: Option<RangeSet>,
+    /// Since when the job has ended, others may have more results of it, and none is on its way.
+    behind: Option<Instant>,
     /// Number of results that were final and are on no disk any more.
     lost: u64,
     events: Receiver<(u64, Happening)>,
@@ -158,6 +161,7 @@ impl Reader {
             sent,
             todo,
             absent: None,
+            behind: None,
             lost: 0,
             events,
             losses: Losses::default(),
@@ -250,8 +254,8 @@ impl Reader {
 
     /// Returns the tasks that will never have a result, once the job has ended and all its results are
     /// here.
-    async fn without_result(&self, view: &JobView) -> Result<Option<RangeSet>, Fail> {
-        if !view.state.is_over() {
+    async fn without_result(&mut self, view: &JobView) -> Result<Option<RangeSet>, Fail> {
+        if !view.state.is_over() || self.catches_up(view).await? {
             return Ok(None);
         }
         let job = self.job;
@@ -259,6 +263,20 @@ impl Reader {
         let ended = view.counts.succeeded.saturating_add(view.counts.failed);
         let here = u64::from(self.manifest.spec.total()).saturating_sub(absent.len());
         Ok((here >= ended).then_some(absent))
+    }
+
+    /// Asks for results that other nodes may have. Returns true while they are waited for.
+    async fn catches_up(&mut self, view: &JobView) -> Result<bool, Fail> {
+        let job = self.job;
+        if !view.behind || view.role != Role::Replica || !self.follow {
+            self.behind = None;
+            return Ok(false);
+        }
+        self.app.inbox.push(Input::Watch(job));
+        if self.app.driver.read(move |n| n.is_receiving(job)).await? {
+            self.behind = None;
+        }
+        Ok(self.behind.get_or_insert_with(Instant::now).elapsed() < input::CATCH_UP)
     }
 
     /// Returns true if no further result is to be expected: the job has ended and all its results were

@@ -9,13 +9,14 @@ use tokio::sync::broadcast::error::RecvError;
 
 use super::{PACE, Reader, Stage};
 use crate::events::{Happening, job_of};
+use crate::http::input::LOOK;
 use crate::http::ndjson::{Lines, Stop};
 
 impl Reader {
     /// Waits for an event about the job, until the next line about progress is due.
     pub(super) async fn wait(&mut self, over: bool, lines: &Lines) -> Result<(), Stop> {
         let beat = Duration::from_millis(routes::HEARTBEAT_MS);
-        let until = tokio::time::Instant::now() + beat;
+        let until = tokio::time::Instant::now() + self.behind.map_or(beat, |_| LOOK);
         loop {
             let event = tokio::select! {
                 event = tokio::time::timeout_at(until, self.events.recv()) => event,
