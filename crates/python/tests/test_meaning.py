@@ -501,6 +501,50 @@ class Meaning(unittest.TestCase):
             "True\n",
         )
 
+    def test_an_executor_has_finished_before_exit_handlers_run(self):
+        self.check(
+            """
+            import atexit, time, filch
+            pool = filch.Executor()
+            futures = [pool.submit(time.sleep, 0.1) for _ in range(4)]
+            atexit.register(lambda: print(sum(future.done() for future in futures)))
+            """,
+            "4\n",
+        )
+
+    def test_an_earlier_ctrl_c_in_a_shell_cancels_nothing_at_its_end(self):
+        self.check(
+            """
+            import pathlib, subprocess, sys
+            mark = pathlib.Path(__file__).with_name("mark")
+            typed = f'''
+            raise KeyboardInterrupt
+            import filch, pathlib, time
+            r = filch.Filch().task(lambda: (time.sleep(0.2), pathlib.Path({str(mark)!r}).touch())).delay()
+            '''
+            subprocess.run([sys.executable, "-i"], input=typed, text=True, capture_output=True)
+            print(mark.exists())
+            """,
+            "True\n",
+        )
+
+    def test_a_thread_calls_after_the_function_of_its_process_has_returned(self):
+        self.check(
+            """
+            import multiprocessing, pathlib, threading, time, filch
+            mark = pathlib.Path(__file__).with_name("mark")
+            touch = filch.Filch().task(lambda path: (time.sleep(0.2), path.touch()))
+            def late():
+                threading.main_thread().join()
+                touch.delay(mark)
+            process = multiprocessing.get_context("fork").Process(target=lambda: threading.Thread(target=late).start())
+            process.start()
+            process.join()
+            print(mark.exists())
+            """,
+            "True\n",
+        )
+
     def test_a_private_node_runs_the_calls_that_callbacks_make_at_the_end(self):
         self.check(
             """

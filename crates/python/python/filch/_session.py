@@ -44,6 +44,8 @@ _EACH = 2e-5
 _FAREWELL = 5
 #: With this line `faulthandler` begins.
 _STACK = "Stack (most recent call first):\n"
+#: Error for a result that ended with a private node.
+_GONE = "the result is gone: the node of this program has ended"
 #: Name of the thread that hands out results.
 _LISTENER = "filch-results"
 #: Numbers of calls.
@@ -256,7 +258,7 @@ class Session:
         #: Whether this is a process that `with multiprocessing.Pool()` kills, and has never waited for a result. Each call is sent at once then, and goes on.
         self.is_of_pool = is_child and self.private is None and _is_in_pool()
         #: Whether it is too late for the end of the program to wait for its calls. Each call does so then.
-        self.is_late = _exiting
+        self.is_late = _exiting or bool(processes and is_child and processes.is_exiting())
         if self.private is None and not _nested.worker and not self.is_of_pool:
             self.native.attend()
         if processes and is_child:  # It ends without what is registered with `atexit`.
@@ -714,7 +716,9 @@ class Session:
                 try:
                     return _worker.read(kept["file"])
                 except FileNotFoundError:
-                    raise errors.NodeError("the result is gone: the node of this program has ended") from None
+                    raise errors.NodeError(_GONE) from None
+            if self.private and self.over and self not in _forked:
+                raise errors.NodeError(_GONE)
             ((_, what, value, path, _),) = (session(str(self.native.socket())) if self in _forked else self).calling.fetch(kept["job"], *kept["blob"].values())
             return _worker.read(path) if what == "file" else _worker.unpack(value)
 
@@ -918,14 +922,15 @@ def _complete(pending: Pending, what: str, value: bytes | None, text: str, stder
 _unread: collections.deque[Pending] = collections.deque(maxlen=100)
 
 
-def _tell_unread() -> None:
+def tell_unread() -> None:
     """Prints the errors of calls whose results nobody wanted, at the end of the program. Else nothing would tell of them."""
     errors: collections.Counter[tuple[str, str]] = collections.Counter()
-    for pending in () if is_interrupted() else _unread:
+    for pending in () if is_interrupted() else list(_unread):
         if pending.unread:
             error = pending.future.exception()
             text = str(error.__cause__).strip() if error and error.__cause__ else f"{type(error).__name__}: {error}"
             errors[pending.unread, text] += 1
+            pending.unread = None
     for (name, text), count in errors.most_common(5):
         what = f"{count} calls of {name}() have failed" if count > 1 else f"{name}() has failed"
         print(f"filch: {what}, and nobody has looked at the result:\n{text}", file=sys.stderr)
@@ -1048,8 +1053,8 @@ def exiting() -> bool:
 
 
 def is_interrupted() -> bool:
-    """Whether Ctrl-C ended the program."""
-    return getattr(sys, "last_type", None) is KeyboardInterrupt
+    """Whether Ctrl-C ended the program. It ends no notebook or shell, although these remember it."""
+    return getattr(sys, "last_type", None) is KeyboardInterrupt and not hasattr(sys, "ps1")
 
 
 #: Functions that cancel the calls which no session has yet.
@@ -1081,11 +1086,15 @@ def waiting() -> Iterator[None]:
 
 
 def _before_threads_end() -> None:
-    """Cancels what the program called if Ctrl-C ended it, and what its threads wait for from now on: Python waits for them before `_at_exit`."""
+    """Cancels what the program called if Ctrl-C ended it, and what its threads wait for from now on: Python waits for them before `_at_exit`.
+    Else executors do their work now, before any handler of `atexit`, as those of the standard library."""
     global _is_broken_off
     if is_interrupted():
         _is_broken_off = True
         interrupt()
+    else:
+        for step in before_exit:
+            step()
 
 
 def _at_exit() -> None:
@@ -1120,7 +1129,7 @@ before_exit: list[Callable[[], None]] = []
 def _end() -> None:
     """Does all that is left at the end of the program, also if Ctrl-C ends one of the waits."""
     with contextlib.ExitStack() as steps:
-        for step in _tell_unread, _at_exit, *before_exit:  # The last one comes first.
+        for step in tell_unread, _at_exit, *before_exit:  # The last one comes first.
             steps.callback(step)
 
 
