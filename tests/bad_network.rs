@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use crate::harness::cluster::job_id;
 use crate::harness::netns::{Lan, hosts, possible};
-use crate::harness::{Cluster, LONG, check, files_arrive, numbered, until};
+use crate::harness::{Cluster, LONG, check, files_arrive, numbered, skip, until};
 
 fn connected(n: usize) -> (Lan, Cluster) {
     let (lan, mut c) = hosts(n, 2);
@@ -75,5 +75,41 @@ fn packets_get_lost() {
     }
     let id = submit(&c, 60);
     complete(&c, &id, 60);
+    c.down();
+}
+
+#[test]
+fn results_that_are_slow_to_come_are_not_taken_for_missing() {
+    let name = "results_that_are_slow_to_come_are_not_taken_for_missing";
+    if !possible(name, false) {
+        return;
+    }
+    let (lan, mut c) = hosts(2, 1);
+    c.nodes[0].options.slots = Some(0);
+    c.start_all();
+    c.meshed();
+    let go = c.path("go");
+    let task = format!(
+        "until test -e {}; do sleep 0.05; done; head -c 2M /dev/urandom > {{out}}; echo {{}}",
+        go.display()
+    );
+    let submit = ["submit", "-j1", "--halt", "now,success=2", "-o", "r{}", &task];
+    let id = job_id(&c.filch(submit).args([":::", "1", "2", "3", "4"]).run().ok());
+    c.nodes[0].kill();
+    std::fs::write(go, "").unwrap();
+    c.nodes[1].over(&id, LONG);
+    if let Err(why) = lan.slow(0, "2mbit") {
+        return skip(name, &why);
+    }
+    c.nodes[0].restart();
+    c.nodes[0].over(&id, LONG);
+    // The cancel has come, and the results have not.
+    c.nodes[1].kill();
+    let mut wait = c.filch(["wait", "-k", &id]).start();
+    wait.until("it misses the other node", |_, err| err.contains("answer from n1").then_some(()));
+    c.nodes[1].restart();
+    c.meshed();
+    assert_eq!(c.filch(["logs", &id]).run().ok().text(), "1\n2\n");
+    assert_eq!(wait.wait().ok().text(), "1\n2\n");
     c.down();
 }

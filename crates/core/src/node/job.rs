@@ -100,7 +100,6 @@ impl Job {
 
     /// Notes that a member of R has no facts but those that are here.
     pub fn compared(&mut self, with: NodeId) {
-        self.sync.caught_up(&with);
         if self.replication.replicas().contains(&with) || self.earlier.asked(&with) {
             self.earlier.heard(with);
         }

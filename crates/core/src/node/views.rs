@@ -343,6 +343,17 @@ impl Node {
         self.jobs.get(&id).is_some_and(|job| !job.facts.none_coming())
     }
 
+    /// Returns whether another node has halted a job, and all who may have its last results have gone away before they came here.
+    pub fn lacks_last_results(&self, id: JobId) -> bool {
+        let Some(job) = self.jobs.get(&id) else { return false };
+        let halts = job.manifest.spec.limits.as_ref().is_some_and(|limits| limits.halt.is_some());
+        let is_away = |n: &NodeId| *n == self.cx.me || !self.cx.alive(*n);
+        halts
+            && job.state == JobState::Cancelled
+            && job.sync.has_bare_cancel()
+            && job.replication.replicas().iter().all(is_away)
+    }
+
     /// Returns the tasks whose final results are gone: this disk has lost them, and nobody else who keeps the job has them.
     pub fn lost_results(&self, id: JobId) -> RangeSet {
         let Some(job) = self.jobs.get(&id) else { return RangeSet::default() };

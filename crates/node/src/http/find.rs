@@ -68,6 +68,10 @@ pub async fn job(app: &App, text: &str) -> Result<JobView, Fail> {
     if let Some(kept) = found.jobs.first() {
         return Ok(match here(app, kept.summary.job).await? {
             Some(view) if view.role == Role::Replica => view,
+            // Who has answered was away, and is still getting results that are here already.
+            Some(view) if view.state.is_over() && view.counts.succeeded > kept.counts.succeeded => {
+                view
+            }
             Some(view) => {
                 let JobView { steward, replicas, holders, k, state, counts, used, .. } =
                     kept.into();

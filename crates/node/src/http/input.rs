@@ -62,7 +62,7 @@ pub async fn watched_job(app: &App, text: &str) -> Result<JobView, Fail> {
 }
 
 /// Returns the job as [`watched_job`] does, with its manifest, once this node has as many results
-/// as others, or has waited for them long enough.
+/// as others, or has waited for them long enough. Fails if they are still on their way then; clients ask again.
 pub async fn current_job(app: &App, text: &str) -> Result<(JobView, Arc<Manifest>), Fail> {
     let mut events = app.events.watch();
     let view = watched_job(app, text).await?;
@@ -79,6 +79,11 @@ pub async fn current_job(app: &App, text: &str) -> Result<(JobView, Arc<Manifest
         let next = (Instant::now() + LOOK).min(until);
         let _ = tokio::time::timeout_at(next, events.recv()).await;
         view = known_job(app, view.job).await?;
+    }
+    // Of a job that still runs, nobody expects all results.
+    let (job, is_due) = (view.job, view.behind && view.counts.running == 0);
+    if is_due && app.driver.read(move |n| n.is_receiving(job)).await? {
+        return Err(not_here_yet(app, &view, "all results").await);
     }
     Ok((view, manifest))
 }
@@ -126,7 +131,7 @@ pub async fn with_manifest(
             return Ok((view, manifest));
         }
         match tokio::time::timeout_at(until, events.recv()).await {
-            Err(_) => return Err(not_here_yet(app, &view).await),
+            Err(_) => return Err(not_here_yet(app, &view, "the details").await),
             Ok(Ok((_, Happening::Core(event)))) if job_of(&event) != Some(job) => continue,
             Ok(_) => {}
         }
@@ -137,9 +142,9 @@ pub async fn with_manifest(
 }
 
 /// Returns the problem of a job that this node does not know enough of yet.
-async fn not_here_yet(app: &App, view: &JobView) -> Fail {
+pub async fn not_here_yet(app: &App, view: &JobView, what: &str) -> Fail {
     let keepers = app.names.of(&others(app, view)).await;
-    let why = format!("this node does not have the details of job {} yet", view.job.short());
+    let why = format!("this node does not have {what} of job {} yet", view.job.short());
     fail(Code::Unreachable, why)
         .hint("ask again in a moment, or ask a node that keeps it")
         .away(keepers)

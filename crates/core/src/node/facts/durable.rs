@@ -83,7 +83,7 @@ impl Job {
         }
         self.try_pin(cx);
         if news.cancel && origin == FactOrigin::Elsewhere {
-            self.sync.may_be_ahead(self.replication.replicas());
+            self.sync.cancel_came(self.replication.replicas());
         }
         self.refresh_state(news.cancel, cx);
         self.maybe_drop(cx);

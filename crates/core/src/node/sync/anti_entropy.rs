@@ -126,12 +126,13 @@ impl Job {
         self.refresh_state(false, cx);
     }
 
-    /// Returns the living members of R that may have results which this replica lacks: one of the two was away, or a cancel has
-    /// come, which is quicker than results with their files.
+    /// Returns the living members of R that may have results which this replica lacks: one of the two was away, or a cancel has come.
     pub fn members_ahead(&self, cx: &Cx) -> impl Iterator<Item = NodeId> {
         let fold = self.facts.fold();
-        let lacks =
-            self.replication.role() == Role::Replica && self.replication.held() && !fold.complete();
+        let lacks = self.replication.role() == Role::Replica
+            && self.replication.held()
+            && !fold.complete()
+            && !cx.disk_is_full();
         let is_ahead = move |p: &NodeId| self.sync.ahead.contains(p) && !self.sync.lacks(p);
         self.living_members(cx).filter(move |p| lacks && is_ahead(p))
     }
@@ -293,6 +294,7 @@ impl Job {
         let unheard = c.unheard
             || !theirs.iter().all(|f| self.facts.fold().has(f) || self.earlier.was_shown(f));
         if !more && !lacks {
+            self.sync.caught_up(&from);
             self.earlier.agrees(from);
         }
         if !more && !unheard {

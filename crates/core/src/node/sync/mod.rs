@@ -20,6 +20,8 @@ pub(crate) struct Sync {
     non_holders: BTreeSet<NodeId>,
     /// Members of R that may have results which never came here, until the facts have been compared.
     ahead: BTreeSet<NodeId>,
+    /// Whether a cancel has come from elsewhere, and the facts were compared with no member since.
+    has_bare_cancel: bool,
     /// The last summary heard, for views of nodes that are not the steward.
     summary: Option<Summary>,
 }
@@ -32,6 +34,7 @@ impl Sync {
     /// Notes that a replica holds the same facts.
     pub fn agrees(&mut self, p: NodeId) {
         self.settled.insert(p);
+        self.caught_up(&p);
     }
     /// Notes that the facts of a replica may differ from those here.
     pub fn differs(&mut self, p: &NodeId) {
@@ -45,9 +48,19 @@ impl Sync {
     pub fn may_be_ahead(&mut self, members: &[NodeId]) {
         self.ahead.extend(members);
     }
-    /// Notes that a member of R has no facts but those that are here, or that cannot be kept.
+    /// Notes that a member of R has no facts but those that are here.
     pub fn caught_up(&mut self, with: &NodeId) {
         self.ahead.remove(with);
+        self.has_bare_cancel = false;
+    }
+    /// Notes that a cancel has come from elsewhere. It is quicker than results with their files, which these members may have.
+    pub fn cancel_came(&mut self, members: &[NodeId]) {
+        self.may_be_ahead(members);
+        self.has_bare_cancel = true;
+    }
+    /// Returns whether no member has said since a cancel that it has no other results.
+    pub fn has_bare_cancel(&self) -> bool {
+        self.has_bare_cancel
     }
     /// Returns whether a node is known not to keep the job.
     pub fn lacks(&self, p: &NodeId) -> bool {

@@ -267,8 +267,11 @@ impl Reader {
 
     /// Asks for results that other nodes may have. Returns true while they are waited for.
     async fn catches_up(&mut self, view: &JobView) -> Result<bool, Fail> {
-        let job = self.job;
-        if !view.behind || view.role != Role::Replica || !self.follow {
+        let (job, keeps) = (self.job, self.follow && view.role == Role::Replica);
+        if keeps && self.app.driver.read(move |n| n.lacks_last_results(job)).await? {
+            return Err(input::not_here_yet(&self.app, view, "all results").await);
+        }
+        if !keeps || !view.behind {
             self.behind = None;
             return Ok(false);
         }
