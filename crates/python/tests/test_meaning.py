@@ -512,6 +512,35 @@ class Meaning(unittest.TestCase):
             "4\n",
         )
 
+    def test_a_program_ends_although_daemon_threads_go_on_submitting(self):
+        self.check(
+            """
+            import contextlib, threading, time, filch
+            pool, begun = filch.Executor(), threading.Semaphore(0)
+            def feed():
+                with contextlib.suppress(RuntimeError):
+                    last = pool.submit(time.sleep, 0.05)
+                    while True:
+                        before, last = last, pool.submit(time.sleep, 0.05)
+                        before.result()
+                        begun.release()
+            threading.Thread(target=feed, daemon=True).start()
+            print(begun.acquire())
+            """,
+            "True\n",
+        )
+
+    def test_ctrl_c_cancels_the_calls_of_a_script_that_has_had_a_prompt(self):
+        done = self.run_program(
+            """
+            import sys, time, filch
+            sys.ps1 = ">>> "
+            filch.Filch().task(time.sleep).delay(3600)
+            raise KeyboardInterrupt
+            """
+        )
+        self.assertEqual(done.returncode, -2, done.stderr)
+
     def test_an_earlier_ctrl_c_in_a_shell_cancels_nothing_at_its_end(self):
         self.check(
             """

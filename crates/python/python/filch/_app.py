@@ -244,7 +244,7 @@ class Task(_habits.OfTasks, Generic[P, R]):
             call.wait_sent()
         elif session.is_late and not _session.is_in_callback():
             session.see_off()
-            _session.tell_unread()
+            _session.tell_unread("at the end of the program")
         result = AsyncResult(app, call)
         result._classes, result._origin = classes, (app, session, classes)
         setattr(result, "_own" if classes else "_ticket", ticket)

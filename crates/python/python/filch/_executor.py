@@ -38,6 +38,8 @@ _FUNCTIONS = (types.FunctionType, functools._lru_cache_wrapper)
 
 #: How often the last open executor was shut down. Those that are made after that have new workers.
 _round = 0
+#: Whether the program ends. Only callbacks may submit then: a daemon thread would go on for ever.
+_is_ending = False
 #: Functions that an executor remembers.
 _TASKS = 256
 #: `here` is true in a thread that runs callbacks of a future. It cannot wait for their end.
@@ -208,6 +210,13 @@ class Executor(futures.Executor):
             with _session.waiting(), self._lock:
                 self._lock.wait_for(lambda: not self._open)
 
+    def _wait_for_present(self) -> None:
+        """Waits until the calls that are open now have ended."""
+        with _session.waiting(), self._lock:
+            for future in list(self._open):
+                while future in self._open:
+                    self._lock.wait()
+
     def _has_unsent(self) -> bool:
         with self._lock:
             return bool(self._queue or self._pumping)
@@ -286,7 +295,7 @@ class Executor(futures.Executor):
             future.withdraw = functools.partial(known.session.withdraw, call.number)
 
         with self._lock:
-            if self._closed or _session.exiting():
+            if self._closed or _session.exiting() or _is_ending and not getattr(_callbacks, "here", False):
                 raise RuntimeError("cannot schedule new futures after shutdown")
             self._open.add(future)
             self._queue.append((future, known.session, send))
@@ -326,8 +335,17 @@ class Executor(futures.Executor):
             self._pump()
 
 
+def _before_handlers() -> None:
+    """Waits for what the program has submitted. Not for more: a handler of `atexit` may be what stops those who go on."""
+    for one in _alive():
+        if not one._app.detached:
+            one._wait_for_present()
+
+
 def _at_exit() -> None:
     """Waits until the executors have done everything, as the standard library does, unless Ctrl-C ended the program. Detached calls need only be sent."""
+    global _is_ending
+    _is_ending = True
     for one in _alive():
         if not one._app.detached:
             if not _session.is_interrupted():
@@ -359,6 +377,7 @@ def _alive() -> list[Executor]:
 
 _executors: weakref.WeakValueDictionary[int, Executor] = weakref.WeakValueDictionary()
 _session.before_interrupt.append(_interrupt)
+_session.before_handlers.append(_before_handlers)
 _session.before_exit.append(_at_exit)
 os.register_at_fork(after_in_child=_after_fork)
 

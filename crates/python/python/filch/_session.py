@@ -922,7 +922,7 @@ def _complete(pending: Pending, what: str, value: bytes | None, text: str, stder
 _unread: collections.deque[Pending] = collections.deque(maxlen=100)
 
 
-def tell_unread() -> None:
+def tell_unread(remark: str = "and nobody has looked at the result") -> None:
     """Prints the errors of calls whose results nobody wanted, at the end of the program. Else nothing would tell of them."""
     errors: collections.Counter[tuple[str, str]] = collections.Counter()
     for pending in () if is_interrupted() else list(_unread):
@@ -933,7 +933,7 @@ def tell_unread() -> None:
             pending.unread = None
     for (name, text), count in errors.most_common(5):
         what = f"{count} calls of {name}() have failed" if count > 1 else f"{name}() has failed"
-        print(f"filch: {what}, and nobody has looked at the result:\n{text}", file=sys.stderr)
+        print(f"filch: {what}, {remark}:\n{text}", file=sys.stderr)
 
 
 def failure(what: str, value: bytes | None, text: str, stderr: str, call: str) -> BaseException:
@@ -1053,8 +1053,16 @@ def exiting() -> bool:
 
 
 def is_interrupted() -> bool:
-    """Whether Ctrl-C ended the program. It ends no notebook or shell, although these remember it."""
-    return getattr(sys, "last_type", None) is KeyboardInterrupt and not hasattr(sys, "ps1")
+    """Whether Ctrl-C ended the program. Notebooks and shells remember one, too, but have gone on."""
+    if getattr(sys, "last_type", None) is not KeyboardInterrupt:
+        return False
+    if not hasattr(sys, "ps1"):
+        return True
+    trace = getattr(sys, "last_traceback", None)
+    if trace is None or sys.flags.interactive:
+        return False
+    first = trace.tb_frame.f_code  # A script may have had a prompt, too.
+    return first.co_name == "_run_module_as_main" or first.co_name == "<module>" and not first.co_filename.startswith("<")
 
 
 #: Functions that cancel the calls which no session has yet.
@@ -1093,7 +1101,7 @@ def _before_threads_end() -> None:
         _is_broken_off = True
         interrupt()
     else:
-        for step in before_exit:
+        for step in before_handlers:
             step()
 
 
@@ -1121,7 +1129,8 @@ def _at_exit() -> None:
 
 
 _exiting = _is_broken_off = False
-#: What is called when the program ends, before the sessions do.
+#: What is called when the program ends: before the handlers of `atexit`, and before the sessions end.
+before_handlers: list[Callable[[], None]] = []
 before_exit: list[Callable[[], None]] = []
 
 
