@@ -107,6 +107,7 @@ fn results_that_are_slow_to_come_are_not_taken_for_missing() {
     c.nodes[1].kill();
     let mut wait = c.filch(["wait", "-k", &id]).start();
     wait.until("it misses the other node", |_, err| err.contains("answer from n1").then_some(()));
+    c.filch(["retry", &id]).env("FILCH_RECONNECT", "1s").run().expect(4).tells(&["all results"]);
     c.nodes[1].restart();
     c.meshed();
     assert_eq!(c.filch(["logs", &id]).run().ok().text(), "1\n2\n");

@@ -73,6 +73,11 @@ async fn of_job(cx: &Context, job: JobId, args: &LogsArgs) -> Result<(), Error> 
     let mut printer = Printer::new(cx, job, None, args.tag.then(whole), Progress::silent());
     let mut cancelled = 0;
     while let Some(update) = updates.next().await? {
+        if let Update::Away { why, away } = &update
+            && let Some(line) = cx.left(why, away)
+        {
+            cx.say(format_args!("{line}"));
+        }
         if let Update::End { counts, .. } = &update
             && counts.running > 0
         {

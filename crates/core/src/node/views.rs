@@ -343,6 +343,12 @@ impl Node {
         self.jobs.get(&id).is_some_and(|job| !job.facts.none_coming())
     }
 
+    /// Returns whether the last word of a job's steward is that the job runs, and nothing here says otherwise.
+    pub fn runs_elsewhere(&self, id: JobId) -> bool {
+        let job = self.jobs.get(&id).filter(|job| job.state == JobState::Active);
+        job.and_then(|job| job.sync.summary()).is_some_and(|told| told.state == JobState::Active)
+    }
+
     /// Returns whether another node has halted a job, and all who may have its last results have gone away before they came here.
     pub fn lacks_last_results(&self, id: JobId) -> bool {
         let Some(job) = self.jobs.get(&id) else { return false };

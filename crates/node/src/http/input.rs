@@ -81,8 +81,11 @@ pub async fn current_job(app: &App, text: &str) -> Result<(JobView, Arc<Manifest
         view = known_job(app, view.job).await?;
     }
     // Of a job that still runs, nobody expects all results.
-    let (job, is_due) = (view.job, view.behind && view.counts.running == 0);
-    if is_due && app.driver.read(move |n| n.is_receiving(job)).await? {
+    let (job, is_due) = (view.job, view.behind && view.counts.leased == 0);
+    let lacks = move |n: &filch_core::Node| {
+        is_due && n.is_receiving(job) && !n.runs_elsewhere(job) || n.lacks_last_results(job)
+    };
+    if app.driver.read(lacks).await? {
         return Err(not_here_yet(app, &view, "all results").await);
     }
     Ok((view, manifest))
