@@ -541,6 +541,32 @@ class Meaning(unittest.TestCase):
         )
         self.assertEqual(done.returncode, -2, done.stderr)
 
+    def test_files_with_the_same_name_have_different_paths_in_all_calls(self):
+        self.check(
+            """
+            import functools, os, pathlib, filch
+            os.chdir(pathlib.Path(__file__).parent)
+            @functools.lru_cache
+            def load(path): return pathlib.Path(path).read_text()
+            def predict(model): return load(str(model))
+            with filch.Executor(1) as pool:
+                print([pool.submit(predict, filch.File(f"{run}/model.txt")).result() for run in "abab"])
+            """,
+            "['1', '2', '1', '2']\n",
+            **{"a/model.txt": "1", "b/model.txt": "2"},
+        )
+
+    def test_a_call_has_another_name_and_its_cancel_is_returned(self):
+        self.check(
+            """
+            import time, filch
+            result = filch.Filch().task(time.sleep).apply_async([3600], name="nap")
+            result.revoke(terminate=True)
+            print(type(result.get(propagate=False)).__name__)
+            """,
+            "CancelledError\n",
+        )
+
     def test_an_earlier_ctrl_c_in_a_shell_cancels_nothing_at_its_end(self):
         self.check(
             """
@@ -566,12 +592,17 @@ class Meaning(unittest.TestCase):
             def late():
                 threading.main_thread().join()
                 touch.delay(mark)
-            process = multiprocessing.get_context("fork").Process(target=lambda: threading.Thread(target=late).start())
-            process.start()
-            process.join()
-            print(mark.exists())
+            def target(before):
+                [touch.delay(mark.with_name("other")) for _ in range(before)]
+                threading.Thread(target=late).start()
+            for before in 0, 1:
+                process = multiprocessing.get_context("fork").Process(target=target, args=(before,))
+                process.start()
+                process.join()
+                print(mark.exists())
+                mark.unlink()
             """,
-            "True\n",
+            "True\nTrue\n",
         )
 
     def test_a_private_node_runs_the_calls_that_callbacks_make_at_the_end(self):

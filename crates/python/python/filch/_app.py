@@ -266,8 +266,7 @@ class Task(_habits.OfTasks, Generic[P, R]):
     ) -> AsyncResult[R]:
         """The same with options of `Filch.task` for this call only."""
         if options:
-            merged = {**self.options, **options}
-            task = Task(self.app, self.run, name=self.name, **merged)
+            task = Task(self.app, self.run, **{"name": self.name, **self.options, **options})
             task.key = self.key
             return task.apply_async(args, kwargs)
         return self.delay(*args, **(kwargs or {}))
@@ -556,6 +555,10 @@ class AsyncResult(Generic[R]):
                 future = self.future
             error = None if propagate else future.exception(timeout)
             return future.result(timeout) if error is None else error
+        except CancelledError as cancelled:
+            if propagate:
+                raise
+            return cancelled  # type: ignore[return-value]
         except (FutureTimeout, TimeoutError):
             if was_done:  # It is the function's own.
                 raise

@@ -33,10 +33,13 @@ class Luggage:
         self._seen: dict[str, tuple] = {}
         self._places = 0
 
-    def place(self, name: str) -> str:
-        """Returns a place in the task's directory for a file or directory, which no other one has."""
+    def place(self, name: str, origin: object) -> str:
+        """Returns a place in the task's directory for a file or directory. No other one of this call has it, and none with another `origin` in
+        later calls: functions remember what they have loaded by its path."""
+        import hashlib  # Takes long to import.
+
         self._places += 1
-        return f"filch-files/{self._places - 1}/{name}"
+        return f"filch-files/{self._places - 1}-{hashlib.blake2b(ascii(origin).encode(), digest_size=8).hexdigest()}/{name}"
 
     def hold(self) -> None:
         """Keeps the files as they are now, for a call that is sent later: small ones are copied, and others must stay as they are."""
@@ -168,7 +171,7 @@ class File(os.PathLike[str]):
         luggage = travelling.get()
         if luggage is None:
             return self._whole(directories, parts, protocol >= 5)
-        place = luggage.place(self.name)
+        place = luggage.place(self.name, [(part, file, _state(file)) for part, file in parts])
         files = [(os.path.normpath(f"{place}/{part}"), os.path.realpath(file, strict=True)) for part, file in parts]
         if any(_NOT_UTF8.search(there + here) for there, here in files):  # The node takes no such names.
             return self._whole(directories, parts, False)
@@ -206,7 +209,7 @@ class Data:
         luggage = travelling.get()
         if luggage is None:
             raise TypeError(f"{self!r} can be an argument of a call, but nothing else")
-        place = luggage.place(self.name.partition("@")[0])
+        place = luggage.place(self.name.partition("@")[0], self.name)
         luggage.files.append((place, f"data:{self.name}"))
         return _arrived, (place, [])
 

@@ -48,6 +48,8 @@ _STACK = "Stack (most recent call first):\n"
 _GONE = "the result is gone: the node of this program has ended"
 #: Name of the thread that hands out results.
 _LISTENER = "filch-results"
+#: Name of the thread that ends the sessions of a child process after its other threads.
+_LAST = "filch-end"
 #: Numbers of calls.
 numbers = itertools.count()
 #: Notified when something was heard of calls. One for all: a hundred thousand would take much memory.
@@ -262,7 +264,7 @@ class Session:
         if self.private is None and not _nested.worker and not self.is_of_pool:
             self.native.attend()
         if processes and is_child:  # It ends without what is registered with `atexit`.
-            processes.Finalize(None, _end, exitpriority=10)
+            processes.Finalize(None, _end_after_threads, exitpriority=10)
         #: Has all calls that are sent, and those with plain arguments that are still to be.
         self.calling = _filch.Calling(self.native)
         #: Decides whether a call of an `Executor` begins or is cancelled. What the node says of a call is out of date when it arrives.
@@ -1140,6 +1142,20 @@ def _end() -> None:
     with contextlib.ExitStack() as steps:
         for step in tell_unread, _at_exit, *before_exit:  # The last one comes first.
             steps.callback(step)
+
+
+def _end_after_threads() -> None:
+    """Calls `_end` in a process of `multiprocessing`, which waits for its threads only after this."""
+
+    def others() -> list[threading.Thread]:
+        return [one for one in threading.enumerate() if one.is_alive() and not one.daemon and one is not threading.main_thread() and one.name != _LAST]
+
+    def end() -> None:
+        while threads := others():
+            threads[0].join()
+        _end()
+
+    threading.Thread(target=end, name=_LAST).start() if others() else _end()
 
 
 with contextlib.suppress(RuntimeError):  # The main thread has ended already.
