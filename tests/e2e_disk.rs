@@ -596,3 +596,27 @@ fn room_that_is_made_while_a_task_runs_hides_no_write_that_it_has_lost() {
     assert_eq!(std::fs::metadata(n.work().join("out")).unwrap().len(), 25_000_000);
     c.down();
 }
+
+#[test]
+fn results_that_do_not_fit_are_not_taken_for_cancelled() {
+    if !possible("results_that_do_not_fit_are_not_taken_for_cancelled") {
+        return;
+    }
+    let without_slots = NodeOptions { slots: Some(0), ..small(64) };
+    let mut c =
+        Cluster::of(&[without_slots, NodeOptions { slots: Some(1), ..NodeOptions::default() }]);
+    let go = c.path("go");
+    let task = format!(
+        "until test -e {}; do sleep 0.05; done; head -c 90M /dev/urandom > {{out}}",
+        go.display()
+    );
+    let submit = ["submit", "-j1", "--halt", "now,success=1", "-o", "r{}", &task, ":::", "1", "2"];
+    let id = job_id(&c.filch(submit).run().ok());
+    c.nodes[0].kill();
+    std::fs::write(go, "").unwrap();
+    c.nodes[1].over(&id, LONG);
+    c.nodes[0].restart();
+    c.nodes[0].over(&id, LONG);
+    c.filch(["retry", &id]).env("FILCH_RECONNECT", "1s").run().expect(4).tells(&["all results"]);
+    c.down();
+}

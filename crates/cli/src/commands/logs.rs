@@ -87,6 +87,12 @@ async fn of_job(cx: &Context, job: JobId, args: &LogsArgs) -> Result<(), Error> 
                 "without {tasks}: `filch logs -f {job} {task}` prints what one writes"
             ));
         }
+        if let Update::End { counts, .. } = &update
+            && counts.waiting > 0
+        {
+            let tasks = words::count(counts.waiting, "task");
+            cx.say(format_args!("without {tasks} that this node has not seen begin"));
+        }
         if let Update::Result(result) = update {
             if result.state == TaskState::Cancelled {
                 cancelled += u64::from(result.count);

@@ -83,7 +83,7 @@ pub async fn current_job(app: &App, text: &str) -> Result<(JobView, Arc<Manifest
     // Of a job that still runs, nobody expects all results.
     let (job, is_due) = (view.job, view.behind && view.counts.leased == 0);
     let lacks = move |n: &filch_core::Node| {
-        is_due && n.is_receiving(job) && !n.runs_elsewhere(job) || n.lacks_last_results(job)
+        is_due && n.is_receiving(job) && !n.runs_elsewhere(job) || n.lacks_last_results(job, true)
     };
     if app.driver.read(lacks).await? {
         return Err(not_here_yet(app, &view, "all results").await);
@@ -147,7 +147,9 @@ pub async fn with_manifest(
 /// Returns the problem of a job that this node does not know enough of yet.
 pub async fn not_here_yet(app: &App, view: &JobView, what: &str) -> Fail {
     let keepers = app.names.of(&others(app, view)).await;
-    let why = format!("this node does not have {what} of job {} yet", view.job.short());
+    let is_full = app.driver.read(super::full::here).await.unwrap_or_default();
+    let reason = if is_full { ", and its disk is full" } else { "" };
+    let why = format!("this node does not have {what} of job {} yet{reason}", view.job.short());
     fail(Code::Unreachable, why)
         .hint("ask again in a moment, or ask a node that keeps it")
         .away(keepers)

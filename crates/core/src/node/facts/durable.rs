@@ -84,6 +84,7 @@ impl Job {
         self.try_pin(cx);
         if news.cancel && origin == FactOrigin::Elsewhere {
             self.sync.cancel_came(self.replication.replicas());
+            cx.timers.sooner(Timer::AntiEntropy(id), cx.now);
         }
         self.refresh_state(news.cancel, cx);
         self.maybe_drop(cx);

@@ -132,7 +132,7 @@ impl Job {
         let lacks = self.replication.role() == Role::Replica
             && self.replication.held()
             && !fold.complete()
-            && !cx.disk_is_full();
+            && (self.state.is_over() || !cx.disk_is_full());
         let is_ahead = move |p: &NodeId| self.sync.ahead.contains(p) && !self.sync.lacks(p);
         self.living_members(cx).filter(move |p| lacks && is_ahead(p))
     }

@@ -267,19 +267,21 @@ impl Reader {
 
     /// Asks for results that other nodes may have. Returns true while they are waited for.
     async fn catches_up(&mut self, view: &JobView) -> Result<bool, Fail> {
-        let (job, keeps) = (self.job, self.follow && view.role == Role::Replica);
-        if keeps && self.app.driver.read(move |n| n.lacks_last_results(job)).await? {
-            return Err(input::not_here_yet(&self.app, view, "all results").await);
-        }
-        if !keeps || !view.behind {
-            self.behind = None;
+        if !self.follow || view.role != Role::Replica {
             return Ok(false);
         }
-        self.app.inbox.push(Input::Watch(job));
-        if self.app.driver.read(move |n| n.is_receiving(job)).await? {
-            self.behind = None;
+        let job = self.job;
+        if view.behind {
+            self.app.inbox.push(Input::Watch(job));
         }
-        Ok(self.behind.get_or_insert_with(Instant::now).elapsed() < input::CATCH_UP)
+        let is_receiving = self.app.driver.read(move |n| n.is_receiving(job)).await?;
+        let since = self.behind.filter(|_| !is_receiving).unwrap_or_else(Instant::now);
+        self.behind = view.behind.then_some(since);
+        let are_overdue = view.behind && since.elapsed() >= input::CATCH_UP;
+        if self.app.driver.read(move |n| n.lacks_last_results(job, are_overdue)).await? {
+            return Err(input::not_here_yet(&self.app, view, "all results").await);
+        }
+        Ok(view.behind && !are_overdue)
     }
 
     /// Returns true if no further result is to be expected: the job has ended and all its results were
