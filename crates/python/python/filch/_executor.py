@@ -16,7 +16,7 @@ from collections.abc import Callable, Iterable, Iterator
 from concurrent import futures
 from typing import Any, TypeVar
 
-from . import _files, _main, _nested, _pack, _pickler, _session, _worker, errors
+from . import _failures, _files, _main, _nested, _pack, _pickler, _session, _worker, errors
 from ._app import Declared, Filch, Task
 from ._inside import Inside
 
@@ -446,6 +446,6 @@ def _results(
             while values:
                 yield values.pop()
             if trace is not None:
-                raise _session.raised(error, *trace)
+                raise _failures.raised(error, *trace)
     finally:
         drop(sent)

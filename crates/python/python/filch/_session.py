@@ -14,7 +14,6 @@ import os
 import pickle
 import pathlib
 import shutil
-import signal
 import subprocess
 import sys
 import sysconfig
@@ -25,9 +24,9 @@ import traceback
 import weakref
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from concurrent.futures import CancelledError, Future, wait
-from typing import Any, TextIO
+from typing import Any
 
-from . import _copies, _files, _graph, _imports, _install, _nested, _surroundings, _waits, _worker, errors
+from . import _copies, _failures, _files, _graph, _install, _nested, _output, _surroundings, _waits, _worker, errors
 
 #: Arguments longer than this go through a file.
 _LONG = 1 << 16
@@ -42,14 +41,12 @@ _GATHER = 0.01
 _EACH = 2e-5
 #: Seconds that calls which are on their way to the node may take, when they are to be cancelled.
 _FAREWELL = 5
-#: With this line `faulthandler` begins.
-_STACK = "Stack (most recent call first):\n"
 #: Error for a result that ended with a private node.
 _GONE = "the result is gone: the node of this program has ended"
 #: Name of the thread that hands out results.
 _LISTENER = "filch-results"
 #: Name of the thread that ends the sessions of a child process after its other threads.
-_LAST = "filch-end"
+_CLOSER = "filch-end"
 #: Numbers of calls.
 numbers = itertools.count()
 #: Notified when something was heard of calls. One for all: a hundred thousand would take much memory.
@@ -290,7 +287,7 @@ class Session:
         self.listener = threading.Thread(target=self._collect, name=_LISTENER, daemon=True)
         self.listener.start()
         if not _nested.worker:
-            threading.Thread(target=_waits.watch, args=(self, _show), name="filch-waits", daemon=True).start()
+            threading.Thread(target=_waits.watch, args=(self,), name="filch-waits", daemon=True).start()
 
     def call(
         self, function: Any, data: list[Any], luggage: _files.Luggage | None, future: Future, detached: bool = False, made: str = "",
@@ -376,7 +373,7 @@ class Session:
                 asked[number] = asked.get(number, 0) + 1
                 if _install.INSTALLS in line and line not in self.told:  # It is the first thing that the log has.
                     self.told[line] = None
-                    _show(f"{line}\n", sys.stderr)
+                    _output.show(f"{line}\n", sys.stderr)
 
     def _send(self, function: Any, given: tuple, pending: Pending, after: list[str]) -> Any:
         """Gives a call to the node. The cluster begins it when the jobs `after` have ended. Returns its ticket."""
@@ -527,7 +524,7 @@ class Session:
     def see_off(self, is_interrupted: bool = False) -> None:
         """Waits until the end of this program would lose no call. After Ctrl-C, only detached ones count."""
         if self.private is not None:
-            self._run_all(with_theirs=not is_interrupted)
+            self._run_all(with_later_calls=not is_interrupted)
         elif not is_interrupted or any(call.detached and not call.is_shared for call in self.open()):
             self._send_all()
 
@@ -542,18 +539,18 @@ class Session:
         self.native.leave()
         _copies.wait_for_all(self)
 
-    def _run_all(self, with_theirs: bool) -> None:
-        """Waits for the open calls, and for those that they and their callbacks make. Not for all: a daemon thread may go on calling for ever."""
+    def _run_all(self, with_later_calls: bool) -> None:
+        """Waits for the open calls; `with_later_calls` also for those that they and their callbacks make. Not for all: a daemon thread may go on calling for ever."""
         self.has_called = True
         while True:
-            while with_theirs and self.is_hearing:
+            while with_later_calls and self.is_hearing:
                 time.sleep(_GATHER / 5)
             if not self.has_called:
                 break
             self.has_called = False
             wait([pending.future for pending in self.open()])
-            self.has_called &= with_theirs
-        while with_theirs and self.nested and self.busy():
+            self.has_called &= with_later_calls
+        while with_later_calls and self.nested and self.busy():
             time.sleep(_PACE / 5)
 
     def outlook(self) -> str:
@@ -759,7 +756,7 @@ class Session:
                     self._hold(function, (number, pending.made, data, None, None), pending, [*map(self.adopt, uses)])
             elif what == "printed":
                 try:
-                    _print(value, sys.stdout)
+                    _output.show_bytes(value, sys.stdout)
                 except Exception as error:  # Such as a full disk. The function would have raised it.
                     if (pending := calls.pop(number, None)) is not None:
                         pending.future.set_exception(error)
@@ -767,7 +764,7 @@ class Session:
                 for line in list(self.told):
                     more = more.removeprefix(f"{line}\n".encode())
                 with contextlib.suppress(Exception):
-                    _print(more.partition(_worker.RAISED.encode())[0], sys.stderr)  # The program gets the exception itself.
+                    _output.show_bytes(more.partition(_worker.RAISED.encode())[0], sys.stderr)  # The program gets the exception itself.
             elif what == "value" and value[:8] not in _worker.MARKS and type(calls.get(number)) is Call and not self.lent:
                 # The same as below, in fewer steps.
                 pending = calls.pop(number)
@@ -789,7 +786,7 @@ class Session:
             try:
                 return self._hear(news)
             except (Exception, SystemExit):
-                _show(traceback.format_exc(), sys.stderr)
+                _output.show(traceback.format_exc(), sys.stderr)
 
     def _collect(self) -> None:
         # A greenlet that waits in the native part would stop all others.
@@ -837,51 +834,6 @@ def _cancel(future: Future) -> None:
     future.set_running_or_notify_cancel()
 
 
-def _write(text: str, to: TextIO | None) -> None:
-    """Prints a text, with escapes for the characters that `to` does not have."""
-    if text and to:
-        try:
-            to.write(text)
-        except UnicodeEncodeError:
-            encoding = getattr(to, "encoding", "ascii")
-            to.write(text.encode(encoding, "backslashreplace").decode(encoding))
-        if hasattr(to, "flush"):  # `print` needs none.
-            to.flush()
-
-
-def _show(text: str, to: TextIO | None) -> None:
-    """Prints a text if that is possible."""
-    with contextlib.suppress(Exception):
-        _write(text, to)
-
-
-def _print(data: bytes, to: Any) -> None:
-    """Prints what a function has written; what is no text as it is, if the stream takes bytes."""
-    text = data.decode(errors="replace")
-    with contextlib.suppress(BrokenPipeError, ValueError):  # Nobody reads it.
-        if text.encode() == data or not hasattr(to, "buffer"):
-            _write(text, to)
-        else:
-            to.flush()
-            to.buffer.write(data)
-            to.flush()
-
-
-#: What calls had to say, up to the sign that begins the details. Each is printed once.
-_notes: set[str] = set()
-
-
-def _tell(text: str) -> None:
-    """Prints a note that has come with a result, once."""
-    what = text.partition("'")[0]
-    if what not in _notes and len(_notes) < 100:
-        _notes.add(what)
-        _show(f"filch: {text}\n", sys.stderr)
-
-
-_worker.tell = _tell
-
-
 def _complete(pending: Pending, what: str, value: bytes | None, text: str, stderr: str) -> None:
     future = pending.future
     try:
@@ -909,7 +861,7 @@ def _complete(pending: Pending, what: str, value: bytes | None, text: str, stder
         else:
             pending.lost = what == "lost" and pending.job is not None
             pending.has_failed = what != "lost"
-            future.set_exception(failure(what, value, text, stderr, pending.made))
+            future.set_exception(_failures.failure(what, value, text, stderr, pending.made))
             if pending.unread:
                 _unread.append(pending)
     except (Exception, SystemExit) as error:  # A result that cannot be unpickled here.
@@ -936,74 +888,6 @@ def tell_unread(remark: str = "and nobody has looked at the result") -> None:
     for (name, text), count in errors.most_common(5):
         what = f"{count} calls of {name}() have failed" if count > 1 else f"{name}() has failed"
         print(f"filch: {what}, {remark}:\n{text}", file=sys.stderr)
-
-
-def failure(what: str, value: bytes | None, text: str, stderr: str, call: str) -> BaseException:
-    """The exception for a call that has no result."""
-    if what == "raised":
-        error, texts = pickle.loads(value or b"")
-        return raised(error, *texts, text=text, call=call)
-    if what in ("late", "crashed"):
-        return _noted(_stopped(what, text, stderr), call and f"the call was {call}")
-    return errors.NodeError(text)
-
-
-def _stopped(what: str, text: str, stderr: str) -> BaseException:
-    """The exception for a call whose worker has ended, with the place where the function was then."""
-    said, _, stack = stderr.partition(_STACK)
-    lines = [line for line in said.splitlines() if line and line not in (f"filch: {text}", _install.CANNOT) and not line.startswith("Fatal Python")]
-    last = "\n".join(lines[-5:])
-    if what == "late":
-        error: BaseException = errors.TaskTimeout(text)
-    else:
-        why = "no node could install the packages" if _install.CANNOT in said else _crash(text)
-        error = errors.TaskFailed(f"{why}: {last}" if last else why)
-    frames = list(itertools.takewhile(lambda line: line.startswith("  ") and "filch_worker.py" not in line, stack.splitlines()))
-    return _noted(error, "\n".join(frames and ["it was here, most recent call first:", *frames]))
-
-
-def raised(error: BaseException | None, trace: str, there: str, node: str, *, text: str = "", call: str = "") -> BaseException:
-    """Returns what a function has raised, with its remote traceback as the cause, and what to do about it. `text` stands for an exception that
-    could not be pickled, and `call` for the text of one that the worker could not read."""
-    trace, call = trace.rstrip(), there or call
-    if error is None:
-        error = errors.TaskFailed(text or trace.splitlines()[-1])
-    if isinstance(error, ModuleNotFoundError) and error.name:
-        hint = _imports.advice(error.name.partition(".")[0])
-        trace += f"\nfilch: {hint}"
-        if sys.version_info < (3, 11):
-            error.args = (f"{error}; {hint}",)
-        _noted(error, hint)
-    error.__cause__ = errors.RemoteTraceback(trace + _hint(error, trace), call, node)
-    return _noted(error, f"{call or 'the call'} ran on {node}")
-
-
-def _noted(error: BaseException, note: str) -> BaseException:
-    """Adds a line to an exception, below its message. Python 3.10 has no place for it, and some exceptions cannot be changed."""
-    if note and hasattr(error, "add_note"):
-        with contextlib.suppress(Exception):
-            error.add_note(note)
-    return error
-
-
-def _crash(cause: str) -> str:
-    """Describes why a worker ended."""
-    kind, _, number = cause.partition(" ")
-    if cause == "signal 9":
-        return "its worker was killed (signal 9), perhaps because the machine ran out of memory"
-    if kind == "signal" and number.isdigit():
-        return f"its worker crashed ({cause}: {signal.strsignal(int(number))})"
-    if kind == "exit" and number.isdigit():
-        return f"the function ended its worker, with exit code {number}"
-    return cause
-
-
-def _hint(error: BaseException, trace: str) -> str:
-    """Says what to do about a variable that only this program's environment has."""
-    name = error.args[0] if isinstance(error, KeyError) and error.args else None
-    if not isinstance(name, str) or name not in os.environ or "__getitem__" not in trace or f"env={{{name!r}" in trace:
-        return ""
-    return f"\nfilch: the node does not have the environment of this program: add env={{{name!r}: os.environ[{name!r}]}} to the task"
 
 
 def program() -> str:
@@ -1148,14 +1032,14 @@ def _end_after_threads() -> None:
     """Calls `_end` in a process of `multiprocessing`, which waits for its threads only after this."""
 
     def others() -> list[threading.Thread]:
-        return [one for one in threading.enumerate() if one.is_alive() and not one.daemon and one is not threading.main_thread() and one.name != _LAST]
+        return [one for one in threading.enumerate() if one.is_alive() and not one.daemon and one is not threading.main_thread() and one.name != _CLOSER]
 
     def end() -> None:
         while threads := others():
             threads[0].join()
         _end()
 
-    threading.Thread(target=end, name=_LAST).start() if others() else _end()
+    threading.Thread(target=end, name=_CLOSER).start() if others() else _end()
 
 
 with contextlib.suppress(RuntimeError):  # The main thread has ended already.

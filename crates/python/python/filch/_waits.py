@@ -5,10 +5,10 @@ from __future__ import annotations
 import json
 import sys
 import time
-from collections.abc import Callable, Iterator
-from typing import TYPE_CHECKING, Any
+from collections.abc import Iterator
+from typing import TYPE_CHECKING
 
-from . import errors
+from . import _output, errors
 
 if TYPE_CHECKING:
     from ._session import Session
@@ -21,7 +21,7 @@ _WATCHED, _JOBS = 16, 3
 _PASSING = {"slot", "step", "job", "delay", "room", "limit", "steward"}
 
 
-def watch(session: Session, show: Callable[[str, Any], None]) -> None:
+def watch(session: Session) -> None:
     """Shows each reason once for calls that were open at two looks in a row. Ends with the session."""
     before: set[str] = set()
     told: set[str] = set()
@@ -37,7 +37,7 @@ def watch(session: Session, show: Callable[[str, Any], None]) -> None:
             for about, text in _reasons(session, old, count == last) if old else ():
                 if about not in told:
                     told.add(about)
-                    show(f"filch: {text}\n", sys.stderr)
+                    _output.show(f"filch: {text}\n", sys.stderr)
         except (errors.NodeError, OSError):  # Calls hear of it themselves.
             continue
         pause, told = (min(2 * pause, _PAUSE[1]), told) if old else (_PAUSE[0], set())

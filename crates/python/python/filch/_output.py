@@ -1,0 +1,54 @@
+"""Prints in the program what its calls have printed, and the notes that come with their results."""
+
+from __future__ import annotations
+
+import contextlib
+import sys
+from typing import Any, TextIO
+
+from . import _worker
+
+
+def _write(text: str, to: TextIO | None) -> None:
+    """Prints a text, with escapes for the characters that `to` does not have."""
+    if text and to:
+        try:
+            to.write(text)
+        except UnicodeEncodeError:
+            encoding = getattr(to, "encoding", "ascii")
+            to.write(text.encode(encoding, "backslashreplace").decode(encoding))
+        if hasattr(to, "flush"):  # `print` needs none.
+            to.flush()
+
+
+def show(text: str, to: TextIO | None) -> None:
+    """Prints a text if that is possible."""
+    with contextlib.suppress(Exception):
+        _write(text, to)
+
+
+def show_bytes(data: bytes, to: Any) -> None:
+    """Prints what a function has written; what is no text as it is, if the stream takes bytes."""
+    text = data.decode(errors="replace")
+    with contextlib.suppress(BrokenPipeError, ValueError):  # Nobody reads it.
+        if text.encode() == data or not hasattr(to, "buffer"):
+            _write(text, to)
+        else:
+            to.flush()
+            to.buffer.write(data)
+            to.flush()
+
+
+#: What calls had to say, up to the sign that begins the details. Each is printed once.
+_notes: set[str] = set()
+
+
+def _tell(text: str) -> None:
+    """Prints a note that has come with a result, once."""
+    what = text.partition("'")[0]
+    if what not in _notes and len(_notes) < 100:
+        _notes.add(what)
+        show(f"filch: {text}\n", sys.stderr)
+
+
+_worker.tell = _tell
