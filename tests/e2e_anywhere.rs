@@ -540,6 +540,20 @@ fn a_limit_on_the_size_of_files_does_not_end_the_node() {
 }
 
 #[test]
+fn a_result_above_the_limit_of_its_submitter_is_named_and_comes_elsewhere() {
+    let wrap = ["sh", "-c", "ulimit -f 4096; exec \"$@\"", "sh"].map(Into::into).to_vec();
+    let limited = NodeOptions { wrap, slots: Some(0), ..NodeOptions::default() };
+    let c = Cluster::of(&[limited, NodeOptions::default()]);
+    let id = job_id(&c.filch(["submit", "-o", "r", "head -c 6000000 /dev/urandom > r"]).run().ok());
+    until("the limit is named", LONG, || {
+        let shown = c.filch(["show", &id]).run().ok().text();
+        check(shown.contains("(ulimit -f)") && shown.contains("on another node"), shown)
+    });
+    c.nodes[1].filch(["fetch", &id]).run().ok();
+    assert_eq!(std::fs::metadata(c.nodes[1].work().join("r")).unwrap().len(), 6_000_000);
+}
+
+#[test]
 fn a_node_opens_to_the_lan_on_a_machine_without_ipv6() {
     if !harness::netns::possible("a_node_opens_to_the_lan_on_a_machine_without_ipv6", false) {
         return;

@@ -5,6 +5,7 @@ use filch_core::view::{JobView, PeerView};
 use filch_types::{Load, Manifest, NodeId};
 
 use super::App;
+use crate::process::rlimits;
 
 fn is_full(load: Option<Load>) -> bool {
     load.is_some_and(|load| load.disk_full())
@@ -53,9 +54,14 @@ pub async fn disk(app: &App, view: &JobView) -> Option<(NodeId, String)> {
         true => format!("in {}", app.config.data_dir.display()),
         false => "there".to_owned(),
     };
-    let mut why = format!(
-        "the disk is full: free some space {place}, or remove finished jobs with `filch prune` on the machines that submitted them; the node goes on by itself"
-    );
+    let mut why = match rlimits::longest_file().filter(|_| node == app.net.id()) {
+        Some(most) => format!(
+            "a file has more than {most} (ulimit -f), or the disk is full: start the node without that limit, or free some space {place}"
+        ),
+        None => format!(
+            "the disk is full: free some space {place}, or remove finished jobs with `filch prune` on the machines that submitted them; the node goes on by itself"
+        ),
+    };
     if node == app.net.id() && view.replicas.len() > 1 {
         let job = view.job.short();
         why += &format!(

@@ -30,8 +30,7 @@ pub fn raise() -> &'static [(Resource, Rlimit)] {
         if let Err(error) = signal(SignalKind::from_raw(Signal::XFSZ.as_raw())) {
             tracing::warn!(%error, "a file that becomes too long will end this node");
         }
-        if let Some(most) = getrlimit(Resource::Fsize).maximum {
-            let most = Size(most);
+        if let Some(most) = longest_file() {
             tracing::warn!(
                 "files of this node can have {most} (ulimit -f); longer ones are refused"
             );
@@ -54,6 +53,11 @@ pub fn raise() -> &'static [(Resource, Rlimit)] {
             (which, before)
         })
     })
+}
+
+/// Returns the length of the longest file that this process may write, if the system limits it.
+pub fn longest_file() -> Option<Size> {
+    getrlimit(Resource::Fsize).maximum.map(Size)
 }
 
 /// Returns the places of a port that may use one part in `parts` of the files that this process can

@@ -54,6 +54,7 @@ pub struct TransferError {
 pub enum Kind {
     /// A blob that should be here is missing or damaged.
     Lost,
+    /// A blob does not fit: the disk is full, or the system allows no file of its length.
     Full,
     /// All nodes that were asked have answered, and none of them has a certain blob.
     Absent,
@@ -87,7 +88,8 @@ impl TransferError {
 
 impl From<PutError> for TransferError {
     fn from(e: PutError) -> Self {
-        let kind = if e.is_full() { Kind::Full } else { Kind::Other };
+        let lacks_room = e.is_full() || matches!(e, PutError::TooLong { .. });
+        let kind = if lacks_room { Kind::Full } else { Kind::Other };
         Self::new(kind, format_args!("blobs cannot be kept: {e}"))
     }
 }
