@@ -605,6 +605,54 @@ class Meaning(unittest.TestCase):
             "True\nTrue\n",
         )
 
+    def test_callbacks_of_a_process_with_threads_reach_its_queue(self):
+        self.check(
+            """
+            import multiprocessing, threading, time, filch
+            def target(queue):
+                global pool
+                threading.Thread(target=threading.main_thread().join).start()
+                queue.put("start")
+                pool = filch.Executor()
+                pool.submit(time.sleep, 0.3).add_done_callback(lambda _: queue.put("end"))
+            context = multiprocessing.get_context("fork")
+            queue = context.Queue()
+            process = context.Process(target=target, args=(queue,))
+            process.start()
+            process.join()
+            queue.put("over")
+            print(*iter(queue.get, "over"))
+            """,
+            "start end\n",
+        )
+
+    def test_map_gives_all_results_before_an_exception_of_any_kind(self):
+        self.check(
+            """
+            import asyncio, filch
+            def check(n):
+                if n == 1501: raise asyncio.CancelledError
+                return n
+            got = []
+            with filch.Executor() as pool:
+                try:
+                    for n in pool.map(check, range(2000)): got.append(n)
+                except asyncio.CancelledError:
+                    print(len(got))
+            """,
+            "1501\n",
+        )
+
+    def test_variables_of_a_call_are_added_to_those_of_its_task(self):
+        self.check(
+            """
+            import os, filch
+            read = filch.Filch().task(lambda: os.environ["A"] + os.environ["B"], env={"A": "a", "B": "b"})
+            print(read.apply_async(env={"B": "c"}).get(), read.delay().get())
+            """,
+            "ac ab\n",
+        )
+
     def test_a_private_node_runs_the_calls_that_callbacks_make_at_the_end(self):
         self.check(
             """

@@ -140,6 +140,11 @@ class Filch:
         return _session.session(self.socket)
 
 
+def overridden(options: Mapping[str, Any], others: Mapping[str, Any]) -> dict[str, Any]:
+    """Returns options with others in their place. Variables of `env` are replaced one by one."""
+    return {**options, **others, "env": {**(options.get("env") or {}), **(others.get("env") or {})}}
+
+
 class Task(_habits.OfTasks, Generic[P, R]):
     """A function that can be called on every machine of the cluster."""
 
@@ -266,7 +271,7 @@ class Task(_habits.OfTasks, Generic[P, R]):
     ) -> AsyncResult[R]:
         """The same with options of `Filch.task` for this call only."""
         if options:
-            task = Task(self.app, self.run, **{"name": self.name, **self.options, **options})
+            task = Task(self.app, self.run, **{"name": self.name, **overridden(self.options, options)})
             task.key = self.key
             return task.apply_async(args, kwargs)
         return self.delay(*args, **(kwargs or {}))

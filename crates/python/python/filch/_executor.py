@@ -17,7 +17,7 @@ from concurrent import futures
 from typing import Any, TypeVar
 
 from . import _failures, _files, _main, _nested, _pack, _pickler, _session, _worker, errors
-from ._app import Declared, Filch, Task
+from ._app import Declared, Filch, Task, overridden
 from ._inside import Inside
 
 T = TypeVar("T")
@@ -253,8 +253,7 @@ class Executor(futures.Executor):
         if not isinstance(fn, Task):
             return self._options
         ours, own = self._options, {name: value for name, value in fn.options.items() if value}
-        both = {"env": {**(ours.get("env") or {}), **own.get("env", {})}, "requirements": (*ours.get("requirements", ()), *own.get("requirements", ()))}
-        return {**ours, **own, **both}
+        return {**overridden(ours, own), "requirements": (*ours.get("requirements", ()), *own.get("requirements", ()))}
 
     def _known_as(self, fn: Callable[..., Any]) -> tuple[Declared, bool]:
         """Returns the function that the session knows, and whether `fn` must travel with its arguments: what is made anew for each call, such as

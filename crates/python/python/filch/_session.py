@@ -1039,7 +1039,11 @@ def _end_after_threads() -> None:
             threads[0].join()
         _end()
 
-    threading.Thread(target=end, name=_CLOSER).start() if others() else _end()
+    if not others():
+        return _end()
+    for step in before_handlers:  # The queues of the process are closed next, and callbacks may use them.
+        step()
+    threading.Thread(target=end, name=_CLOSER).start()
 
 
 with contextlib.suppress(RuntimeError):  # The main thread has ended already.

@@ -754,7 +754,7 @@ def call_each(function, given: list, directory: str, dumps, draw) -> tuple:
             took = clock() - began
             if last and type(value) not in PLAIN and not is_fixed(value):  # The next call may change it, or its files.
                 value = sendable(frozen, value)
-        except (Exception, SystemExit) as error:
+        except BaseException as error:
             if how & RAISES:
                 given[:] = args, {}  # For the message.
                 raise
