@@ -4,7 +4,7 @@
 use crate::harness::cluster::job_id;
 use crate::harness::disk::{self, possible};
 use crate::harness::{
-    Cluster, Cmd, LONG, Node, NodeOptions, check, http, tree, until, write_files,
+    Cluster, Cmd, LONG, Node, NodeOptions, check, each, http, tree, until, write_files,
 };
 
 /// Returns options for a node with a disk of so many megabytes.
@@ -595,6 +595,28 @@ fn room_that_is_made_while_a_task_runs_hides_no_write_that_it_has_lost() {
     run.wait().ok();
     assert_eq!(std::fs::metadata(n.work().join("out")).unwrap().len(), 25_000_000);
     c.down();
+}
+
+#[test]
+fn a_cancel_does_not_undo_a_success_that_does_not_fit() {
+    if !possible("a_cancel_does_not_undo_a_success_that_does_not_fit") {
+        return;
+    }
+    each(0..2, |canceller: usize| {
+        let without_slots = NodeOptions { slots: Some(0), ..small(64) };
+        let c = Cluster::of(&[without_slots, NodeOptions::default()]);
+        let task = "test {} = 1 || sleep 3600; head -c 90M /dev/urandom > {out}";
+        let id = job_id(&c.filch(["submit", "-o", "r{}", task, ":::", "1", "2"]).run().ok());
+        until("the result does not fit", LONG, || {
+            let shown = c.filch(["show", &id]).run().ok().text();
+            check(shown.contains("the disk is full"), shown)
+        });
+        c.nodes[canceller].filch(["cancel", &id]).run().ok();
+        c.filch(["wait", &id]).run().expect(3);
+        let retry = c.filch(["retry", "--detach", &id]).env("FILCH_RECONNECT", "1s").run();
+        retry.expect(4).tells(&["all results"]);
+        c.down();
+    });
 }
 
 #[test]

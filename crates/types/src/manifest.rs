@@ -580,6 +580,10 @@ impl JobSpec {
     pub fn total(&self) -> u32 {
         self.steps.iter().fold(0u32, |n, g| n.saturating_add(g.tasks.count()))
     }
+    /// Returns true if the job is cancelled after a number of failures or successes.
+    pub fn halts(&self) -> bool {
+        self.limits.as_ref().is_some_and(|limits| limits.halt.is_some())
+    }
     /// Returns true if tasks are granted only to free slots, so that none wait in the queue of a
     /// node.
     pub fn is_one_by_one(&self) -> bool {

@@ -349,15 +349,14 @@ impl Node {
         job.and_then(|job| job.sync.summary()).is_some_and(|told| told.state == JobState::Active)
     }
 
-    /// Returns whether another node has halted a job, and its last results do not come here: all who may have them have gone away, or
-    /// they are still elsewhere when they `are_overdue`, as for want of room.
+    /// Returns whether the last results of a cancelled job do not come here: they are still elsewhere when they `are_overdue`, as for want
+    /// of room; or another node has halted it, and all who may have them have gone away.
     pub fn lacks_last_results(&self, id: JobId, are_overdue: bool) -> bool {
         let Some(job) = self.jobs.get(&id) else { return false };
-        let halts = job.manifest.spec.limits.as_ref().is_some_and(|limits| limits.halt.is_some());
         let is_away = |n: &NodeId| *n == self.cx.me || !self.cx.alive(*n);
         let are_away = job.sync.has_bare_cancel() && job.replication.replicas().iter().all(is_away);
         let are_stuck = are_overdue && job.members_ahead(&self.cx).next().is_some();
-        halts && job.state == JobState::Cancelled && (are_away || are_stuck)
+        job.state == JobState::Cancelled && (are_stuck || are_away && job.manifest.spec.halts())
     }
 
     /// Returns the tasks whose final results are gone: this disk has lost them, and nobody else who keeps the job has them.

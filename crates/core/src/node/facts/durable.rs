@@ -85,6 +85,9 @@ impl Job {
         if news.cancel && origin == FactOrigin::Elsewhere {
             self.sync.cancel_came(self.replication.replicas());
             cx.timers.sooner(Timer::AntiEntropy(id), cx.now);
+        } else if news.cancel && cx.disk_is_full() {
+            // Results that did not fit here are on the other disks.
+            self.sync.may_be_ahead(self.replication.replicas());
         }
         self.refresh_state(news.cancel, cx);
         self.maybe_drop(cx);

@@ -61,8 +61,7 @@ impl Reader {
 
     /// Returns true if nobody waits for the files of the job: it is cancelled, and has none that `--halt` may have ended it for.
     async fn is_given_up(&self) -> Result<bool, Stop> {
-        let halts = self.manifest.spec.limits.as_ref().is_some_and(|limits| limits.halt.is_some());
-        let is_awaited = halts && self.app.deliveries.view(self.job).is_some();
+        let is_awaited = self.manifest.spec.halts() && self.app.deliveries.view(self.job).is_some();
         Ok(!is_awaited && self.view().await?.state == JobState::Cancelled)
     }
 

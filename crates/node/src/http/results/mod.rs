@@ -278,7 +278,9 @@ impl Reader {
         let since = self.behind.filter(|_| !is_receiving).unwrap_or_else(Instant::now);
         self.behind = view.behind.then_some(since);
         let are_overdue = view.behind && since.elapsed() >= input::CATCH_UP;
-        if self.app.driver.read(move |n| n.lacks_last_results(job, are_overdue)).await? {
+        // Who cancels a job wants its commands to end, and their exit code says that results are missing.
+        let are_missed = are_overdue && self.manifest.spec.halts();
+        if self.app.driver.read(move |n| n.lacks_last_results(job, are_missed)).await? {
             return Err(input::not_here_yet(&self.app, view, "all results").await);
         }
         Ok(view.behind && !are_overdue)
