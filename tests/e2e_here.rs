@@ -14,6 +14,22 @@ fn a_copy_of_a_directory_is_not_the_shared_one() {
 }
 
 #[test]
+fn tasks_that_hold_all_slots_run_tasks_of_their_own() {
+    let c = Cluster::start(1);
+    let node = &c.nodes[0];
+    // The node is where a command looks for it if nothing else is said.
+    let line = format!(
+        r#"mkdir -p ~/.local/share; ln -s '{}' ~/.local/share/filch
+        printf '#!/bin/sh\n"%s" map -k echo "$1" ::: x y\n' "$(command -v filch)" > inner; chmod +x inner
+        filch map -k --here ./inner ::: a b c; filch map -k ./inner ::: d; filch ls --json | wc -l"#,
+        node.data().display()
+    );
+    let done = node.shell(&line).run().ok().tells(&["runs in a task", "--socket"]);
+    assert_eq!(done.text(), "a x\na y\nb x\nb y\nc x\nc y\nd x\nd y\n2\n");
+    c.down();
+}
+
+#[test]
 fn a_slow_task_has_its_files_for_itself() {
     let c = Cluster::start(2);
     // The last task ends when the same one of a later job has got a second attempt.

@@ -30,6 +30,8 @@ use std::process::ExitCode;
 use clap::Parser;
 
 use crate::args::{Cli, Command, Global};
+use crate::commands::ephemeral::PrivateNode;
+use crate::commands::map::MapArgs;
 use crate::context::Context;
 use crate::error::Error;
 
@@ -83,7 +85,7 @@ pub(crate) fn large_pages(on: bool) {
     let _ = rustix::thread::disable_transparent_huge_pages(!on);
 }
 
-fn dispatch(cli: Cli) -> Result<u8, Error> {
+fn dispatch(mut cli: Cli) -> Result<u8, Error> {
     if matches!(cli.command, Command::Up(_) | Command::Sim(_)) {
         large_pages(true);
     }
@@ -100,6 +102,12 @@ fn dispatch(cli: Cli) -> Result<u8, Error> {
         Command::Invite(args) => commands::machines::invite(&args, &cli.global),
         Command::Join(args) => commands::machines::join(&args, &cli.global),
         command => {
+            let _node = match &command {
+                Command::Run(_) | Command::Map(MapArgs { detach: false, .. }) => {
+                    PrivateNode::in_task(&mut cli.global)?
+                }
+                _ => None,
+            };
             let cx = Context::new(cli.global.clone())?;
             let runtime =
                 tokio::runtime::Builder::new_current_thread().enable_io().enable_time().build()?;

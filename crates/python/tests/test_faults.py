@@ -122,6 +122,19 @@ class Faults(unittest.TestCase):
         self.file.touch()
         nodes.until(self, lambda: self.count() == 2, "the call that has waited for the other one runs")
 
+    def test_a_program_in_the_only_slot_gets_its_results(self):
+        node = nodes.Node(self, "--slots", "1")
+        inner = node.dir / "inner.py"
+        inner.write_text("import filch\nwith filch.Executor() as pool: print(*pool.map(abs, [-1, -2]))")
+        text = f"""
+            import subprocess, sys, filch
+            run = lambda: subprocess.run([{sys.executable!r}, {str(inner)!r}], capture_output=True, text=True)
+            done = filch.Filch().task(run).delay().get()
+            print(done.stdout, done.stderr, sep="")
+            """
+        out, errors = self.program(text, node).communicate(timeout=nodes.LIMIT)
+        self.assertRegex(out, "^1 2\nfilch: this program runs in a task", errors)
+
     def test_a_detached_executor_sends_its_queue_before_the_program_ends(self):
         node = nodes.Node(self, "--slots", "2")
         text = f"""

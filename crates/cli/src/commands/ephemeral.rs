@@ -2,16 +2,63 @@
 //! program.
 
 use std::fs::Permissions;
-use std::io::{Read, Write};
+use std::io::{BufRead, BufReader, Read, Write};
 use std::os::unix::fs::PermissionsExt;
+use std::process::{Child, Command, Stdio};
 
+use filch_api::paths::{DATA_DIR_VAR, SOCKET_VAR};
 use rustix::process::{Signal, getpid, kill_process};
 
 use crate::args::Global;
+use crate::context::say;
 use crate::error::Error;
 
 /// Directory where Linux has a file system in memory for all programs.
 const SHARED_MEMORY: &str = "/dev/shm";
+
+/// Such a node for this command. It is shut down when this value is dropped.
+pub(crate) struct PrivateNode(Child);
+
+impl PrivateNode {
+    /// Starts one if this process belongs to a task and no node is named, and makes `global` lead to it. A command that waits for
+    /// other tasks holds the slot of its own, so on the nodes of the cluster they might never get one.
+    pub(crate) fn in_task(global: &mut Global) -> Result<Option<Self>, Error> {
+        let is_set = |name| std::env::var_os(name).is_some_and(|value| !value.is_empty());
+        // Workers get the socket from their node, not from the user.
+        let is_named = global.socket.is_some()
+            || global.data_dir.is_some()
+            || is_set(DATA_DIR_VAR)
+            || is_set(SOCKET_VAR) && !is_set("FILCH_ANSWERS");
+        if is_named || !is_set("FILCH_SLOT") {
+            return Ok(None);
+        }
+        let mut command = Command::new(std::env::current_exe()?);
+        command.args(["up", "--ephemeral", "--config", "/dev/null"]);
+        command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::null());
+        let (mut node, mut socket) = (Self(command.spawn()?), String::new());
+        if let Some(out) = node.0.stdout.take() {
+            BufReader::new(out).read_line(&mut socket)?;
+        }
+        if socket.is_empty() {
+            let why = "this command runs in a task, and the node for its own tasks did not start";
+            return Err(Error::failed(why, "`filch up --ephemeral` says why"));
+        }
+        if !global.quiet {
+            say(
+                "this command runs in a task, so its own tasks run on this machine only; --socket names another node",
+            );
+        }
+        global.socket = Some(socket.trim_end().into());
+        Ok(Some(node))
+    }
+}
+
+impl Drop for PrivateNode {
+    fn drop(&mut self) {
+        // This closes its standard input first.
+        let _ = self.0.wait();
+    }
+}
 
 /// Directories of such a node. They are removed when this value is dropped.
 pub(super) struct Home {

@@ -50,7 +50,7 @@ Examples:
 pub(crate) struct MapArgs {
     /// Return when the job is accepted, and print its id
     #[arg(long, help_heading = "Seldom needed", conflicts_with_all = ["joblog", "results"])]
-    detach: bool,
+    pub(crate) detach: bool,
     #[command(flatten)]
     pub(crate) job: JobArgs,
     #[command(flatten)]

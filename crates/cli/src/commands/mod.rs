@@ -7,7 +7,7 @@ pub(crate) mod data;
 mod detach;
 pub(crate) mod doctor;
 pub(crate) mod down;
-mod ephemeral;
+pub(crate) mod ephemeral;
 pub(crate) mod events;
 pub(crate) mod explain;
 pub(crate) mod fetch;

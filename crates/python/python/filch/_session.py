@@ -242,12 +242,14 @@ class Session:
         #: Whether tasks may have called tasks.
         self.nested = False
         try:
-            self.native = _filch.Session(socket)
+            self.native: Any = None if socket is None and may_start and _is_in_task() else _filch.Session(socket)
         except errors.NodeError:
             if socket is not None:
                 raise
             if not may_start:
                 raise errors.NodeError("no node runs here, and only a node knows results by their id: ask again when `filch up` has started one") from None
+            self.native = None
+        if self.native is None:
             self.private, socket = _private_node()
             memory = pathlib.Path(socket).with_name("memory")
             self.memory = str(memory.resolve()) if memory.is_dir() else None
@@ -905,10 +907,21 @@ def _is_in_pool() -> bool:
     return getattr(target, "__module__", None) == "multiprocessing.pool"
 
 
+def _is_in_task() -> bool:
+    """Whether a task has started this program, and no variable names a node. It holds a slot then, which its calls might need."""
+    get = os.environ.get
+    is_named = get("FILCH_DATA_DIR") or get("FILCH_SOCKET") and not get("FILCH_ANSWERS")  # Workers get the socket from their node.
+    return bool(get("FILCH_SLOT") and not is_named)
+
+
 def _private_node() -> tuple[subprocess.Popen, str]:
     """Starts a node that ends with this process: its standard input is a pipe that closes then."""
+    options = []
+    if _is_in_task():
+        options = ["--config", os.devnull]  # The file is that of the node which runs the task.
+        _output.show("filch: this program runs in a task, so its calls run on this machine only; `socket=` names another node\n", sys.stderr)
     node = subprocess.Popen(
-        [program(), "up", "--ephemeral"],
+        [program(), "up", "--ephemeral", *options],
         stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=subprocess.DEVNULL,
         env=dict(os.environ, PATH=_surroundings.path()), start_new_session=True, text=True,
     )
