@@ -190,6 +190,7 @@ _ALWAYS = ("sys", "warnings", "locale")
 _USUAL: dict[str, Callable[[Any], bool]] = {
     "decimal": lambda decimal: ((now := decimal.getcontext()).prec, now.rounding) == (28, "ROUND_HALF_EVEN"),
     "numpy": lambda numpy: numpy.geterr() == {"divide": "warn", "over": "warn", "under": "ignore", "invalid": "warn"},
+    "matplotlib": lambda matplotlib: True,
 }
 _unusual: set[str] = set()
 #: Attributes of classes that the program has set, and has heard of.

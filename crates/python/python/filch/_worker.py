@@ -155,6 +155,24 @@ def _set_numpy(module, value: tuple) -> None:
     module.set_printoptions(**{name: one for name, one in value[1].items() if module.get_printoptions().get(name) != one})
 
 
+def _is_inline(matplotlib) -> bool:
+    """Returns whether figures are shown as in a notebook, where `show` closes them. The usual way to ask would choose a backend."""
+    return "inline" in str(dict.get(matplotlib.rcParams, "backend"))
+
+
+def _set_inline(matplotlib, is_inline: bool) -> None:
+    """Lets `show` close the figures, or else the next call would draw into them. The backend of notebooks may be missing here."""
+    name = "filch_inline"
+    if is_inline:
+        from matplotlib.backends.backend_agg import FigureCanvasAgg
+
+        backend = sys.modules.setdefault(name, types.ModuleType(name))
+        vars(backend).update(FigureCanvas=FigureCanvasAgg, show=lambda *_, **__: sys.modules["matplotlib.pyplot"].close("all"))
+        matplotlib.use("module://" + name)
+    elif name in sys.modules:
+        matplotlib.use("agg")
+
+
 def _set_filters(module, value: list) -> None:
     module.resetwarnings()
     module.filters[:] = filter(None, value)
@@ -190,6 +208,7 @@ SETTINGS = {
     "locale": (_locale, _set_locale),
     "decimal": (_decimal, lambda decimal, value: decimal.setcontext(decimal.Context(*value))),
     "numpy": (_numpy, _set_numpy),
+    "matplotlib": (_is_inline, _set_inline),
 }
 
 
