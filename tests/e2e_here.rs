@@ -26,6 +26,10 @@ fn tasks_that_hold_all_slots_run_tasks_of_their_own() {
     );
     let done = node.shell(&line).run().ok().tells(&["runs in a task", "--socket"]);
     assert_eq!(done.text(), "a x\na y\nb x\nb y\nc x\nc y\nd x\nd y\n2\n");
+    for need in ["--on n0", "--gpus 1", "--resource licence=1"] {
+        let line = format!("filch run \"$(command -v filch) run {need} true\"");
+        node.shell(&line).run().expect(2).tells(&["in a task, whose own node"]);
+    }
     c.down();
 }
 

@@ -125,7 +125,14 @@ class Faults(unittest.TestCase):
     def test_a_program_in_the_only_slot_gets_its_results(self):
         node = nodes.Node(self, "--slots", "1")
         inner = node.dir / "inner.py"
-        inner.write_text("import filch\nwith filch.Executor() as pool: print(*pool.map(abs, [-1, -2]))")
+        inner.write_text(textwrap.dedent("""
+            import filch
+            app = filch.Filch()
+            for ask in lambda: app.result("abcd:0"), lambda: app.task(abs, gpus=1).delay(1).get():
+                try: ask()
+                except Exception as error: print("in a task" in str(error), end=" ")
+            with filch.Executor() as pool: print(*pool.map(abs, [-1, -2]))
+            """))
         text = f"""
             import subprocess, sys, filch
             run = lambda: subprocess.run([{sys.executable!r}, {str(inner)!r}], capture_output=True, text=True)
@@ -133,7 +140,7 @@ class Faults(unittest.TestCase):
             print(done.stdout, done.stderr, sep="")
             """
         out, errors = self.program(text, node).communicate(timeout=nodes.LIMIT)
-        self.assertRegex(out, "^1 2\nfilch: this program runs in a task", errors)
+        self.assertRegex(out, "^True True 1 2\nfilch: this program runs in a task", errors)
 
     def test_a_detached_executor_sends_its_queue_before_the_program_ends(self):
         node = nodes.Node(self, "--slots", "2")

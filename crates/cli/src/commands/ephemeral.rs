@@ -16,6 +16,15 @@ use crate::error::Error;
 /// Directory where Linux has a file system in memory for all programs.
 const SHARED_MEMORY: &str = "/dev/shm";
 
+fn is_set(variable: &str) -> bool {
+    std::env::var_os(variable).is_some_and(|value| !value.is_empty())
+}
+
+/// Returns true if this process belongs to a task.
+pub(super) fn is_in_task() -> bool {
+    is_set("FILCH_SLOT")
+}
+
 /// Such a node for this command. It is shut down when this value is dropped.
 pub(crate) struct PrivateNode(Child);
 
@@ -23,13 +32,12 @@ impl PrivateNode {
     /// Starts one if this process belongs to a task and no node is named, and makes `global` lead to it. A command that waits for
     /// other tasks holds the slot of its own, so on the nodes of the cluster they might never get one.
     pub(crate) fn in_task(global: &mut Global) -> Result<Option<Self>, Error> {
-        let is_set = |name| std::env::var_os(name).is_some_and(|value| !value.is_empty());
         // Workers get the socket from their node, not from the user.
         let is_named = global.socket.is_some()
             || global.data_dir.is_some()
             || is_set(DATA_DIR_VAR)
             || is_set(SOCKET_VAR) && !is_set("FILCH_ANSWERS");
-        if is_named || !is_set("FILCH_SLOT") {
+        if is_named || !is_in_task() {
             return Ok(None);
         }
         let mut command = Command::new(std::env::current_exe()?);
@@ -45,7 +53,7 @@ impl PrivateNode {
         }
         if !global.quiet {
             say(
-                "this command runs in a task, so its own tasks run on this machine only; --socket names another node",
+                "this command runs in a task, so it has a node of its own, without the cluster's machines, data and jobs; --socket names another",
             );
         }
         global.socket = Some(socket.trim_end().into());

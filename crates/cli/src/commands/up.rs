@@ -7,7 +7,7 @@ use filch_node::{Config, Settings};
 
 use super::as_root;
 use super::detach;
-use super::ephemeral::Home;
+use super::ephemeral::{Home, is_in_task};
 use super::json_log::{self, LogFormat};
 use super::log;
 use crate::args::Global;
@@ -117,7 +117,8 @@ pub(crate) fn run(args: UpArgs, global: Global) -> Result<u8, Error> {
 
 fn start(args: &UpArgs, mut global: Global, format: LogFormat) -> Result<u8, Error> {
     let home = args.ephemeral.then(|| Home::make(&mut global)).transpose()?;
-    let config = args.config(&global)?;
+    let mut config = args.config(&global)?;
+    config.serves_task = args.ephemeral && is_in_task() && !config.has_members();
     if args.detach {
         return detach::up(&config, &global);
     }

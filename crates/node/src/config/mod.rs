@@ -48,6 +48,8 @@ pub struct Config {
     pub resources: BTreeMap<String, u32>,
     /// True if the node takes tasks only while nobody uses the machine.
     pub when_idle: bool,
+    /// True if the node serves only a task of another one. It has no GPUs but those of that task, and refuses jobs that it cannot run.
+    pub serves_task: bool,
     /// Addresses to listen on, as multiaddresses. If empty, the node listens only on this machine.
     pub listen: Vec<String>,
     /// True if the node looks for other members on the LAN.
@@ -166,6 +168,7 @@ impl Config {
             name,
             slots: s.slots.unwrap_or_else(cpus),
             when_idle: s.when_idle.unwrap_or(false),
+            serves_task: false,
             labels: labels(s.labels.unwrap_or_default())?,
             resources: s.resources.unwrap_or_default(),
             listen,
@@ -178,10 +181,7 @@ impl Config {
             result_copies: result_copies(s.result_copies)?,
             spawner: None,
             disk: s.disk.as_deref().map(disk).transpose()?,
-            grace: match s.grace {
-                Some(text) => timing::duration("grace", &text)?,
-                None => std::time::Duration::from_secs(10),
-            },
+            grace: timing::duration("grace", s.grace.as_deref().unwrap_or("10s"))?,
             metrics: s.metrics.as_deref().map(metrics_address).transpose()?,
             keep: period("keep", s.keep.as_deref(), KEEP)?,
             scrub: period("scrub", s.scrub.as_deref(), SCRUB)?,

@@ -10,6 +10,7 @@ use filch_api::{CallsRequest, Code, Problem, SubmitLine, SubmitRequest, routes};
 use filch_core::Input;
 use filch_core::io::Reply;
 use filch_core::view::{JobView, PeerView};
+use filch_types::resources::{Candidate, Unmet, unmet};
 use filch_types::{JobId, JobSpec, Mode, NodeId, Nonce};
 
 use super::ndjson::{self, Gone, Lines};
@@ -86,6 +87,9 @@ async fn start(
     let mut spec = request.spec;
     divide::resolve(&mut spec, app.config.registry.kinds())?;
     spec.check().map_err(|e| fail(Code::SpecInvalid, e))?;
+    if app.config.serves_task {
+        check_needs(app, &spec).await?;
+    }
     count_closure(&mut spec);
     let spec = divide::checked(app, spec).await?;
     for job in &spec.after {
@@ -119,6 +123,22 @@ async fn start(
             Err(fail)
         }
     }
+}
+
+/// Fails if tasks of a job cannot run on this node. No other one will come, and nobody reads why a task's job waits.
+async fn check_needs(app: &App, spec: &JobSpec) -> Result<(), Fail> {
+    let own = |n: &filch_core::Node| (n.own().0.to_vec(), n.own().1.clone());
+    let (capabilities, has) = app.driver.read(own).await?;
+    let here = [Candidate { capabilities: &capabilities, has: &has, load: None }];
+    let what = match spec.steps.iter().find_map(|g| unmet(&g.resources, &g.nodes, &here)) {
+        Some(Unmet::Labels(labels)) => format!("is not `{labels}`"),
+        Some(Unmet::Short(short)) if short.resource == "gpu_percent" => "has too few GPUs".into(),
+        Some(Unmet::Short(short)) => format!("has too little of `{}`", short.resource),
+        Some(Unmet::Paused) | None => return Ok(()),
+    };
+    let advice = "ask for that in the job of the task, or name the socket of the cluster's node";
+    let why = format_args!("this runs in a task, whose own node {what}; {advice}");
+    Err(fail(Code::SpecInvalid, why))
 }
 
 /// Makes room for a job and notes where its files go. Returns the reason if the disk is too full.

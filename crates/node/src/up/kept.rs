@@ -70,7 +70,7 @@ impl Stores {
         let lost: Lost = Arc::new(move |blob: BlobId| told.blob(blob));
         let host = Arc::new(StoreHost::new(store.clone(), lists.clone(), lost.clone()));
         let told = (inbox.clone(), stats.clone());
-        let hardware = Hardware::look();
+        let hardware = Hardware::look(config.serves_task);
         let exec = start_exec(config, dir, keys.id(), &hardware, host.clone(), told)?;
 
         restore::settle_store(dir, &mut ledger)?;

@@ -241,8 +241,11 @@ class Session:
         self.is_hearing = self.has_called = False
         #: Whether tasks may have called tasks.
         self.nested = False
+        is_apart = socket is None and _is_in_task()
+        if is_apart and not may_start:
+            raise errors.NodeError("this program runs in a task, and so without the cluster's results: name its node, as in `Filch(socket=…)`")
         try:
-            self.native: Any = None if socket is None and may_start and _is_in_task() else _filch.Session(socket)
+            self.native: Any = None if is_apart else _filch.Session(socket)
         except errors.NodeError:
             if socket is not None:
                 raise
@@ -919,7 +922,7 @@ def _private_node() -> tuple[subprocess.Popen, str]:
     options = []
     if _is_in_task():
         options = ["--config", os.devnull]  # The file is that of the node which runs the task.
-        _output.show("filch: this program runs in a task, so its calls run on this machine only; `socket=` names another node\n", sys.stderr)
+        _output.show("filch: this program runs in a task, so it has a node of its own, without the cluster's machines, data and jobs; `Filch(socket=…)` names another\n", sys.stderr)
     node = subprocess.Popen(
         [program(), "up", "--ephemeral", *options],
         stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=subprocess.DEVNULL,
