@@ -116,19 +116,22 @@ class Examples(unittest.TestCase):
     def test_a_figure_that_was_shown_is_not_drawn_into_again(self):
         node = nodes.Node(self, "--slots", "1")
         text = """if True:
-            import filch, matplotlib.pyplot as plt
+            import filch
             def draw(n):
+                import matplotlib.pyplot as plt
                 plt.plot([0, n])
                 curves = len(plt.gca().lines)
                 plt.show()
                 return curves
-            with filch.Executor() as pool: print(*pool.map(draw, range(3)))
+            for _ in range(2):
+                with filch.Executor() as pool: print(*pool.map(draw, range(3)))
+                import matplotlib.pyplot
             """
         home = node.dir / "home"
         (home / ".config").mkdir(parents=True)
         env = dict(os.environ, FILCH_SOCKET=str(node.socket), HOME=str(home), MPLBACKEND="module://matplotlib_inline.backend_inline")
         done = subprocess.run([sys.executable, "-c", text], capture_output=True, text=True, env=env, cwd=home, timeout=120)
-        self.assertEqual(done.stdout, "1 1 1\n", done.stderr)
+        self.assertEqual(done.stdout, "1 1 1\n" * 2, done.stderr)
         self.assertNotIn("has looked for", done.stderr)
 
     @needs("starlette", "uvicorn", "PIL")

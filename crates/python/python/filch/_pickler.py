@@ -320,7 +320,8 @@ class Uses:
 
     def named_settings(self) -> dict[str, Any]:
         """Returns what the program has set in the modules that the code names, and in those where it has changed how numbers are computed."""
-        found = {}
+        # A function may import matplotlib before its notebook does.
+        found: dict[str, Any] = {"matplotlib": True} if "matplotlib" in self.words and "inline" in os.environ.get("MPLBACKEND", "") else {}
         for name, is_usual in _USUAL.items():
             module = sys.modules.get(name)
             if module is None:

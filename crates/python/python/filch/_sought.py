@@ -177,7 +177,7 @@ def fitting(path: str, directory: str, near: list, above: list) -> list:
         if here.startswith(place + os.sep):
             rest = here[len(place) + 1 :]
             found = fnmatch.filter(names, rest.removeprefix("**/").partition(os.sep)[0])
-            if place == there and rest.startswith("."):  # Libraries look for their settings in the user's home.
+            if place == there == os.environ.get("HOME") and rest.startswith("."):  # Libraries look for their settings in the user's home.
                 return []
             if not found and rest.startswith("**/"):  # It may be in any directory.
                 found = [name for name in names if "." not in name]

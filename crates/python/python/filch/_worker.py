@@ -163,6 +163,8 @@ def _is_inline(matplotlib) -> bool:
 def _set_inline(matplotlib, is_inline: bool) -> None:
     """Lets `show` close the figures, or else the next call would draw into them. The backend of notebooks may be missing here."""
     name = "filch_inline"
+    if "inline" not in os.environ.get("MPLBACKEND", "inline"):  # `env` has chosen another one.
+        return
     if is_inline:
         from matplotlib.backends.backend_agg import FigureCanvasAgg
 
