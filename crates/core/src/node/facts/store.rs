@@ -39,7 +39,7 @@ pub fn tasks_of(body: &FactBody) -> (Attempts<Range>, Attempts<PartId>) {
     match body {
         FactBody::ResultBatch(runs) => ranges.extend(runs.iter().map(|r| (r.range(), r.attempt))),
         FactBody::Parts(results) => results.iter().for_each(|r| match r.task {
-            TaskRef::Index(i) => ranges.push((Range::new(i, i + 1), r.attempt)),
+            TaskRef::Index(i) => ranges.push((Range::new(i, i.saturating_add(1)), r.attempt)),
             TaskRef::Part(part) => parts.push((part, r.attempt)),
         }),
         _ => {}
