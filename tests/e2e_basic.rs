@@ -688,3 +688,28 @@ fn what_another_user_has_put_into_a_place_for_all_is_not_used() {
     let _listener = std::thread::spawn(listen).join().unwrap();
     filch().args(["nodes", "--socket"]).arg(&socket).run().refused(4, &["another user"]);
 }
+
+#[test]
+fn submit_does_not_ignore_what_it_is_given_on_stdin() {
+    let c = Cluster::start(1);
+    let node = &c.nodes[0];
+    for line in ["seq 3 > lines; filch submit sort < lines", "filch submit bash < lines"] {
+        node.shell(line).run().expect(2).tells(&["does not read stdin", "-a -"]);
+    }
+    // If the values are late, this is a warning.
+    node.shell("seq 3 | filch submit echo").run().tells(&["does not read stdin"]);
+    let line = "seq 2 | while read n; do filch wait -q $(filch submit echo $n); done
+        filch wait -q $(seq 3 3 | filch submit -a - echo); : > empty; filch wait -q $(filch submit echo 4 < empty)";
+    assert_eq!(node.shell(line).run().ok().text(), "1\n2\n3\n4\n");
+    c.down();
+}
+
+#[test]
+fn a_job_file_gets_variables_and_numbers_as_a_command_line_does() {
+    let c = Cluster::start(1);
+    let line = r#"echo 'echo $B $C' > s.sh
+        printf '%s\n' '[step.a]' 'run = "echo $A {} $(sh s.sh)"' 'input = "s.sh"' 'values = [3.10]' 'env = ["C=file"]' > j.toml
+        export A=a B=b C=c; filch wait -q $(filch submit j.toml)"#;
+    assert_eq!(c.nodes[0].shell(line).run().ok().text(), "a 3.10 b file\n");
+    c.down();
+}

@@ -8,7 +8,7 @@
 //! cannot be read, not with an empty one: a program that needs it fails with an error instead of a
 //! wrong result.
 
-use std::fs::File;
+use std::fs::{File, Metadata};
 use std::io::{self, ErrorKind, IsTerminal, Read, Seek};
 use std::os::fd::AsFd;
 use std::os::unix::fs::{FileTypeExt, MetadataExt};
@@ -31,6 +31,8 @@ use crate::render::words;
 const PATIENCE: Duration = Duration::from_secs(2);
 /// Further time after which a silent pipe is given up.
 const SILENT: Duration = Duration::from_secs(8);
+/// Time that a command which does not read stdin waits to see whether something comes.
+const GLANCE: Duration = Duration::from_secs(1);
 /// Size of a piece that is read, and number of pieces that are read ahead of the node.
 const CHUNK: usize = 128 * 1024;
 const AHEAD: usize = 4;
@@ -54,23 +56,44 @@ pub(crate) struct StdinArgs {
     stdin: bool,
 }
 
+/// Returns stdin, unless it is closed, a terminal or `/dev/null`.
+fn given() -> Option<(File, Metadata)> {
+    let input = File::from(io::stdin().as_fd().try_clone_to_owned().ok()?);
+    let meta = input.metadata().ok()?;
+    (!input.is_terminal() && !meta.file_type().is_char_device()).then_some((input, meta))
+}
+
+/// Returns true if stdin was meant for this command alone. A file from which nothing was read is:
+/// some shells redirect themselves before they start a command.
+fn is_own(mut input: &File, meta: &Metadata) -> bool {
+    let untouched = meta.is_file() && matches!(input.stream_position(), Ok(0));
+    untouched || !is_shared((meta.dev(), meta.ino()))
+}
+
+/// Fails if `filch submit` of a single task was given something on stdin: that may be values or
+/// data, and the task would get neither. Warns of a pipe that is open and silent.
+pub(crate) async fn refuse(cx: &Context) -> Result<(), Error> {
+    const WHY: &str = "without values, `filch submit` makes one task and does not read stdin";
+    const HOW: &str = "`-a -` makes a task of each line, and --pipe gives tasks parts of it; `< /dev/null` says that it is not meant";
+    let Some((input, _)) = given().filter(|(input, meta)| is_own(input, meta)) else {
+        return Ok(());
+    };
+    let (begun, _bytes) = read(input, MOST, Arc::default())?;
+    match timeout(GLANCE, begun).await {
+        Ok(Ok(Begun::Bytes)) => return Err(Error::usage(WHY, HOW)),
+        Ok(_) => {}
+        Err(_) => cx.warn(format_args!("filch: {WHY}: {HOW}")),
+    }
+    Ok(())
+}
+
 /// Reads the stdin of this command into the store of the node, if the task needs it.
 pub(crate) async fn pass_on(cx: &Context, args: StdinArgs) -> Result<Stdin, Error> {
-    let Ok(input) = io::stdin().as_fd().try_clone_to_owned().map(File::from) else {
-        return Ok(Stdin::Empty);
-    };
-    let Ok(meta) = input.metadata() else { return Ok(Stdin::Empty) };
-    // The input is a terminal or /dev/null.
-    if args.no_stdin || input.is_terminal() || meta.file_type().is_char_device() {
-        return Ok(Stdin::Empty);
-    }
-    // A file from which nothing was read belongs to this command alone: some shells redirect
-    // themselves before they start a command.
-    let untouched = meta.is_file() && matches!((&input).stream_position(), Ok(0));
+    let Some((input, meta)) = given().filter(|_| !args.no_stdin) else { return Ok(Stdin::Empty) };
     if meta.is_dir() {
         return Err(Error::usage("stdin is a directory", "redirect a file, or say -n for none"));
     }
-    if !args.stdin && !untouched && is_shared((meta.dev(), meta.ino())) {
+    if !args.stdin && !is_own(&input, &meta) {
         return Ok(Stdin::Unreadable);
     }
     let most = if args.stdin || meta.is_file() { u64::MAX } else { MOST };

@@ -134,6 +134,11 @@ impl Planner {
         }
     }
 
+    /// Returns true if the command has no values and no pieces, so that it is one task.
+    pub(crate) fn is_single(&self) -> bool {
+        self.sources.is_empty() && !self.args.pipe.pipe
+    }
+
     /// Returns true if further jobs may follow.
     pub(crate) fn has_more(&self) -> bool {
         match &self.input {

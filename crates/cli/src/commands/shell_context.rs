@@ -186,9 +186,14 @@ pub(crate) fn environment(all: bool) -> Vec<(String, String)> {
         .collect()
 }
 
+/// Gives the tasks of a plan the exported variables that their scripts name.
+pub(crate) fn set_for_scripts(plan: &mut Plan) {
+    named_in_scripts(plan).into_iter().for_each(|(name, value)| plan.env(name, value));
+}
+
 /// Returns the exported variables that the scripts of the first task name: as `$REF` or `${REF}`, or
 /// between quotes, as Python, Perl and R do.
-pub(crate) fn named_in_scripts(plan: &Plan) -> Vec<(String, String)> {
+fn named_in_scripts(plan: &Plan) -> Vec<(String, String)> {
     let Ok(task) = plan.task(0) else { return Vec::new() };
     let exported: HashMap<String, String> = environment(false).into_iter().collect();
     let mut found = BTreeMap::new();

@@ -17,6 +17,7 @@ use crate::follow::capabilities;
 use crate::job_file;
 use crate::plan::preview;
 use crate::render::words;
+use crate::stdin;
 use crate::submit::{Pending, delivery_dir, submit};
 
 /// Submit a job and return: prints its id when enough nodes have a copy
@@ -79,6 +80,9 @@ async fn file(mut args: JobArgs, cx: &mut Context) -> Result<u8, Error> {
 /// Submits and waits for the copies only.
 pub(crate) async fn detached(args: JobArgs, once: bool, cx: &mut Context) -> Result<u8, Error> {
     let mut planner = Planner::new(args, false, once)?.start(cx).await?;
+    if planner.is_single() {
+        stdin::refuse(cx).await?;
+    }
     let Some((plan, _)) = planner.next().await? else {
         cx.say(planner.why_nothing());
         return Ok(0);

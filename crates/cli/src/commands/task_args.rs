@@ -116,9 +116,7 @@ impl TaskArgs {
     /// Returns the checked job. Its tasks get the variables that their scripts name.
     pub(crate) fn plan(&self, job: JobBuilder) -> Result<Plan, Error> {
         let mut plan = job.plan().map_err(PlanError::from)?;
-        shell_context::named_in_scripts(&plan)
-            .into_iter()
-            .for_each(|(name, value)| plan.env(name, value));
+        shell_context::set_for_scripts(&mut plan);
         Ok(plan)
     }
     /// Checks what only the node knows, says what goes along and what does not, and makes the directory for output files.

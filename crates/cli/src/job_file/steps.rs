@@ -11,6 +11,7 @@ use filch_types::manifest::{Edge, EdgeKind};
 use super::keys::StepKeys;
 use super::sources;
 use super::table::KeyTable;
+use crate::commands::shell_context;
 use crate::options::TaskOptions;
 use crate::plan::{PlanError, Table};
 
@@ -57,11 +58,13 @@ impl FileStep<'_> {
         let resolve = |word: &String| names.map_or(Ok(word.clone()), |names| names.resolve(word));
         let words: Vec<String> =
             run.iter().map(resolve).collect::<Result<_, _>>().map_err(wrong)?;
+        let variables = shell_context::variables(words.iter().chain(&options.worker));
         let job = match (options.program(&words), self.table.get("run")) {
             (Some(job), _) => job,
             (None, Some(run)) if run.get_ref().is_str() => JobBuilder::shell(words.concat()),
             (None, _) => JobBuilder::command(words),
         };
+        let job = shell_context::set(job, variables);
         let job = options.write(job, names).map_err(wrong)?.named_files();
         Ok(tasks.cloned().into_iter().fold(job, |job, tasks| tasks.add_to(job)))
     }
@@ -128,7 +131,9 @@ pub(super) fn plan(
         let job = whole(step.job(tasks[jobs.len()].as_ref())?);
         jobs.push(job.step(step.name, edges, step.keys.priority, step.keys.keep));
     }
-    StepsPlan::new(jobs).map_err(|error| sorted[error.step].described(&error))
+    let mut plan = StepsPlan::new(jobs).map_err(|error| sorted[error.step].described(&error))?;
+    plan.steps_mut().iter_mut().for_each(shell_context::set_for_scripts);
+    Ok(plan)
 }
 
 /// Adds the last step of a path to `sorted`, behind those that it waits for. Each step of the path waits for the next.

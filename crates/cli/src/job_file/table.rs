@@ -123,7 +123,8 @@ pub(super) fn text(value: &Value<'_>) -> Option<String> {
         // Permissions are read in octal anyway.
         DeValue::Integer(n) if n.radix() == 8 => n.as_str().to_owned(),
         DeValue::Integer(n) => i128::from_str_radix(n.as_str(), n.radix()).ok()?.to_string(),
-        DeValue::Float(n) => n.as_str().parse::<f64>().ok()?.to_string(),
+        // As it is written: 3.10 may be a version.
+        DeValue::Float(n) => n.as_str().to_owned(),
         DeValue::Boolean(yes) => yes.to_string(),
         _ => return None,
     })

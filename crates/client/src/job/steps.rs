@@ -62,6 +62,11 @@ impl StepsPlan {
         &self.steps
     }
 
+    /// Returns the steps, to give them further variables with [`Plan::env`].
+    pub fn steps_mut(&mut self) -> &mut [Plan] {
+        &mut self.steps
+    }
+
     /// Returns the directory for output files.
     pub fn output_dir(&self) -> Option<&Path> {
         self.steps.first().and_then(|plan| plan.settings.deliver_to.as_deref())
