@@ -122,6 +122,21 @@ class Faults(unittest.TestCase):
         self.file.touch()
         nodes.until(self, lambda: self.count() == 2, "the call that has waited for the other one runs")
 
+    def test_joblib_runs_no_more_at_once_than_it_is_told(self):
+        text = f"""
+            import filch, os, time
+            from joblib import Parallel, delayed, parallel_config
+            def count(n):
+                os.makedirs(own := f"{self.file}/{{n}}")
+                time.sleep(0.2)
+                seen = len(os.listdir("{self.file}"))
+                os.rmdir(own)
+                return seen
+            with parallel_config(backend="filch"): print(max(Parallel(2, pre_dispatch="all")(map(delayed(count), range(12)))) <= 2)
+            """
+        out, errors = self.program(text, nodes.Node(self, "--slots", "6")).communicate(timeout=nodes.LIMIT)
+        self.assertEqual(out, "True\n", errors)
+
     def test_a_program_in_the_only_slot_gets_its_results(self):
         node = nodes.Node(self, "--slots", "1")
         inner = node.dir / "inner.py"

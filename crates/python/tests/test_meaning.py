@@ -643,6 +643,20 @@ class Meaning(unittest.TestCase):
             "1501\n",
         )
 
+    def test_options_count_however_they_are_written(self):
+        self.check(
+            """
+            import functools, os, filch
+            app = filch.Filch()
+            read = app.task(lambda a, b: os.environ["MODE"] + a + b, env={"MODE": "m"}, gpus=0, on=None)
+            with filch.Executor() as pool: print(*pool.map(functools.partial(read, "a"), "bc"), pool.submit(read, "d", "e").result())
+            print(app.task(abs, requirements="numpy").options["requirements"])
+            try: read.apply_async({"a": 1, "b": 2})
+            except TypeError: print("refused")
+            """,
+            "mab mac mde\n('numpy',)\nrefused\n",
+        )
+
     def test_variables_of_a_call_are_added_to_those_of_its_task(self):
         self.check(
             """

@@ -1120,6 +1120,20 @@ class Same(unittest.TestCase):
         said = "units.Config.rate,\nunits.Small.depth,\nunits.Config.Server.host,\n"
         self.prints(text, f"(10, 1, 'here')\n{said}(10, 1, 'here')\nunits.Config.extra,\nunits.Config.unused,\n")
 
+    def test_joblib_reads_other_results_and_keeps_to_its_numbers(self):
+        text = """
+            import filch, os, tempfile, time
+            from joblib import Parallel, delayed, parallel_config
+            here = tempfile.TemporaryDirectory()
+            def once(n, place):
+                if not os.path.exists(f"{place}/{n}"): raise OSError(open(f"{place}/{n}", "w").close())
+                return n
+            with filch.Executor() as pool, parallel_config(backend="filch", retries=1):
+                first = pool.map(lambda n: time.sleep(0.02) or n, range(40), buffersize=2)
+                print(sum(Parallel(2)(delayed(once)(n, here.name) for n in first)))
+        """
+        self.prints(text, "780\n")
+
     def test_joblib_may_have_an_initializer(self):
         text = """
             import filch

@@ -168,7 +168,7 @@ class Task(_habits.OfTasks, Generic[P, R]):
         self.name = name or getattr(function, "__qualname__", None) or type(function).__name__
         self.options: dict[str, Any] = dict(
             retries=retries, timeout=None if timeout is None else float(timeout), priority=int(priority), copies=copies,
-            requirements=tuple(requirements), env=dict(env or {}), **needs,
+            requirements=(requirements,) if isinstance(requirements, str) else tuple(requirements), env=dict(env or {}), **needs,
         )
         self._known: Declared | None = None
         #: Makes most calls; see `Quick` in the native part.
@@ -270,6 +270,8 @@ class Task(_habits.OfTasks, Generic[P, R]):
         self, args: Sequence[Any] = (), kwargs: Mapping[str, Any] | None = None, **options: Any
     ) -> AsyncResult[R]:
         """The same with options of `Filch.task` for this call only."""
+        if isinstance(args, (str, bytes, Mapping)):
+            raise TypeError(f"`args` is a {type(args).__name__}, not a tuple: write apply_async((value,)), or kwargs={{…}}")
         if options:
             task = Task(self.app, self.run, **{"name": self.name, **overridden(self.options, options)})
             task.key = self.key
@@ -369,7 +371,9 @@ def _arrives(future: Future) -> bool:
 def _needs(options: Mapping[str, Any]) -> Iterator[tuple[str, str]]:
     """Returns what a call needs, one by one, as texts."""
     for name in _NEEDS:
-        value = options.get(name, ())
+        value = options.get(name)
+        if value is None or name == "gpus" and value == 0:
+            continue
         if isinstance(value, Mapping):
             value = [f"{key}={n}" for key, n in value.items()]
         elif isinstance(value, (str, int, float)):

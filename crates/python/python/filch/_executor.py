@@ -113,7 +113,7 @@ class Executor(futures.Executor):
         #: Those of the initializer, which it may share with other functions.
         self._cells: list[_pickler._Cell] = []
         #: Tasks of the functions that it has called.
-        self._tasks: dict[Callable[..., Any], Task] = {}
+        self._tasks: dict[tuple[Callable[..., Any], bool], Task] = {}
         self._apply = Task(self._app, _main.apply, **{"name": "call", **options})
         self._apply.files, self._apply.prints = self._files, True
         #: Futures whose callbacks have not run.
@@ -250,10 +250,11 @@ class Executor(futures.Executor):
 
     def _options_of(self, fn: Callable[..., Any]) -> dict[str, Any]:
         """Returns the options of this executor, and in their place those that a task has itself."""
-        if not isinstance(fn, Task):
+        task = _task_in(fn)
+        if task is None:
             return self._options
-        ours, own = self._options, {name: value for name, value in fn.options.items() if value}
-        return {**overridden(ours, own), "requirements": (*ours.get("requirements", ()), *own.get("requirements", ()))}
+        own = {name: value for name, value in task.options.items() if value}
+        return {**overridden(self._options, own), "requirements": (*self._apply.options["requirements"], *own.get("requirements", ()))}
 
     def _known_as(self, fn: Callable[..., Any]) -> tuple[Declared, bool]:
         """Returns the function that the session knows, and whether `fn` must travel with its arguments: what is made anew for each call, such as
@@ -266,15 +267,22 @@ class Executor(futures.Executor):
             # Packed once, and unlike those of all other executors, so that their workers are others.
             self._apply.files = self._files = [("initializer", _pack.initializer(first, args))]
         if isinstance(fn, (Task, *_FUNCTIONS)) or inspect.isbuiltin(fn) and inspect.ismodule(fn.__self__) or _pickler.offered(fn):
-            task = self._tasks.get(fn)
-            if task is None:
-                run, options = fn.run if isinstance(fn, Task) else fn, self._options_of(fn)
-                task = self._tasks[fn] = Task(self._app, run, **{"name": _name(fn), **options})
-                task.files, task.prints = self._files, True
-                if len(self._tasks) > _TASKS:
-                    del self._tasks[next(iter(self._tasks))]
-            return task.known(), False
-        return self._apply.known(), True
+            return self._task_for(fn, fn.run if isinstance(fn, Task) else fn).known(), False
+        inner = _task_in(fn)
+        return (self._apply if inner is None else self._task_for(inner, _main.apply)).known(), True
+
+    def _task_for(self, fn: Callable[..., Any], run: Callable[..., Any]) -> Task:
+        """Returns the task of this executor that calls `run` with the name and the options of `fn`."""
+        key = fn, run is _main.apply
+        task = self._tasks.get(key)
+        if task is None:
+            if isinstance(fn, Task) and fn.app is not self._app and (fn.app.socket or fn.app.environment):
+                _worker.tell(f"{fn.name}() runs with the node and the packages of its executor, not those of its app: use Executor(app=…)")
+            task = self._tasks[key] = Task(self._app, run, **{"name": _name(fn), **self._options_of(fn)})
+            task.files, task.prints = self._files, True
+            if len(self._tasks) > _TASKS:
+                del self._tasks[next(iter(self._tasks))]
+        return task
 
     def _send(self, known: Declared, made: str, pack: Callable[[], list[Any]], has_more: bool = False) -> futures.Future:
         future = Future(self._forget)
@@ -332,6 +340,13 @@ class Executor(futures.Executor):
                 one.set_exception(error)
         if threading.get_ident() not in self._pumping:  # Else calls that fail at once would nest.
             self._pump()
+
+
+def _task_in(fn: Callable[..., Any]) -> Task | None:
+    """Returns the task that `fn` is, also if `functools.partial` has given it arguments."""
+    while isinstance(fn, functools.partial):
+        fn = fn.func
+    return fn if isinstance(fn, Task) else None
 
 
 def _before_handlers() -> None:

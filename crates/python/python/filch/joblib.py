@@ -9,14 +9,15 @@
 from __future__ import annotations
 
 import contextvars
+import functools
 from collections.abc import Callable
-from concurrent.futures import Future
+from concurrent.futures import Future, ThreadPoolExecutor
 from typing import Any
 
 from joblib.parallel import AutoBatchingMixin, ParallelBackendBase
 
-from . import _main
-from ._app import Filch
+from . import _main, _worker
+from ._app import Filch, Task
 from ._executor import Executor
 
 
@@ -32,13 +33,23 @@ class FilchBackend(AutoBatchingMixin, ParallelBackendBase):
         self._options = options
         self._first: dict[str, Any] = {}
         self._pool: Executor | None = None
+        #: Runs joblib's callbacks. They read the program's iterator, which may wait for other results.
+        self._callbacks = ThreadPoolExecutor(1)
+        #: Batches that may run at once, unless that is all slots.
+        self._most: int | None = None
         #: Has the settings of `decimal` and NumPy that the caller of `Parallel` has. Later batches are sent by another thread.
         self._context = contextvars.Context()
 
     def configure(self, n_jobs: int = 1, parallel: Any = None, **options: Any) -> int:
         """Takes the initializer that `Parallel` has got."""
         self._first = {name: options[name] for name in ("initializer", "initargs") if name in options}
-        return super().configure(n_jobs, parallel, **options)
+        count = super().configure(n_jobs, parallel, **options)
+        self._most = None if n_jobs == -1 else count
+        return count
+
+    def compute_batch_size(self) -> int:
+        """Retries and time limits are those of a batch, so with them each call is one."""
+        return 1 if self._options.get("retries") or self._options.get("timeout") else super().compute_batch_size()
 
     def start_call(self) -> None:
         """A call of `Parallel` begins."""
@@ -56,8 +67,11 @@ class FilchBackend(AutoBatchingMixin, ParallelBackendBase):
     def submit(self, func: Any, callback: Callable[[Future], None] | None = None) -> Future:
         """Sends a batch."""
         if self._pool is None:
-            self._pool = Executor(app=self._app, **{**self._options, **self._first})
+            self._pool = Executor(app=self._app, **{"max_workers": self._most, **self._options, **self._first})
+            self._callbacks = ThreadPoolExecutor(1, "filch-joblib")
             self._pool._ends_round = False  # joblib's own workers serve all calls of `Parallel`, too.
+        if any(isinstance(one, Task) and any(one.options.values()) for one, _, _ in func.items[:1]):
+            _worker.tell("the options of a task do not count under joblib: give them to parallel_config()")
         func.items = [(_main.each_alone, (func.items,), {})]
         try:
             future = self._context.copy().run(self._pool.submit, func)
@@ -65,7 +79,7 @@ class FilchBackend(AutoBatchingMixin, ParallelBackendBase):
             future = Future()
             future.set_exception(error)
         if callback is not None:
-            future.add_done_callback(callback)
+            future.add_done_callback(functools.partial(_hand_over, self._callbacks, callback))
         return future
 
     apply_async = submit  # joblib before 1.5
@@ -79,6 +93,7 @@ class FilchBackend(AutoBatchingMixin, ParallelBackendBase):
         if self._pool is not None:
             self._pool.shutdown(wait=False, cancel_futures=True)
             self._pool = None
+        self._callbacks.shutdown(wait=False)
 
     def abort_everything(self, ensure_ready: bool = True) -> None:
         """A batch has failed: the others are not wanted any more."""
@@ -86,3 +101,10 @@ class FilchBackend(AutoBatchingMixin, ParallelBackendBase):
         if pool is not None:
             pool.kill_workers()
 
+
+def _hand_over(thread: ThreadPoolExecutor, callback: Callable[[Future], None], future: Future) -> None:
+    """Runs a callback in that thread, or here if it has ended."""
+    try:
+        thread.submit(callback, future)
+    except RuntimeError:
+        callback(future)
