@@ -713,3 +713,29 @@ fn a_job_file_gets_variables_and_numbers_as_a_command_line_does() {
     assert_eq!(c.nodes[0].shell(line).run().ok().text(), "a 3.10 b file\n");
     c.down();
 }
+
+#[test]
+fn variables_go_along_wherever_the_command_or_its_script_is() {
+    let c = Cluster::start(1);
+    let line = r#"export A=a B=b; mkdir src m; echo 'echo $A' > src/a.sh; echo 'echo $B' > b.sh
+        filch map -k ::: 'echo 1' 'echo $A'
+        filch run -i src sh src/a.sh
+        filch map -k sh ::: src/a.sh b.sh
+        for n in $(seq 20); do : > m/$n; done; filch run 'cat m/*; sh b.sh'"#;
+    assert_eq!(c.nodes[0].shell(line).run().ok().text(), "1\na\na\na\nb\nb\n");
+    c.down();
+}
+
+#[test]
+fn no_source_of_values_is_left_out_or_multiplied() {
+    let c = Cluster::start(1);
+    let node = &c.nodes[0];
+    let line = r#"touch a.jpg b.jpg c.png d.png; printf 'f\nx\ny\n' > t.csv
+        filch map -k --glob '*.jpg' --glob '*.png' echo; filch map -k --link --glob '*.jpg' --glob '*.png' echo
+        filch map -k -n 2 --array 5-8 echo; filch map -k -n 1 --csv t.csv echo {f}"#;
+    let want = "a.jpg\nb.jpg\nc.png\nd.png\na.jpg c.png\nb.jpg d.png\n5 6\n7 8\nx\ny\n";
+    assert_eq!(node.shell(line).run().ok().text(), want);
+    node.shell("filch map -n 2 --csv t.csv echo {f}").run().expect(2).tells(&["has several"]);
+    node.shell("filch map --pipe --glob '*.jpg' wc").run().expect(2).tells(&["-a FILE"]);
+    c.down();
+}

@@ -6,6 +6,7 @@ use filch_client::{JobBuilder, Parts, Plan, Rows};
 use filch_types::BlobId;
 
 use super::job_args::JobArgs;
+use super::shell_context;
 use super::source_args::SourceArgs;
 use crate::context::Context;
 use crate::error::Error;
@@ -55,10 +56,10 @@ impl Planner {
             sources = args.source.sources(Results { outputs: &outputs, output_dir })?;
             sources.extend(named);
             sources.extend((sources.is_empty() && !once).then(SourceArgs::stdin).transpose()?);
-        } else if !named.is_empty() {
+        } else if !named.is_empty() || args.source.has_values() {
             return Err(Error::usage(
                 "--pipe gives each task a part of stdin, and no values",
-                "leave out `:::`; a file is read with -a FILE",
+                "leave out `:::` and other sources of values; a file is read with -a FILE",
             ));
         }
         let reading = args.source.reading();
@@ -175,7 +176,10 @@ impl Planner {
             }
             self.job(table)?.pieces(pieces)
         };
-        let plan = task.plan(job.whole(|spec| spec.attended = self.attended))?;
+        let mut plan = task.plan(job.whole(|spec| spec.attended = self.attended))?;
+        if task.options.is_command() && (self.words.is_empty() || self.words == ["{}"]) {
+            shell_context::set_for_commands(&mut plan);
+        }
         Ok(Some((plan, self.names.clone())))
     }
 

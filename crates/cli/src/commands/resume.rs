@@ -146,7 +146,8 @@ impl OutputArgs {
         let widths = || (0..spec.total()).map(|task| values.of(task).len());
         let (columns, width) = (values.columns().to_vec(), widths().max().unwrap_or(0));
         let (ragged, replace) = (widths().any(|other| other != width), args.source.replaces());
-        let names = Names { columns, width, ragged, tasks: spec.total(), replace };
+        let names =
+            Names { columns, is_grouped: false, width, ragged, tasks: spec.total(), replace };
         let known = (0..spec.total()).filter(|task| !open.contains(task));
         let known = known.map(|task| Range::new(task, task + 1)).collect();
         let options = Options { known, ..self.options(&names, true, &args.command())? };

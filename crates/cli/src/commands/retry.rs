@@ -13,7 +13,7 @@ use crate::submit::{Pending, working_dir};
 ///
 /// Uses the same input files as the old job, which nodes keep together with it. If a file has
 /// changed since (at the same path from the working directory), prints its name; --fresh uses the
-/// new one. The commands and the names of the input files are always those of the old job. Output files go to the same places. The
+/// new one. The commands, their variables and the names of the input files are always those of the old job. Output files go to the same places. The
 /// same command once more runs only what has still not succeeded.
 #[derive(Debug, Args)]
 #[command(after_help = "\

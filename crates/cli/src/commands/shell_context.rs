@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::ffi::{OsStr, OsString};
+use std::io::Read;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 
@@ -31,8 +32,9 @@ const SESSION: [&str; 10] = [
     "XDG_",
 ];
 
-/// Maximum number and size of files that are searched for names of variables.
-const SCRIPTS: usize = 16;
+/// Maximum number of tasks and of files in which scripts are looked for, and size of a script.
+const TASKS: u32 = 256;
+const FILES: usize = 1024;
 const MAX_SCRIPT: u64 = 256 * 1024;
 
 /// Directories in which programs are the same for everybody.
@@ -188,34 +190,53 @@ pub(crate) fn environment(all: bool) -> Vec<(String, String)> {
 
 /// Gives the tasks of a plan the exported variables that their scripts name.
 pub(crate) fn set_for_scripts(plan: &mut Plan) {
-    named_in_scripts(plan).into_iter().for_each(|(name, value)| plan.env(name, value));
-}
-
-/// Returns the exported variables that the scripts of the first task name: as `$REF` or `${REF}`, or
-/// between quotes, as Python, Perl and R do.
-fn named_in_scripts(plan: &Plan) -> Vec<(String, String)> {
-    let Ok(task) = plan.task(0) else { return Vec::new() };
     let exported: HashMap<String, String> = environment(false).into_iter().collect();
-    let mut found = BTreeMap::new();
-    for (path, _) in task.inputs.iter().take(SCRIPTS) {
-        let path = text::to_path(path);
-        if !std::fs::metadata(&path).is_ok_and(|m| m.is_file() && m.len() <= MAX_SCRIPT) {
-            continue;
-        }
-        let script = std::fs::read(&path).unwrap_or_default();
-        if !is_script(&path, &script) {
-            continue;
-        }
-        for name in names_in(&String::from_utf8_lossy(&script)) {
-            if let Some(value) = exported.get(name) {
-                found.insert(name.to_owned(), value.clone());
-            }
-        }
+    for script in files_of(plan).iter().filter_map(|path| script(&text::to_path(path))) {
+        let named = names_in(&script).filter_map(|name| exported.get_key_value(name));
+        named.for_each(|(name, value)| plan.env(name.clone(), value.clone()));
     }
-    found.into_iter().collect()
 }
 
-/// Returns true for the text of a program. Data may contain the name of a variable by chance, and its
+/// Gives tasks whose values are commands the exported variables and functions that those name.
+pub(crate) fn set_for_commands(plan: &mut Plan) {
+    let has_functions = environment(true).iter().any(|(name, _)| name.starts_with("BASH_FUNC_"));
+    let mut found = BTreeMap::new();
+    let look = &mut |task: PlannedTask| {
+        let line = [task.values.join(" ")];
+        let functions = if has_functions { functions(&line, &[]) } else { Vec::new() };
+        found.extend(variables(line.iter().chain(functions.iter().map(|(_, body)| body))));
+        found.extend(functions);
+        true
+    };
+    // The plan was checked in the same way.
+    let _ = plan.each(look);
+    found.into_iter().for_each(|(name, value)| plan.env(name, value));
+}
+
+/// Returns the inputs of the first tasks, and the relative paths in their commands: those may lead into a directory that goes along.
+fn files_of(plan: &Plan) -> BTreeSet<String> {
+    let mut paths = BTreeSet::new();
+    let look = &mut |task: PlannedTask| {
+        let of_line = |line| shell::words(&Template::literal(line), &|_| None);
+        let words = task.argv.into_iter().flat_map(of_line).map(|word| word.text.to_string());
+        let words = words.filter(|word| !word.starts_with('/'));
+        paths.extend(words.chain(task.inputs.into_iter().map(|(path, _)| path)).take(FILES));
+        task.index + 1 < TASKS && paths.len() < FILES
+    };
+    let _ = plan.each(look);
+    paths
+}
+
+/// Returns the text of a file if it is a script.
+fn script(path: &Path) -> Option<String> {
+    std::fs::metadata(path).ok().filter(|m| m.is_file() && m.len() <= MAX_SCRIPT)?;
+    let (mut file, mut text) = (std::fs::File::open(path).ok()?, vec![0; 2]);
+    file.read_exact(&mut text).ok()?;
+    (is_script(path, &text) && file.read_to_end(&mut text).is_ok())
+        .then(|| String::from_utf8_lossy(&text).into_owned())
+}
+
+/// Returns true for the beginning of a program. Data may contain the name of a variable by chance, and its
 /// value, perhaps a password, must not travel for that.
 fn is_script(path: &Path, text: &[u8]) -> bool {
     let end = path.extension().and_then(OsStr::to_str).unwrap_or_default();

@@ -80,6 +80,11 @@ impl SourceArgs {
         self.array.is_some()
     }
 
+    /// Returns true if an option gives values that are no lines of a file.
+    pub(crate) fn has_values(&self) -> bool {
+        self.is_array() || self.glob.len() + self.csv.len() + self.from_json.len() > 0
+    }
+
     /// Returns the options for a file of commands that end with a NUL byte.
     pub(crate) fn commands(file: &Path) -> Self {
         Self { files: vec![file.to_owned()], null: true, ..Self::default() }
@@ -94,10 +99,12 @@ impl SourceArgs {
         if let Some(list) = &self.array {
             all.push(Kind::Numbers(arrays(list)?).into());
         }
-        let is_alone = all.len() + self.glob.len() + self.csv.len() + self.from_json.len() == 1;
+        // Patterns are one list, as in a job file, unless their files are to go together.
+        let lists = self.glob.chunks(if self.link { 1 } else { self.glob.len().max(1) });
+        let is_alone = all.len() + lists.len() + self.csv.len() + self.from_json.len() == 1;
         let results = if is_alone { results } else { Results::default() };
-        for pattern in self.glob.chunks(1) {
-            all.push(matches(pattern, false, results)?.into());
+        for patterns in lists {
+            all.push(matches(patterns, false, results)?.into());
         }
         all.extend(files(&self.csv, Kind::Csv));
         all.extend(files(&self.from_json, Kind::Json));

@@ -55,6 +55,10 @@ pub(crate) enum PlanError {
     #[error("no column for `{{{name}}}` in `{text}`{near}; the columns are {known}")]
     Column { name: String, text: String, near: String, known: String },
     #[error(
+        "`{{{0}}}` is a column of one row, and a task has several: write {{}}, or {{1}} {{2}} …"
+    )]
+    Grouped(String),
+    #[error(
         "-X cannot repeat `{0}` for each value: give whole words, as in `ls *.txt | filch map -X rm {{}}`, or each task one value"
     )]
     Context(String),

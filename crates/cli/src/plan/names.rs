@@ -11,6 +11,8 @@ use super::PlanError;
 pub(crate) struct Names {
     /// Names of the columns; empty ones have none.
     pub(crate) columns: Vec<String>,
+    /// True if a task has several rows, so that a name stands for none of its values.
+    pub(crate) is_grouped: bool,
     /// Number of values of each task.
     pub(crate) width: usize,
     /// True if tasks differ in their number of values.
@@ -100,9 +102,13 @@ impl Names {
                 .map(|rest| (rest.len(), at, rest.to_owned()))
         };
         if let Some((_, at, rest)) = named.filter_map(fits).min() {
+            if self.is_grouped {
+                return Err(PlanError::Grouped(word.to_owned()));
+            }
             return Ok(Some(format!("{{{at}{rest}}}")));
         }
-        if self.columns.iter().any(|name| !name.is_empty()) && may_be_name(word) {
+        if !self.is_grouped && self.columns.iter().any(|name| !name.is_empty()) && may_be_name(word)
+        {
             return Err(self.unknown(word, text));
         }
         Ok(None)

@@ -77,7 +77,7 @@ impl Table {
             return Ok(Self { rows: Rows::default(), array: Some(array), names });
         }
         let (mut rows, mut held) = (Rows::default(), Vec::<Record>::new());
-        let mut columns = product(sources, how, &mut |values| {
+        let columns = product(sources, how, &mut |values| {
             match chunk {
                 Chunk::One if !how.shuffle => return numbering.push(&mut rows, values),
                 Chunk::Count(0) => return numbering.push(&mut rows, values),
@@ -92,7 +92,6 @@ impl Table {
             shuffled(&mut held);
         }
         chunks(&held, chunk).try_for_each(|now| numbering.push(&mut rows, &now.concat()))?;
-        columns.retain(|_| chunk == Chunk::One);
         Self::of(rows, columns, sources, chunk)
     }
 
@@ -103,18 +102,20 @@ impl Table {
         Self::of(rows, Vec::new(), &[], Chunk::One)
     }
 
-    /// Returns the table of rows from these sources. A command gets numbers only where it names them.
+    /// Returns the table of rows from these sources. A command gets single numbers only where it names them.
     pub(crate) fn of(
         mut rows: Rows,
         columns: Vec<String>,
         sources: &[Source],
         chunk: Chunk,
     ) -> Result<Self, PlanError> {
-        rows.only_named =
-            chunk == Chunk::Count(0) || sources.iter().all(|s| matches!(s.kind, Kind::Numbers(_)));
-        rows.name(&columns)?;
+        let is_grouped = !matches!(chunk, Chunk::One | Chunk::Count(1));
+        let are_numbers = sources.iter().all(|s| matches!(s.kind, Kind::Numbers(_)));
+        rows.only_named = chunk == Chunk::Count(0) || are_numbers && !is_grouped;
+        rows.name(if is_grouped { &[] } else { &columns })?;
         let names = Names {
             columns,
+            is_grouped,
             width: rows.width,
             ragged: rows.ragged,
             tasks: rows.count(),

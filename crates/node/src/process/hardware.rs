@@ -30,8 +30,8 @@ pub struct Hardware {
 }
 
 impl Hardware {
-    /// Looks at this machine. With `only_named`, it has no GPUs unless a variable names them.
-    pub fn look(only_named: bool) -> Self {
+    /// Looks at this machine. With `must_be_named`, it has no GPUs unless a variable names them.
+    pub fn look(must_be_named: bool) -> Self {
         let (variables, found): (&[&str], _) = match nvidia() {
             Some(all) => (&["CUDA_VISIBLE_DEVICES", "NVIDIA_VISIBLE_DEVICES"], all),
             None => {
@@ -39,7 +39,7 @@ impl Hardware {
             }
         };
         let visible = variables.iter().find_map(|name| std::env::var(name).ok());
-        let found = if only_named && visible.is_none() { Vec::new() } else { found };
+        let found = if must_be_named && visible.is_none() { Vec::new() } else { found };
         let (names, memory) = allowed(found, visible);
         let mut labels = vec![std::env::consts::OS.to_owned(), std::env::consts::ARCH.to_owned()];
         labels.extend((!names.is_empty()).then(|| "gpu".to_owned()));
