@@ -721,8 +721,10 @@ fn variables_go_along_wherever_the_command_or_its_script_is() {
         filch map -k ::: 'echo 1' 'echo $A'
         filch run -i src sh src/a.sh
         filch map -k sh ::: src/a.sh b.sh
-        for n in $(seq 20); do : > m/$n; done; filch run 'cat m/*; sh b.sh'"#;
-    assert_eq!(c.nodes[0].shell(line).run().ok().text(), "1\na\na\na\nb\nb\n");
+        for n in $(seq 20); do : > m/$n; done; filch run 'cat m/*; sh b.sh'
+        filch map sh -c {} ::: 'echo $B'; filch run 'cd src && sh a.sh'; filch run -i . sh ./b.sh
+        filch run --no-files 'echo b.sh; printenv B || :'"#;
+    assert_eq!(c.nodes[0].shell(line).run().ok().text(), "1\na\na\na\nb\nb\nb\na\nb\nb.sh\n");
     c.down();
 }
 
@@ -731,7 +733,7 @@ fn no_source_of_values_is_left_out_or_multiplied() {
     let c = Cluster::start(1);
     let node = &c.nodes[0];
     let line = r#"touch a.jpg b.jpg c.png d.png; printf 'f\nx\ny\n' > t.csv
-        filch map -k --glob '*.jpg' --glob '*.png' echo; filch map -k --link --glob '*.jpg' --glob '*.png' echo
+        filch map -k --glob '*.jpg' --glob '[ac].*' --glob '*.png' echo; filch map -k --link --glob '*.jpg' --glob '*.png' echo
         filch map -k -n 2 --array 5-8 echo; filch map -k -n 1 --csv t.csv echo {f}"#;
     let want = "a.jpg\nb.jpg\nc.png\nd.png\na.jpg c.png\nb.jpg d.png\n5 6\n7 8\nx\ny\n";
     assert_eq!(node.shell(line).run().ok().text(), want);

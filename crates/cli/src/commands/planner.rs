@@ -177,10 +177,19 @@ impl Planner {
             self.job(table)?.pieces(pieces)
         };
         let mut plan = task.plan(job.whole(|spec| spec.attended = self.attended))?;
-        if task.options.is_command() && (self.words.is_empty() || self.words == ["{}"]) {
+        if self.are_values_commands() {
             shell_context::set_for_commands(&mut plan);
         }
         Ok(Some((plan, self.names.clone())))
+    }
+
+    /// Returns true if there is no command but the values, or only one that runs them as lines of shell.
+    fn are_values_commands(&self) -> bool {
+        let words = self.words.iter().flat_map(|word| word.split(' '));
+        let words: Vec<&str> =
+            words.filter(|word| word.trim_matches(['"', '\'']) != "{}").collect();
+        self.args.task.options.is_command()
+            && matches!(words[..], [] | ["eval"] | ["sh" | "bash", "-c"])
     }
 
     fn job(&self, mut table: Table) -> Result<JobBuilder, Error> {

@@ -32,8 +32,9 @@ const SESSION: [&str; 10] = [
     "XDG_",
 ];
 
-/// Maximum number of tasks and of files in which scripts are looked for, and size of a script.
+/// Maximum number of tasks, of words of each and of files in which scripts are looked for, and size of a script.
 const TASKS: u32 = 256;
+const WORDS: usize = 128;
 const FILES: usize = 1024;
 const MAX_SCRIPT: u64 = 256 * 1024;
 
@@ -191,7 +192,7 @@ pub(crate) fn environment(all: bool) -> Vec<(String, String)> {
 /// Gives the tasks of a plan the exported variables that their scripts name.
 pub(crate) fn set_for_scripts(plan: &mut Plan) {
     let exported: HashMap<String, String> = environment(false).into_iter().collect();
-    for script in files_of(plan).iter().filter_map(|path| script(&text::to_path(path))) {
+    for script in files_of(plan).iter().filter_map(|path| script(path)) {
         let named = names_in(&script).filter_map(|name| exported.get_key_value(name));
         named.for_each(|(name, value)| plan.env(name.clone(), value.clone()));
     }
@@ -213,14 +214,25 @@ pub(crate) fn set_for_commands(plan: &mut Plan) {
     found.into_iter().for_each(|(name, value)| plan.env(name, value));
 }
 
-/// Returns the inputs of the first tasks, and the relative paths in their commands: those may lead into a directory that goes along.
-fn files_of(plan: &Plan) -> BTreeSet<String> {
+/// Returns the inputs of the first tasks, and what their commands name in the directories among those.
+fn files_of(plan: &Plan) -> BTreeSet<PathBuf> {
     let mut paths = BTreeSet::new();
     let look = &mut |task: PlannedTask| {
         let of_line = |line| shell::words(&Template::literal(line), &|_| None);
         let words = task.argv.into_iter().flat_map(of_line).map(|word| word.text.to_string());
-        let words = words.filter(|word| !word.starts_with('/'));
-        paths.extend(words.chain(task.inputs.into_iter().map(|(path, _)| path)).take(FILES));
+        let words: Vec<String> = words.filter(|word| !word.starts_with('/')).take(WORDS).collect();
+        for (input, _) in task.inputs.iter().take(FILES) {
+            let input = text::to_path(input.trim_start_matches("./")).into_owned();
+            if input.is_dir() || input.as_os_str().is_empty() {
+                let words = words.iter().map(|word| text::to_path(word.trim_start_matches("./")));
+                // The command may go into the directory first.
+                paths.extend(
+                    words.map(|word| input.join(word.strip_prefix(&input).unwrap_or(&word))),
+                );
+            } else {
+                paths.insert(input);
+            }
+        }
         task.index + 1 < TASKS && paths.len() < FILES
     };
     let _ = plan.each(look);

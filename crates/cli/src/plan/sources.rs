@@ -222,7 +222,7 @@ pub(crate) struct Results<'a> {
     pub(crate) output_dir: Option<&'a Path>,
 }
 
-/// Returns the files that match any of the patterns, with `dirs` also directories. Those are left out that are among the
+/// Returns the files that match any of the patterns, each once, with `dirs` also directories. Those are left out that are among the
 /// results for another one: they are from an earlier run.
 pub(crate) fn matches(
     patterns: &[String],
@@ -232,14 +232,16 @@ pub(crate) fn matches(
     let here = std::env::current_dir().unwrap_or_default();
     let below = output_dir.map(|dir| text::from_path(dir.strip_prefix(&here).unwrap_or(dir)));
     let (mut found, mut made) = (Vec::new(), HashSet::new());
+    let mut seen = HashSet::new();
     for pattern in patterns {
-        found.extend(
-            find(pattern).map_err(|e| PlanError::Glob { pattern: pattern.clone(), why: e.msg })?,
-        );
+        let all =
+            find(pattern).map_err(|e| PlanError::Glob { pattern: pattern.clone(), why: e.msg })?;
+        // The task of a link to nothing fails, and so somebody hears of it.
+        let is_file = |path: &str| text::to_path(path).metadata().map_or(true, |m| m.is_file());
+        let wanted = all.into_iter().filter(|path| dirs || pattern.ends_with('/') || is_file(path));
+        found.extend(wanted.filter(|path| patterns.len() == 1 || seen.insert(path.clone())));
     }
     let dirs = dirs || patterns.iter().all(|pattern| pattern.ends_with('/'));
-    // The task of a link to nothing fails, and so somebody hears of it.
-    found.retain(|path| dirs || text::to_path(path).metadata().map_or(true, |meta| meta.is_file()));
     // Tasks only add to a shared directory, so what is in it may be anybody's.
     let outputs = outputs.iter().filter_map(|text| Output::parse(text).ok());
     for output in outputs.filter(|output| output.kind != OutputKind::Directory || dirs) {
