@@ -84,8 +84,8 @@ class Executor(futures.Executor):
     9
     """
 
-    #: Whether its end lets later executors have new workers.
-    _ends_round = True
+    #: Whether it serves joblib. Later executors keep its workers then, and the end of the program does not wait for it.
+    _is_of_joblib = False
 
     def __init__(
         self, max_workers: int | None = None, *, app: Filch | None = None, environment: str | os.PathLike[str] | None = None,
@@ -175,7 +175,7 @@ class Executor(futures.Executor):
         global _round
         with self._lock:
             was_open, self._closed = not self._closed, True
-            if was_open and self._ends_round and all(one._closed or one._initializer for one in _alive()):
+            if was_open and not self._is_of_joblib and all(one._closed or one._initializer for one in _alive()):
                 _round += 1
             if cancel_futures:
                 self._cancel_queue()
@@ -361,6 +361,9 @@ def _at_exit() -> None:
     global _is_ending
     _is_ending = True
     for one in _alive():
+        if one._is_of_joblib:  # Each result would send the next batch of a generator that nobody reads.
+            one.kill_workers()
+            continue
         if not one._app.detached:
             if not _session.is_interrupted():
                 one._wait()

@@ -8,8 +8,10 @@
 
 from __future__ import annotations
 
+import contextlib
 import contextvars
 import functools
+import sys
 from collections.abc import Callable
 from concurrent.futures import Future, ThreadPoolExecutor
 from typing import Any
@@ -26,6 +28,8 @@ class FilchBackend(AutoBatchingMixin, ParallelBackendBase):
 
     supports_retrieve_callback = True
     default_n_jobs = -1
+    #: A generator that was left may be closed when modules are gone, and threads have stopped with their locks.
+    _is_too_late = staticmethod(sys.is_finalizing)
 
     def __init__(self, nesting_level: int | None = None, inner_max_num_threads: int | None = None, **options: Any):
         super().__init__(nesting_level=nesting_level, inner_max_num_threads=inner_max_num_threads)
@@ -69,7 +73,7 @@ class FilchBackend(AutoBatchingMixin, ParallelBackendBase):
         if self._pool is None:
             self._pool = Executor(app=self._app, **{"max_workers": self._most, **self._options, **self._first})
             self._callbacks = ThreadPoolExecutor(1, "filch-joblib")
-            self._pool._ends_round = False  # joblib's own workers serve all calls of `Parallel`, too.
+            self._pool._is_of_joblib = True
         if any(isinstance(one, Task) and any(one.options.values()) for one, _, _ in func.items[:1]):
             _worker.tell("the options of a task do not count under joblib: give them to parallel_config()")
         func.items = [(_main.each_alone, (func.items,), {})]
@@ -90,16 +94,23 @@ class FilchBackend(AutoBatchingMixin, ParallelBackendBase):
 
     def terminate(self) -> None:
         """The call is over."""
+        if self._is_too_late():
+            return
         if self._pool is not None:
-            self._pool.shutdown(wait=False, cancel_futures=True)
+            self._pool.shutdown(wait=False)  # What is left belongs to a call around this one.
             self._pool = None
         self._callbacks.shutdown(wait=False)
 
     def abort_everything(self, ensure_ready: bool = True) -> None:
         """A batch has failed: the others are not wanted any more."""
+        if self._is_too_late():
+            return
         pool, self._pool = self._pool, None
         if pool is not None:
             pool.kill_workers()
+        # A callback that came later would end the next call of the same `Parallel`, without results and without an error.
+        with contextlib.suppress(RuntimeError):  # This is their thread.
+            self._callbacks.shutdown()
 
 
 def _hand_over(thread: ThreadPoolExecutor, callback: Callable[[Future], None], future: Future) -> None:
