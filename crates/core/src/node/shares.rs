@@ -64,7 +64,7 @@ impl Shares {
 
     /// Adds a job whose launches have so much weight. `account` is a number for whoever started it.
     pub fn add(&mut self, job: JobId, priority: i16, account: u64, slots: u32) {
-        self.remove(&job);
+        self.take_out(&job);
         let key = (-i32::from(priority), account);
         let (clock, place) = (self.clock, self.came);
         self.came += 1;
@@ -79,8 +79,20 @@ impl Shares {
         self.change(key, |has| has.slots += slots);
     }
 
-    /// Removes a job.
+    /// Removes a job. Who comes next starts with the time that it has had: else a stream of small jobs would be first for ever.
     pub fn remove(&mut self, job: &JobId) {
+        if let Some((key, has)) = self.jobs.get(job)
+            && let Some(all) = self.accounts.get_mut(key)
+        {
+            all.clock = all.clock.max(has.time);
+            if all.line.len() == 1 {
+                self.clock = self.clock.max(all.has.time);
+            }
+        }
+        self.take_out(job);
+    }
+
+    fn take_out(&mut self, job: &JobId) {
         let Some((key, has)) = self.jobs.remove(job) else { return };
         self.change(key, |account| account.slots = account.slots.saturating_sub(has.slots));
         let Some(all) = self.accounts.get_mut(&key) else { return };
@@ -203,6 +215,23 @@ mod tests {
         }
         let had = run(&mut shares, &[(job(1), OWED / 10), (job(2), OWED / 10)], 20 * OWED);
         assert!(had[&job(2)].abs_diff(had[&job(1)]) <= 2 * OWED, "{had:?}");
+    }
+
+    #[test]
+    fn a_stream_of_new_jobs_keeps_nobody_waiting_for_ever() {
+        // They are of the same account as the old job, or each of a new one.
+        for account in [|_| 7, |n| 100 + u64::from(n)] {
+            let mut shares = Shares::default();
+            shares.add(job(0), 0, 7, 0);
+            run(&mut shares, &[(job(0), 300)], 1);
+            let is_served = (1..=20).any(|n: u8| {
+                shares.add(job(n), 0, account(n), 0);
+                let had = run(&mut shares, &[(job(0), 300), (job(n), 20)], 1);
+                shares.remove(&job(n));
+                had.contains_key(&job(0))
+            });
+            assert!(is_served);
+        }
     }
 
     #[test]
