@@ -422,8 +422,8 @@ fn a_result_that_no_disk_has_any_more_is_a_failure_with_its_reason() {
 fn a_large_input_is_not_copied_and_stays_as_it_was() {
     let mut c = Cluster::start(2);
     let (go, large) = (c.path("go"), c.nodes[0].work().join("large"));
-    std::fs::write(&large, vec![7; 30 << 20]).unwrap();
-    let sum = c.nodes[0].shell("cksum < large").run().ok().text();
+    // A child that another test starts could inherit the open file, and then it could not be guarded.
+    let sum = c.nodes[0].shell("yes | head -c 30M > large; cksum < large").run().ok().text();
     let line = format!("until [ -e {} ]; do sleep 0.05; done; cksum < large", go.display());
     let here = c.nodes[0].name.clone();
     let submit =

@@ -15,9 +15,18 @@ const AT: u64 = 1000;
 /// Length of a file that is lent as a whole.
 const LARGE: usize = 5 << 20;
 
+/// Makes a file that this process has never had open for writing. A child of another test could
+/// inherit such a one, and then it could not be guarded.
+fn closed_file(it: &Fixture, name: &str, bytes: &[u8]) -> PathBuf {
+    let draft = it.file("draft", bytes);
+    let path = draft.with_file_name(name);
+    assert!(std::process::Command::new("cp").args([&draft, &path]).status().unwrap().success());
+    path
+}
+
 /// Makes a file and stores a part of it.
 fn lend(it: &Fixture) -> (PathBuf, BlobRef) {
-    let path = it.file("large.txt", &bytes(1, LEN + 2 * AT as usize));
+    let path = closed_file(it, "large.txt", &bytes(1, LEN + 2 * AT as usize));
     let blob = put(it, &path);
     (path, blob)
 }
@@ -115,7 +124,7 @@ fn a_released_blob_was_never_copied() {
 
 /// Makes a large file that is a blob where it is.
 fn input(it: &Fixture) -> (PathBuf, BlobRef) {
-    let path = it.file("input", &bytes(2, LARGE));
+    let path = closed_file(it, "input", &bytes(2, LARGE));
     // The system's clock for files has steps.
     let made = path.metadata().unwrap();
     let later = |now: std::fs::Metadata| {
