@@ -72,8 +72,7 @@ pub fn up(config: Config, ready: impl FnOnce(&Ready)) -> Result<(), UpError> {
         .build()
         .map_err(UpError::thread)?;
     let result = runtime.block_on(async {
-        let node = RunningNode::start(config).await?;
-        signals(node.down.clone()).map_err(UpError::thread)?;
+        let node = RunningNode::start_with(config, signals).await?;
         tokio::spawn(fatal::without(node.dir.lock_file()));
         ready(&node.ready);
         node.run().await;

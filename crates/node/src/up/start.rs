@@ -106,6 +106,14 @@ fn ready(app: &App) -> Ready {
 impl RunningNode {
     /// Starts a node. Returns when clients can connect. Needs a multi-threaded tokio runtime.
     pub async fn start(config: Config) -> Result<Self, UpError> {
+        Self::start_with(config, |_| Ok(())).await
+    }
+
+    /// Does the same, and calls `listen` before the first task runs and before any client has an answer.
+    pub(super) async fn start_with(
+        config: Config,
+        listen: impl FnOnce(Down) -> std::io::Result<()>,
+    ) -> Result<Self, UpError> {
         let started = Instant::now();
         rlimits::raise();
         let mut dir = DataDir::open(&config.data_dir)?;
@@ -138,6 +146,7 @@ impl RunningNode {
         let bound = metrics.as_ref().and_then(|m| m.local_addr().ok());
         load::watch(bound, kept.gpu_memory, tools.clone());
         let (drained, down) = (CancellationToken::new(), Down::new(config.grace));
+        listen(down.clone()).map_err(UpError::thread)?;
         let core = start_core(node, &kept, &tools, &deliveries, &keeper, drained.clone())?;
         deliveries.resume(take(&mut kept.restored.notes), take(&mut kept.restored.jobs));
         start_upkeep(&config, &tools)?;
