@@ -15,6 +15,7 @@ mod e2e_disk;
 mod e2e_drain;
 mod e2e_files;
 mod e2e_here;
+mod e2e_lost_input;
 mod e2e_needs;
 mod e2e_output;
 mod e2e_pause;

@@ -262,6 +262,22 @@ fn a_job_for_which_the_disk_has_no_room_is_an_error() {
 }
 
 #[test]
+fn a_job_that_is_dropped_for_a_lost_input_is_followed_under_its_next_id() {
+    let problem = r#"{"problem":{"type":"t","code":"input_gone","status":503,"title":"an input is gone","exit":4}}"#;
+    let first = format!(r#"{{"submitted":{{"job":"{}"}}}}"#, JOB.replace('1', "2"));
+    for args in [&["map", "-q", "--array", "1-1", "x"][..], &["run", "x"]] {
+        let node = Scripted::new(vec![
+            lines(&[first.clone(), problem.to_owned()]),
+            lines(&[end("deleted", 0, 0, "")]),
+            submitted(),
+            lines(&[result(0, "succeeded", &out("hi")), end("succeeded", 1, 0, "")]),
+        ]);
+        check(&filch(&node, args), 0, "hi", &[]);
+        assert!(node.asked()[3].contains(JOB));
+    }
+}
+
+#[test]
 fn a_dry_run_sends_nothing() {
     let node = Scripted::new(vec![]);
     check(&filch(&node, &["map", "--dry-run", "-q", "echo", ":::", "a b"]), 0, "echo 'a b'\n", &[]);

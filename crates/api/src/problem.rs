@@ -52,6 +52,8 @@ pub enum Code {
     TooFewCopies,
     /// The node, or another one that it asked, has reached one of its limits.
     Refused,
+    /// An input left the node's store before the job held it. The job was dropped; give the inputs and submit again.
+    InputGone,
     /// The local disk is full.
     DiskFull,
     /// The node is going down.
@@ -83,7 +85,11 @@ impl Code {
             }
             Code::TooLarge => 413,
             Code::FileMissing | Code::FileUnreadable | Code::DirectoryUnusable => 422,
-            Code::TooFewCopies | Code::Refused | Code::Draining | Code::Unreachable => 503,
+            Code::TooFewCopies
+            | Code::Refused
+            | Code::InputGone
+            | Code::Draining
+            | Code::Unreachable => 503,
             Code::DiskFull => 507,
             Code::Internal | Code::Unknown => 500,
         }
@@ -122,6 +128,7 @@ impl Code {
             Code::DirectoryUnusable => "the directory cannot be used",
             Code::TooFewCopies => "not enough copies could be made",
             Code::Refused => "refused",
+            Code::InputGone => "the job was not started, because an input is gone",
             Code::DiskFull => "the disk is full",
             Code::Draining => "the node is shutting down",
             Code::Unreachable => "no node that could answer was reachable",

@@ -25,18 +25,17 @@ use crate::{MAX_BLOB, SMALL_MAX};
 /// Number of bytes that are copied at a time.
 pub(crate) const COPY_BUFFER: usize = 256 * 1024;
 
-/// Maximum number of blobs that are spared for a job that has not come yet. They take 40 MB of memory.
-const MAX_OFFERED: usize = 1 << 20;
-
 impl BlobStore {
     /// Stores bytes. The blob is visible at once and durable after `sync`.
     pub fn put_bytes(&self, bytes: &[u8]) -> Result<BlobRef, PutError> {
         self.with_room(|| self.try_put_bytes(bytes))
+            .inspect(|blob| self.inner.state().offer(blob.id))
     }
 
     /// Hashes and stores a regular file. The blob is visible at once and durable after `sync`.
     pub fn put_file(&self, path: &Path, take: Take) -> Result<BlobRef, PutError> {
         self.with_room(|| self.try_put_file(path, take))
+            .inspect(|blob| self.inner.state().offer(blob.id))
     }
 
     fn try_put_bytes(&self, bytes: &[u8]) -> Result<BlobRef, PutError> {
@@ -162,9 +161,7 @@ impl Inner {
     pub(crate) fn refresh(&self, state: &mut State, id: BlobId, take: Take) -> bool {
         let Some(entry) = self.locate_in(state, id) else { return false };
         let stored = minute();
-        if state.offered.len() < MAX_OFFERED {
-            state.offered.insert(id, stored);
-        }
+        state.offer(id);
         if entry.stored != stored {
             state.touch(id, Entry { stored, ..entry });
         }

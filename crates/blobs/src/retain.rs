@@ -59,7 +59,7 @@ impl BlobStore {
     }
 
     /// Ends the holds of a job durably and removes the blobs that no other job holds, except those that were
-    /// stored again for a job that has not come yet: a sweep removes them if it never does. Returns their
+    /// put for a job that has not come yet: a sweep removes them if it never does. Returns their
     /// total size. Works on a full disk too; the rows are then removed by the next sync that finds
     /// room.
     pub fn release(&self, job: JobId) -> Result<u64, PutError> {

@@ -13,6 +13,9 @@ use filch_types::{BlobId, JobId};
 use crate::lent::{Lent, Source};
 use crate::segments::HEADER;
 
+/// Maximum number of blobs that are spared for a job that has not come yet. They take 40 MB of memory.
+const MAX_OFFERED: usize = 1 << 20;
+
 /// The place of a blob's bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Place {
@@ -144,7 +147,7 @@ pub(crate) struct State {
     pub(crate) holds: Vec<(u64, HoldChange)>,
     /// Number of index rows that `holds` amounts to.
     pub(crate) hold_rows: usize,
-    /// Blobs that were here and were stored again, with the [`minute`], until a job holds them.
+    /// Blobs that were put, with the [`minute`], until a job holds them.
     pub(crate) offered: HashMap<BlobId, u64>,
     /// Earlier versions of blobs.
     pub(crate) versions: HashMap<BlobId, BlobId>,
@@ -184,8 +187,18 @@ impl State {
         self.hold_rows += change.rows();
         if let HoldChange::Retain(_, ids) = &change {
             ids.iter().for_each(|id| _ = self.offered.remove(id));
+            if self.offered.len() < self.offered.capacity() / 8 {
+                self.offered.shrink_to(1024);
+            }
         }
         self.holds.push((self.seq, change));
+    }
+
+    /// Spares a blob for a job that has not come yet. An older job may hold it, also one that never had its bytes, and end first.
+    pub(crate) fn offer(&mut self, id: BlobId) {
+        if self.offered.len() < MAX_OFFERED {
+            self.offered.insert(id, minute());
+        }
     }
 
     /// Adds a new blob.

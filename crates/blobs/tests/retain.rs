@@ -199,6 +199,17 @@ fn what_was_stored_again_for_the_next_job_outlives_the_last_one() {
 }
 
 #[test]
+fn a_job_that_only_waited_for_a_blob_does_not_take_it_from_the_next_one() {
+    let f = Fixture::new();
+    for len in [100, LARGE] {
+        let id = BlobId::of(&bytes(1, len));
+        f.store.retain(job(1), &[id]).expect("retain");
+        assert_eq!(put(&f, 1, len), id);
+        assert_eq!(f.store.release(job(1)).expect("release"), 0);
+    }
+}
+
+#[test]
 fn only_a_job_that_holds_a_missing_blob_lacks_something() {
     let f = Fixture::new();
     let (here, missing) = (put(&f, 1, 100), BlobId::of(b"elsewhere"));

@@ -5,7 +5,7 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use filch_api::{Code, SubmitLine};
+use filch_api::{Code, JobState, SubmitLine};
 use filch_client::{Client, ClientError, Prepared, StepsPlan, Submission, Submit, Values};
 use filch_types::JobId;
 
@@ -32,8 +32,10 @@ pub(crate) struct Pending {
     /// The request, which can be sent again if this is a submit.
     pub(crate) request: Option<Arc<Submit>>,
     client: Client,
-    /// The same request once more, after the connection was lost.
+    /// The same request once more, after the connection or an input was lost.
     again: Option<Pin<Box<Answer>>>,
+    /// True once the node has dropped the job for a lost input. The second time is an error.
+    lost_input: bool,
 }
 
 impl Pending {
@@ -42,30 +44,71 @@ impl Pending {
         request: Option<Arc<Submit>>,
         client: Client,
     ) -> Self {
-        Self { submission, request, client, again: None }
+        Self { submission, request, client, again: None, lost_input: false }
     }
 
-    /// Returns the next line of the answer. If the connection is lost, repeats the request: the same
+    /// Returns the next line of the answer. If the connection or an input is lost, repeats the request: the same
     /// nonce gives the same job. Cancel-safe.
     pub(crate) async fn next(&mut self) -> Result<SubmitLine, ClientError> {
         loop {
-            if let Some(again) = &mut self.again {
-                let answer = again.await;
-                self.again = None;
-                self.submission = answer?;
-            }
-            match (self.submission.next().await, &self.request) {
-                (Err(ClientError::Lost(_)), Some(request)) if self.client.is_patient() => {
-                    let (client, request) = (self.client.clone(), request.clone());
-                    self.again = Some(Box::pin(async move { client.submit_again(&request).await }));
-                }
-                (line, _) => return line,
+            self.answered().await?;
+            match self.submission.next().await {
+                Err(error) => self.repeat(error)?,
+                line => return line,
             }
         }
     }
 
+    /// Begins to send the request again if that can help against this error. If not, returns the error.
+    fn repeat(&mut self, error: ClientError) -> Result<(), ClientError> {
+        let helps = match &error {
+            ClientError::Lost(_) => self.client.is_patient(),
+            // The end of another job with the same input can remove it just before this one holds it.
+            ClientError::Problem(p) if p.code == Code::InputGone => {
+                !std::mem::replace(&mut self.lost_input, true)
+            }
+            _ => false,
+        };
+        let (client, request) =
+            (self.client.clone(), self.request.clone().filter(|_| helps).ok_or(error)?);
+        self.again = Some(Box::pin(async move { client.submit_again(&request).await }));
+        Ok(())
+    }
+
+    /// Waits for the id if the request is being sent again.
+    async fn answered(&mut self) -> Result<(), ClientError> {
+        if let Some(again) = &mut self.again {
+            let answer = again.await;
+            self.again = None;
+            self.submission = answer?;
+        }
+        Ok(())
+    }
+
+    /// Returns the job that takes the place of one that has ended as deleted, if the node has only lost an input of it.
+    /// Returns the reason as an error if the node has dropped the job for good.
+    pub(crate) async fn successor(
+        &mut self,
+        job: JobId,
+        end: JobState,
+    ) -> Result<Option<JobId>, ClientError> {
+        if end != JobState::Deleted {
+            return Ok(None);
+        }
+        if self.again.is_none() && self.submission.job == job {
+            self.dropped().await.or_else(|error| self.repeat(error))?;
+        }
+        self.answered().await?;
+        Ok(self.in_place_of(job))
+    }
+
+    /// Returns the id that the job has since its inputs were given again, unless that is `job`.
+    pub(crate) fn in_place_of(&self, job: JobId) -> Option<JobId> {
+        Some(self.submission.job).filter(|next| self.lost_input && *next != job)
+    }
+
     /// Returns the reason as an error if the node has dropped the job. Waits only for what is on its way.
-    pub(crate) async fn dropped(&mut self) -> Result<(), ClientError> {
+    async fn dropped(&mut self) -> Result<(), ClientError> {
         while let Ok(line) = tokio::time::timeout(ON_ITS_WAY, self.submission.next()).await {
             match line {
                 Err(error) if is_dropped(&error) => return Err(error),
@@ -82,9 +125,20 @@ impl Pending {
     }
 }
 
+/// Replaces an error by the reason for which the node has dropped the job, if it has: "no such job" would not help.
+pub(crate) async fn or_dropped<T, E: From<ClientError>>(
+    result: Result<T, E>,
+    pending: Option<&mut Pending>,
+) -> Result<T, E> {
+    if let (Err(_), Some(pending)) = (&result, pending) {
+        pending.dropped().await?;
+    }
+    result
+}
+
 /// Returns true if the node has dropped a new job, because it has no room for it or lacks an input.
 pub(crate) fn is_dropped(error: &ClientError) -> bool {
-    matches!(error, ClientError::Problem(p) if matches!(p.code, Code::DiskFull | Code::Refused))
+    matches!(error, ClientError::Problem(p) if matches!(p.code, Code::DiskFull | Code::InputGone | Code::Refused))
 }
 
 pub(crate) fn working_dir() -> Result<PathBuf, Error> {

@@ -5,7 +5,7 @@
 use std::sync::atomic::Ordering::Relaxed;
 
 use bytes::Bytes;
-use filch_api::{SubmitRequest, routes};
+use filch_api::{Code, SubmitRequest, routes};
 
 use crate::http::Body;
 use crate::{Client, ClientError, Submission};
@@ -40,10 +40,13 @@ impl Client {
     /// Submits a job. Returns as soon as the job has an id. The nonce makes sure that a repeated request gives the same job.
     pub async fn submit(&self, submit: &Submit) -> Result<Submission, ClientError> {
         self.persist(|| async {
-            match self.absences.load(Relaxed) == submit.absences {
-                true => self.submit_once(routes::JOBS, Body::json(&submit.request)?).await,
-                false => self.submit_with_inputs(submit).await,
+            if self.absences.load(Relaxed) == submit.absences {
+                match self.submit_once(routes::JOBS, Body::json(&submit.request)?).await {
+                    Err(ClientError::Problem(p)) if p.code == Code::InputGone => {}
+                    answer => return answer,
+                }
             }
+            self.submit_with_inputs(submit).await
         })
         .await
     }

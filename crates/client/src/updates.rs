@@ -99,6 +99,12 @@ impl Updates {
         (self.job, self.how.submit) = (job, None);
     }
 
+    /// Begins again with the job that takes the place of one that the node has dropped.
+    pub async fn restart(&mut self, job: JobId) -> Result<(), ClientError> {
+        *self = self.client.results(job, &self.how).await?;
+        Ok(())
+    }
+
     /// Returns the next update, or `None` after `End`. Cancel-safe.
     pub async fn next(&mut self) -> Result<Option<Update>, ClientError> {
         loop {

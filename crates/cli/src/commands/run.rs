@@ -16,7 +16,7 @@ use crate::follow::{
 };
 use crate::render::words;
 use crate::stdin::{self, StdinArgs};
-use crate::submit::{Pending, Submitted, submit};
+use crate::submit::{Pending, Submitted, or_dropped, submit};
 
 /// Run one command on a node of the cluster
 ///
@@ -91,10 +91,14 @@ async fn one(mut args: RunArgs, cx: &mut Context) -> Result<u8, Error> {
     cx.advice = Advice::of(&plan, &args.task);
     let Submitted { mut pending, values } = submit(cx, plan, Vec::new()).await?;
     let ended = to_its_end(&args, stdin, &mut pending, values, cx).await;
-    if ended.is_err() {
-        pending.dropped().await?;
-    }
-    ended
+    or_dropped(ended, Some(&mut pending)).await
+}
+
+/// Returns whether stdout and stderr are shown while the task runs.
+fn live_streams(args: &RunArgs, cx: &Context) -> [bool; 2] {
+    // Functions, and results as JSON, have their output only at the end.
+    let program = args.task.options.function.is_none() && !cx.json;
+    [program && (args.live || std::io::stdout().is_terminal()), program]
 }
 
 /// Prints what the task prints, and returns its exit code.
@@ -112,9 +116,7 @@ async fn to_its_end(
     let mut printer = Printer::new(cx, job, Some(values), None, Progress::silent());
     let mut look = std::pin::pin!(tokio::time::sleep(capabilities::LOOK));
     let mut looked = false;
-    // Functions, and results as JSON, have their output only at the end.
-    let program = args.task.options.function.is_none() && !cx.json;
-    let wanted = [program && (args.live || std::io::stdout().is_terminal()), program];
+    let wanted = live_streams(args, cx);
     let mut live = Running::alone(&cx.client, job, wanted);
     let mut unread = std::pin::pin!(hangup::reader_gone());
     let (mut exit, mut faults) = (None, Faults::default());
@@ -165,12 +167,11 @@ async fn to_its_end(
                 }
             }
             Some(Update::Problem(problem)) => return Err(problem.into()),
-            Some(Update::End { delivery, state, .. }) => {
-                if state == JobState::Deleted {
-                    pending.dropped().await?;
-                }
-                return Ok(ended(cx, job, exit, (files, delivery), state));
-            }
+            Some(Update::End { delivery, state, .. }) => match pending.successor(job, state).await?
+            {
+                Some(next) => updates.restart(next).await?,
+                None => return Ok(ended(cx, job, exit, (files, delivery), state)),
+            },
             Some(_) => {}
             None => return Ok(exit.unwrap_or(OURS)),
         }

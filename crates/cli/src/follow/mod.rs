@@ -28,7 +28,7 @@ use tokio::time::{Instant, sleep_until};
 use crate::context::Context;
 use crate::error::Error;
 use crate::render::words;
-use crate::submit::Pending;
+use crate::submit::{Pending, or_dropped};
 
 pub(crate) use advice::Advice;
 use ending::exit;
@@ -124,7 +124,7 @@ struct Following<'a> {
 pub(crate) async fn follow(
     cx: &Context,
     job: JobId,
-    pending: Option<Pending>,
+    mut pending: Option<Pending>,
     values: Option<Values>,
     options: Options,
 ) -> Result<u8, Error> {
@@ -150,7 +150,7 @@ pub(crate) async fn follow(
             .spec
             .is_some_and(|spec| spec.steps.iter().any(|step| !step.needs.is_empty())),
     };
-    let mut updates = cx.client.results(job, &how).await?;
+    let mut updates = or_dropped(cx.client.results(job, &how).await, pending.as_mut()).await?;
     let flow = options.flow.filter(|_| !cx.json && options.keep.results.is_none());
     let mut f = Following {
         cx,
@@ -170,7 +170,7 @@ pub(crate) async fn follow(
         of_program: options.of_program && !cx.json,
         turn: options.turn,
     };
-    let ended = f.run(&mut updates).await;
+    let ended = or_dropped(f.run(&mut updates).await, f.pending.as_mut()).await;
     f.printer.progress.finish();
     let (job, way_back) = (f.job, cx.signals.way_back());
     cx.signals.over(job);
@@ -201,14 +201,15 @@ impl Following<'_> {
             match self.step(updates).await? {
                 Event::Update(Some(update)) => {
                     self.rename(updates.job())?;
-                    if let Some(code) = self.update(*update).await? {
-                        return Ok(code);
-                    }
                     // Results that arrived together are written together.
-                    while let Some(update) = updates.buffered()? {
-                        if let Some(code) = self.update(update).await? {
+                    let mut next = Some(*update);
+                    while let Some(update) = next {
+                        if let Some(job) = self.successor(&update).await? {
+                            updates.restart(job).await?;
+                        } else if let Some(code) = self.update(update).await? {
                             return Ok(code);
                         }
+                        next = updates.buffered()?;
                     }
                     self.flush()?;
                 }
@@ -222,6 +223,11 @@ impl Following<'_> {
                     self.printer.live(task, stderr, &bytes).await?;
                 }
                 Event::Submit(line) => {
+                    if let Some(job) =
+                        self.pending.as_ref().and_then(|p| p.in_place_of(updates.job()))
+                    {
+                        updates.restart(job).await?;
+                    }
                     if let Ok(SubmitLine::Accepted { job, .. }) = &line {
                         updates.accepted(*job);
                     }
@@ -300,6 +306,14 @@ impl Following<'_> {
             update = updates.next() => Event::Update(update?.map(Box::new)),
             shown = output => Event::Output(shown),
         })
+    }
+
+    /// Returns the job to go on with, if the update says that the job is deleted, but it is submitted again.
+    async fn successor(&mut self, update: &Update) -> Result<Option<JobId>, ClientError> {
+        match (update, &mut self.pending) {
+            (Update::End { state, .. }, Some(pending)) => pending.successor(self.job, *state).await,
+            _ => Ok(None),
+        }
     }
 
     /// Goes on with another id of the job, which the node had lost before it was on any disk.

@@ -62,8 +62,8 @@ pub fn of_client(e: &ClientError) -> Problem {
         ClientError::Refused(Refusal::Draining) => Problem::new(Code::Draining),
         ClientError::Refused(why) => Problem::new(Code::Refused).detail(why),
         ClientError::DiskFull(why) => disk_full(why),
-        ClientError::InputMissing(_) => {
-            Problem::new(Code::Refused).detail(e).hint("submit it again")
+        ClientError::InputMissing(why) => {
+            Problem::new(Code::InputGone).detail(why).hint("submit it again")
         }
         ClientError::Unreachable => Problem::new(Code::Unreachable)
             .detail("none of the nodes that keep the job can be reached"),
