@@ -657,6 +657,54 @@ class Meaning(unittest.TestCase):
             "mab mac mde\n('numpy',)\nrefused\n",
         )
 
+    def test_an_option_counts_also_if_it_is_nothing_or_in_an_inner_task(self):
+        self.check(
+            """
+            import functools, os, filch
+            app = filch.Filch()
+            def fail(path):
+                with open(path, "a") as tries: tries.write("x")
+                raise KeyError(os.path.getsize(path))
+            once, plain, twice = app.task(retries=0)(fail), app.task(fail), app.task(retries=1)(fail)
+            with filch.Executor(retries=2) as pool: print(pool.submit(once, __file__ + "1").exception(), pool.submit(plain, __file__ + "2").exception())
+            print(app.task(functools.partial(twice, __file__ + "3")).delay().get(propagate=False))
+            print(app.task(abs, on=(name for name in "ab")).options["on"])
+            for wrong in ({"on": []}, {"timeout": -1}, {"timeout": 0}):
+                try: app.task(abs, **wrong)
+                except ValueError: print("refused")
+            """,
+            "1 3\n2\n('a', 'b')\n" + "refused\n" * 3,
+        )
+
+    @unittest.skipUnless(importlib.util.find_spec("joblib"), "joblib is not installed")
+    def test_options_of_parallel_count_like_those_of_its_config(self):
+        self.check(
+            """
+            import os, filch
+            from joblib import Parallel, delayed, parallel_config
+            def read(): return os.environ.get("A", "-") + os.environ.get("B", "-")
+            with parallel_config(backend="filch", env={"A": "a"}):
+                print(*Parallel(2, env={"B": "b"})([delayed(read)()]), *Parallel(2)([delayed(read)()]))
+            """,
+            "ab a-\n",
+        )
+
+    def test_what_is_empty_is_not_endless_and_no_success(self):
+        self.check(
+            """
+            import functools, filch
+            class Errors(Exception):
+                def __len__(self): return 0
+            @filch.Filch().task
+            def fail(): raise Errors()
+            with filch.Executor() as pool: print(list(pool.map(functools.partial(int), *zip(*[]), buffersize=1)))
+            result = fail.delay()
+            try: result.get()
+            except Errors: print(result.status, type(result.result).__name__)
+            """,
+            "[]\nFAILURE Errors\n",
+        )
+
     def test_variables_of_a_call_are_added_to_those_of_its_task(self):
         self.check(
             """

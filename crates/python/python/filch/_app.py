@@ -10,7 +10,7 @@ import string
 import sys
 import threading
 import warnings
-from collections.abc import Callable, Coroutine, Generator, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Collection, Coroutine, Generator, Iterable, Iterator, Mapping, Sequence
 from concurrent import futures
 from concurrent.futures import CancelledError, Future
 from concurrent.futures import TimeoutError as FutureTimeout
@@ -32,6 +32,8 @@ _DIGITS = 64
 _OVER = {"succeeded": "SUCCESS", "failed": "FAILURE", "cancelled": "REVOKED"}
 #: Options that say what a call needs of its machine.
 _NEEDS = ("cpus", "memory", "gpus", "resources", "on", "not_on")
+#: All options of a task.
+OPTIONS = ["name", "retries", "timeout", "priority", "copies", "requirements", "env", *_NEEDS]
 #: Variables of the environment that matter when Python starts.
 _AT_START = ("LD_LIBRARY_PATH", "LD_PRELOAD", "PYTHONHASHSEED", "PYTHONPATH")
 #: What the node has last said of calls that were found by their id, once they have begun: a web handler makes a new result for each request.
@@ -145,31 +147,52 @@ def overridden(options: Mapping[str, Any], others: Mapping[str, Any]) -> dict[st
     return {**options, **others, "env": {**(options.get("env") or {}), **(others.get("env") or {})}}
 
 
+def task_in(function: Callable[..., Any]) -> Task | None:
+    """Returns the task that a function is, also if `functools.partial` has given it arguments."""
+    while isinstance(function, functools.partial):
+        function = function.func
+    return function if isinstance(function, Task) else None
+
+
+def _checked(
+    *, retries: int = 0, timeout: float | None = None, priority: int = 0, copies: int | None = None, requirements: Iterable[str] = (),
+    env: Mapping[str, str] | None = None, **needs: Any,
+) -> dict[str, Any]:
+    """Returns all options of a task, with the defaults. Raises an error for those that are wrong."""
+    for name, value in needs.items():
+        if name not in _NEEDS:
+            raise _habits.option(name, OPTIONS)
+        if isinstance(value, Iterator):
+            needs[name] = tuple(value)
+    if not isinstance(retries, int) or not 0 <= retries <= _MAX_RETRIES:
+        raise ValueError(f"retries={retries!r}: expected a number from 0 to {_MAX_RETRIES}")
+    if copies is not None and (not isinstance(copies, int) or not 1 <= copies <= _MAX_COPIES):
+        raise ValueError(f"copies={copies!r}: expected a number from 1 to {_MAX_COPIES}")
+    if timeout is not None and not float(timeout) > 0:
+        raise ValueError(f"timeout={timeout!r}: expected seconds above 0, or None")
+    if isinstance(needs.get("on"), Collection) and len(needs["on"]) == 0:
+        raise ValueError(f"on={needs['on']!r} names no machine; None means any")
+    return dict(
+        retries=retries, timeout=None if timeout is None else float(timeout), priority=int(priority), copies=copies,
+        requirements=(requirements,) if isinstance(requirements, str) else tuple(requirements), env=dict(env or {}), **needs,
+    )
+
+
 class Task(_habits.OfTasks, Generic[P, R]):
     """A function that can be called on every machine of the cluster."""
 
-    def __init__(
-        self, app: Filch, function: Callable[P, R], *, name: str | None = None, retries: int = 0,
-        timeout: float | None = None, priority: int = 0, copies: int | None = None, requirements: Iterable[str] = (),
-        env: Mapping[str, str] | None = None, **unknown: Any,
-    ):
+    def __init__(self, app: Filch, function: Callable[P, R], *, name: str | None = None, **options: Any):
         if not callable(function):
             raise TypeError(f"a task is a function, not {function!r}")
-        needs = {name: unknown.pop(name) for name in _NEEDS if name in unknown}
-        for option in unknown:
-            raise _habits.option(option, ["name", "retries", "timeout", "priority", "copies", "requirements", "env", *_NEEDS])
-        if not isinstance(retries, int) or not 0 <= retries <= _MAX_RETRIES:
-            raise ValueError(f"retries={retries!r}: expected a number from 0 to {_MAX_RETRIES}")
-        if copies is not None and (not isinstance(copies, int) or not 1 <= copies <= _MAX_COPIES):
-            raise ValueError(f"copies={copies!r}: expected a number from 1 to {_MAX_COPIES}")
+        if inner := task_in(function):
+            options = overridden(inner.chosen, options)
         functools.update_wrapper(self, function)
         self.app = app
         self.run = function
         self.name = name or getattr(function, "__qualname__", None) or type(function).__name__
-        self.options: dict[str, Any] = dict(
-            retries=retries, timeout=None if timeout is None else float(timeout), priority=int(priority), copies=copies,
-            requirements=(requirements,) if isinstance(requirements, str) else tuple(requirements), env=dict(env or {}), **needs,
-        )
+        self.options = _checked(**options)
+        #: Those of the options that somebody has given, if only as 0 or `None`.
+        self.chosen = {name: self.options[name] for name in options}
         self._known: Declared | None = None
         #: Makes most calls; see `Quick` in the native part.
         self._quick: Callable[[tuple], Any] = lambda _: None
@@ -191,12 +214,12 @@ class Task(_habits.OfTasks, Generic[P, R]):
         return f"<task {self.name}>"
 
     def __reduce__(self):
-        return functools.partial(Task, name=self.name, **self.options), (self.app, self.run), {"key": self.key}
+        return functools.partial(Task, name=self.name, **self.chosen), (self.app, self.run), {"key": self.key}
 
     def __get__(self, instance: Any, owner: Any = None):
         if instance is None:
             return self
-        return Task(self.app, functools.partial(self.run, instance), name=self.name, **self.options)
+        return Task(self.app, functools.partial(self.run, instance), name=self.name, **self.chosen)
 
     @overload  # `async def` functions run to their end.
     def delay(self: Task[P, Coroutine[Any, Any, T]], /, *args: Any, **kwargs: Any) -> AsyncResult[T]: ...
@@ -273,7 +296,7 @@ class Task(_habits.OfTasks, Generic[P, R]):
         if isinstance(args, (str, bytes, Mapping)):
             raise TypeError(f"`args` is a {type(args).__name__}, not a tuple: write apply_async((value,)), or kwargs={{…}}")
         if options:
-            task = Task(self.app, self.run, **{"name": self.name, **overridden(self.options, options)})
+            task = Task(self.app, self.run, **{"name": self.name, **overridden(self.chosen, options)})
             task.key = self.key
             return task.apply_async(args, kwargs)
         return self.delay(*args, **(kwargs or {}))
@@ -366,6 +389,14 @@ class Declared(NamedTuple):
 def _arrives(future: Future) -> bool:
     """Waits for the end of a call that the node knows of. Returns whether it has come."""
     return bool(futures.wait([future], 0 if _session.is_in_callback() else _ON_ITS_WAY).done)
+
+
+def _value(future: Future, timeout: float | None = None) -> Any:
+    """Returns the result of a future. Unlike `Future.result`, raises also an exception that is false, such as an empty list of errors."""
+    value = future.result(timeout)
+    if value is None and (error := future.exception()) is not None:
+        raise error
+    return value
 
 
 def _needs(options: Mapping[str, Any]) -> Iterator[tuple[str, str]]:
@@ -503,7 +534,7 @@ class AsyncResult(Generic[R]):
                 return "STARTED" if self._begun else "PENDING"
             if call.future.cancelled() or isinstance(call.future.exception(), CancelledError):
                 return "REVOKED"
-            return "FAILURE" if call.future.exception() else "SUCCESS"
+            return "SUCCESS" if call.future.exception() is None else "FAILURE"
         if self._cancelled:
             _arrives(self._pending.future)
         state = self._state()
@@ -563,7 +594,7 @@ class AsyncResult(Generic[R]):
             if self._shares and future.exception(timeout) is None:
                 future = self.future
             error = None if propagate else future.exception(timeout)
-            return future.result(timeout) if error is None else error
+            return _value(future, timeout) if error is None else error
         except CancelledError as cancelled:
             if propagate:
                 raise
@@ -588,7 +619,8 @@ class AsyncResult(Generic[R]):
         if not self.ready() and (self._call is not None or self.status not in _OVER.values()):
             return None
         try:
-            return self.future.exception() or self.future.result()
+            error = self.future.exception()
+            return self.future.result() if error is None else error
         except CancelledError as error:
             return error
 
@@ -639,7 +671,7 @@ class AsyncResult(Generic[R]):
         yield from ended.wait().__await__()
         if future.cancelled():
             raise asyncio.CancelledError
-        return (future if future.exception() else self.future).result()
+        return _value(self.future if future.exception() is None else future)
 
     def __repr__(self) -> str:
         call = self._call

@@ -17,7 +17,7 @@ from concurrent import futures
 from typing import Any, TypeVar
 
 from . import _failures, _files, _main, _nested, _pack, _pickler, _session, _worker, errors
-from ._app import Declared, Filch, Task, overridden
+from ._app import Declared, Filch, Task, overridden, task_in
 from ._inside import Inside
 
 T = TypeVar("T")
@@ -148,7 +148,7 @@ class Executor(futures.Executor):
                 raise ValueError(f"{name} must be >= 1.")
         until = None if timeout is None else time.monotonic() + timeout
         known, own = self._known_as(fn)
-        calls = zip(itertools.repeat(fn), *iterables) if own else zip(*iterables)
+        calls = zip(itertools.repeat(fn), *iterables) if own and iterables else zip(*iterables)
         options = self._options_of(fn)
         # Retries and time limits are those of what travels together.
         alone = bool(options.get("retries") or options.get("timeout"))
@@ -250,11 +250,10 @@ class Executor(futures.Executor):
 
     def _options_of(self, fn: Callable[..., Any]) -> dict[str, Any]:
         """Returns the options of this executor, and in their place those that a task has itself."""
-        task = _task_in(fn)
+        task = task_in(fn)
         if task is None:
             return self._options
-        own = {name: value for name, value in task.options.items() if value}
-        return {**overridden(self._options, own), "requirements": (*self._apply.options["requirements"], *own.get("requirements", ()))}
+        return {**overridden(self._options, task.chosen), "requirements": (*self._apply.options["requirements"], *task.options["requirements"])}
 
     def _known_as(self, fn: Callable[..., Any]) -> tuple[Declared, bool]:
         """Returns the function that the session knows, and whether `fn` must travel with its arguments: what is made anew for each call, such as
@@ -268,7 +267,7 @@ class Executor(futures.Executor):
             self._apply.files = self._files = [("initializer", _pack.initializer(first, args))]
         if isinstance(fn, (Task, *_FUNCTIONS)) or inspect.isbuiltin(fn) and inspect.ismodule(fn.__self__) or _pickler.offered(fn):
             return self._task_for(fn, fn.run if isinstance(fn, Task) else fn).known(), False
-        inner = _task_in(fn)
+        inner = task_in(fn)
         return (self._apply if inner is None else self._task_for(inner, _main.apply)).known(), True
 
     def _task_for(self, fn: Callable[..., Any], run: Callable[..., Any]) -> Task:
@@ -340,13 +339,6 @@ class Executor(futures.Executor):
                 one.set_exception(error)
         if threading.get_ident() not in self._pumping:  # Else calls that fail at once would nest.
             self._pump()
-
-
-def _task_in(fn: Callable[..., Any]) -> Task | None:
-    """Returns the task that `fn` is, also if `functools.partial` has given it arguments."""
-    while isinstance(fn, functools.partial):
-        fn = fn.func
-    return fn if isinstance(fn, Task) else None
 
 
 def _before_handlers() -> None:
