@@ -725,6 +725,11 @@ fn variables_go_along_wherever_the_command_or_its_script_is() {
         filch map sh -c {} ::: 'echo $B'; filch run 'cd src && sh a.sh'; filch run -i . sh ./b.sh
         filch run --no-files 'echo b.sh; printenv B || :'"#;
     assert_eq!(c.nodes[0].shell(line).run().ok().text(), "1\na\na\na\nb\nb\nb\na\nb\nb.sh\n");
+    let line = r#"export A=a B=b; filch run -i src=code sh code/a.sh; filch run -i . 'cd m && sh ../src/a.sh'
+        (cd m; filch run -i ../src 'sh {in}/a.sh'); (cd m; touch $(seq 1100)); filch run 'cat m/*; sh src/a.sh'
+        filch map timeout 60 /bin/sh -ec {} ::: 'echo $B'; filch run sh "$PWD/b.sh"
+        echo 'echo $B' > src/mod.py; printf '#!/bin/sh\nsh src/mod.py' > python; chmod +x python; filch run -i src ./python -m src.mod"#;
+    assert_eq!(c.nodes[0].shell(line).run().ok().text(), "a\na\na\na\nb\nb\nb\n");
     c.down();
 }
 
@@ -738,6 +743,12 @@ fn no_source_of_values_is_left_out_or_multiplied() {
     let want = "a.jpg\nb.jpg\nc.png\nd.png\na.jpg c.png\nb.jpg d.png\n5 6\n7 8\nx\ny\n";
     assert_eq!(node.shell(line).run().ok().text(), want);
     node.shell("filch map -n 2 --csv t.csv echo {f}").run().expect(2).tells(&["has several"]);
+    node.shell("printf 'f,g,f\\n1,2,3' | filch map --csv - echo {f}")
+        .run()
+        .expect(2)
+        .tells(&["{1} or {3}"]);
+    let line = "mkdir d; for _ in 1 2; do filch map -k --glob '*/' --glob 'a.jpg' -o '{}.out/' 'echo x | tee {out}/r'; done";
+    assert_eq!(node.shell(line).run().ok().text(), "x\nx\nx\nx\n");
     node.shell("filch map --pipe --glob '*.jpg' wc").run().expect(2).tells(&["-a FILE"]);
     c.down();
 }

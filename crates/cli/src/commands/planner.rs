@@ -189,7 +189,8 @@ impl Planner {
         let words: Vec<&str> =
             words.filter(|word| word.trim_matches(['"', '\'']) != "{}").collect();
         self.args.task.options.is_command()
-            && matches!(words[..], [] | ["eval"] | ["sh" | "bash", "-c"])
+            && (matches!(words[..], [] | ["eval"])
+                || shell_context::code_at(&words) == Some(words.len()))
     }
 
     fn job(&self, mut table: Table) -> Result<JobBuilder, Error> {

@@ -1,6 +1,6 @@
 //! Context that tasks take from the shell in which a command was typed.
 
-use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::ffi::{OsStr, OsString};
 use std::io::Read;
 use std::os::unix::fs::PermissionsExt;
@@ -32,10 +32,11 @@ const SESSION: [&str; 10] = [
     "XDG_",
 ];
 
-/// Maximum number of tasks, of words of each and of files in which scripts are looked for, and size of a script.
-const TASKS: u32 = 256;
-const WORDS: usize = 128;
-const FILES: usize = 1024;
+/// Number of tasks whose scripts are looked for.
+const MAX_TASKS: u32 = 256;
+/// Number of files that are looked at for them.
+const MAX_FILES: usize = 200_000;
+/// Size of the largest script, in bytes.
 const MAX_SCRIPT: u64 = 256 * 1024;
 
 /// Directories in which programs are the same for everybody.
@@ -55,6 +56,16 @@ fn shell_of(path: &OsStr) -> &'static str {
     }
 }
 
+/// Returns the place of the word that a shell in a command runs as code: the one after `-c`.
+pub(crate) fn code_at(words: &[impl AsRef<str>]) -> Option<usize> {
+    let is_shell =
+        |word: &str| matches!(word.rsplit('/').next(), Some("sh" | "bash" | "dash" | "zsh"));
+    let is_c = |word: &str| word.starts_with('-') && !word.starts_with("--") && word.ends_with('c');
+    let mut from_shell =
+        words.iter().map(AsRef::as_ref).zip(1..).skip_while(|(word, _)| !is_shell(word));
+    from_shell.find(|(word, _)| is_c(word)).map(|(_, next)| next)
+}
+
 /// Returns a warning if values go into the text of `sh -c` as they are, and one of them is more to that shell than a word.
 pub(crate) fn value_as_code(plan: &Plan) -> Option<String> {
     let argv = match &plan.step().program {
@@ -64,15 +75,7 @@ pub(crate) fn value_as_code(plan: &Plan) -> Option<String> {
         }
         _ => return None,
     };
-    let is_shell = |word: &Template| {
-        matches!(word.to_string().rsplit('/').next(), Some("sh" | "bash" | "dash" | "zsh"))
-    };
-    let is_c = |word: &Template| {
-        let option = word.to_string();
-        option.starts_with('-') && !option.starts_with("--") && option.ends_with('c')
-    };
-    let text =
-        argv.iter().skip_while(|word| !is_shell(word)).skip_while(|word| !is_c(word)).nth(1)?;
+    let text = argv.get(code_at(&argv.iter().map(Template::to_string).collect::<Vec<_>>())?)?;
     // A text that is only a placeholder is meant to be a command.
     if text.0.len() == 1 || !text.varies() {
         return None;
@@ -214,29 +217,46 @@ pub(crate) fn set_for_commands(plan: &mut Plan) {
     found.into_iter().for_each(|(name, value)| plan.env(name, value));
 }
 
-/// Returns the inputs of the first tasks, and what their commands name in the directories among those.
+/// Returns the files that may be scripts of the first tasks: their inputs, and what their commands name in directories among those or by an
+/// absolute path.
 fn files_of(plan: &Plan) -> BTreeSet<PathBuf> {
-    let mut paths = BTreeSet::new();
+    let (mut inputs, mut names) = (BTreeSet::new(), HashSet::new());
     let look = &mut |task: PlannedTask| {
-        let of_line = |line| shell::words(&Template::literal(line), &|_| None);
-        let words = task.argv.into_iter().flat_map(of_line).map(|word| word.text.to_string());
-        let words: Vec<String> = words.filter(|word| !word.starts_with('/')).take(WORDS).collect();
-        for (input, _) in task.inputs.iter().take(FILES) {
-            let input = text::to_path(input.trim_start_matches("./")).into_owned();
-            if input.is_dir() || input.as_os_str().is_empty() {
-                let words = words.iter().map(|word| text::to_path(word.trim_start_matches("./")));
-                // The command may go into the directory first.
-                paths.extend(
-                    words.map(|word| input.join(word.strip_prefix(&input).unwrap_or(&word))),
-                );
-            } else {
-                paths.insert(input);
+        let of_line = |line: &String| shell::words(&Template::literal(line.clone()), &|_| None);
+        let inner = task.argv.iter().flat_map(of_line).map(|word| word.text.to_string());
+        let mut is_module = false;
+        for word in inner.chain(task.argv.iter().cloned()) {
+            if std::mem::replace(&mut is_module, word == "-m") {
+                let module = word.rsplit('.').next().unwrap_or_default();
+                names.extend([format!("{module}.py").into(), "__main__.py".into()]);
             }
+            let path = text::to_path(&word);
+            names.extend(path.file_name().map(OsStr::to_owned));
+            // It does not go along, but tasks may find it in the same place.
+            inputs.extend((path.is_absolute() && path.is_file()).then(|| path.into_owned()));
         }
-        task.index + 1 < TASKS && paths.len() < FILES
+        inputs
+            .extend(task.inputs.iter().map(|(input, _)| Path::new(".").join(text::to_path(input))));
+        task.index + 1 < MAX_TASKS && inputs.len() < MAX_FILES
     };
     let _ = plan.each(look);
-    paths
+    let (mut dirs, mut files): (BTreeSet<_>, BTreeSet<_>) =
+        inputs.into_iter().partition(|path| path.is_dir());
+    let mut left = MAX_FILES;
+    // Level by level, so that one large directory does not hide a script near the top.
+    while !dirs.is_empty() {
+        let entries =
+            std::mem::take(&mut dirs).into_iter().flat_map(std::fs::read_dir).flatten().flatten();
+        for entry in entries.take(left) {
+            left -= 1;
+            if entry.file_type().is_ok_and(|kind| kind.is_dir()) {
+                dirs.insert(entry.path());
+            } else if names.contains(&entry.file_name()) {
+                files.insert(entry.path());
+            }
+        }
+    }
+    files
 }
 
 /// Returns the text of a file if it is a script.

@@ -58,6 +58,8 @@ pub(crate) enum PlanError {
         "`{{{0}}}` is a column of one row, and a task has several: write {{}}, or {{1}} {{2}} …"
     )]
     Grouped(String),
+    #[error("`{{{0}}}` names two columns: write {{{1}}} or {{{2}}}")]
+    Twice(String, usize, usize),
     #[error(
         "-X cannot repeat `{0}` for each value: give whole words, as in `ls *.txt | filch map -X rm {{}}`, or each task one value"
     )]

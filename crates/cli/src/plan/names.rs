@@ -105,6 +105,11 @@ impl Names {
             if self.is_grouped {
                 return Err(PlanError::Grouped(word.to_owned()));
             }
+            if let Some(other) =
+                self.columns.iter().skip(at).position(|name| Some(name) == self.columns.get(at - 1))
+            {
+                return Err(PlanError::Twice(word.to_owned(), at, at + other + 1));
+            }
             return Ok(Some(format!("{{{at}{rest}}}")));
         }
         if !self.is_grouped && self.columns.iter().any(|name| !name.is_empty()) && may_be_name(word)

@@ -241,7 +241,7 @@ pub(crate) fn matches(
         let wanted = all.into_iter().filter(|path| dirs || pattern.ends_with('/') || is_file(path));
         found.extend(wanted.filter(|path| patterns.len() == 1 || seen.insert(path.clone())));
     }
-    let dirs = dirs || patterns.iter().all(|pattern| pattern.ends_with('/'));
+    let dirs = dirs || patterns.iter().any(|pattern| pattern.ends_with('/'));
     // Tasks only add to a shared directory, so what is in it may be anybody's.
     let outputs = outputs.iter().filter_map(|text| Output::parse(text).ok());
     for output in outputs.filter(|output| output.kind != OutputKind::Directory || dirs) {

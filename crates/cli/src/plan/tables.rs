@@ -1,6 +1,6 @@
 //! Tables: CSV files, and JSON objects, one a line. The names of their columns are placeholders.
 
-use std::io::Read;
+use std::io::{self, Read};
 use std::path::Path;
 
 use filch_types::text;
@@ -12,8 +12,57 @@ use super::PlanError;
 use super::read::{Reading, delimiter, lines, open};
 use super::sources::Take;
 
-/// Empty lines that are put behind a CSV file. They become part of a cell only if its quote is open.
-const END: &[u8] = b"\n\r\r\n\n\r\n\r\r\r\n";
+/// Reader of CSV that fails at a quote in a wrong place, at which the parser would silently join rows.
+struct Strict<R> {
+    inner: R,
+    separator: u8,
+    place: Place,
+    line: u64,
+    /// Line in which the last cell with quotes has begun.
+    opened: u64,
+}
+
+#[derive(Clone, Copy, PartialEq)]
+enum Place {
+    /// Before the first cell, where a byte order mark may be.
+    Top,
+    BeforeCell,
+    Plain,
+    Quoted,
+    /// After a quote that ends a cell, unless another one follows.
+    Closed,
+}
+
+impl<R: Read> Read for Strict<R> {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        let wrong = |line: u64, what: &str| {
+            let advice = "if quotes are plain text there, read it with -a FILE --header : --colsep SEPARATOR";
+            Err(io::Error::other(format!("a quote in line {line} {what}; {advice}")))
+        };
+        let len = self.inner.read(buffer)?;
+        if len == 0 && self.place == Place::Quoted {
+            return wrong(self.opened, "is never closed");
+        }
+        for &byte in buffer.iter().take(len) {
+            self.line += u64::from(byte == b'\n');
+            self.place = match (self.place, byte) {
+                (Place::Top, 0xef | 0xbb | 0xbf) => Place::Top,
+                (Place::Top | Place::BeforeCell, b'"') => {
+                    self.opened = self.line;
+                    Place::Quoted
+                }
+                (Place::Quoted, b'"') => Place::Closed,
+                (Place::Quoted, _) | (Place::Closed, b'"') => Place::Quoted,
+                _ if [self.separator, b'\r', b'\n'].contains(&byte) => Place::BeforeCell,
+                (Place::Closed, _) => {
+                    return wrong(self.opened, "is closed in the middle of a cell");
+                }
+                _ => Place::Plain,
+            };
+        }
+        Ok(len)
+    }
+}
 
 /// Calls `take` for every row of a CSV file. Returns the names of the columns, which are in its
 /// first row. Without a separator, that is a tab in files that end with `.tsv`, and a comma in others.
@@ -30,18 +79,14 @@ pub(super) fn csv(
         Some(Ok(text)) if text.len() == 1 => text[0],
         Some(_) => return Err(fail("its columns are separated by one character".into())),
     };
-    let mut reader = csv::ReaderBuilder::new();
-    let mut reader = reader.delimiter(separator).from_reader(open(path)?.chain(END));
+    let strict = Strict { inner: open(path)?, separator, place: Place::Top, line: 1, opened: 1 };
+    let mut reader = csv::ReaderBuilder::new().delimiter(separator).from_reader(strict);
     let cells = |row: &csv::ByteRecord| -> Vec<String> {
         row.iter().map(|cell| text::from_bytes(cell).into_owned()).collect()
     };
     let names = cells(reader.byte_headers().map_err(bad)?);
     let mut row = csv::ByteRecord::new();
     while reader.read_byte_record(&mut row).map_err(bad)? {
-        if row.as_slice().ends_with(END) {
-            let line = row.position().map_or(0, csv::Position::line);
-            return Err(fail(format!("a quote in line {line} is never closed")));
-        }
         take(&cells(&row))?;
     }
     Ok(names)
@@ -107,6 +152,11 @@ mod tests {
         assert_eq!(rows, ["0.1|a, \"b\"", "0.2|two\nlines", "0.3|"]);
         assert!(read(csv, "a,b\n1,2\n3\n").unwrap_err().contains("line: 3"));
         assert!(read(csv, "a,b\n1,\"x\n2,y\n").unwrap_err().contains("line 2 is never closed"));
+        for text in ["a,b\n1,\"x\n2,\"y\"\n3,\"z\"\n", "a,b\n1,\"Hello\" he said\n"] {
+            assert!(read(csv, text).unwrap_err().contains("line 2 is closed in the middle"));
+        }
+        let (names, rows) = read(csv, "\u{feff}\"a,\"\"\",b\n5\" disk,\"\"").unwrap();
+        assert_eq!((names.join("|"), rows.join("|")), ("a,\"|b".into(), "5\" disk|".into()));
     }
 
     #[test]
