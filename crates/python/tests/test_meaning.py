@@ -677,16 +677,17 @@ class Meaning(unittest.TestCase):
         )
 
     @unittest.skipUnless(importlib.util.find_spec("joblib"), "joblib is not installed")
-    def test_options_of_parallel_count_like_those_of_its_config(self):
+    def test_options_of_parallel_are_not_dropped(self):
         self.check(
             """
             import os, filch
             from joblib import Parallel, delayed, parallel_config
             def read(): return os.environ.get("A", "-") + os.environ.get("B", "-")
             with parallel_config(backend="filch", env={"A": "a"}):
-                print(*Parallel(2, env={"B": "b"})([delayed(read)()]), *Parallel(2)([delayed(read)()]))
+                try: Parallel(2, env={"B": "b"})([delayed(read)()])
+                except TypeError as error: print("parallel_config" in str(error), *Parallel(2)([delayed(read)()]))
             """,
-            "ab a-\n",
+            "True a-\n",
         )
 
     def test_what_is_empty_is_not_endless_and_no_success(self):
@@ -701,8 +702,33 @@ class Meaning(unittest.TestCase):
             result = fail.delay()
             try: result.get()
             except Errors: print(result.status, type(result.result).__name__)
+            for get in (fail.app.task(repr).delay([fail.delay()]).get, filch.Executor().submit(fail).result):
+                try: get()
+                except Errors: print("raised")
             """,
-            "[]\nFAILURE Errors\n",
+            "[]\nFAILURE Errors\nraised\nraised\n",
+        )
+
+    def test_what_a_coroutine_has_started_serves_the_next_one(self):
+        self.check(
+            """
+            import asyncio, filch
+            async def serve():
+                while True:
+                    n, answer = await queue.get()
+                    answer.set_result(2 * n)
+            async def start():
+                global queue, server
+                queue, server = asyncio.Queue(), asyncio.ensure_future(serve())
+            async def double(n):
+                answer = asyncio.get_running_loop().create_future()
+                await queue.put((n, answer))
+                return await asyncio.wait_for(answer, 60)
+            def alone(n): return asyncio.run(asyncio.sleep(0, n))
+            with filch.Executor(initializer=start) as pool:
+                print(*(pool.submit(f, n).result() for n in range(4) for f in (double, alone)))
+            """,
+            "0 0 2 1 4 2 6 3\n",
         )
 
     def test_variables_of_a_call_are_added_to_those_of_its_task(self):

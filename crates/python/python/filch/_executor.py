@@ -69,7 +69,11 @@ class Future(_session.Interruptible):
         """Waits for the value. A callback cannot."""
         if timeout is None and self._state != "FINISHED" and not self.done():
             _session.refuse_in_callback()
-        return super().result(timeout)
+        value = super().result(timeout)
+        # The standard library overlooks an exception that is false, such as an empty list of errors.
+        if self._exception is not None:
+            raise self._exception
+        return value
 
     def cancel(self) -> bool:
         """Cancels the call if no worker has begun it. Returns whether it is cancelled."""
@@ -155,7 +159,7 @@ class Executor(futures.Executor):
         how = _worker.RAISES * alone | _worker.COPIES * (chunksize is None)
 
         def send(chunk: list[tuple], has_more: bool = False) -> futures.Future:
-            made = _worker.called(_name(fn), chunk[0][own:]) + (f" and {len(chunk) - 1} more" if len(chunk) > 1 else "")
+            made = _worker.called(_name(fn), chunk[0][own:]) + (f" or one of the next {len(chunk) - 1}" if len(chunk) > 1 else "")
             return self._send(known, made, lambda: _pack.chunk(chunk, how, _name(fn), own, known.uses.draws), has_more)
 
         if buffersize is not None:

@@ -104,4 +104,4 @@ class Graph:
 
 def failed(uses: Iterable[Pending]) -> Any:
     """Returns the first of these calls that has ended without a result."""
-    return next((call for call in uses if call.future.done() and (call.future.cancelled() or call.future.exception())), None)
+    return next((call for call in uses if call.future.done() and (call.future.cancelled() or call.future.exception() is not None)), None)

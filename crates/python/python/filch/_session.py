@@ -614,7 +614,7 @@ class Session:
 
     def as_returned(self, call: Pending) -> Pending:
         """Returns a call that has ended with a value that nobody else has: who gets a result by its id and changes it, changes nobody else's."""
-        if call.future.cancelled() or call.future.exception() or vars(call).pop("is_unseen", False):
+        if call.future.cancelled() or call.future.exception() is not None or vars(call).pop("is_unseen", False):
             return call
         packed = call.packed
         if not packed and not isinstance(call.kept, dict):  # Nothing can change it.
@@ -887,7 +887,7 @@ def tell_unread(remark: str = "and nobody has looked at the result") -> None:
     for pending in () if is_interrupted() else list(_unread):
         if pending.unread:
             error = pending.future.exception()
-            text = str(error.__cause__).strip() if error and error.__cause__ else f"{type(error).__name__}: {error}"
+            text = str(error.__cause__).strip() if error is not None and error.__cause__ else f"{type(error).__name__}: {error}"
             errors[pending.unread, text] += 1
             pending.unread = None
     for (name, text), count in errors.most_common(5):

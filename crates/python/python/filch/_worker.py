@@ -715,14 +715,27 @@ def logged(description: tuple) -> tuple:
     return description
 
 
+#: The event loop of `async def` functions. Connections and tasks that they keep in variables work only with the same one.
+loop = None
+
+
+def awaited(coroutine):
+    """Runs a coroutine to its end, in the event loop of the calls before it."""
+    global loop
+    import asyncio
+
+    if loop is None or loop.is_closed():
+        loop = asyncio.new_event_loop()
+    asyncio.set_event_loop(loop)
+    return loop.run_until_complete(coroutine)
+
+
 def finished(function, args, kwargs):
     """Returns the result of a function, or of its coroutine. A process that it has forked ends here: it would answer, too."""
     try:
         result = function(*args, **kwargs)
         if isinstance(result, types.CoroutineType):
-            import asyncio
-
-            result = asyncio.run(result)
+            result = awaited(result)
     except BaseException as error:
         if os.getpid() != serving:
             end_child(error)

@@ -19,7 +19,7 @@ from typing import Any
 from joblib.parallel import AutoBatchingMixin, ParallelBackendBase
 
 from . import _main, _worker
-from ._app import OPTIONS, Filch, overridden, task_in
+from ._app import OPTIONS, Filch, task_in
 from ._executor import Executor
 
 
@@ -34,8 +34,8 @@ class FilchBackend(AutoBatchingMixin, ParallelBackendBase):
     def __init__(self, nesting_level: int | None = None, inner_max_num_threads: int | None = None, **options: Any):
         super().__init__(nesting_level=nesting_level, inner_max_num_threads=inner_max_num_threads)
         self._app = options.pop("app", None) or Filch(environment=options.pop("environment", None))
-        #: Options of `parallel_config`, and the same with those of `Parallel`.
-        self._of_config = self._options = options
+        self._options = options
+        self._first: dict[str, Any] = {}
         self._pool: Executor | None = None
         #: Runs joblib's callbacks. They read the program's iterator, which may wait for other results.
         self._callbacks = ThreadPoolExecutor(1)
@@ -45,10 +45,10 @@ class FilchBackend(AutoBatchingMixin, ParallelBackendBase):
         self._context = contextvars.Context()
 
     def configure(self, n_jobs: int = 1, parallel: Any = None, **options: Any) -> int:
-        """Takes the options that `Parallel` has got."""
-        for name in {"app", "environment"}.intersection(options):
-            raise TypeError(f'`{name}` is an option of parallel_config(backend="filch", …), not of Parallel')
-        self._options = overridden(self._of_config, {name: options[name] for name in ("initializer", "initargs", *OPTIONS) if name in options})
+        """Takes the initializer that `Parallel` has got. All calls of `Parallel` share a pool, so they have no other options."""
+        if wrong := [name for name in ("app", "environment", "max_workers", *OPTIONS) if name in options]:
+            raise TypeError(f'`{wrong[0]}` is an option of parallel_config(backend="filch", …), not of Parallel')
+        self._first = {name: options[name] for name in ("initializer", "initargs") if name in options}
         count = super().configure(n_jobs, parallel, **options)
         self._most = None if n_jobs == -1 else count
         return count
@@ -73,7 +73,7 @@ class FilchBackend(AutoBatchingMixin, ParallelBackendBase):
     def submit(self, func: Any, callback: Callable[[Future], None] | None = None) -> Future:
         """Sends a batch."""
         if self._pool is None:
-            self._pool = Executor(app=self._app, **{"max_workers": self._most, **self._options})
+            self._pool = Executor(app=self._app, **{"max_workers": self._most, **self._options, **self._first})
             self._callbacks = ThreadPoolExecutor(1, "filch-joblib")
             self._pool._is_of_joblib = True
         if any((task := task_in(one)) and any(task.options.values()) for one, _, _ in func.items[:1]):
