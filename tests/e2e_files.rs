@@ -257,6 +257,7 @@ fn a_worker_in_another_language_does_task_after_task() {
     std::fs::copy(example, n.work().join("square.js")).unwrap();
     let map = "filch map -k --worker 'node square.js' -i square.js :::";
     assert_eq!(n.shell(&format!("{map} 1 2 3")).run().ok().text(), "1\n4\n9\n");
+    assert_eq!(n.shell(&map.replace(":::", "--array 4-5")).run().ok().text(), "16\n25\n");
     let failed = n.shell(&format!("{map} 2 x")).run().expect(1);
     assert!(failed.text() == "4\n" && failed.err.contains("x is no number"), "{failed:?}");
     c.down();

@@ -77,7 +77,9 @@ impl Plan {
         let JobBuilder { mut step, rows, mut settings, .. } = job;
         job.wrong.map_or(Ok(()), Err)?;
         let is_one = rows.is_none() && step.tasks == Generator::Once;
-        let plain = (usize::from(!is_one), false, false, 0);
+        // A worker has no variable with the number of its task.
+        let is_worker = matches!(step.program, Program::Worker { .. });
+        let plain = (usize::from(!is_one), false, is_worker && !is_one, 0);
         let (values, ragged, append, above) =
             rows.as_ref().map_or(plain, |r| (r.width, r.ragged, !r.only_named, r.above));
         let list = rows.map(Rows::finish).transpose()?;
