@@ -301,6 +301,15 @@ fn old_results_that_were_delivered_make_room_for_new_ones() {
 }
 
 #[test]
+fn old_jobs_make_room_for_a_directory() {
+    let Some(c) = with_disk("old_jobs_make_room_for_a_directory", 96) else { return };
+    let fill = "for i in $(seq 11); do head -c 7000000 /dev/urandom > old; filch run wc -c old || exit; done";
+    c.nodes[0].shell(fill).run().ok();
+    c.nodes[0].shell("mkdir d; head -c 24000000 /dev/urandom > d/big; filch data put d").run().ok();
+    c.down();
+}
+
+#[test]
 fn a_quota_holds_and_what_was_used_last_stays() {
     let config = "disk = \"100MB\"\n".to_owned();
     let c = Cluster::of(&[NodeOptions { config, ..NodeOptions::default() }]);
