@@ -709,27 +709,23 @@ class Meaning(unittest.TestCase):
             "[]\nFAILURE Errors\nraised\nraised\n",
         )
 
-    def test_what_a_coroutine_has_started_serves_the_next_one(self):
-        self.check(
+    def test_what_a_coroutine_leaves_running_ends_with_it_and_is_named(self):
+        done = self.run_program(
             """
             import asyncio, filch
-            async def serve():
-                while True:
-                    n, answer = await queue.get()
-                    answer.set_result(2 * n)
+            async def serve(log):
+                try: await asyncio.Event().wait()
+                finally: log.append("ended")
             async def start():
-                global queue, server
-                queue, server = asyncio.Queue(), asyncio.ensure_future(serve())
-            async def double(n):
-                answer = asyncio.get_running_loop().create_future()
-                await queue.put((n, answer))
-                return await asyncio.wait_for(answer, 60)
-            def alone(n): return asyncio.run(asyncio.sleep(0, n))
-            with filch.Executor(initializer=start) as pool:
-                print(*(pool.submit(f, n).result() for n in range(4) for f in (double, alone)))
-            """,
-            "0 0 2 1 4 2 6 3\n",
+                log = []
+                asyncio.ensure_future(serve(log))
+                await asyncio.sleep(0)
+                return log
+            with filch.Executor() as pool: print(pool.submit(start).result())
+            """
         )
+        self.assertEqual(done.stdout, "['ended']\n", done.stderr)
+        self.assertIn("serve() was cancelled when start() returned", done.stderr)
 
     def test_variables_of_a_call_are_added_to_those_of_its_task(self):
         self.check(

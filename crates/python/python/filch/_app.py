@@ -391,14 +391,6 @@ def _arrives(future: Future) -> bool:
     return bool(futures.wait([future], 0 if _session.is_in_callback() else _ON_ITS_WAY).done)
 
 
-def _value(future: Future, timeout: float | None = None) -> Any:
-    """Returns the result of a future. Unlike `Future.result`, raises also an exception that is false, such as an empty list of errors."""
-    value = future.result(timeout)
-    if value is None and (error := future.exception()) is not None:
-        raise error
-    return value
-
-
 def _needs(options: Mapping[str, Any]) -> Iterator[tuple[str, str]]:
     """Returns what a call needs, one by one, as texts."""
     for name in _NEEDS:
@@ -594,7 +586,7 @@ class AsyncResult(Generic[R]):
             if self._shares and future.exception(timeout) is None:
                 future = self.future
             error = None if propagate else future.exception(timeout)
-            return _value(future, timeout) if error is None else error
+            return future.result(timeout) if error is None else error
         except CancelledError as cancelled:
             if propagate:
                 raise
@@ -671,7 +663,7 @@ class AsyncResult(Generic[R]):
         yield from ended.wait().__await__()
         if future.cancelled():
             raise asyncio.CancelledError
-        return _value(self.future if future.exception() is None else future)
+        return (self.future if future.exception() is None else future).result()
 
     def __repr__(self) -> str:
         call = self._call

@@ -69,11 +69,7 @@ class Future(_session.Interruptible):
         """Waits for the value. A callback cannot."""
         if timeout is None and self._state != "FINISHED" and not self.done():
             _session.refuse_in_callback()
-        value = super().result(timeout)
-        # The standard library overlooks an exception that is false, such as an empty list of errors.
-        if self._exception is not None:
-            raise self._exception
-        return value
+        return super().result(timeout)
 
     def cancel(self) -> bool:
         """Cancels the call if no worker has begun it. Returns whether it is cancelled."""
@@ -106,7 +102,6 @@ class Executor(futures.Executor):
         if app and environment:
             raise TypeError("`app` has an environment of its own: `Filch(environment=…)`")
         self._app = app or Filch(environment=environment)
-        self._options = options
         self._initializer = (initializer, initargs) if initializer else None
         #: Keeps its variables those of the program, also if the first call is made in a later run of the script.
         self._space = _pickler.space_with(getattr(initializer, "__globals__", {}))
@@ -119,6 +114,7 @@ class Executor(futures.Executor):
         #: Tasks of the functions that it has called.
         self._tasks: dict[tuple[Callable[..., Any], bool], Task] = {}
         self._apply = Task(self._app, _main.apply, **{"name": "call", **options})
+        self._options = {**options, **self._apply.chosen}
         self._apply.files, self._apply.prints = self._files, True
         #: Futures whose callbacks have not run.
         self._open: set[Future] = set()

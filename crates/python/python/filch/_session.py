@@ -131,7 +131,11 @@ class Interruptible(Future):
     def result(self, timeout: float | None = None) -> Any:
         if self._state != "FINISHED":
             self.exception(timeout)  # A `KeyboardInterrupt` that the function has raised is no Ctrl-C.
-        return super().result()
+        value = super().result()
+        # The standard library overlooks an exception that is false, such as an empty list of errors.
+        if value is None and self._exception is not None:
+            raise self._exception
+        return value
 
 
 class Call(Pending, Interruptible):

@@ -100,6 +100,8 @@ sought = None
 notes: list = []
 #: Takes the notes of a result that is read. A worker passes them on, and the program prints them.
 tell = notes.append
+#: Names of the tasks of asyncio whose cancellation was told.
+cancelled: set = set()
 #: Results of other calls that the arguments name: values, or (job, first task, task after the last one).
 asked: list = []
 
@@ -715,19 +717,19 @@ def logged(description: tuple) -> tuple:
     return description
 
 
-#: The event loop of `async def` functions. Connections and tasks that they keep in variables work only with the same one.
-loop = None
-
-
 def awaited(coroutine):
-    """Runs a coroutine to its end, in the event loop of the calls before it."""
-    global loop
+    """Runs a coroutine with `asyncio.run`, and says what that cancels: a later call may wait for it."""
     import asyncio
 
-    if loop is None or loop.is_closed():
-        loop = asyncio.new_event_loop()
-    asyncio.set_event_loop(loop)
-    return loop.run_until_complete(coroutine)
+    async def whole():
+        value = await coroutine
+        left = [task for task in asyncio.all_tasks() - {asyncio.current_task()} if not getattr(task, "cancelling", int)()]
+        for name in {getattr(task.get_coro(), "__qualname__", "a task") for task in left} - cancelled:
+            cancelled.add(name)
+            tell(f"{name}() was cancelled when {coroutine.__qualname__}() returned: each call has an event loop of its own, as with asyncio.run")
+        return value
+
+    return asyncio.run(whole())
 
 
 def finished(function, args, kwargs):
