@@ -259,6 +259,14 @@ fn a_job_for_which_the_disk_has_no_room_is_an_error() {
     let refused = lines(&[format!(r#"{{"submitted":{{"job":"{JOB}"}}}}"#), problem.to_owned()]);
     let node = Scripted::new(vec![refused, lines(&[])]);
     check(&filch(&node, &["map", "--array", "1-2", "x"]), 4, "", &["error: the disk is full"]);
+    // The job is gone before its results are asked for, so it is sent again.
+    let gone = r#"{"type":"t","code":"no_such_job","status":404,"title":"no such job","exit":2}"#;
+    let first = format!(r#"{{"submitted":{{"job":"{}"}}}}"#, JOB.replace('1', "2"));
+    for last in [lines(&[end("deleted", 0, 0, "")]), answer("404 Not Found", gone)] {
+        let refused = lines(&[first.clone(), problem.to_owned()]);
+        let node = Scripted::new(vec![refused, answer("404 Not Found", gone), submitted(), last]);
+        check(&filch(&node, &["run", "x"]), 125, "", &["error: the disk is full"]);
+    }
 }
 
 #[test]

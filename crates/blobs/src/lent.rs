@@ -270,6 +270,7 @@ impl Inner {
         if self.refresh(&mut state, id, lent.take) {
             return Ok(Some(id));
         }
+        state.offer(id);
         let note = self.layout.lent(id, lent.at, lent.len);
         let moved = make_dir(&self.layout.shard(id))
             .and_then(|()| std::fs::rename(&outboard.path, self.layout.outboard(id)))

@@ -29,19 +29,18 @@ impl BlobStore {
     /// Stores bytes. The blob is visible at once and durable after `sync`.
     pub fn put_bytes(&self, bytes: &[u8]) -> Result<BlobRef, PutError> {
         self.with_room(|| self.try_put_bytes(bytes))
-            .inspect(|blob| self.inner.state().offer(blob.id))
     }
 
     /// Hashes and stores a regular file. The blob is visible at once and durable after `sync`.
     pub fn put_file(&self, path: &Path, take: Take) -> Result<BlobRef, PutError> {
         self.with_room(|| self.try_put_file(path, take))
-            .inspect(|blob| self.inner.state().offer(blob.id))
     }
 
     fn try_put_bytes(&self, bytes: &[u8]) -> Result<BlobRef, PutError> {
         let len = bytes.len() as u64;
         if len <= SMALL_MAX {
             let id = BlobId::of(bytes);
+            self.inner.state().offer(id);
             self.inner.put_small(id, bytes)?;
             return Ok(BlobRef { id, len });
         }
@@ -82,6 +81,7 @@ impl BlobStore {
             let bytes = read_small(&mut file, len).map_err(|e| PutError::io(path, e))?;
             let bytes = bytes.ok_or_else(|| PutError::Changed { path: path.to_owned() })?;
             let id = BlobId::of(&bytes);
+            self.inner.state().offer(id);
             self.inner.put_small(id, &bytes)?;
             id
         } else {
@@ -182,6 +182,7 @@ impl Inner {
     ) -> Result<BlobId, PutError> {
         let outboard = Temp { path: self.layout.temp() };
         let id = self.hash_new(&outboard, bytes, source)?;
+        self.state().offer(id);
         self.adopt(id, bytes.len, &temp.path, &outboard.path, take)?;
         Ok(id)
     }
@@ -225,6 +226,7 @@ impl Inner {
                 if file.metadata().map_err(|e| PutError::io(path, e))?.len() != len {
                     return Err(PutError::Changed { path: path.to_owned() });
                 }
+                self.state().offer(id);
                 self.adopt(id, len, &temp.path, &outboard.path, take).map(|()| id)
             });
         if result.is_err()

@@ -13,8 +13,8 @@ use crate::context::Context;
 use crate::error::Error;
 use crate::follow::Progress;
 
-/// Time that a line takes from the node. Less than that between two lines about copies.
-const ON_ITS_WAY: Duration = Duration::from_millis(50);
+/// Time that the reason for a dropped job may take from a busy node.
+const ON_ITS_WAY: Duration = Duration::from_secs(5);
 
 /// Job that the node has given an id.
 pub(crate) struct Submitted {
@@ -95,8 +95,12 @@ impl Pending {
         if end != JobState::Deleted {
             return Ok(None);
         }
-        if self.again.is_none() && self.submission.job == job {
-            self.dropped().await.or_else(|error| self.repeat(error))?;
+        if self.again.is_none() && self.in_place_of(job).is_none() {
+            match self.dropped().await {
+                // With another id, it was sent again already when its results were asked for.
+                Err(error) if self.submission.job == job => self.repeat(error)?,
+                reason => reason?,
+            }
         }
         self.answered().await?;
         Ok(self.in_place_of(job))
@@ -107,9 +111,10 @@ impl Pending {
         Some(self.submission.job).filter(|next| self.lost_input && *next != job)
     }
 
-    /// Returns the reason as an error if the node has dropped the job. Waits only for what is on its way.
+    /// Returns the reason as an error if the node has dropped the job, which is gone. Waits for the last line of the answer.
     async fn dropped(&mut self) -> Result<(), ClientError> {
-        while let Ok(line) = tokio::time::timeout(ON_ITS_WAY, self.submission.next()).await {
+        let until = tokio::time::Instant::now() + ON_ITS_WAY;
+        while let Ok(line) = tokio::time::timeout_at(until, self.submission.next()).await {
             match line {
                 Err(error) if is_dropped(&error) => return Err(error),
                 Ok(SubmitLine::Accepted { .. }) | Err(_) => break,
@@ -125,12 +130,15 @@ impl Pending {
     }
 }
 
-/// Replaces an error by the reason for which the node has dropped the job, if it has: "no such job" would not help.
-pub(crate) async fn or_dropped<T, E: From<ClientError>>(
-    result: Result<T, E>,
+/// Replaces "no such job" by the reason for which the node has dropped the job, if it has.
+pub(crate) async fn or_dropped<T>(
+    result: Result<T, impl Into<Error>>,
     pending: Option<&mut Pending>,
-) -> Result<T, E> {
-    if let (Err(_), Some(pending)) = (&result, pending) {
+) -> Result<T, Error> {
+    let result = result.map_err(Into::into);
+    if let (Err(Error::Client(ClientError::Problem(p))), Some(pending)) = (&result, pending)
+        && matches!(p.code, Code::NoSuchJob | Code::JobDeleted)
+    {
         pending.dropped().await?;
     }
     result

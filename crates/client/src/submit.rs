@@ -61,6 +61,8 @@ impl Client {
         &self,
         submit: &Submit,
     ) -> Result<Submission, ClientError> {
+        // Within a millisecond the job would get the id of the dropped one, whose inputs may just be released.
+        tokio::time::sleep(std::time::Duration::from_millis(2)).await;
         let hasty = self.impatient();
         for given in &submit.given {
             // A file that has gone since may still be in the store. If not, the submit says so.

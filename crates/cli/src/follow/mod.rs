@@ -223,8 +223,9 @@ impl Following<'_> {
                     self.printer.live(task, stderr, &bytes).await?;
                 }
                 Event::Submit(line) => {
-                    if let Some(job) =
-                        self.pending.as_ref().and_then(|p| p.in_place_of(updates.job()))
+                    if line.is_ok()
+                        && let Some(job) =
+                            self.pending.as_ref().and_then(|p| p.in_place_of(updates.job()))
                     {
                         updates.restart(job).await?;
                     }
