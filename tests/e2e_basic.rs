@@ -678,6 +678,12 @@ fn what_another_user_has_put_into_a_place_for_all_is_not_used() {
     filch().args(["up", "--data-dir"]).arg(&data).run().refused(2, &["another user"]);
     std::fs::set_permissions(&data, std::fs::Permissions::from_mode(0o777)).unwrap();
     filch().args(["up", "--data-dir"]).arg(data.join("mine")).run().refused(2, &["another user"]);
+    std::os::unix::fs::symlink(&data, dir.path().join("link")).unwrap();
+    filch()
+        .args(["up", "--data-dir"])
+        .arg(dir.path().join("link/mine"))
+        .run()
+        .refused(2, &["another user"]);
     // This changes the user of one thread only.
     let path = socket.clone();
     let listen = move || {

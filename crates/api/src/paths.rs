@@ -6,6 +6,9 @@ use std::os::fd::AsRawFd;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
+/// Number of links that Linux follows in one path.
+const MAX_LINKS: u8 = 40;
+
 /// Environment variable for a node's data directory.
 pub const DATA_DIR_VAR: &str = "FILCH_DATA_DIR";
 /// Environment variable for a node's socket.
@@ -132,18 +135,50 @@ fn absolute(var: &Option<OsString>) -> Option<PathBuf> {
 }
 
 /// Returns true if anybody could have put this there: its `owner` is another user than `me` or root, and all may write to a
-/// directory above it, as to `/tmp`.
+/// directory on the [`way`] to it, as to `/tmp`.
 pub fn is_planted(path: &Path, owner: u32, me: u32) -> bool {
     use std::os::unix::fs::MetadataExt;
-    let open = |dir: std::fs::Metadata| dir.mode() & 0o002 != 0;
-    let below_open =
-        |path: PathBuf| path.ancestors().skip(1).any(|dir| dir.metadata().is_ok_and(open));
-    ![0, me].contains(&owner) && std::path::absolute(path).is_ok_and(below_open)
+    let is_open =
+        |dir: &PathBuf| dir.symlink_metadata().is_ok_and(|m| m.is_dir() && m.mode() & 0o002 != 0);
+    ![0, me].contains(&owner) && way(path).iter().rev().skip(1).any(is_open)
+}
+
+/// Returns the directories and links that the system passes to open a path, and last what it arrives at.
+pub fn way(path: &Path) -> Vec<PathBuf> {
+    let names = |path: PathBuf| path.iter().rev().map(OsString::from).collect::<Vec<_>>();
+    let mut rest = std::path::absolute(path).map(names).unwrap_or_default();
+    let (mut way, mut at, mut links) = (Vec::new(), PathBuf::new(), 0..MAX_LINKS);
+    while let Some(name) = rest.pop() {
+        let next = if name == ".." { at.parent().unwrap_or(&at).to_owned() } else { at.join(name) };
+        match next.read_link().ok().filter(|_| links.next().is_some()) {
+            Some(target) => rest.extend(names(target)),
+            None => at.clone_from(&next),
+        }
+        way.push(next);
+    }
+    way
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_way_to_a_file_has_every_link_and_its_directory() {
+        let dir = tempfile::tempdir().unwrap();
+        let at = |name| dir.path().canonicalize().unwrap().join(name);
+        std::fs::create_dir(at("open")).unwrap();
+        for (link, target) in
+            [("mine", "open/theirs"), ("open/theirs", "../home"), ("circle", "circle")]
+        {
+            std::os::unix::fs::symlink(target, at(link)).unwrap();
+        }
+        assert!(
+            way(&at("mine/s"))
+                .ends_with(&["mine", "open", "open/theirs", "", "home", "home/s"].map(at))
+        );
+        assert_eq!(way(&at("circle")).last(), Some(&at("circle")));
+    }
 
     #[test]
     fn the_more_explicit_wins() {

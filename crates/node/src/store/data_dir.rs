@@ -225,13 +225,16 @@ pub fn check_ours(path: &Path) -> Result<(), UpError> {
     crate::store::rights::check(path)?;
     let me = rustix::process::geteuid().as_raw();
     // The owner of a directory above can put another one in its place. That of a working group is not open to all.
-    let is_planted = |dir: &&Path| {
+    let way = filch_api::paths::way(path);
+    let is_planted = |dir: &&PathBuf| {
         fs::symlink_metadata(dir).is_ok_and(|meta| {
-            let is_open = meta.is_dir() && meta.mode() & 0o002 != 0;
-            (*dir == path || is_open) && filch_api::paths::is_planted(dir, meta.uid(), me)
+            // All may write to a link, by its mode.
+            let is_open = meta.mode() & 0o002 != 0;
+            (Some(*dir) == way.last() || is_open)
+                && filch_api::paths::is_planted(dir, meta.uid(), me)
         })
     };
-    if let Some(dir) = path.ancestors().find(is_planted) {
+    if let Some(dir) = way.iter().rev().find(is_planted) {
         let message = format!("{} belongs to another user, who could read the keys", dir.display());
         return Err(UpError::usage(message, "give --data-dir a new directory, or one of your own"));
     }
