@@ -339,16 +339,20 @@ fn a_job_that_only_a_removed_machine_keeps_saves_none_of_its_others() {
     let test = "a_job_that_only_a_removed_machine_keeps_saves_none_of_its_others";
     let Some(w) = World::new(test) else { return };
     join(&w, 1);
-    for copies in ["2", "1", "2"] {
+    let jobs = ["2", "1", "2"].map(|copies| {
         let submit = ["submit", "--copies", copies, "--array", "1-100", "--", "sleep", "600"];
         let job = job_id(&w.at_machine(1, &submit).run().ok());
         until("laptop knows the job", LONG, || {
             let jobs = w.filch(&["ls"]).text();
             check(jobs.contains(&job[..10]), jobs)
         });
-    }
+        job
+    });
     let out = w.filch(&["remove", "desktop"]).ok();
     assert!(out.text() == "desktop  out\n" && out.err.contains("jobs of it cancelled"), "{out:?}");
+    // Nobody is told to wait for it.
+    let shown = w.filch(&["show", &jobs[1]]);
+    assert!(shown.code() == 0 || shown.err.contains("has been removed"), "{shown:?}");
 }
 
 #[test]

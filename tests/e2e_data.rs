@@ -156,7 +156,7 @@ fn of_two_versions_that_were_put_at_once_none_is_taken_by_chance() {
     c.nodes.iter_mut().for_each(|node| drop(node.restart()));
     c.meshed();
     let (n, read) = (&c.nodes[0], "filch run --data x -- sh -c 'cat $FILCH_DATA/x'");
-    n.shell(read).run().refused(2, &["`x` are 2 versions", "put the right one again"]);
+    n.shell(read).run().refused(2, &["`x` are 2 versions", "filch data rm"]);
     transcript(n, &[("filch data put x | cut -d: -f1", "x@2\n"), (read, "0\n")]);
     c.down();
 }

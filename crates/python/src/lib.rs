@@ -393,7 +393,7 @@ impl Session {
             ([(top, _)], Some(other)) => {
                 let (top, other) = (top.version, other.version);
                 let why = format!(
-                    "{name}@{other} seems to be newer than {name}@{top}; name one, or put the right one again"
+                    "{name}@{other} seems to be newer than {name}@{top}; name one, or remove the wrong one with `filch data rm`"
                 );
                 return Err(std::io::Error::other(why).into());
             }

@@ -157,7 +157,7 @@ async fn one(cx: &Context, text: &str) -> Result<Version, Error> {
             }
             if let Some(other) = all.overtaken().filter(|_| version.is_empty()) {
                 let (taken, other) = (one.0.version, other.version);
-                cx.warn(format_args!("taking {name}@{taken}, but {name}@{other} seems to be newer; name one, or put the right one again"));
+                cx.warn(format_args!("taking {name}@{taken}, but {name}@{other} seems to be newer; name one, or remove the wrong one with `filch data rm`"));
             }
             Ok(one.clone())
         }
@@ -171,7 +171,7 @@ async fn one(cx: &Context, text: &str) -> Result<Version, Error> {
             Err(Error::usage(
                 format!("`{text}` are {} versions", some.len()),
                 &format!(
-                    "two nodes have added one without knowing of each other; say {ids}, or put the right one again"
+                    "two nodes have added one without knowing of each other; say {ids}, or remove the wrong one with `filch data rm`"
                 ),
             ))
         }

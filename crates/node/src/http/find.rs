@@ -111,7 +111,14 @@ pub fn names(nodes: &[NodeRef]) -> String {
 
 async fn out_of_reach(app: &App, id: JobId) -> Fail {
     let view = app.driver.read(move |n| n.job(id)).await.ok().flatten();
-    let keepers = app.names.of(&view.map(|v| v.replicas).unwrap_or_default()).await;
+    let all = view.map(|v| v.replicas).unwrap_or_default();
+    let (removed, keepers): (Vec<_>, Vec<_>) = all.into_iter().partition(|id| is_removed(app, *id));
+    if keepers.is_empty() && !removed.is_empty() {
+        let names = names(&app.names.of(&removed).await);
+        let why = format!("job {} was only kept by who has been removed: {names}", id.short());
+        return fail(Code::NoSuchJob, why).hint("submit it again");
+    }
+    let keepers = app.names.of(&keepers).await;
     let (id, names) = (id.short(), names(&keepers));
     let why = format!("job {id} is kept by {names}, and none of them can be reached");
     fail(Code::Unreachable, why).hint("ask again when one of them is back").away(keepers)
