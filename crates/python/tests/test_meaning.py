@@ -727,6 +727,29 @@ class Meaning(unittest.TestCase):
         self.assertEqual(done.stdout, "['ended']\n", done.stderr)
         self.assertIn("serve() was cancelled when start() returned", done.stderr)
 
+    def test_a_package_brings_its_linked_directories_and_its_programs(self):
+        self.check(
+            """
+            import os, subprocess, filch, shop
+            os.symlink("../shared", shop.__path__[0] + "/common")
+            os.chmod(shop.__path__[0] + "/tool.sh", 0o755)
+            def use(): return os.listdir(shop.__path__[0] + "/common"), subprocess.check_output(shop.__path__[0] + "/tool.sh")
+            print(filch.Executor().submit(use).result())
+            """,
+            "(['rule.txt'], b'ran\\n')\n",
+            **{"shop/__init__.py": "", "shop/tool.sh": "#!/bin/sh\necho ran", "shared/rule.txt": ""},
+        )
+
+    def test_a_task_that_was_called_can_be_wrapped(self):
+        self.check(
+            """
+            import functools, filch
+            size = filch.Filch().task(abs)
+            print(size.delay(-1).get(), filch.Executor().submit(functools.wraps(size)(lambda n: 2 * size(n)), -1).result())
+            """,
+            "1 2\n",
+        )
+
     def test_variables_of_a_call_are_added_to_those_of_its_task(self):
         self.check(
             """

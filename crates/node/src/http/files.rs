@@ -93,7 +93,7 @@ fn ingest(
         );
     }
     if !matches!(take, Take::Copy | Take::Lend) {
-        room(store, incoming).map_err(|e| full_or(&e))?;
+        room(store, incoming)?;
     }
     // The node can read the file but may not own it. On the node that runs the task, it belongs to
     // that node's user.
@@ -134,35 +134,13 @@ fn ingest_part(
     Ok(IngestedFile { index: 0, blob, len, mode, written_ms: None, is_remembered: false })
 }
 
-/// Makes room if what arrives in `dir` uses up the reserve of the store. Returns an error if there is none. Blocks.
-fn room(store: &BlobStore, dir: &FsPath) -> std::io::Result<()> {
-    let is_full = store.space().is_some_and(|space| space.free < store.reserve());
-    if is_full && !store.ask_for_room(BATCH as u64) {
-        let why = format!("{} does not hold what is sent", dir.display());
-        return Err(std::io::Error::new(std::io::ErrorKind::StorageFull, why));
-    }
-    Ok(())
-}
-
-/// Writer of a file in the directory for incoming ones, which makes room while it grows.
-struct Incoming<'a> {
-    file: tree::Sparse<'a>,
-    store: &'a BlobStore,
-    dir: &'a FsPath,
-    /// Bytes that were written since the last look at the disk.
-    unchecked: usize,
-}
-
-impl Write for Incoming<'_> {
-    fn write(&mut self, bytes: &[u8]) -> std::io::Result<usize> {
-        if self.unchecked >= BATCH {
-            room(self.store, self.dir)?;
-            self.unchecked = 0;
+/// Returns an error if what arrives in `dir` uses up the reserve of the store.
+fn room(store: &BlobStore, dir: &FsPath) -> Result<(), Problem> {
+    match store.space() {
+        Some(space) if space.free < store.reserve() => {
+            Err(disk_full(&format!("{} does not hold what is sent", dir.display())))
         }
-        self.file.write(bytes).inspect(|len| self.unchecked += len)
-    }
-    fn flush(&mut self) -> std::io::Result<()> {
-        self.file.flush()
+        _ => Ok(()),
     }
 }
 
@@ -204,8 +182,7 @@ fn pack(
     without: &Without,
 ) -> Result<BlobRef, Problem> {
     let temp = temp_in(incoming).map_err(|e| full_or(&e))?;
-    let file = tree::Sparse(temp.as_file());
-    let mut file = std::io::BufWriter::new(Incoming { file, store, dir: incoming, unchecked: 0 });
+    let mut file = std::io::BufWriter::new(tree::Sparse(temp.as_file()));
     let dir = text::to_path(path);
     let pick = &|inner: &FsPath| without.pick(&dir.join(inner));
     tree::pack(&dir, tree::Outside::Follow, pick, &mut file).map_err(|e| match e {
@@ -343,7 +320,8 @@ async fn put_large(
     let append = |mut file: NamedTempFile, bytes: Vec<u8>| {
         let (store, dir) = (store.clone(), dir.clone());
         tokio::task::spawn_blocking(move || {
-            file.write_all(&bytes).and_then(|()| room(&store, &dir)).map_err(|e| full_or(&e))?;
+            file.write_all(&bytes).map_err(|e| full_or(&e))?;
+            room(&store, &dir)?;
             Ok::<_, Problem>(file)
         })
     };

@@ -181,6 +181,9 @@ def _checked(
 class Task(_habits.OfTasks, Generic[P, R]):
     """A function that can be called on every machine of the cluster."""
 
+    # Not in `__dict__`, which `functools.wraps` copies to a function that may travel.
+    __slots__ = ("_known", "_quick", "_given", "_lock")
+
     def __init__(self, app: Filch, function: Callable[P, R], *, name: str | None = None, **options: Any):
         if not callable(function):
             raise TypeError(f"a task is a function, not {function!r}")

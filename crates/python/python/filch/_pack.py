@@ -233,20 +233,27 @@ def _hides_another(module: pathlib.Path) -> bool:
     return name in WORKER or file is not None and os.path.realpath(file) != os.path.realpath(module)
 
 
-def _walk(directory: pathlib.Path) -> Iterator[tuple[str, list[str], list[str]]]:
-    """As `os.walk`, but it follows links to packages, unless they lead back to where it has come from."""
+def _walk(directory: pathlib.Path, all_links: bool = False) -> Iterator[tuple[str, list[str], list[str]]]:
+    """As `os.walk`, but it follows links to packages, or all links, unless they lead back to where it has come from."""
     for place, inside, names in os.walk(directory, followlinks=True):
         here = pathlib.Path(place)
         for link in [here / name for name in inside if os.path.islink(here / name)]:
-            if not os.path.isfile(link / "__init__.py") or any(above.resolve().is_relative_to(link.resolve()) for above in link.parents):
+            if not (all_links or os.path.isfile(link / "__init__.py")) or any(above.resolve().is_relative_to(link.resolve()) for above in link.parents):
                 inside.remove(link.name)
         yield place, inside, names
 
 
 def _below(directory: pathlib.Path) -> list[pathlib.Path] | None:
-    """Returns all files below a directory, but no hidden ones; `None` if they are too many, or too much data."""
+    """Returns all files below a directory, but no hidden ones; `None` if they are too many, or too much data, even without linked directories."""
+    files = _few_below(directory, all_links=True)
+    if files is None and (files := _few_below(directory, all_links=False)) is not None:
+        _worker.tell(f"the linked directories below {directory} do not go along: they hold too much. Pass them as `filch.File`")
+    return files
+
+
+def _few_below(directory: pathlib.Path, all_links: bool) -> list[pathlib.Path] | None:
     files, data = [], 0
-    for place, inside, names in _walk(directory):
+    for place, inside, names in _walk(directory, all_links):
         inside[:] = sorted(name for name in inside if not name.startswith((".", "__pycache__")))
         new = [pathlib.Path(place, name) for name in sorted(names) if not name.startswith(".")]
         files += [file for file in new if file.is_file()]
@@ -351,7 +358,10 @@ def _modules(count: tuple[int, int], typed: float) -> Modules:
         for place in sorted({f"{parent}/" for name in files for parent in pathlib.PurePath(name).parents if parent.name}):
             archive.writestr(zipfile.ZipInfo(place, DATE), b"")
         for name, path in sorted(files.items()):
-            archive.writestr(zipfile.ZipInfo(name, DATE), _imports.source(path))
+            entry = zipfile.ZipInfo(name, DATE)
+            if os.access(path, os.X_OK):
+                entry.external_attr = 0o700 << 16
+            archive.writestr(entry, _imports.source(path))
     return Modules(out.getvalue(), frozenset(calling), frozenset().union(*map(_words, texts)), data if data.stamps else None)
 
 

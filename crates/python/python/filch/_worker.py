@@ -1046,6 +1046,9 @@ def main() -> None:
         with zipfile.ZipFile(modules) as archive:
             modules = os.path.join(home, "modules")
             archive.extractall(modules)
+            for entry in archive.infolist():
+                if entry.external_attr >> 16 & 0o100 and not entry.is_dir():
+                    os.chmod(os.path.join(modules, entry.filename), 0o700)
     sys.path.insert(0, modules)
     import filch_main
     import filch_sought
