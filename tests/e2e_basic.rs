@@ -734,8 +734,9 @@ fn variables_go_along_wherever_the_command_or_its_script_is() {
     let line = r#"export A=a B=b; filch run -i src=code sh code/a.sh; filch run -i . 'cd m && sh ../src/a.sh'
         (cd m; filch run -i ../src 'sh {in}/a.sh'); (cd m; touch $(seq 1100)); filch run 'cat m/*; sh src/a.sh'
         filch map timeout 60 /bin/sh -ec {} ::: 'echo $B'; filch run sh "$PWD/b.sh"
-        echo 'echo $B' > src/mod.py; printf '#!/bin/sh\nsh src/mod.py' > python; chmod +x python; filch run -i src ./python -m src.mod"#;
-    assert_eq!(c.nodes[0].shell(line).run().ok().text(), "a\na\na\na\nb\nb\nb\n");
+        echo 'echo $B' > src/mod.py; printf '#!/bin/sh\nsh src/mod.py' > python; chmod +x python; filch run -i src ./python -m src.mod
+        mkdir p; ln -s ../src p/bin; filch run -i p sh p/bin/a.sh; filch run -i src ./python -m other.mod"#;
+    assert_eq!(c.nodes[0].shell(line).run().ok().text(), "a\na\na\na\nb\nb\nb\na\n\n");
     c.down();
 }
 

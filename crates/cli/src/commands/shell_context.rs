@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::ffi::{OsStr, OsString};
+use std::fs::FileType;
 use std::io::Read;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
@@ -220,15 +221,15 @@ pub(crate) fn set_for_commands(plan: &mut Plan) {
 /// Returns the files that may be scripts of the first tasks: their inputs, and what their commands name in directories among those or by an
 /// absolute path.
 fn files_of(plan: &Plan) -> BTreeSet<PathBuf> {
-    let (mut inputs, mut names) = (BTreeSet::new(), HashSet::new());
+    let (mut inputs, mut names, mut modules) = (BTreeSet::new(), HashSet::new(), BTreeSet::new());
     let look = &mut |task: PlannedTask| {
         let of_line = |line: &String| shell::words(&Template::literal(line.clone()), &|_| None);
         let inner = task.argv.iter().flat_map(of_line).map(|word| word.text.to_string());
         let mut is_module = false;
         for word in inner.chain(task.argv.iter().cloned()) {
             if std::mem::replace(&mut is_module, word == "-m") {
-                let module = word.rsplit('.').next().unwrap_or_default();
-                names.extend([format!("{module}.py").into(), "__main__.py".into()]);
+                let module = word.replace('.', "/");
+                modules.extend([format!("{module}.py"), format!("{module}/__main__.py")]);
             }
             let path = text::to_path(&word);
             names.extend(path.file_name().map(OsStr::to_owned));
@@ -242,17 +243,24 @@ fn files_of(plan: &Plan) -> BTreeSet<PathBuf> {
     let _ = plan.each(look);
     let (mut dirs, mut files): (BTreeSet<_>, BTreeSet<_>) =
         inputs.into_iter().partition(|path| path.is_dir());
-    let mut left = MAX_FILES;
+    let (mut left, mut links) = (MAX_FILES, HashSet::new());
     // Level by level, so that one large directory does not hide a script near the top.
     while !dirs.is_empty() {
         let entries =
             std::mem::take(&mut dirs).into_iter().flat_map(std::fs::read_dir).flatten().flatten();
         for entry in entries.take(left) {
             left -= 1;
-            if entry.file_type().is_ok_and(|kind| kind.is_dir()) {
-                dirs.insert(entry.path());
-            } else if names.contains(&entry.file_name()) {
-                files.insert(entry.path());
+            let (path, kind) = (entry.path(), entry.file_type());
+            // Each once, because links may lead in circles.
+            let is_linked = kind.as_ref().is_ok_and(FileType::is_symlink)
+                && path.is_dir()
+                && path.canonicalize().is_ok_and(|to| links.insert(to));
+            if is_linked || kind.is_ok_and(|kind| kind.is_dir()) {
+                dirs.insert(path);
+            } else if names.contains(&entry.file_name())
+                || modules.iter().any(|module| path.ends_with(module))
+            {
+                files.insert(path);
             }
         }
     }
