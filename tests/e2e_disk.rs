@@ -305,8 +305,36 @@ fn old_jobs_make_room_for_a_directory() {
     let Some(c) = with_disk("old_jobs_make_room_for_a_directory", 96) else { return };
     let fill = "for i in $(seq 11); do head -c 7000000 /dev/urandom > old; filch run wc -c old || exit; done";
     c.nodes[0].shell(fill).run().ok();
-    c.nodes[0].shell("mkdir d; head -c 24000000 /dev/urandom > d/big; filch data put d").run().ok();
+    c.nodes[0]
+        .shell("mkdir d; head -c 99M /dev/urandom > d/big; filch data put d")
+        .run()
+        .expect(4)
+        .tells(&["full"]);
+    assert_eq!(c.nodes[0].jobs().unwrap().len(), 11, "none is removed in vain");
+    c.nodes[0].shell("head -c 24000000 /dev/urandom > d/big; filch data put d").run().ok();
     c.down();
+}
+
+#[test]
+fn old_jobs_make_room_for_what_a_task_unpacks_packs_or_prints() {
+    let test = "old_jobs_make_room_for_what_a_task_unpacks_packs_or_prints";
+    let fill =
+        "for i in $(seq 9); do head -c 7M /dev/urandom > old; filch run wc -c old || exit; done";
+    let lines = [
+        "mkdir d; head -c 18M /dev/urandom > d/big; filch run ls d",
+        "filch run -o d 'mkdir d; head -c 18M /dev/urandom > d/big'",
+        "filch run 'head -c 35M /dev/urandom' > printed",
+    ];
+    std::thread::scope(|scope| {
+        for line in lines {
+            scope.spawn(move || {
+                let Some(c) = with_disk(test, 96) else { return };
+                c.nodes[0].shell(fill).run().ok();
+                c.nodes[0].shell(line).run().ok();
+                c.down();
+            });
+        }
+    });
 }
 
 #[test]

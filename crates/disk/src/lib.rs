@@ -105,6 +105,13 @@ pub fn note_shortage() {
     SHORTAGES.fetch_add(1, Ordering::Relaxed);
 }
 
+/// Counts the disk as full if an error says so.
+pub fn note_if_full(e: &io::Error) {
+    if matches!(e.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded) {
+        note_shortage();
+    }
+}
+
 /// Removes a file that may not exist.
 pub fn remove(path: &Path) -> io::Result<()> {
     match std::fs::remove_file(path) {

@@ -158,7 +158,10 @@ impl<'a> Collector<'a> {
         some: Selection<'_>,
     ) -> Result<Option<(Mode, Content)>, CollectError> {
         let archive = self.beside();
-        let io = |e| CollectError::Fault(Fault::once(format!("cannot pack an output: {e}")));
+        let io = |e: std::io::Error| {
+            filch_disk::note_if_full(&e);
+            CollectError::Fault(Fault::once(format!("cannot pack an output: {e}")))
+        };
         let written = new_file(&archive).map_err(TreeError::from).and_then(|file| {
             let mut file = BufWriter::new(Sparse(&file));
             let entries = tree::pack_changes(at, Outside::Within(self.dir), some, &mut file)?;

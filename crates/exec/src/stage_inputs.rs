@@ -165,6 +165,7 @@ fn make_directories(dir: &Path, path: &str) -> std::io::Result<()> {
 }
 
 fn refuse(e: &std::io::Error, unusable: impl FnOnce(String) -> Unusable) -> Stop {
+    filch_disk::note_if_full(e);
     let why = match e.kind() {
         ErrorKind::NotADirectory | ErrorKind::AlreadyExists | ErrorKind::IsADirectory => {
             "its directory is a file of the task".to_owned()

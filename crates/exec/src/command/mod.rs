@@ -71,7 +71,8 @@ struct CommandRunner {
 impl Runner for CommandRunner {
     fn run(&mut self, attempt: &mut Attempt<'_>) -> Verdict {
         let verdict = self.attempt(attempt);
-        if verdict.is_err() && self.shortages != filch_disk::shortages() {
+        let is_fault = matches!(verdict, Err(_) | Ok(Outcome::Failed(Cause::Fault(_), _)));
+        if is_fault && self.shortages != filch_disk::shortages() {
             // The node has to see the room that the attempt had.
             attempt.workspace.remove();
             self.info.host.lacked_room();
@@ -271,8 +272,9 @@ impl CommandRunner {
                 self.info.config.limits.iter().find(|(which, _)| *which == Resource::Fsize);
             let limit =
                 of_tasks.map_or_else(|| getrlimit(Resource::Fsize), |(_, limit)| *limit).current;
+            let is_limited = limit.is_some_and(|limit| printed.iter().any(|bytes| *bytes >= limit));
             let why = match printed.iter().sum::<u64>() / 1_000_000 {
-                _ if limit.is_some_and(|limit| printed.iter().any(|bytes| *bytes >= limit)) => {
+                _ if is_limited => {
                     format!(
                         "the task printed {}, and files of this node can have no more (ulimit -f)",
                         filch_disk::Size(printed.iter().sum())
@@ -281,6 +283,9 @@ impl CommandRunner {
                 0 => "the disk is full: no room for what the task printed".to_owned(),
                 mb => format!("the disk is full: the task had printed {mb} MB when it was ended"),
             };
+            if !is_limited {
+                filch_disk::note_shortage();
+            }
             return Err(Fault::once(why));
         }
         let cause = match (done.ended, done.status) {

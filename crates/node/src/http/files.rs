@@ -174,25 +174,59 @@ fn temp_in(incoming: &FsPath) -> std::io::Result<NamedTempFile> {
     NamedTempFile::new_in(incoming)
 }
 
-/// Packs a directory into one blob.
+/// Packs a directory into one blob. Finished jobs make room for it, unless that would not be enough.
 fn pack(
     store: &BlobStore,
     incoming: &FsPath,
     path: &str,
     without: &Without,
 ) -> Result<BlobRef, Problem> {
-    let temp = temp_in(incoming).map_err(|e| full_or(&e))?;
-    let mut file = std::io::BufWriter::new(tree::Sparse(temp.as_file()));
     let dir = text::to_path(path);
     let pick = &|inner: &FsPath| without.pick(&dir.join(inner));
-    tree::pack(&dir, tree::Outside::Follow, pick, &mut file).map_err(|e| match e {
+    let write = || {
+        let temp = temp_in(incoming)?;
+        let mut file = std::io::BufWriter::new(tree::Sparse(temp.as_file()));
+        tree::pack(&dir, tree::Outside::Follow, pick, &mut file)?;
+        file.flush()?;
+        drop(file);
+        Ok(temp)
+    };
+    let makes_room = || {
+        let mut size = Measure { bytes: 0, most: store.space().map_or(0, |space| space.total) };
+        tree::pack(&dir, tree::Outside::Follow, pick, &mut size).is_ok()
+            && store.ask_for_room(size.bytes)
+    };
+    let written = match write() {
+        Err(TreeError::Archive(e)) if filch_disk::is_full(&e) && makes_room() => write(),
+        written => written,
+    };
+    let temp = written.map_err(|e| match e {
         TreeError::Archive(e) => full_or(&e),
         e => Problem::new(Code::FileUnreadable)
             .detail(format_args!("{path}: {e}"))
             .hint("name the files and directories that are needed, instead of all of it"),
     })?;
-    file.flush().map_err(|e| full_or(&e))?;
     store.put_file(temp.path(), Take::Move).map_err(|e| put_problem(&e, None))
+}
+
+/// Writer that only counts bytes, and fails after the `most` that matter.
+struct Measure {
+    bytes: u64,
+    most: u64,
+}
+
+impl Write for Measure {
+    fn write(&mut self, bytes: &[u8]) -> std::io::Result<usize> {
+        self.bytes += bytes.len() as u64;
+        if self.bytes > self.most {
+            Err(std::io::ErrorKind::StorageFull.into())
+        } else {
+            Ok(bytes.len())
+        }
+    }
+    fn flush(&mut self) -> std::io::Result<()> {
+        Ok(())
+    }
 }
 
 /// Returns true if large inputs may stay where they are: another node will have a copy before a job that needs
