@@ -740,6 +740,34 @@ class Meaning(unittest.TestCase):
             **{"shop/__init__.py": "", "shop/tool.sh": "#!/bin/sh\necho ran", "shared/rule.txt": ""},
         )
 
+    def test_a_linked_directory_that_cannot_go_along_stops_no_call(self):
+        for make in ('open(b"shared/\\xff", "w").close()', '[open(f"shared/{n}", "w").close() for n in range(1980)]'):
+            done = self.run_program(
+                f"""
+                import os, filch, shop
+                os.chdir(os.path.dirname(__file__))
+                os.symlink("../shared", "shop/common")
+                {make}
+                print(filch.Executor().submit(lambda: shop.ONE).result())
+                """,
+                **{"shop/__init__.py": "ONE = 1", "shared/rule.txt": ""},
+            )
+            self.assertEqual(done.stdout, "1\n", done.stderr)
+            self.assertIn("do not go along", done.stderr)
+
+    def test_attributes_of_a_callable_object_hide_nothing_of_its_task(self):
+        self.check(
+            """
+            import os, pathlib, filch
+            class Job:
+                def __init__(self): self.delay, self.note = 2, "kept"
+                def __call__(self, n): return os.environ["A"] * n * self.delay
+            task = filch.Filch().task(Job(), env={"A": pathlib.Path("a")})
+            print(task.delay(1).get(), task.note)
+            """,
+            "aa kept\n",
+        )
+
     def test_a_task_that_was_called_can_be_wrapped(self):
         self.check(
             """

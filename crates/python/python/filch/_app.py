@@ -164,6 +164,10 @@ def _checked(
             raise _habits.option(name, OPTIONS)
         if isinstance(value, Iterator):
             needs[name] = tuple(value)
+    env = {name: os.fspath(value) if isinstance(value, os.PathLike) else value for name, value in dict(env or {}).items()}
+    for name, value in env.items():
+        if not isinstance(value, str):
+            raise TypeError(f"env[{name!r}] is {value!r}: variables are texts")
     if not isinstance(retries, int) or not 0 <= retries <= _MAX_RETRIES:
         raise ValueError(f"retries={retries!r}: expected a number from 0 to {_MAX_RETRIES}")
     if copies is not None and (not isinstance(copies, int) or not 1 <= copies <= _MAX_COPIES):
@@ -174,7 +178,7 @@ def _checked(
         raise ValueError(f"on={needs['on']!r} names no machine; None means any")
     return dict(
         retries=retries, timeout=None if timeout is None else float(timeout), priority=int(priority), copies=copies,
-        requirements=(requirements,) if isinstance(requirements, str) else tuple(requirements), env=dict(env or {}), **needs,
+        requirements=(requirements,) if isinstance(requirements, str) else tuple(requirements), env=env, **needs,
     )
 
 
@@ -189,7 +193,10 @@ class Task(_habits.OfTasks, Generic[P, R]):
             raise TypeError(f"a task is a function, not {function!r}")
         if inner := task_in(function):
             options = overridden(inner.chosen, options)
-        functools.update_wrapper(self, function)
+        functools.update_wrapper(self, function, updated=())
+        for key, value in getattr(function, "__dict__", {}).items():
+            if key != "__wrapped__" and key not in vars(Task):
+                vars(self)[key] = value
         self.app = app
         self.run = function
         self.name = name or getattr(function, "__qualname__", None) or type(function).__name__

@@ -33,6 +33,8 @@ MAX_FILES = 2000
 MAX_BYTES = 64 * 1024 * 1024
 #: Data files of a package travel up to this size.
 MAX_DATA = 16 * 1024 * 1024
+#: Files of linked directories in one package. They must leave room for the modules.
+_MAX_LINKED = 250
 #: A file of a fixed date, so that equal modules are equal bytes: a worker is then used again.
 DATE = (1980, 1, 1, 0, 0, 0)
 #: The modules of a worker, by their names there.
@@ -245,10 +247,16 @@ def _walk(directory: pathlib.Path, all_links: bool = False) -> Iterator[tuple[st
 
 def _below(directory: pathlib.Path) -> list[pathlib.Path] | None:
     """Returns all files below a directory, but no hidden ones; `None` if they are too many, or too much data, even without linked directories."""
+    own = _few_below(directory, all_links=False)
+    if own is None:
+        return None
     files = _few_below(directory, all_links=True)
-    if files is None and (files := _few_below(directory, all_links=False)) is not None:
-        _worker.tell(f"the linked directories below {directory} do not go along: they hold too much. Pass them as `filch.File`")
-    return files
+    linked = {*(files or ())}.difference(own)
+    if files and len(linked) <= _MAX_LINKED and all(os.access(file, os.R_OK) and str(file).isprintable() for file in linked):
+        return files
+    if files != own:
+        _worker.tell(f"the linked directories below {directory} do not go along: they hold too much, or what cannot be sent. Pass them as `filch.File`")
+    return own
 
 
 def _few_below(directory: pathlib.Path, all_links: bool) -> list[pathlib.Path] | None:
