@@ -676,6 +676,7 @@ fn what_another_user_has_put_into_a_place_for_all_is_not_used() {
     std::os::unix::fs::chown(&data, Some(65534), None).unwrap();
     let filch = || Cmd::new(crate::harness::FILCH).env("HOME", dir.path());
     filch().args(["up", "--data-dir"]).arg(&data).run().refused(2, &["another user"]);
+    filch().args(["up", "--data-dir"]).arg(data.join("mine")).run().refused(2, &["another user"]);
     std::fs::set_permissions(&data, std::fs::Permissions::from_mode(0o777)).unwrap();
     filch().args(["up", "--data-dir"]).arg(data.join("mine")).run().refused(2, &["another user"]);
     std::os::unix::fs::symlink(&data, dir.path().join("link")).unwrap();
@@ -735,8 +736,10 @@ fn variables_go_along_wherever_the_command_or_its_script_is() {
         (cd m; filch run -i ../src 'sh {in}/a.sh'); (cd m; touch $(seq 1100)); filch run 'cat m/*; sh src/a.sh'
         filch map timeout 60 /bin/sh -ec {} ::: 'echo $B'; filch run sh "$PWD/b.sh"
         echo 'echo $B' > src/mod.py; printf '#!/bin/sh\nsh src/mod.py' > python; chmod +x python; filch run -i src ./python -m src.mod
-        mkdir p; ln -s ../src p/bin; filch run -i p sh p/bin/a.sh; filch run -i src ./python -m other.mod"#;
-    assert_eq!(c.nodes[0].shell(line).run().ok().text(), "a\na\na\na\nb\nb\nb\na\n\n");
+        mkdir p; ln -s ../src p/bin; filch run -i p sh p/bin/a.sh; filch run -i src ./python -m other.mod
+        filch map -- sh -ce {} _ ::: 'echo $A'; D=$PWD filch map 'sh $D/b.sh' ::: x
+        HOME=$PWD filch run --env HOME 'sh ~/src/a.sh'"#;
+    assert_eq!(c.nodes[0].shell(line).run().ok().text(), "a\na\na\na\nb\nb\nb\na\n\na\nb\na\n");
     c.down();
 }
 

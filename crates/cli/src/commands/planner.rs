@@ -185,12 +185,13 @@ impl Planner {
 
     /// Returns true if there is no command but the values, or only one that runs them as lines of shell.
     fn are_values_commands(&self) -> bool {
-        let words = self.words.iter().flat_map(|word| word.split(' '));
-        let words: Vec<&str> =
-            words.filter(|word| word.trim_matches(['"', '\'']) != "{}").collect();
-        self.args.task.options.is_command()
-            && (matches!(words[..], [] | ["eval"])
-                || shell_context::code_at(&words) == Some(words.len()))
+        let words: Vec<&str> = self.words.iter().flat_map(|word| word.split(' ')).collect();
+        let code = match words.first() {
+            Some(&"eval") => 1,
+            _ => shell_context::code_at(&words).unwrap_or(0),
+        };
+        let is_value = |word: &&str| word.trim_matches(['"', '\'']) == "{}";
+        self.args.task.options.is_command() && words.get(code).is_none_or(is_value)
     }
 
     fn job(&self, mut table: Table) -> Result<JobBuilder, Error> {

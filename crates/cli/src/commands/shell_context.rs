@@ -61,7 +61,10 @@ fn shell_of(path: &OsStr) -> &'static str {
 pub(crate) fn code_at(words: &[impl AsRef<str>]) -> Option<usize> {
     let is_shell =
         |word: &str| matches!(word.rsplit('/').next(), Some("sh" | "bash" | "dash" | "zsh"));
-    let is_c = |word: &str| word.starts_with('-') && !word.starts_with("--") && word.ends_with('c');
+    let is_c = |word: &str| {
+        let is_of_shell = |options: &str| options.chars().all(|c| "acefilouvxE".contains(c));
+        word.strip_prefix('-').is_some_and(|options| options.contains('c') && is_of_shell(options))
+    };
     let mut from_shell =
         words.iter().map(AsRef::as_ref).zip(1..).skip_while(|(word, _)| !is_shell(word));
     from_shell.find(|(word, _)| is_c(word)).map(|(_, next)| next)
@@ -223,18 +226,17 @@ pub(crate) fn set_for_commands(plan: &mut Plan) {
 fn files_of(plan: &Plan) -> BTreeSet<PathBuf> {
     let (mut inputs, mut names, mut modules) = (BTreeSet::new(), HashSet::new(), BTreeSet::new());
     let look = &mut |task: PlannedTask| {
-        let of_line = |line: &String| shell::words(&Template::literal(line.clone()), &|_| None);
-        let inner = task.argv.iter().flat_map(of_line).map(|word| word.text.to_string());
+        let inner = task.argv.iter().flat_map(|line| words_of(line));
         let mut is_module = false;
         for word in inner.chain(task.argv.iter().cloned()) {
             if std::mem::replace(&mut is_module, word == "-m") {
                 let module = word.replace('.', "/");
                 modules.extend([format!("{module}.py"), format!("{module}/__main__.py")]);
             }
-            let path = text::to_path(&word);
+            let path = text::to_path(&word).into_owned();
             names.extend(path.file_name().map(OsStr::to_owned));
             // It does not go along, but tasks may find it in the same place.
-            inputs.extend((path.is_absolute() && path.is_file()).then(|| path.into_owned()));
+            inputs.extend((path.is_absolute() && path.is_file()).then_some(path));
         }
         inputs
             .extend(task.inputs.iter().map(|(input, _)| Path::new(".").join(text::to_path(input))));
@@ -265,6 +267,17 @@ fn files_of(plan: &Plan) -> BTreeSet<PathBuf> {
         }
     }
     files
+}
+
+/// Returns the words of a line, with the exported variables and `~` filled in.
+fn words_of(line: &str) -> impl Iterator<Item = String> + use<> {
+    let exported = |name: &str| std::env::var(name).ok();
+    shell::words(&Template::literal(line), &exported).into_iter().map(move |word| {
+        match word.in_home {
+            true => format!("{}/{}", exported("HOME").unwrap_or_default(), word.text),
+            false => word.text.to_string(),
+        }
+    })
 }
 
 /// Returns the text of a file if it is a script.
