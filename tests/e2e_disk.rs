@@ -318,18 +318,18 @@ fn old_jobs_make_room_for_a_directory() {
 #[test]
 fn old_jobs_make_room_for_what_a_task_unpacks_packs_or_prints() {
     let test = "old_jobs_make_room_for_what_a_task_unpacks_packs_or_prints";
-    let fill =
-        "for i in $(seq 9); do head -c 7M /dev/urandom > old; filch run wc -c old || exit; done";
     let lines = [
-        "mkdir d; head -c 18M /dev/urandom > d/big; filch run ls d",
-        "filch run -o d 'mkdir d; head -c 18M /dev/urandom > d/big'",
-        "filch run 'head -c 35M /dev/urandom' > printed",
+        (9, "mkdir d; head -c 18M /dev/urandom > d/big; filch run ls d"),
+        (9, "filch run 'head -c 35M /dev/urandom' > printed"),
+        // They are less than what is free.
+        (4, "filch run -o d 'mkdir d; head -c 36M /dev/urandom > d/big'"),
     ];
     std::thread::scope(|scope| {
-        for line in lines {
+        for (old, line) in lines {
             scope.spawn(move || {
                 let Some(c) = with_disk(test, 96) else { return };
-                c.nodes[0].shell(fill).run().ok();
+                let one = "head -c 7M /dev/urandom > old; filch run wc -c old || exit";
+                c.nodes[0].shell(&format!("for i in $(seq {old}); do {one}; done")).run().ok();
                 c.nodes[0].shell(line).run().ok();
                 c.down();
             });

@@ -228,8 +228,8 @@ pub fn check_ours(path: &Path) -> Result<(), UpError> {
     let way = filch_api::paths::way(path);
     let is_planted = |dir: &&PathBuf| {
         fs::symlink_metadata(dir).is_ok_and(|meta| {
-            // All may write to a link, by its mode.
-            let is_open = meta.mode() & 0o002 != 0;
+            // All may write to a link, by its mode. Root writes anywhere, also where it was never invited.
+            let is_open = meta.mode() & 0o002 != 0 || me == 0;
             (Some(*dir) == way.last() || is_open)
                 && filch_api::paths::is_planted(dir, meta.uid(), me)
         })

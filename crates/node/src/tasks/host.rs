@@ -93,8 +93,11 @@ impl Host for StoreHost {
     }
 
     fn lacked_room(&self) {
-        // Nobody knows what the task needs. The next attempt finds twice as much.
-        self.store.ask_for_room(self.store.usage().free.saturating_mul(2));
+        // Nobody knows what the task needs. The next attempt finds twice as much, or what finished jobs can give.
+        let free = self.store.usage().free;
+        let _ = [1, 2, 4, 8]
+            .iter()
+            .any(|part| self.store.ask_for_room(free.saturating_add(free / part)));
     }
 
     fn path(&self, blob: BlobId) -> Result<Option<PathBuf>, HostError> {
