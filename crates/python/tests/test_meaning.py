@@ -768,6 +768,20 @@ class Meaning(unittest.TestCase):
             "aa kept\n",
         )
 
+    def test_changes_inside_of_a_task_arrive_when_another_one_calls_it(self):
+        self.check(
+            """
+            import functools, filch
+            app = filch.Filch()
+            weights = [2]
+            inner = app.task(lambda n, weights=weights: n * weights[0])
+            outer, bound = app.task(lambda: inner(1)), app.task(functools.partial(inner, 1))
+            for weights[0] in (2, 5):
+                print(outer.delay().get(), bound.delay().get())
+            """,
+            "2 2\n5 5\n",
+        )
+
     def test_a_task_that_was_called_can_be_wrapped(self):
         self.check(
             """

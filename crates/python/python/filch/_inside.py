@@ -18,6 +18,7 @@ from typing import Any
 from cloudpickle import cloudpickle
 
 from ._files import File, states
+from ._habits import OfTasks
 from ._main import STATE, is_random, local
 
 #: Types whose values cannot change inside.
@@ -130,6 +131,8 @@ class Inside:
         """Notes a value, and returns what is to be noted besides."""
         if isinstance(value, File):
             self.files.append((value, states(value)))
+        if isinstance(value, OfTasks):
+            return [value.run]  # type: ignore[attr-defined]
         if _is_apart(value):
             if not isinstance(value, (type, types.FunctionType)):
                 return [value.__wrapped__] if isinstance(value, functools._lru_cache_wrapper) else []

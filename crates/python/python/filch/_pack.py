@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import collections
 import contextlib
 import functools
 import importlib.util
@@ -355,9 +356,12 @@ def _modules(count: tuple[int, int], typed: float) -> Modules:
         files["cloudpickle/" + (path.name + "c" if compiled.exists() else path.name)] = compiled if compiled.exists() else path
     total = sum(path.stat().st_size for path in files.values())
     if len(files) > MAX_FILES or total > MAX_BYTES:
+        shares = collections.Counter[str]()
+        for name, path in files.items():
+            shares[name.partition("/")[0]] += path.stat().st_size if total > MAX_BYTES else 1
         raise ValueError(
-            f"your own modules are {len(files)} files of {total >> 20} MiB, more than travels with a call; "
-            "start your program in a directory that holds less beside it"
+            f"your own modules are {len(files)} files of {total >> 20} MiB, more than travels with a call, most of all {shares.most_common(1)[0][0]}; "
+            "move data and links to data out of them, or start your program in a directory that holds less beside it"
         )
     data = DataFiles(path for name, path in files.items() if not name.endswith((".py", ".pyc")))
     out = io.BytesIO()
