@@ -61,13 +61,20 @@ fn shell_of(path: &OsStr) -> &'static str {
 pub(crate) fn code_at(words: &[impl AsRef<str>]) -> Option<usize> {
     let is_shell =
         |word: &str| matches!(word.rsplit('/').next(), Some("sh" | "bash" | "dash" | "zsh"));
-    let is_c = |word: &str| {
-        let is_of_shell = |options: &str| options.chars().all(|c| "acefilouvxE".contains(c));
-        word.strip_prefix('-').is_some_and(|options| options.contains('c') && is_of_shell(options))
-    };
-    let mut from_shell =
-        words.iter().map(AsRef::as_ref).zip(1..).skip_while(|(word, _)| !is_shell(word));
-    from_shell.find(|(word, _)| is_c(word)).map(|(_, next)| next)
+    let (mut is_option, mut has_argument) = (false, false);
+    for (word, next) in words.iter().map(AsRef::as_ref).zip(1..) {
+        if std::mem::take(&mut has_argument) {
+            continue;
+        }
+        // Options of the shell end at its script.
+        match word.strip_prefix(['-', '+']).filter(|_| is_option) {
+            Some(long) if long.starts_with('-') => {}
+            Some(letters) if letters.contains('c') => return Some(next),
+            Some(letters) => has_argument = letters.ends_with(['o', 'O']),
+            None => is_option = is_shell(word),
+        }
+    }
+    None
 }
 
 /// Returns a warning if values go into the text of `sh -c` as they are, and one of them is more to that shell than a word.
@@ -340,6 +347,14 @@ pub(crate) async fn other_program(cx: &Context, plan: &Plan) -> Result<Option<St
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_the_c_of_a_shell_is_followed_by_code() {
+        let at = |line: &str| code_at(&line.split(' ').collect::<Vec<_>>());
+        assert_eq!(at("nice /bin/bash --norc -eo pipefail -pc x"), Some(6));
+        assert_eq!(at("sh t.sh | sh -ce x"), Some(5));
+        assert_eq!([at("bash t.sh -c x"), at("sh t.sh | grep -c x")], [None, None]);
+    }
 
     #[test]
     fn lines_run_in_the_shell_of_who_typed_them() {

@@ -196,8 +196,11 @@ fn pack(
         tree::pack(&dir, tree::Outside::Follow, pick, &mut size).is_ok()
             && store.ask_for_room(size.bytes)
     };
+    // No room helps against `ulimit -f`.
+    let is_for_room =
+        |e: &std::io::Error| filch_disk::is_full(e) && e.kind() != std::io::ErrorKind::FileTooLarge;
     let written = match write() {
-        Err(TreeError::Archive(e)) if filch_disk::is_full(&e) && makes_room() => write(),
+        Err(TreeError::Archive(e)) if is_for_room(&e) && makes_room() => write(),
         written => written,
     };
     let temp = written.map_err(|e| match e {
