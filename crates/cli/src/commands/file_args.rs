@@ -2,19 +2,14 @@
 //! parallel has.
 
 use clap::Args;
-use filch_client::{JobBuilder, Plan};
+use filch_client::JobBuilder;
 use filch_types::template::Template;
 use filch_types::text;
 
 use super::shell_context;
-use crate::context::Context;
 use crate::error::Error;
 use crate::options::TaskOptions;
 use crate::plan::Names;
-use crate::render::words;
-
-/// Size of the files that go along without being asked for.
-const MOST: u64 = 4 << 30;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Args)]
 #[command(next_help_heading = "Files")]
@@ -100,59 +95,5 @@ impl FileArgs {
             None if self.no_files => job,
             None => job.named_files(),
         })
-    }
-
-    /// Says how many files go along, what is too large for that, which old ones stay, and which values are read as code.
-    /// Refuses too many that nobody asked for.
-    pub(crate) fn check(&self, cx: &Context, steps: &[Plan]) -> Result<(), Error> {
-        steps.iter().try_for_each(shell_context::check_values)?;
-        if let Some(warning) = steps.iter().find_map(shell_context::value_as_code) {
-            cx.warn(warning);
-        }
-        for old in steps.iter().filter_map(Plan::may_stay) {
-            cx.say(format_args!(
-                "filch: `{old}` is here already: files that are not made again stay beside the new ones"
-            ));
-        }
-        if let Some((first, count)) = steps.iter().find_map(Plan::left_out) {
-            let more = if count > 1 { format!(" and {} more", count - 1) } else { String::new() };
-            cx.say(format_args!(
-                "filch: taken for old results, and not sent with their directory: `{first}`{more}; name your own files as inputs"
-            ));
-        }
-        for pattern in steps.iter().filter_map(Plan::matches_inputs) {
-            cx.say(format_args!(
-                "filch: `{pattern}` matches files that go along: they count as results, also if no task makes them again; if they are old ones, remove them, or give their directory to -o"
-            ));
-        }
-        for value in steps.iter().filter_map(Plan::value_among_outputs) {
-            cx.say(format_args!(
-                "filch: `{value}` gets a task, though it is where the outputs go; if it is an old result, remove it, or choose values that leave it out"
-            ));
-        }
-        if let Some((path, why)) = steps.iter().find_map(Plan::unreadable) {
-            cx.warn(format_args!("filch: the tasks do not have `{path}`: it {why}"));
-        }
-        let sum = |(files, bytes), (f, b)| (files + f, bytes + b);
-        let (files, bytes) = steps.iter().map(Plan::named_files).fold((0, 0), sum);
-        let too_large = steps.iter().flat_map(Plan::too_large);
-        let too_large: Vec<String> = too_large.take(4).map(|dir| format!("`{dir}`")).collect();
-        if !too_large.is_empty() {
-            cx.warn(format_args!(
-                "filch: the tasks do not have {}: too large to go along unasked, or with something that cannot be sent; -i sends it, --here runs the tasks in this directory if all nodes share it",
-                too_large.join(", ")
-            ));
-        }
-        let what = format!("{} ({})", words::count(files, "file"), words::bytes(bytes));
-        if bytes > MOST {
-            return Err(Error::usage(
-                format!("the command names {what}, which would go along"),
-                "nothing was sent; say -i {} if the tasks need them, --no-files if not, or --here if all nodes share this directory",
-            ));
-        }
-        if files > 0 {
-            cx.say(format_args!("filch: {what} go{} along", if files == 1 { "es" } else { "" }));
-        }
-        Ok(())
     }
 }

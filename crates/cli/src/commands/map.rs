@@ -12,6 +12,7 @@ use tokio::sync::mpsc::{Receiver, Sender, channel};
 use super::job_args::JobArgs;
 use super::output_args::OutputArgs;
 use super::planner::Planner;
+use super::review::Review;
 use crate::context::Context;
 use crate::error::Error;
 use crate::follow::{Advice, Options, Turns, code, follow};
@@ -86,11 +87,11 @@ pub(crate) async fn run(
         return preview(cx, &plan.into(), false);
     }
     let after = planner.args.after(cx).await?;
-    planner.args.task.check(cx, &plan, true).await?;
     cx.advice = Advice::of(&plan, &planner.args.task);
+    let review = planner.args.task.check(cx, &plan, true).await?;
     let (to, from) = channel(WAITING);
     let (code, sent) = {
-        let mut send = pin!(send(cx, &mut planner, &output, (plan, names), after, to));
+        let mut send = pin!(send(cx, &mut planner, &output, (plan, names), review, after, to));
         let (mut show, mut sent) = (pin!(show(cx, from)), None);
         loop {
             tokio::select! {
@@ -115,6 +116,7 @@ async fn send(
     planner: &mut Planner,
     output: &OutputArgs,
     first: (Plan, Names),
+    mut review: Review<'_>,
     after: Vec<JobId>,
     to: Sender<Sent>,
 ) -> Result<(), Error> {
@@ -135,6 +137,7 @@ async fn send(
             break;
         }
         next = output.next(cx, planner).await?;
+        next.iter().try_for_each(|(plan, _)| review.check(std::slice::from_ref(plan)))?;
         if let Some(delay) = planner.args.task.whole.delay.filter(|_| next.is_some()) {
             all_started(cx, id).await;
             tokio::time::sleep(delay).await;

@@ -31,6 +31,7 @@ pub(crate) mod planner;
 pub(crate) mod prune;
 mod resume;
 pub(crate) mod retry;
+mod review;
 pub(crate) mod run;
 pub(crate) mod schema;
 pub(crate) mod service;

@@ -208,7 +208,7 @@ pub(crate) fn set_for_scripts(plan: &mut Plan) {
     let exported: HashMap<String, String> = environment(false).into_iter().collect();
     for script in files_of(plan).iter().filter_map(|path| script(path)) {
         let named = names_in(&script).filter_map(|name| exported.get_key_value(name));
-        named.for_each(|(name, value)| plan.env(name.clone(), value.clone()));
+        named.for_each(|(name, value)| plan.env_of_script(name, value));
     }
 }
 
@@ -225,7 +225,7 @@ pub(crate) fn set_for_commands(plan: &mut Plan) {
     };
     // The plan was checked in the same way.
     let _ = plan.each(look);
-    found.into_iter().for_each(|(name, value)| plan.env(name, value));
+    found.into_iter().for_each(|(name, value)| _ = plan.env(name, value));
 }
 
 /// Returns the files that may be scripts of the first tasks: their inputs, and what their commands name in directories among those or by an

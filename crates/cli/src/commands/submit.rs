@@ -70,7 +70,7 @@ async fn file(mut args: JobArgs, cx: &mut Context) -> Result<u8, Error> {
     if args.dry_run {
         return preview(cx, &plan, true);
     }
-    args.task.files.check(cx, plan.steps())?;
+    super::review::Review::new(cx).check(plan.steps())?;
     let after = args.after(cx).await?;
     delivery_dir(plan.output_dir())?;
     let pending = submit(cx, plan, after).await?.pending;

@@ -8,6 +8,7 @@ use filch_types::manifest::InFile;
 use filch_types::{JobId, NodeId, shell};
 
 use super::file_args::FileArgs;
+use super::review::Review;
 use super::{data, shell_context};
 use crate::context::Context;
 use crate::error::Error;
@@ -120,23 +121,25 @@ impl TaskArgs {
         Ok(plan)
     }
     /// Checks what only the node knows, says what goes along and what does not, and makes the directory for output files.
-    pub(crate) async fn check(
+    /// Returns the review for further jobs of the command.
+    pub(super) async fn check<'a>(
         &self,
-        cx: &Context,
+        cx: &'a Context,
         plan: &Plan,
         attended: bool,
-    ) -> Result<(), Error> {
+    ) -> Result<Review<'a>, Error> {
         capabilities::check(cx, self.options.function.as_deref(), attended).await?;
         if !self.passes("PATH")
             && let Some(warning) = shell_context::other_program(cx, plan).await?
         {
             cx.warn(warning);
         }
-        self.files.check(cx, std::slice::from_ref(plan))?;
+        let mut review = Review::new(cx);
+        review.check(std::slice::from_ref(plan))?;
         if self.has_outputs() {
             delivery_dir(self.whole.output_dir.as_deref())?;
         }
-        Ok(())
+        Ok(review)
     }
     /// Returns true if tasks have this variable as it is here.
     pub(crate) fn passes(&self, name: &str) -> bool {

@@ -232,13 +232,15 @@ pub(crate) fn matches(
     let here = std::env::current_dir().unwrap_or_default();
     let below = output_dir.map(|dir| text::from_path(dir.strip_prefix(&here).unwrap_or(dir)));
     let (mut found, mut made) = (Vec::new(), HashSet::new());
-    let mut seen = HashSet::new();
+    let (mut seen, mut unmatched) = (HashSet::new(), Vec::new());
     for pattern in patterns {
         let all =
             find(pattern).map_err(|e| PlanError::Glob { pattern: pattern.clone(), why: e.msg })?;
         // The task of a link to nothing fails, and so somebody hears of it.
         let is_file = |path: &str| text::to_path(path).metadata().map_or(true, |m| m.is_file());
         let wanted = all.into_iter().filter(|path| dirs || pattern.ends_with('/') || is_file(path));
+        let mut wanted = wanted.peekable();
+        unmatched.extend(wanted.peek().is_none().then_some(pattern));
         found.extend(wanted.filter(|path| patterns.len() == 1 || seen.insert(path.clone())));
     }
     let dirs = dirs || patterns.iter().any(|pattern| pattern.ends_with('/'));
@@ -268,6 +270,9 @@ pub(crate) fn matches(
     found.retain(|path| normalise(path).map_or(true, |path| !is_made(&path)));
     if found.is_empty() {
         return Err(PlanError::NoMatch(patterns.join("` or `")));
+    }
+    for pattern in unmatched {
+        crate::context::say(format_args!("filch: {}", PlanError::NoMatch(pattern.clone())));
     }
     Ok(Kind::Table(vec![String::new()], found.into_iter().map(|path| vec![path]).collect()))
 }

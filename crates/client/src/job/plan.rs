@@ -39,6 +39,8 @@ pub struct Plan {
     pub(super) own_inputs: bool,
     /// Outputs of all steps of the job.
     pub(super) made: Arc<Outputs>,
+    /// Names of the variables that only scripts ask for.
+    script_variables: Vec<String>,
 }
 
 /// Task as it will run.
@@ -125,9 +127,20 @@ impl Plan {
         }
         step.outputs = outputs;
         let (index, own_inputs) = (before.len(), false);
-        let (moved, files, made) = Default::default();
-        let mut plan =
-            Self { step, index, settings, list, inputs, moved, implicit, files, own_inputs, made };
+        let (moved, files, made, script_variables) = Default::default();
+        let mut plan = Self {
+            step,
+            index,
+            settings,
+            list,
+            inputs,
+            moved,
+            implicit,
+            files,
+            own_inputs,
+            made,
+            script_variables,
+        };
         plan.moved = plan.find_moved()?;
         follow(&mut plan.step.program, &plan.inputs, &plan.moved, values);
         earlier.name(&mut plan.step.program, plan.inputs.len());
@@ -166,11 +179,23 @@ impl Plan {
         self.settings.stdin = stdin;
     }
 
-    /// Sets an environment variable of the tasks, unless it is set already.
-    pub fn env(&mut self, name: String, value: String) {
-        if !self.step.env.iter().any(|(known, _)| *known == name) {
-            self.step.env.push((name, Template::literal(value)));
+    /// Sets an environment variable of the tasks. Returns false, and leaves it, if it is set already.
+    pub fn env(&mut self, name: String, value: String) -> bool {
+        let is_new = !self.step.env.iter().any(|(known, _)| *known == name);
+        self.step.env.extend(is_new.then(|| (name, Template::literal(value))));
+        is_new
+    }
+
+    /// Does the same for a variable that a script names.
+    pub fn env_of_script(&mut self, name: &str, value: &str) {
+        if self.env(name.to_owned(), value.to_owned()) {
+            self.script_variables.push(name.to_owned());
         }
+    }
+
+    /// Returns the names of the variables that tasks have only because a script names them.
+    pub fn script_variables(&self) -> &[String] {
+        &self.script_variables
     }
 
     /// Returns the number of files that go along only because tasks name them, and their size.
