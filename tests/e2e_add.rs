@@ -351,8 +351,7 @@ fn a_job_that_only_a_removed_machine_keeps_saves_none_of_its_others() {
     let out = w.filch(&["remove", "desktop"]).ok();
     assert!(out.text() == "desktop  out\n" && out.err.contains("jobs of it cancelled"), "{out:?}");
     // Nobody is told to wait for it.
-    let shown = w.filch(&["show", &jobs[1]]);
-    assert!(shown.code() == 0 || shown.err.contains("has been removed"), "{shown:?}");
+    w.filch(&["wait", &jobs[1]]).tells(&["has been removed"]);
 }
 
 #[test]

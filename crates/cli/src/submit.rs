@@ -95,7 +95,7 @@ impl Pending {
         if end != JobState::Deleted {
             return Ok(None);
         }
-        if self.again.is_none() && self.in_place_of(job).is_none() {
+        if self.again.is_none() && self.replacement_of(job).is_none() {
             match self.dropped().await {
                 // With another id, it was sent again already when its results were asked for.
                 Err(error) if self.submission.job == job => self.repeat(error)?,
@@ -103,11 +103,11 @@ impl Pending {
             }
         }
         self.answered().await?;
-        Ok(self.in_place_of(job))
+        Ok(self.replacement_of(job))
     }
 
     /// Returns the id that the job has since its inputs were given again, unless that is `job`.
-    pub(crate) fn in_place_of(&self, job: JobId) -> Option<JobId> {
+    pub(crate) fn replacement_of(&self, job: JobId) -> Option<JobId> {
         Some(self.submission.job).filter(|next| self.lost_input && *next != job)
     }
 
@@ -131,7 +131,7 @@ impl Pending {
 }
 
 /// Replaces "no such job" by the reason for which the node has dropped the job, if it has.
-pub(crate) async fn or_dropped<T>(
+pub(crate) async fn explain_missing_job<T>(
     result: Result<T, impl Into<Error>>,
     pending: Option<&mut Pending>,
 ) -> Result<T, Error> {

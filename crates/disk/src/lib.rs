@@ -85,10 +85,12 @@ impl std::fmt::Display for Size {
 
 /// Returns true if an error says that there is no room, rather than that something is broken.
 pub fn is_full(e: &io::Error) -> bool {
-    matches!(
-        e.kind(),
-        io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded | io::ErrorKind::FileTooLarge
-    )
+    lacks_room(e) || e.kind() == io::ErrorKind::FileTooLarge
+}
+
+/// Returns true if removing other files would help against this error. It does not against `ulimit -f`.
+pub fn lacks_room(e: &io::Error) -> bool {
+    matches!(e.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded)
 }
 
 /// Number of times that this process has found a disk full.
@@ -107,7 +109,7 @@ pub fn note_shortage() {
 
 /// Counts the disk as full if an error says so.
 pub fn note_if_full(e: &io::Error) {
-    if matches!(e.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded) {
+    if lacks_room(e) {
         note_shortage();
     }
 }

@@ -16,7 +16,7 @@ use crate::follow::{
 };
 use crate::render::words;
 use crate::stdin::{self, StdinArgs};
-use crate::submit::{Pending, Submitted, or_dropped, submit};
+use crate::submit::{Pending, Submitted, explain_missing_job, submit};
 
 /// Run one command on a node of the cluster
 ///
@@ -91,7 +91,7 @@ async fn one(mut args: RunArgs, cx: &mut Context) -> Result<u8, Error> {
     cx.advice = Advice::of(&plan, &args.task);
     let Submitted { mut pending, values } = submit(cx, plan, Vec::new()).await?;
     let ended = to_its_end(&args, stdin, &mut pending, values, cx).await;
-    or_dropped(ended, Some(&mut pending)).await
+    explain_missing_job(ended, Some(&mut pending)).await
 }
 
 /// Returns whether stdout and stderr are shown while the task runs.

@@ -28,7 +28,7 @@ use tokio::time::{Instant, sleep_until};
 use crate::context::Context;
 use crate::error::Error;
 use crate::render::words;
-use crate::submit::{Pending, or_dropped};
+use crate::submit::{Pending, explain_missing_job};
 
 pub(crate) use advice::Advice;
 use ending::exit;
@@ -150,7 +150,8 @@ pub(crate) async fn follow(
             .spec
             .is_some_and(|spec| spec.steps.iter().any(|step| !step.needs.is_empty())),
     };
-    let mut updates = or_dropped(cx.client.results(job, &how).await, pending.as_mut()).await?;
+    let mut updates =
+        explain_missing_job(cx.client.results(job, &how).await, pending.as_mut()).await?;
     let flow = options.flow.filter(|_| !cx.json && options.keep.results.is_none());
     let mut f = Following {
         cx,
@@ -170,7 +171,7 @@ pub(crate) async fn follow(
         of_program: options.of_program && !cx.json,
         turn: options.turn,
     };
-    let ended = or_dropped(f.run(&mut updates).await, f.pending.as_mut()).await;
+    let ended = explain_missing_job(f.run(&mut updates).await, f.pending.as_mut()).await;
     f.printer.progress.finish();
     let (job, way_back) = (f.job, cx.signals.way_back());
     cx.signals.over(job);
@@ -225,7 +226,7 @@ impl Following<'_> {
                 Event::Submit(line) => {
                     if line.is_ok()
                         && let Some(job) =
-                            self.pending.as_ref().and_then(|p| p.in_place_of(updates.job()))
+                            self.pending.as_ref().and_then(|p| p.replacement_of(updates.job()))
                     {
                         updates.restart(job).await?;
                     }

@@ -1,44 +1,32 @@
-//! Files and bytes that go into the store or come out of it.
+//! Files and directories of the user that go into the store.
 
 use std::collections::HashSet;
 use std::fs::File;
-use std::io::{Read, Write};
+use std::io::Write;
 use std::os::unix::fs::{MetadataExt, PermissionsExt};
-use std::path::{Path as FsPath, PathBuf};
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use axum::Json;
 use axum::body::Body;
-use axum::extract::{Path, State};
-use axum::http::{StatusCode, header};
-use axum::response::{IntoResponse, Response};
-use bytes::Bytes;
+use axum::extract::State;
+use axum::http::StatusCode;
+use axum::response::Response;
 use filch_api::{
-    BlobFile, Code, DirectoriesRequest, FileLine, FilePart, FilesRequest, IngestedFile, Problem,
-    SeenDirectory, StoredBlob, routes,
+    Code, DirectoriesRequest, FileLine, FilePart, FilesRequest, IngestedFile, Problem,
+    SeenDirectory, routes,
 };
-use filch_blobs::{BlobStore, PutError, ReadError, Take};
+use filch_blobs::{BlobStore, PutError, Take};
 use filch_exec::tree::{self, TreeError};
-use filch_types::{BlobId, BlobRef, Mode, text};
+use filch_types::{BlobRef, Mode, text};
 use futures::StreamExt;
-use serde::Deserialize;
 use tempfile::NamedTempFile;
-use tokio::sync::mpsc;
-use tokio_stream::wrappers::ReceiverStream;
 
-use super::input::Query;
 use super::ndjson;
 use super::problem::{Fail, disk_full, fail, internal};
 use super::{App, SharedApp, input};
 use crate::delivery::is_temporary;
 
-/// Maximum size of a body that is received in memory.
-const SMALL: usize = 1024 * 1024;
-/// Number of bytes of a large body that are written at once. The room on the disk is then checked.
-const BATCH: usize = 256 * 1024;
-/// Size of the chunks in which a blob is sent.
-const CHUNK: usize = 128 * 1024;
 /// Maximum number of files that are read at the same time. More would only make a disk seek.
 const READERS: usize = 2;
 /// Number of turns in which they read the files of a request, if it has more.
@@ -62,10 +50,15 @@ pub fn put_problem(e: &PutError, path: Option<&str>) -> Problem {
     }
 }
 
+/// Returns the problem of a failed write.
+pub fn full_or(e: &std::io::Error) -> Problem {
+    if filch_disk::is_full(e) { disk_full(&e.to_string()) } else { internal(e) }
+}
+
 /// Reads one file into the store, or a directory as one packed blob. Blocks.
 fn ingest(
     store: &BlobStore,
-    incoming: &FsPath,
+    incoming: &Path,
     index: u32,
     path: &str,
     (take, without): (Take, &Without),
@@ -107,7 +100,7 @@ fn ingest(
 /// Reads a file or directory of the user into the store as it is now. Blocks.
 pub fn read(
     store: &BlobStore,
-    incoming: &FsPath,
+    incoming: &Path,
     path: &str,
     without: &Without,
 ) -> Result<IngestedFile, Problem> {
@@ -135,7 +128,7 @@ fn ingest_part(
 }
 
 /// Returns an error if what arrives in `dir` uses up the reserve of the store.
-fn room(store: &BlobStore, dir: &FsPath) -> Result<(), Problem> {
+pub fn room(store: &BlobStore, dir: &Path) -> Result<(), Problem> {
     match store.space() {
         Some(space) if space.free < store.reserve() => {
             Err(disk_full(&format!("{} does not hold what is sent", dir.display())))
@@ -154,11 +147,11 @@ pub struct Without {
 impl Without {
     pub fn new(paths: &[String]) -> Self {
         let paths: HashSet<PathBuf> = paths.iter().map(|p| text::to_path(p).into_owned()).collect();
-        let above = paths.iter().flat_map(|path| path.ancestors().skip(1)).map(FsPath::to_owned);
+        let above = paths.iter().flat_map(|path| path.ancestors().skip(1)).map(Path::to_owned);
         Self { above: above.collect(), paths }
     }
 
-    fn pick(&self, path: &FsPath) -> tree::Pick {
+    fn pick(&self, path: &Path) -> tree::Pick {
         match () {
             () if self.paths.contains(path) || is_temporary(path) => tree::Pick::Skip,
             () if path.ends_with(filch_exec::FAILED) => tree::Pick::Skip,
@@ -169,7 +162,7 @@ impl Without {
 }
 
 /// Makes a file in the directory for incoming ones. That is mostly empty, so a cleaner may have removed it.
-fn temp_in(incoming: &FsPath) -> std::io::Result<NamedTempFile> {
+pub fn temp_in(incoming: &Path) -> std::io::Result<NamedTempFile> {
     filch_disk::make_private_dir(incoming)?;
     NamedTempFile::new_in(incoming)
 }
@@ -177,12 +170,12 @@ fn temp_in(incoming: &FsPath) -> std::io::Result<NamedTempFile> {
 /// Packs a directory into one blob. Finished jobs make room for it, unless that would not be enough.
 fn pack(
     store: &BlobStore,
-    incoming: &FsPath,
+    incoming: &Path,
     path: &str,
     without: &Without,
 ) -> Result<BlobRef, Problem> {
     let dir = text::to_path(path);
-    let pick = &|inner: &FsPath| without.pick(&dir.join(inner));
+    let pick = &|inner: &Path| without.pick(&dir.join(inner));
     let write = || {
         let temp = temp_in(incoming)?;
         let mut file = std::io::BufWriter::new(tree::Sparse(temp.as_file()));
@@ -196,11 +189,8 @@ fn pack(
         tree::pack(&dir, tree::Outside::Follow, pick, &mut size).is_ok()
             && store.ask_for_room(size.bytes)
     };
-    // No room helps against `ulimit -f`.
-    let is_for_room =
-        |e: &std::io::Error| filch_disk::is_full(e) && e.kind() != std::io::ErrorKind::FileTooLarge;
     let written = match write() {
-        Err(TreeError::Archive(e)) if is_for_room(&e) && makes_room() => write(),
+        Err(TreeError::Archive(e)) if filch_disk::lacks_room(&e) && makes_room() => write(),
         written => written,
     };
     let temp = written.map_err(|e| match e {
@@ -327,225 +317,4 @@ pub async fn check_directories(directories: Vec<SeenDirectory>) -> Result<(), Fa
     let why = format!("the node does not see your `{}`", found.path);
     let hint = "one of you runs in a container: mount the directory at the same path in both, or start a node where you are";
     Err(fail(Code::DirectoryUnusable, why).hint(hint))
-}
-
-/// `PUT /v1/blobs`.
-pub async fn put_blob(State(app): State<SharedApp>, body: Body) -> Result<Json<StoredBlob>, Fail> {
-    let mut body = body.into_data_stream();
-    let mut small: Vec<u8> = Vec::new();
-    let broken = |e: axum::Error| fail(Code::BadRequest, e);
-    while let Some(chunk) = body.next().await {
-        small.extend_from_slice(&chunk.map_err(broken)?);
-        if small.len() > SMALL {
-            return put_large(&app, small, body).await;
-        }
-    }
-    let store = app.store.clone();
-    let put =
-        tokio::task::spawn_blocking(move || store.put_bytes(&small)).await.map_err(internal)?;
-    Ok(Json(put.map_err(|e| put_problem(&e, None))?.into()))
-}
-
-/// Writes a large body to a temporary file and moves that into the store. Needs no thread while the
-/// client pauses.
-async fn put_large(
-    app: &App,
-    first: Vec<u8>,
-    mut body: axum::body::BodyDataStream,
-) -> Result<Json<StoredBlob>, Fail> {
-    let (store, dir) = (app.store.clone(), app.incoming.clone());
-    let append = |mut file: NamedTempFile, bytes: Vec<u8>| {
-        let (store, dir) = (store.clone(), dir.clone());
-        tokio::task::spawn_blocking(move || {
-            file.write_all(&bytes).map_err(|e| full_or(&e))?;
-            room(&store, &dir)?;
-            Ok::<_, Problem>(file)
-        })
-    };
-    let file = temp_in(&dir).map_err(|e| Fail(full_or(&e)))?;
-    let mut written = append(file, first);
-    loop {
-        let mut batch = Vec::with_capacity(BATCH);
-        while batch.len() < BATCH
-            && let Some(chunk) = body.next().await
-        {
-            batch.extend_from_slice(&chunk.map_err(|e| fail(Code::BadRequest, e))?);
-        }
-        let file = written.await.map_err(internal)??;
-        if batch.is_empty() {
-            let put = move || store.put_file(file.path(), Take::Move);
-            let put = tokio::task::spawn_blocking(put).await.map_err(internal)?;
-            return Ok(Json(put.map_err(|e| put_problem(&e, None))?.into()));
-        }
-        written = append(file, batch);
-    }
-}
-
-fn full_or(e: &std::io::Error) -> Problem {
-    if filch_disk::is_full(e) { disk_full(&e.to_string()) } else { internal(e) }
-}
-
-/// Time for which a request for a blob waits until a result of its active job names it.
-const RESULT_ON_ITS_WAY: Duration = Duration::from_secs(30);
-
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-pub struct BlobQuery {
-    job: Option<String>,
-}
-
-/// `GET /v1/blobs/{id}`.
-pub async fn get_blob(
-    State(app): State<SharedApp>,
-    Path(id): Path<String>,
-    Query(options): Query<BlobQuery>,
-) -> Result<Response, Fail> {
-    Ok(body(&app, here(&app, &id, options).await?))
-}
-
-/// `GET /v1/blobs/{id}/file`.
-pub async fn blob_file(
-    State(app): State<SharedApp>,
-    Path(id): Path<String>,
-    Query(options): Query<BlobQuery>,
-) -> Result<Json<BlobFile>, Fail> {
-    let BlobRef { id: blob, len } = here(&app, &id, options).await?;
-    let store = app.store.clone();
-    let found = tokio::task::spawn_blocking(move || store.file(blob)).await.map_err(internal)?;
-    let path = found.map_err(|e| match e {
-        ReadError::Missing(_) | ReadError::Damaged(_) => fail(Code::NoSuchBlob, e),
-        e => Fail(internal(e)),
-    })?;
-    // A client can name no path that is not UTF-8, and reads the bytes instead.
-    let path = path.and_then(|path| path.into_os_string().into_string().ok());
-    Ok(Json(BlobFile { path, len }))
-}
-
-/// Returns the blob that a request names, once the blob is on this node.
-async fn here(app: &SharedApp, id: &str, options: BlobQuery) -> Result<BlobRef, Fail> {
-    let blob: BlobId =
-        id.parse().map_err(|e| fail(Code::BadId, format_args!("`{id}` is no blob id: {e}")))?;
-    let missing = || fail(Code::NoSuchBlob, blob);
-    if let Some(job) = options.job.as_ref().and_then(|job| job.parse().ok()) {
-        app.keeper.is_read(job);
-    }
-    if app.store.len(blob).is_none() {
-        let Some(job) = options.job else { return Err(missing()) };
-        bring(app, blob, &job).await?;
-    }
-    Ok(BlobRef { id: blob, len: app.store.len(blob).ok_or_else(missing)? })
-}
-
-/// Fetches the blob from the nodes that keep the job. Its length is in the results or inputs of the
-/// job.
-async fn bring(app: &SharedApp, blob: BlobId, job: &str) -> Result<(), Fail> {
-    let (mut view, _) = input::current_job(app, job).await?;
-    // Whoever asks may have seen the result on another node, a moment before it arrives here.
-    let (until, mut pause) = (Instant::now() + RESULT_ON_ITS_WAY, Duration::from_millis(5));
-    let len = loop {
-        match length(app, &view, blob).await? {
-            Some(len) => break len,
-            None if view.state.is_over() || Instant::now() >= until => {
-                return Err(fail(
-                    Code::NoSuchBlob,
-                    format_args!("{blob}: the job does not name it"),
-                ));
-            }
-            None => tokio::time::sleep(pause).await,
-        }
-        pause = (pause * 2).min(input::LOOK);
-        view = input::current_job(app, job).await?.0;
-    };
-    let from = input::others(app, &view);
-    match app.fetcher.fetch(&[BlobRef { id: blob, len }], &from, &|_| ()).await {
-        Ok(()) => Ok(()),
-        Err(e) => {
-            let what =
-                format!("an output or input of job {} is damaged or lost here", view.job.short());
-            Err(input::not_fetched(app, what, &e).await)
-        }
-    }
-}
-
-/// Returns the length of a blob that the results of the job name.
-async fn length(
-    app: &SharedApp,
-    view: &filch_core::view::JobView,
-    blob: BlobId,
-) -> Result<Option<u64>, Fail> {
-    let job = view.job;
-    let Some(manifest) = view.manifest.clone() else { return Ok(None) };
-    use crate::transfer::closure::{item_lists, step_inputs};
-    if let Some(found) = item_lists(&manifest).chain(step_inputs(&manifest)).find(|b| b.id == blob)
-    {
-        return Ok(Some(found.len));
-    }
-    let total = manifest.spec.total();
-    let all = filch_types::ranges::Range::new(0, total);
-    for span in crate::delivery::collect::spans(vec![all]) {
-        let winners = app.driver.read(move |n| n.winners(job, span, usize::MAX)).await?;
-        let result_batches = app.result_batches.clone();
-        let found = tokio::task::spawn_blocking(move || {
-            for w in winners {
-                let Some(result_batch) =
-                    result_batches.get(job, w.result_batch).map_err(internal)?
-                else {
-                    continue;
-                };
-                let mut blobs = result_batch.runs.iter().flat_map(|r| r.outcome.output().blobs());
-                if let Some(found) = blobs.find(|b| b.id == blob) {
-                    return Ok(Some(found.len));
-                }
-            }
-            Ok::<_, Problem>(None)
-        });
-        if let Some(len) = found.await.map_err(internal)?? {
-            return Ok(Some(len));
-        }
-    }
-    Ok(None)
-}
-
-/// Returns the blob as a body of known length.
-pub fn body(app: &SharedApp, blob: BlobRef) -> Response {
-    let (to, from) = mpsc::channel::<Result<Bytes, std::io::Error>>(4);
-    let store = app.store.clone();
-    tokio::spawn(async move {
-        if let Err(e) = pour(store, blob.id, 0, &to).await {
-            let _ = to.send(Err(e)).await;
-        }
-    });
-    let head = [
-        (header::CONTENT_TYPE, routes::OCTETS.to_owned()),
-        (header::CONTENT_LENGTH, blob.len.to_string()),
-    ];
-    (head, Body::from_stream(ReceiverStream::new(from))).into_response()
-}
-
-/// Sends the blob from byte `from` on. Needs no thread while the client pauses.
-pub async fn pour(
-    store: BlobStore,
-    blob: BlobId,
-    from: u64,
-    to: &mpsc::Sender<Result<Bytes, std::io::Error>>,
-) -> std::io::Result<()> {
-    let mut reader = None;
-    while let Ok(room) = to.reserve().await {
-        let (store, open) = (store.clone(), reader.take());
-        let read = tokio::task::spawn_blocking(move || {
-            let open = open.map_or_else(|| store.open_read(blob, from), Ok);
-            let mut open = open.map_err(|e: ReadError| std::io::Error::other(e))?;
-            let mut chunk = vec![0; CHUNK];
-            let n = open.read(&mut chunk)?;
-            chunk.truncate(n);
-            Ok::<_, std::io::Error>((open, chunk))
-        });
-        let (open, chunk) = read.await??;
-        if chunk.is_empty() {
-            break;
-        }
-        reader = Some(open);
-        room.send(Ok(chunk.into()));
-    }
-    Ok(())
 }

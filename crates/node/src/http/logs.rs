@@ -20,7 +20,7 @@ use tokio_stream::wrappers::ReceiverStream;
 
 use super::input::Query;
 use super::problem::{Fail, fail, internal};
-use super::{SharedApp, files, input, tallies};
+use super::{SharedApp, blobs, input, tallies};
 use crate::tasks::live_output::QuestionStream;
 
 /// Time between two requests for the output of a running attempt.
@@ -142,7 +142,7 @@ impl WantedLog {
             && blob.len > filch_blobs::SMALL_MAX
         {
             self.fetch(app, blob).await?;
-            return Ok((of, files::body(app, blob)).into_response());
+            return Ok((of, blobs::body(app, blob)).into_response());
         }
         let kept = self.small(app, kept).await?;
         Ok((of, [(header::CONTENT_TYPE, routes::OCTETS)], kept).into_response())
@@ -197,7 +197,7 @@ impl WantedLog {
             }
         };
         self.fetch(app, blob).await?;
-        files::pour(app.store.clone(), blob.id, from, to).await.map_err(|e| gone(&e))
+        blobs::pour(app.store.clone(), blob.id, from, to).await.map_err(|e| gone(&e))
     }
 }
 

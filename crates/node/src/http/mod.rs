@@ -1,6 +1,7 @@
 //! The local API over a Unix socket. `filch_api::openapi` describes the routes.
 
 mod attend;
+mod blobs;
 mod divide;
 mod events;
 pub mod explain;
@@ -112,7 +113,7 @@ pub type SharedApp = Arc<App>;
 /// Returns the routes that tell of jobs. Members may use them, too.
 fn about_jobs() -> Router<SharedApp> {
     Router::new()
-        .route(routes::BLOB, get(files::get_blob))
+        .route(routes::BLOB, get(blobs::get_blob))
         .route(routes::JOB, get(jobs::detail))
         .route(routes::EXPLAIN, get(explain::explain))
         .route(routes::TASKS, get(tasks::tasks))
@@ -139,8 +140,8 @@ pub fn router(app: SharedApp) -> Router {
         .route(routes::EVENTS, get(events::events))
         .route(routes::FILES, post(files::files))
         .route(routes::DIRECTORIES, post(files::directories))
-        .route(routes::BLOBS, put(files::put_blob))
-        .route(routes::BLOB_FILE, get(files::blob_file))
+        .route(routes::BLOBS, put(blobs::put_blob))
+        .route(routes::BLOB_FILE, get(blobs::blob_file))
         .route(routes::JOBS, post(submit::submit).get(jobs::list))
         .route(routes::CALLS, post(submit::calls))
         .route(routes::ATTEND, post(attend::attend))
