@@ -22,7 +22,7 @@ use filch_client::types::items::DATA;
 use filch_client::types::manifest::InFile;
 use filch_client::types::{BlobId, JobId, Mode, NodeId};
 use filch_client::{Call, Calls, Client, ClientError, Function, News, Streams};
-use pyo3::exceptions::PyValueError;
+use pyo3::exceptions::{PyConnectionRefusedError, PyValueError};
 use pyo3::import_exception;
 use pyo3::prelude::*;
 use pyo3::types::PyBytes;
@@ -99,8 +99,8 @@ type Staying = watch::Sender<()>;
 
 #[pymethods]
 impl Session {
-    /// Connects to the node of this user, or to the one at `socket`. Raises `NodeError` if no node
-    /// listens there. Nobody starts a `private` node again, so nothing waits for it.
+    /// Connects to the node of this user, or to the one at `socket`. Raises `ConnectionRefusedError` if this user has
+    /// none, and `NodeError` for all else. Nobody starts a `private` node again, so nothing waits for it.
     #[new]
     #[pyo3(signature = (socket=None, private=false))]
     fn new(py: Python<'_>, socket: Option<String>, private: bool) -> PyResult<Self> {
@@ -115,7 +115,14 @@ impl Session {
         let patient = client.clone().patient(if private { Duration::ZERO } else { patience });
         let mut builder = tokio::runtime::Builder::new_multi_thread();
         let runtime = builder.worker_threads(1).thread_name("filch").enable_all().build()?;
-        let node = finish(py, &runtime, if waits { &patient } else { &client }.node())?;
+        let asked = async {
+            match if waits { &patient } else { &client }.node().await {
+                Err(ClientError::NoNode { .. }) if !waits => Ok(None),
+                answer => answer.map(Some),
+            }
+        };
+        let node = finish(py, &runtime, asked)?;
+        let node = node.ok_or_else(|| PyConnectionRefusedError::new_err("no node runs here"))?;
         let (sender, news) = mpsc::channel(WAITING);
         Ok(Self {
             runtime,

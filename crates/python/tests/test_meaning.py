@@ -2279,6 +2279,24 @@ class Meaning(unittest.TestCase):
             "True\n",
         )
 
+    def test_a_program_is_told_why_it_does_not_use_the_node_that_is_there(self):
+        program = """
+            import os, socket, threading
+            from filch import Filch
+            os.environ["FILCH_SOCKET"] = path = os.path.dirname(__file__) + "/s"
+            server = socket.socket(socket.AF_UNIX)
+            server.bind(path)
+            def hang_up():
+                while True: server.accept()[0].close()
+            if LISTENS:
+                server.listen()
+                threading.Thread(target=hang_up, daemon=True).start()
+            print(Filch().task(lambda: 1).delay().get())
+            """
+        for listens in True, False:
+            done = self.run_program(program.replace("LISTENS", str(listens)))
+            self.assertEqual((done.stdout, "a node of its own" in done.stderr), ("1\n", listens), done.stderr)
+
     def test_a_program_survives_its_private_node(self):
         self.check(
             """

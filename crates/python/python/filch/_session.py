@@ -250,11 +250,14 @@ class Session:
             raise errors.NodeError("this program runs in a task, and so without the cluster's results: name its node, as in `Filch(socket=…)`")
         try:
             self.native: Any = None if is_apart else _filch.Session(socket)
-        except errors.NodeError:
-            if socket is not None:
-                raise
+        except ConnectionRefusedError:
             if not may_start:
                 raise errors.NodeError("no node runs here, and only a node knows results by their id: ask again when `filch up` has started one") from None
+            self.native = None
+        except errors.NodeError as error:
+            if socket is not None or not may_start:
+                raise
+            _output.show(f"filch: this program has a node of its own, without the cluster's machines, data and jobs: {error}\n", sys.stderr)
             self.native = None
         if self.native is None:
             self.private, socket = _private_node()
