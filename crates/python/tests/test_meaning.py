@@ -2297,6 +2297,38 @@ class Meaning(unittest.TestCase):
             done = self.run_program(program.replace("LISTENS", str(listens)))
             self.assertEqual((done.stdout, "a node of its own" in done.stderr), ("1\n", listens), done.stderr)
 
+    def test_the_copy_of_a_variable_does_not_clean_up_for_the_program(self):
+        self.check(
+            """
+            import os, shutil, tempfile
+            import spaces
+            from filch import Executor
+            class Own(spaces.Space):
+                def __del__(self): shutil.rmtree(self.path)
+            one, many, text = Own(), {"a": [spaces.Space(), Own()]}, tempfile.NamedTemporaryFile("w+")
+            def there(): return [os.path.isdir(space.path) for space in (one, *many["a"])]
+            def again(): return [os.path.isdir(space.path) for space in (one, *many["a"])]
+            def mine(): return os.path.isdir(Own().path)
+            with Executor(1) as pool:
+                print(*[all(pool.submit(f).result()) for f in (there, again, there)])
+                one.mark = many["b"] = 1
+                print(all(pool.submit(again).result()), pool.submit(mine).result())
+                try:
+                    pool.submit(lambda: text.read()).result()
+                except TypeError as error:
+                    print("temporary file" in str(error))
+            print(all(there()), os.path.exists(text.name))
+            for space in one, *many["a"]: shutil.rmtree(space.path)
+            """,
+            "True True True\nTrue False\nTrue\nTrue True\n",
+            spaces="""
+            import shutil, tempfile
+            class Space:
+                def __init__(self): self.path = tempfile.mkdtemp()
+                def __del__(self): shutil.rmtree(self.path)
+            """,
+        )
+
     def test_a_program_survives_its_private_node(self):
         self.check(
             """

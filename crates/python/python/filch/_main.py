@@ -330,6 +330,33 @@ def generator(number: int, sent):
     return found
 
 
+def has_finalizer(kind: type) -> bool:
+    """Whether a class has a `__del__` in Python, and leaves it to pickle to copy its objects."""
+    is_plain = kind.__reduce_ex__ is object.__reduce_ex__ and kind.__reduce__ is object.__reduce__ and kind not in copyreg.dispatch_table
+    return is_plain and isinstance(getattr(kind, "__del__", None), types.FunctionType)
+
+
+def inherited(make, args: tuple):
+    """Returns a new object whose `__del__` never runs, as in a forked process: what that would remove belongs to the program."""
+    one = make(*args)
+    kind, own = type(one), vars(type(one)).get("__del__")
+    try:
+        from ctypes import PYFUNCTYPE, py_object, pythonapi
+    except ImportError:
+        _never_dropped.append(one)
+        return one
+    type.__setattr__(kind, "__del__", lambda _: None)
+    try:
+        PYFUNCTYPE(None, py_object)(("PyObject_CallFinalizer", pythonapi))(one)  # Python finalizes each object once (PEP 442).
+    finally:
+        type.__setattr__(kind, "__del__", own) if own else type.__delattr__(kind, "__del__")
+    return one
+
+
+#: Such objects in a Python without ctypes.
+_never_dropped: list = []
+
+
 def state(one):
     """Returns what has the state of a generator, or of a module that has one."""
     if isinstance(one, types.ModuleType):

@@ -53,6 +53,8 @@ def dumps(value: Any, what: str, uses: _pickler.Uses | None = None) -> bytes:
         name = uses.culprit() if uses else None
         if name and isinstance(error, _sharing.Refused):
             hint = f". It is in the global variable {name!r}"
+        elif name == "get_ipython":
+            hint = ". It has a line with `%` or `!`, which only the notebook can run: use Python, such as `subprocess.run`"
         elif name:
             hint = f". It is in the global variable {name!r}: set that in a function that runs on the worker, such as an initializer"
         raise TypeError(f"{what} cannot be sent to a worker: {error}{hint}") from error
@@ -248,10 +250,10 @@ def _walk(directory: pathlib.Path, all_links: bool = False) -> Iterator[tuple[st
 
 def _below(directory: pathlib.Path) -> list[pathlib.Path] | None:
     """Returns all files below a directory, but no hidden ones; `None` if they are too many, or too much data, even without linked directories."""
-    own = _few_below(directory, all_links=False)
+    own = _within_limits(directory, all_links=False)
     if own is None:
         return None
-    files = _few_below(directory, all_links=True)
+    files = _within_limits(directory, all_links=True)
     linked = {*(files or ())}.difference(own)
     if files and len(linked) <= _MAX_LINKED and all(os.access(file, os.R_OK) and str(file).isprintable() for file in linked):
         return files
@@ -260,15 +262,17 @@ def _below(directory: pathlib.Path) -> list[pathlib.Path] | None:
     return own
 
 
-def _few_below(directory: pathlib.Path, all_links: bool) -> list[pathlib.Path] | None:
+def _within_limits(directory: pathlib.Path, all_links: bool) -> list[pathlib.Path] | None:
+    """Returns the files below a directory, unless they are too many or too large."""
     files, data = [], 0
     for place, inside, names in _walk(directory, all_links):
         inside[:] = sorted(name for name in inside if not name.startswith((".", "__pycache__")))
-        new = [pathlib.Path(place, name) for name in sorted(names) if not name.startswith(".")]
-        files += [file for file in new if file.is_file()]
-        data += sum(file.stat().st_size for file in new if file.is_file() and file.suffix != ".py")
-        if len(files) > MAX_FILES or data > MAX_DATA:
-            return None
+        for file in (pathlib.Path(place, name) for name in sorted(names) if not name.startswith(".")):
+            if file.is_file():
+                files.append(file)
+                data += 0 if file.suffix == ".py" else file.stat().st_size
+            if len(files) > MAX_FILES or data > MAX_DATA:
+                return None
     return files
 
 

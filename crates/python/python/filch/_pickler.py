@@ -686,6 +686,9 @@ class Pickler(cloudpickle.Pickler):
                 self.uses.note_modules(home[0].__name__)
                 return getattr, home
             return _main.generator, (seed(obj), _main.Frozen(obj))
+        if (self.uses.function or id(obj) in self.shared) and _main.has_finalizer(kind):
+            make, args, *rest = obj.__reduce_ex__(self.proto)
+            return _main.inherited, (make, args), *rest
         if kind.__module__ == "dataclasses" and (home := _main.only_one(obj)):
             return getattr, home
         if isinstance(obj, type) and (obj.__module__ == "__main__" or _imports.defines(obj)):

@@ -53,6 +53,8 @@ def refuse(value: Any) -> None:
     """Raises an error for such an object."""
     if _is_shared(value):
         raise Refused(f"a {type(value).__name__} is shared by processes of one machine: {ADVICE}")
+    if "tempfile._TemporaryFileWrapper" in _bases(type(value)):  # Its copy would remove the file.
+        raise Refused("an open temporary file cannot travel: pass `filch.File(one.name)`")
 
 
 def tell_of_variable(module: str, name: str, value: Any) -> None:

@@ -154,7 +154,7 @@ def missed(directory: str = "") -> str:
     with contextlib.suppress(Exception):  # Not every path can be looked up.
         for path in dict.fromkeys(map(os.fsdecode, paths)):
             found = fitting(path, os.path.abspath(directory), worker.running[1]["near"], worker.running[1]["above"])
-            if found:
+            if found and "__pycache__" not in path:
                 text = "has looked for %r, which is not there: functions run in a directory of their own. Pass filch.File(%r) to send it along"
                 text %= path, found[0]
                 break

@@ -724,7 +724,8 @@ def awaited(coroutine):
     async def whole():
         value = await coroutine
         left = [task for task in asyncio.all_tasks() - {asyncio.current_task()} if not getattr(task, "cancelling", int)()]
-        for name in {getattr(task.get_coro(), "__qualname__", "a task") for task in left} - cancelled:
+        # One without a name closes a generator.
+        for name in {getattr(task.get_coro(), "__qualname__", None) for task in left} - {None} - cancelled:
             cancelled.add(name)
             tell(f"{name}() was cancelled when {coroutine.__qualname__}() returned: each call has an event loop of its own, as with asyncio.run")
         return value
