@@ -752,29 +752,6 @@ fn a_line_names_the_variables_that_only_a_script_asks_for() {
 }
 
 #[test]
-fn values_that_arrive_late_are_checked_as_the_first_ones() {
-    let c = Cluster::start(1);
-    // Each value is sent once the task of the one before has printed.
-    let slowly = |values: &str, command: &str| {
-        let line = format!(
-            r#": > .out; n=0; for v in {values}; do echo "$v"; n=$((n+1))
-                while [ $(wc -l < .out) -lt $n ] && [ ! -e .end ]; do sleep 0.05; done
-            done | {{ filch map {command} > .out; code=$?; touch .end; exit $code; }}
-            code=$?; rm .end; cat .out; exit $code"#
-        );
-        c.nodes[0].shell(&line).env("SHELL", "/bin/bash").env("TOKEN", "t").run()
-    };
-    let ran = slowly("1 'a[$(echo ran >&2)]'", "'[[ {} -eq 1 ]]; echo done'").expect(2);
-    assert_eq!(ran.tells(&["bash runs the value"]).text(), "done\n");
-    let ran = slowly("a 'b c' 'd e'", "-- sh -c 'echo {}'").ok();
-    assert_eq!(ran.err.matches("as code").count(), 1, "{}", ran.err);
-    c.nodes[0].shell("echo echo > a.sh; echo 'echo $TOKEN' | tee b.sh > c.sh").run().ok();
-    let ran = slowly("a.sh b.sh c.sh", "sh").ok();
-    assert_eq!([ran.err.matches("$TOKEN").count(), ran.err.matches("along").count()], [1, 1]);
-    c.down();
-}
-
-#[test]
 fn no_source_of_values_is_left_out_or_multiplied() {
     let c = Cluster::start(1);
     let node = &c.nodes[0];

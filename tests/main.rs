@@ -18,6 +18,7 @@ mod e2e_here;
 mod e2e_lost_input;
 mod e2e_needs;
 mod e2e_output;
+mod e2e_parts;
 mod e2e_pause;
 mod e2e_uts;
 mod harness;

@@ -4,13 +4,14 @@ use std::path::Path;
 
 use clap::Args;
 use filch_api::JobState;
+use filch_client::Plan;
 use filch_types::halt::Counted;
 use filch_types::{BlobId, JobId};
 
-use super::check;
 use super::pipe_args::PipeArgs;
 use super::source_args::SourceArgs;
 use super::task_args::TaskArgs;
+use super::{check, shell_context};
 use crate::context::Context;
 use crate::error::Error;
 use crate::plan::{Results, split};
@@ -37,12 +38,16 @@ pub(crate) struct JobArgs {
 }
 
 impl JobArgs {
-    /// Returns the option that the tasks need besides their commands in a log; an empty text if none would be enough.
-    pub(crate) fn unlogged(&self) -> Option<&'static str> {
+    /// Returns the option that the tasks of a plan need besides their commands in a log; an empty text if none would be enough.
+    pub(crate) fn unlogged(&self, plan: &Plan) -> Option<&'static str> {
+        let exceeds = self.exceeds_log() || shell_context::is_unsafe_as_text(plan);
+        exceeds.then_some("").or(self.place())
+    }
+
+    /// Returns the option that says where tasks start.
+    fn place(&self) -> Option<&'static str> {
         let files = &self.task.files;
-        let place =
-            if files.here { Some("--here") } else { files.workdir.as_ref().map(|_| "--wd") };
-        self.exceeds_log().then_some("").or(place)
+        if files.here { Some("--here") } else { files.workdir.as_ref().map(|_| "--wd") }
     }
 
     /// Returns true if the tasks get or give back something that their commands in a log do not show.
@@ -62,11 +67,11 @@ impl JobArgs {
     pub(crate) fn take_commands(&mut self, file: &Path, needed: Option<&str>) -> Result<(), Error> {
         if self.exceeds_log() || needed == Some("") {
             return Err(Error::usage(
-                "--retry-failed takes the commands from --joblog, which does not know -i, -o, --data, --env, --array, --pipe, --worker and placeholders in --wd",
+                "--retry-failed takes the commands from --joblog, which does not know -i, -o, --data, --env, --array, --pipe, --worker, placeholders in --wd, and where a value with signs of the shell ends",
                 "give the whole command again, with --resume-failed",
             ));
         }
-        if let Some(option) = needed.filter(|_| self.unlogged().is_none()) {
+        if let Some(option) = needed.filter(|_| self.place().is_none()) {
             return Err(Error::usage(
                 format!(
                     "--retry-failed: the tasks of this log ran with {option}, and would not find their files without it"
@@ -88,12 +93,13 @@ impl JobArgs {
             && self.source.sources(Results::default()).is_ok_and(|all| all.is_empty())
     }
 
-    /// Returns a digest of what the tasks do, whatever their values are.
+    /// Returns a digest of what the tasks do, whatever their values are. Those of `--array` count, as no command may show them.
     pub(crate) fn command(&self) -> String {
         let TaskArgs { options: task, whole, data, files, .. } = &self.task;
         let words = split(self.words.clone()).0;
         let all = (words, &task.inputs, &task.outputs, &whole.output_dir, data, self.pipe.pipe);
         let all = format!("{all:?} {:?} {:?} {files:?}", task.function, task.worker);
+        let all = all + self.source.array.as_deref().unwrap_or_default();
         BlobId::of(all.as_bytes()).to_string().chars().take(16).collect()
     }
 

@@ -12,11 +12,11 @@ use tokio::sync::mpsc::{Receiver, Sender, channel};
 use super::job_args::JobArgs;
 use super::output_args::OutputArgs;
 use super::planner::Planner;
-use super::review::Review;
+use super::review::{Review, dry_run};
 use crate::context::Context;
 use crate::error::Error;
 use crate::follow::{Advice, Options, Turns, code, follow};
-use crate::plan::{Names, preview};
+use crate::plan::Names;
 use crate::submit::{Submitted, submit};
 
 /// Run a command for every value, distributed over the cluster
@@ -84,7 +84,7 @@ pub(crate) async fn run(
     };
     output.tag(&names)?;
     if planner.args.dry_run {
-        return preview(cx, &plan.into(), false);
+        return dry_run(cx, &plan.into(), false);
     }
     let after = planner.args.after(cx).await?;
     cx.advice = Advice::of(&plan, &planner.args.task);
@@ -124,8 +124,10 @@ async fn send(
     while let Some((plan, names)) = next {
         let continued = planner.args.task.limited_with.is_some();
         let options = Options { continued, ..output.options(&names, continued, &command)? };
-        if let Some(option) = planner.args.unlogged() {
-            options.keep.joblog.iter().try_for_each(|log| log.mark_incomplete(option))?;
+        if let Some(log) = &options.keep.joblog
+            && let Some(option) = planner.args.unlogged(&plan)
+        {
+            log.mark_incomplete(option)?;
         }
         let submitted = submit(cx, plan, after.clone()).await?;
         let id = submitted.pending.submission.job;

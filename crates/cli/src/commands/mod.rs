@@ -2,6 +2,7 @@
 
 mod as_root;
 pub(crate) mod cancel;
+mod changed;
 pub(crate) mod completions;
 pub(crate) mod data;
 mod detach;

@@ -9,7 +9,7 @@ use clap::Args;
 use filch_types::template::Template;
 
 use crate::error::Error;
-use crate::follow::{Flow, Joblog, Keep, Options, ResultsDir, whole};
+use crate::follow::{Flow, Joblog, Keep, Options, ResultsDir, Written, whole};
 use crate::plan::Names;
 
 /// Group of the options that come first in the help.
@@ -62,6 +62,9 @@ pub(crate) struct OutputArgs {
         aliases = ["bar", "eta", "progress", "group", "gnu", "plus", "quote", "cleanup", "no-notice", "compress", "silent"],
     )]
     _granted: u8,
+    /// What `--results` has written so far.
+    #[arg(skip)]
+    written: Written,
 }
 
 /// Value of `--joblog`.
@@ -119,7 +122,9 @@ impl OutputArgs {
         let joblog = self.joblog.as_ref();
         let joblog = joblog.map(|log| Joblog::open(log, again || log.adds, command));
         let joblog = joblog.transpose()?;
-        let results = self.results.as_deref().map(|dir| ResultsDir::new(dir, names)).transpose()?;
+        let results = self.results.as_deref();
+        let results =
+            results.map(|dir| ResultsDir::new(dir, names, self.written.clone())).transpose()?;
         let keep = Keep { joblog, results, commands: [self.commands, self.verbose] };
         let (keep_order, tag, flow) = (self.keep_order, self.tag(names)?, self.flow());
         Ok(Options { keep_order, tag, flow, keep, ..Options::default() })

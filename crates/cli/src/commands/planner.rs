@@ -160,8 +160,12 @@ impl Planner {
             task.job(self.words.clone(), None)?
         } else {
             let table = if pieces.is_empty() {
+                if self.reading.stdin.is_some() {
+                    self.sources.iter_mut().try_for_each(|source| source.load(&self.reading))?;
+                }
                 let chunk = self.args.source.chunk(task.slots);
-                Table::read(&self.sources, &self.reading, chunk, &mut self.numbering)?
+                let table = Table::read(&self.sources, &self.reading, chunk, &mut self.numbering)?;
+                table.as_wide_as(&self.names)
             } else {
                 let (count, mut number) = (pieces.len(), self.numbering.last);
                 pieces.retain(|_| {

@@ -1,18 +1,17 @@
 //! `--resume`, `--resume-failed` and `--retry-failed`: follows the jobs that the command of a log has left in the
 //! cluster to their end, and leaves out what the log lists then.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::io::Write;
 use std::path::Path;
 
 use filch_api::{Delivery, JobDetail, JobState};
 use filch_client::{ClientError, Plan, PlannedTask, Rows, Values};
-use filch_types::manifest::InFile;
 use filch_types::ranges::Range;
-use filch_types::template::Template;
-use filch_types::{BlobId, JobId, Output, limits, text};
+use filch_types::{JobId, limits};
 use tempfile::NamedTempFile;
 
+use super::changed::changed;
 use super::fetch::written;
 use super::job_args::JobArgs;
 use super::output_args::OutputArgs;
@@ -22,7 +21,7 @@ use crate::error::Error;
 use crate::follow::{Joblog, Logged, Options, code, follow, hangup, not_written};
 use crate::plan::{Names, Numbering};
 use crate::render::words;
-use crate::submit::{delivery_dir, utf8, working_dir};
+use crate::submit::delivery_dir;
 
 impl OutputArgs {
     /// With --retry-failed, lets the job run the commands that have failed according to the log. Returns
@@ -122,7 +121,12 @@ impl OutputArgs {
         let logged = self.logged(path)?.tasks;
         let is_open = |task: &u32| !logged.contains_key(&values.number(*task).saturating_add(1));
         let mut open: BTreeSet<u32> = (0..spec.total()).filter(is_open).collect();
-        let (what, changed) = changed(cx, args, &detail, &values, &open).await?;
+        let widths = || (0..spec.total()).map(|task| values.of(task).len());
+        let (columns, width) = (values.columns().to_vec(), widths().max().unwrap_or(0));
+        let (ragged, replace) = (widths().any(|other| other != width), args.source.replaces());
+        let names =
+            Names { columns, is_grouped: false, width, ragged, tasks: spec.total(), replace };
+        let (what, changed) = changed(cx, args, &detail, (&values, &names), &open).await?;
         if !changed.is_empty() {
             let tasks = words::count(changed.len() as u64, "task");
             cx.say(format_args!(
@@ -143,11 +147,6 @@ impl OutputArgs {
                 "filch: job {short} of this log still runs; `filch cancel {short}` ends it"
             ));
         }
-        let widths = || (0..spec.total()).map(|task| values.of(task).len());
-        let (columns, width) = (values.columns().to_vec(), widths().max().unwrap_or(0));
-        let (ragged, replace) = (widths().any(|other| other != width), args.source.replaces());
-        let names =
-            Names { columns, is_grouped: false, width, ragged, tasks: spec.total(), replace };
         let known = (0..spec.total()).filter(|task| !open.contains(task));
         let known = known.map(|task| Range::new(task, task + 1)).collect();
         let options = Options { known, ..self.options(&names, true, &args.command())? };
@@ -248,74 +247,5 @@ impl OutputArgs {
         Joblog::forget(path, |job| !open.contains(&job));
         Joblog::unmark(path);
         code
-    }
-}
-
-/// Returns which of these tasks of an earlier job would get other files or variables now, after the first
-/// that differs. A file that a job has written here, or that is gone, is no change. With --collect only the single files of a task count,
-/// and it warns of others: a second run would build on what the first one has changed.
-async fn changed(
-    cx: &Context,
-    args: &JobArgs,
-    detail: &JobDetail,
-    values: &Values,
-    tasks: &BTreeSet<u32>,
-) -> Result<(String, BTreeSet<u32>), Error> {
-    let steps = detail.spec.as_ref().map(|spec| spec.steps.as_slice());
-    let Some([step]) = steps else { return Ok(Default::default()) };
-    let here = working_dir()?;
-    let is_here = |file: &InFile| here.join(text::to_path(&file.path)).exists();
-    let own: Vec<(u32, Vec<InFile>)> = tasks.iter().map(|t| (*t, values.files(*t))).collect();
-    let all = step.inputs.iter().chain(own.iter().flat_map(|(_, files)| files));
-    let was: BTreeMap<&str, BlobId> =
-        all.filter(|file| is_here(file)).map(|file| (file.path.as_str(), file.blob)).collect();
-    let paths: Vec<String> =
-        was.keys().map(|path| utf8(here.join(path))).collect::<Result<_, _>>()?;
-    let (mut files, mut other) = (cx.client.ingest(&paths), BTreeSet::new());
-    for (path, blob) in &was {
-        let Some(file) = files.next().await? else { break };
-        let by_job = file.written_ms.is_some_and(|ms| ms <= detail.summary.created_ms);
-        if file.blob != *blob && !by_job {
-            other.insert(*path);
-        }
-    }
-    let differs = |file: &&InFile| other.contains(file.path.as_str());
-    let other =
-        |files: &[InFile]| files.iter().find(differs).map(|file| format!("`{}`", file.path));
-    let for_all = args.other_variable(&step.env).or_else(|| other(&step.inputs));
-    let collects = step.outputs.iter().any(Output::is_changes);
-    let (mut what, mut stays, mut changed) = (None, None, BTreeSet::new());
-    // A task cannot run again once its result has removed its files.
-    for (task, files) in own.iter().filter(|(_, files)| files.iter().all(is_here)) {
-        let Some(found) = other(files).or_else(|| for_all.clone()) else { continue };
-        if collects && files.iter().filter(differs).all(|file| file.path.ends_with('/')) {
-            stays.get_or_insert(found);
-        } else {
-            what.get_or_insert(found);
-            changed.insert(*task);
-        }
-    }
-    if let Some(what) = stays {
-        let job = detail.summary.job.short();
-        cx.warn(format_args!(
-            "filch: {what} has changed since job {job} of this log. Its results count all the same: with --collect, a second run would build on them"
-        ));
-    }
-    Ok((what.unwrap_or_default(), changed))
-}
-
-impl JobArgs {
-    /// Returns a variable that has another value here than tasks got. If they get the whole environment, only
-    /// those count that the command names: others differ from one terminal to the next.
-    fn other_variable(&self, env: &[(String, Template)]) -> Option<String> {
-        let whole =
-            self.task.files.here || self.task.options.env.iter().any(|variable| variable == "_");
-        let differs = |(name, was): &&(String, Template)| {
-            let given = |text: &String| text.split_once('=').is_some_and(|(n, _)| n == name);
-            !self.task.options.env.iter().any(given)
-                && std::env::var(name).is_ok_and(|now| !was.is_text(&now))
-                && (!whole || self.words.iter().any(|word| word.contains(name.as_str())))
-        };
-        env.iter().find(differs).map(|(name, _)| format!("${name}"))
     }
 }

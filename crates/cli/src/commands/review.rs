@@ -2,15 +2,22 @@
 
 use std::collections::BTreeSet;
 
-use filch_client::Plan;
+use filch_client::{Plan, StepsPlan};
 
 use super::shell_context;
 use crate::context::Context;
 use crate::error::Error;
+use crate::plan::preview;
 use crate::render::words;
 
 /// Size of the files that go along without being asked for.
 const MOST: u64 = 4 << 30;
+
+/// Reviews a job as if it were sent, and prints its commands; `is_file` is true for a job file.
+pub(crate) fn dry_run(cx: &Context, plan: &StepsPlan, is_file: bool) -> Result<u8, Error> {
+    Review::new(cx).check(plan.steps())?;
+    preview(cx, plan, is_file)
+}
 
 /// Review of the jobs of one command. Input that arrives slowly makes many: each is checked, and
 /// each kind of note is given once.
@@ -96,14 +103,14 @@ impl<'a> Review<'a> {
         Ok(())
     }
 
-    /// Names the variables that only scripts ask for. One may be a password, and every member can read it.
+    /// Names the variables that only scripts or values ask for. One may be a password, and every member can read it.
     fn variables(&mut self, steps: &[Plan]) {
         let all = steps.iter().flat_map(Plan::script_variables);
         let new: Vec<_> = all.filter(|name| self.variables.insert((*name).clone())).collect();
         let Some(first) = new.first() else { return };
         let names: Vec<String> = new.iter().map(|name| format!("${name}")).collect();
         self.cx.say(format_args!(
-            "filch: the tasks get your {}, named by a script; `env -u {first} filch …` keeps one here",
+            "filch: the tasks get your {}, named by a script or a value; `env -u {first} filch …` keeps one here",
             names.join(", ")
         ));
     }

@@ -113,9 +113,8 @@ pub(crate) fn check_values(plan: &Plan) -> Result<(), Error> {
         ));
     }
     // In a number, bash runs what is in the index of an array.
-    let runs = |value: &String| {
-        value.split_once('[').is_some_and(|(_, index)| index.contains("$(") || index.contains('`'))
-    };
+    let runs =
+        |value: &String| value.split_once('[').is_some_and(|(_, index)| index.contains(['$', '`']));
     let computes = matches!(plan.step().tasks, Generator::Items { .. })
         && ["((", "[[", "${", "$["].iter().any(|sign| text.contains(sign));
     match computes.then(|| first(plan, |values| values.into_iter().find(runs))).flatten() {
@@ -125,6 +124,15 @@ pub(crate) fn check_values(plan: &Plan) -> Result<(), Error> {
             "leave out that value, or write the line without `((`, `[[` and `${`",
         )),
     }
+}
+
+/// Returns true if a value might become code in the line as it is printed and logged. Only the line that runs has values in variables.
+pub(crate) fn is_unsafe_as_text(plan: &Plan) -> bool {
+    let Program::Shell { line, .. } = &plan.step().program else { return false };
+    let text = line.to_string();
+    let is_odd = |value: &String| value.contains(|c| "$`\\\"';&|()<>\n".contains(c));
+    ["((", "$(", "${", "$[", "$'", "<<", "`", " #", "\n#"].iter().any(|sign| text.contains(sign))
+        && first(plan, |values| values.into_iter().find(is_odd)).is_some()
 }
 
 /// Returns what `find` finds first in the values of a task.
@@ -215,17 +223,18 @@ pub(crate) fn set_for_scripts(plan: &mut Plan) {
 /// Gives tasks whose values are commands the exported variables and functions that those name.
 pub(crate) fn set_for_commands(plan: &mut Plan) {
     let has_functions = environment(true).iter().any(|(name, _)| name.starts_with("BASH_FUNC_"));
-    let mut found = BTreeMap::new();
+    let (mut named, mut called) = (BTreeMap::new(), BTreeMap::new());
     let look = &mut |task: PlannedTask| {
         let line = [task.values.join(" ")];
         let functions = if has_functions { functions(&line, &[]) } else { Vec::new() };
-        found.extend(variables(line.iter().chain(functions.iter().map(|(_, body)| body))));
-        found.extend(functions);
+        named.extend(variables(line.iter().chain(functions.iter().map(|(_, body)| body))));
+        called.extend(functions);
         true
     };
     // The plan was checked in the same way.
     let _ = plan.each(look);
-    found.into_iter().for_each(|(name, value)| _ = plan.env(name, value));
+    named.iter().for_each(|(name, value)| plan.env_of_script(name, value));
+    called.into_iter().for_each(|(name, value)| _ = plan.env(name, value));
 }
 
 /// Returns the files that may be scripts of the first tasks: their inputs, and what their commands name in directories among those or by an

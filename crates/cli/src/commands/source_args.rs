@@ -18,7 +18,7 @@ pub(crate) struct SourceArgs {
     pub(super) files: Vec<PathBuf>,
     /// One task per number, e.g. 1-1000, 0-99:2 or 1,3,5-9
     #[arg(long, value_name = "LIST", allow_hyphen_values = true)]
-    array: Option<String>,
+    pub(super) array: Option<String>,
     /// One task per file that matches, except earlier outputs of this command; for more files than a
     /// command line takes [repeatable]
     #[arg(long, value_name = "PATTERN")]

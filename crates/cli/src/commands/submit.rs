@@ -10,12 +10,12 @@ use serde_json::json;
 
 use super::job_args::JobArgs;
 use super::planner::Planner;
+use super::review::{Review, dry_run};
 use crate::context::Context;
 use crate::error::Error;
 use crate::follow::Progress;
 use crate::follow::capabilities;
 use crate::job_file;
-use crate::plan::preview;
 use crate::render::words;
 use crate::stdin;
 use crate::submit::{Pending, delivery_dir, submit};
@@ -68,9 +68,9 @@ async fn file(mut args: JobArgs, cx: &mut Context) -> Result<u8, Error> {
         ));
     }
     if args.dry_run {
-        return preview(cx, &plan, true);
+        return dry_run(cx, &plan, true);
     }
-    super::review::Review::new(cx).check(plan.steps())?;
+    Review::new(cx).check(plan.steps())?;
     let after = args.after(cx).await?;
     delivery_dir(plan.output_dir())?;
     let pending = submit(cx, plan, after).await?.pending;
@@ -88,7 +88,7 @@ pub(crate) async fn detached(args: JobArgs, once: bool, cx: &mut Context) -> Res
         return Ok(0);
     };
     if planner.args.dry_run {
-        return preview(cx, &plan.into(), false);
+        return dry_run(cx, &plan.into(), false);
     }
     let after = planner.args.after(cx).await?;
     planner.args.task.check(cx, &plan, false).await?;

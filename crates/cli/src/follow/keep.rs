@@ -4,6 +4,7 @@ use std::collections::HashMap;
 use std::fs::File;
 use std::io::Write;
 use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex, PoisonError};
 
 use filch_api::{Stream, TaskResult, TaskState};
 use filch_client::Values;
@@ -74,15 +75,26 @@ pub(crate) struct ResultsDir {
     top: PathBuf,
     /// Names of the sources; empty ones have a number.
     names: Vec<String>,
-    /// Digests of the paths that were written and of the values of their tasks, until two tasks had one path.
-    written: Option<HashMap<u64, u64>>,
+    written: Written,
+}
+
+/// Paths that the jobs of one command have written.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Written(Arc<Mutex<Paths>>);
+
+#[derive(Debug, Default)]
+struct Paths {
+    /// Digests of the paths and of the values of their tasks.
+    digests: HashMap<u64, u64>,
+    /// True once two tasks had one path.
+    have_clashed: bool,
 }
 
 /// Maximum number of paths that are remembered. They take 70 MB.
 const REMEMBERED: usize = 2_000_000;
 
 impl ResultsDir {
-    pub(crate) fn new(path: &str, names: &Names) -> Result<Self, Error> {
+    pub(crate) fn new(path: &str, names: &Names, written: Written) -> Result<Self, Error> {
         for (end, instead) in [(".csv", "--json"), (".tsv", "--joblog"), (".json", "--json")] {
             if path.ends_with(end) && !path.contains('{') {
                 return Err(Error::usage(
@@ -102,7 +114,7 @@ impl ResultsDir {
         };
         let top = text::to_path(begin).into_owned();
         std::fs::create_dir_all(&top).map_err(|e| unwritten(&top, &e))?;
-        Ok(Self { path, named, top, names: names.columns.clone(), written: Some(HashMap::new()) })
+        Ok(Self { path, named, top, names: names.columns.clone(), written })
     }
 
     /// Writes the output of the task with this number, from 1.
@@ -159,12 +171,14 @@ impl ResultsDir {
     /// Notes the path of a task. Returns true for the first one that a task with other values had before. Pieces of --pipe
     /// have no values, and all differ.
     fn clashes(&mut self, path: &str, (seq, values): (u32, &[String])) -> bool {
-        let Some(all) = self.written.as_mut().filter(|all| all.len() < REMEMBERED) else {
+        let mut all = self.written.0.lock().unwrap_or_else(PoisonError::into_inner);
+        if all.have_clashed || all.digests.len() >= REMEMBERED {
             return false;
-        };
+        }
         let of = if values.is_empty() { seq.into() } else { digest(values.join("\0").as_bytes()) };
-        let is_other = all.insert(digest(path.as_bytes()), of).is_some_and(|before| before != of);
-        self.written.take_if(|_| is_other).is_some()
+        let before = all.digests.insert(digest(path.as_bytes()), of);
+        all.have_clashed = before.is_some_and(|before| before != of);
+        all.have_clashed
     }
 
     /// Opens an empty file below `top`, and makes the directories on the way.

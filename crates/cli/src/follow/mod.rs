@@ -36,7 +36,7 @@ pub(crate) use ending::{HALTED, code, halted, not_written, outcome, undelivered,
 pub(crate) use faults::Faults;
 pub(crate) use job_order::{Turn, Turns};
 pub(crate) use joblog::{Joblog, Logged};
-pub(crate) use keep::{Keep, ResultsDir};
+pub(crate) use keep::{Keep, ResultsDir, Written};
 pub(crate) use print::{INSTALL, Printer, behind};
 pub(crate) use progress::Progress;
 use running::Shown;

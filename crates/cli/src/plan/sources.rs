@@ -201,6 +201,17 @@ impl Source {
         Ok(columns.names.unwrap_or_else(|| vec![String::new(); columns.width]))
     }
 
+    /// Reads its file, unless that is stdin, and keeps the rows: a pipe gives them only once.
+    pub(crate) fn load(&mut self, how: &Reading) -> Result<(), PlanError> {
+        if let Kind::Lines(path) | Kind::Csv(path) | Kind::Json(path) = &self.kind
+            && path != Path::new("-")
+        {
+            let (names, rows) = zipped(std::slice::from_ref(self), how)?;
+            self.kind = Kind::Table(names, rows);
+        }
+        Ok(())
+    }
+
     /// Returns the name of the source for messages.
     pub(crate) fn name(&self) -> String {
         match &self.kind {

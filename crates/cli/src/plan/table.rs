@@ -124,6 +124,15 @@ impl Table {
         Ok(Self { rows, array: None, names })
     }
 
+    /// Lets placeholders name the columns that the rows before these had, too.
+    pub(crate) fn as_wide_as(mut self, before: &Names) -> Self {
+        if before.width > self.names.width {
+            (self.rows.width, self.rows.ragged) = (before.width, true);
+            (self.names.width, self.names.ragged) = (before.width, true);
+        }
+        self
+    }
+
     /// Gives a job these tasks.
     pub(crate) fn add_to(self, job: JobBuilder) -> JobBuilder {
         match self.array {

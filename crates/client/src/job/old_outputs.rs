@@ -10,7 +10,7 @@ use glob::Pattern;
 use super::JobError;
 use super::files::whole;
 use super::implicit_inputs::is_covered;
-use super::outputs::Match;
+use super::outputs::{Match, key};
 use super::plan::{Plan, Task};
 
 impl Plan {
@@ -31,8 +31,10 @@ impl Plan {
                 dir.strip_prefix(&top).ok().or(top.starts_with(&dir).then_some(Path::new("")));
             let mut open: Vec<PathBuf> = inner.map(Path::to_owned).into_iter().collect();
             while let Some(dir) = open.pop() {
-                let entries =
-                    self.made.is_above(&text::from_path(&dir)).then(|| top.join(&dir).read_dir());
+                let name = text::from_path(&dir);
+                let is_above =
+                    self.made.is_above(&name) || self.of_parts.dirs.contains(&key(&name));
+                let entries = is_above.then(|| top.join(&dir).read_dir());
                 for path in entries
                     .into_iter()
                     .flatten()
@@ -40,11 +42,10 @@ impl Plan {
                     .flatten()
                     .map(|e| dir.join(e.file_name()))
                 {
-                    let makers = self.made.makers(&text::from_path(&path));
-                    match makers
-                        .iter()
-                        .any(|(step, how)| *step != self.index || *how <= Match::Directory)
-                    {
+                    let name = text::from_path(&path);
+                    let is_sure = |(step, how)| step != self.index || how <= Match::Directory;
+                    let is_made = self.made.makers(&name).into_iter().any(is_sure);
+                    match is_made || self.of_parts.files.contains(&key(&name)) {
                         true => drop(old.insert(top.join(path))),
                         false => open.push(path),
                     }

@@ -179,6 +179,11 @@ impl Outputs {
         self.files.iter().map(|(key, ..)| *key)
     }
 
+    /// Returns the directories that contain outputs.
+    pub(super) fn dirs(&self) -> impl Iterator<Item = Key> {
+        self.dirs.iter().copied()
+    }
+
     /// Returns the steps that make or may make a path, the surest first.
     pub(super) fn makers(&self, place: &str) -> Vec<(usize, Match)> {
         let place = place.trim_start_matches("./").trim_end_matches('/');

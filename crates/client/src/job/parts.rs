@@ -1,6 +1,7 @@
 //! Jobs that one command makes of its input, one after the other.
 
 use std::collections::HashSet;
+use std::sync::Arc;
 
 use filch_types::limits;
 
@@ -12,8 +13,15 @@ use super::{JobError, JobErrorKind};
 #[derive(Debug, Default)]
 pub struct Parts {
     count: u32,
-    /// Files that their tasks declare, up to as many as a job has tasks.
-    files: HashSet<Key>,
+    made: Arc<Declared>,
+}
+
+/// Outputs that the tasks of earlier parts declare, up to as many as a job has tasks.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Declared {
+    pub(super) files: HashSet<Key>,
+    /// Directories that contain them, also further down.
+    pub(super) dirs: HashSet<Key>,
 }
 
 impl Parts {
@@ -25,9 +33,10 @@ impl Parts {
     /// Adds the next job. Its name says which part it is, so that nobody takes its results for all. Fails if one of
     /// its tasks would write the file of an earlier one.
     pub fn add(&mut self, plan: &mut Plan) -> Result<(), JobError> {
-        if plan.made.files().any(|file| self.files.contains(&file)) {
+        if plan.made.files().any(|file| self.made.files.contains(&file)) {
             plan.walk(&mut |task| {
-                let Some(path) = task.outputs.iter().find(|path| self.files.contains(&key(path)))
+                let Some(path) =
+                    task.outputs.iter().find(|path| self.made.files.contains(&key(path)))
                 else {
                     return Ok(true);
                 };
@@ -36,9 +45,13 @@ impl Parts {
                 Err(JobErrorKind::SameOutput.error("", why))
             })?;
         }
-        if self.files.len() < limits::MAX_TASKS as usize {
-            self.files.extend(plan.made.files());
+        // The plan before has been sent, so nothing is copied.
+        let made = Arc::make_mut(&mut self.made);
+        if made.files.len() < limits::MAX_TASKS as usize {
+            made.files.extend(plan.made.files());
+            made.dirs.extend(plan.made.dirs());
         }
+        plan.of_parts = self.made.clone();
         self.count += 1;
         let (name, ending) = (&mut plan.settings.spec.name, format!(", part {}", self.count));
         name.replace_range(name.floor_char_boundary(limits::MAX_NAME - ending.len()).., &ending);

@@ -15,6 +15,7 @@ use super::earlier::Earlier;
 use super::files::{Files, InputFile};
 use super::implicit_inputs::Implicit;
 use super::outputs::Outputs;
+use super::parts::Declared;
 use super::{JobBuilder, JobError, JobErrorKind, Rows, Settings, Stdin};
 
 /// Maximum number of inputs that `{in}` can name.
@@ -39,6 +40,8 @@ pub struct Plan {
     pub(super) own_inputs: bool,
     /// Outputs of all steps of the job.
     pub(super) made: Arc<Outputs>,
+    /// Those of the other jobs of its command.
+    pub(super) of_parts: Arc<Declared>,
     /// Names of the variables that only scripts ask for.
     script_variables: Vec<String>,
 }
@@ -127,7 +130,7 @@ impl Plan {
         }
         step.outputs = outputs;
         let (index, own_inputs) = (before.len(), false);
-        let (moved, files, made, script_variables) = Default::default();
+        let (moved, files, made, of_parts, script_variables) = Default::default();
         let mut plan = Self {
             step,
             index,
@@ -139,6 +142,7 @@ impl Plan {
             files,
             own_inputs,
             made,
+            of_parts,
             script_variables,
         };
         plan.moved = plan.find_moved()?;
@@ -186,14 +190,14 @@ impl Plan {
         is_new
     }
 
-    /// Does the same for a variable that a script names.
+    /// Does the same for a variable that a script names, or a value that is a command.
     pub fn env_of_script(&mut self, name: &str, value: &str) {
         if self.env(name.to_owned(), value.to_owned()) {
             self.script_variables.push(name.to_owned());
         }
     }
 
-    /// Returns the names of the variables that tasks have only because a script names them.
+    /// Returns the names of the variables that tasks have only for that reason.
     pub fn script_variables(&self) -> &[String] {
         &self.script_variables
     }

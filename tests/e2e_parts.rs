@@ -1,0 +1,91 @@
+//! Commands that make several jobs: of input that arrives slowly, or of a log that an earlier one has left.
+
+use crate::harness::{Cluster, Done, Node};
+
+/// Runs `filch map` in bash. Each value is sent once the task of the one before has printed a line.
+fn slowly(node: &Node, values: &str, command: &str) -> Done {
+    let line = format!(
+        r#": > .out; n=0; for v in {values}; do echo "$v"; n=$((n+1))
+            while [ $(wc -l < .out) -lt $n ] && [ ! -e .end ]; do sleep 0.05; done
+        done | {{ {command} > .out; code=$?; touch .end; exit $code; }}
+        code=$?; rm .end; cat .out; exit $code"#
+    );
+    node.shell(&line).env("SHELL", "/bin/bash").env("TOKEN", "t").run()
+}
+
+#[test]
+fn values_that_arrive_late_are_checked_as_the_first_ones() {
+    let c = Cluster::start(1);
+    let node = &c.nodes[0];
+    for value in ["a[$(echo ran)]", r"a[${x:=\\044(echo ran)}${x@P}]"] {
+        let ran = slowly(node, &format!("1 '{value}'"), "filch map '[[ {} -eq 1 ]]; echo done'");
+        assert_eq!(ran.expect(2).tells(&["bash runs the value"]).text(), "done\n");
+    }
+    node.shell("filch map --dry-run '[[ {} -eq 1 ]]' ::: 'a[$(echo)]'").run().expect(2);
+    let ran = slowly(node, "a 'b c' 'd e'", "filch map -- sh -c 'echo {}'").ok();
+    assert_eq!(ran.err.matches("as code").count(), 1, "{}", ran.err);
+    node.shell("echo echo > a.sh; echo 'echo $TOKEN' | tee b.sh > c.sh").run().ok();
+    let ran = slowly(node, "a.sh b.sh c.sh", "filch map sh").ok();
+    assert_eq!([ran.err.matches("$TOKEN").count(), ran.err.matches("along").count()], [1, 1]);
+    c.down();
+}
+
+#[test]
+fn later_parts_have_the_sources_and_columns_of_the_first() {
+    let c = Cluster::start(1);
+    let node = &c.nodes[0];
+    let command = "exec 4<&0; echo x | filch map echo :::: - /dev/fd/3 3<&0 <&4";
+    assert_eq!(slowly(node, "a b", command).ok().text(), "a x\nb x\n");
+    let ran = slowly(node, "a,b,c d,e", "filch map -C , echo {1}-{3}");
+    assert_eq!(ran.ok().text(), "a-c\nd-\n");
+    slowly(node, "x/a y/a", "filch map -v --results 'res/{/}' echo").ok().tells(&["several tasks"]);
+    c.down();
+}
+
+#[test]
+fn later_parts_do_not_get_the_results_of_earlier_ones() {
+    let c = Cluster::start(1);
+    let line = r#"mkdir data; : > data/in
+        { echo a; until [ -e data/a/out ]; do sleep 0.05; done; echo b; } |
+        filch map -k -o 'data/{}/out' 'find data -type f; : > {out}'"#;
+    assert_eq!(c.nodes[0].shell(line).run().ok().text(), "data/in\ndata/in\n");
+    c.down();
+}
+
+#[test]
+fn a_value_in_a_log_does_not_become_code() {
+    let c = Cluster::start(1);
+    let line = r#"export SHELL=/bin/bash; filch map --joblog log '(( {} > 1 ))' ::: '$(echo ran >&2)' 2> /dev/null
+        filch map --joblog log --retry-failed"#;
+    c.nodes[0].shell(line).run().expect(2).tells(&["--resume-failed"]);
+    c.down();
+}
+
+#[test]
+fn resume_runs_anew_what_would_get_something_else() {
+    let c = Cluster::start(1);
+    // The task of the first command ends after that was killed. Then something changes.
+    let resumed = |first: &str, change: &str, second: &str| {
+        let line = format!(
+            r#"top=$(mktemp -d "$PWD/XXXX"); mkdir "$top/w"; cd "$top/w"; echo old > ../t; export GO="$top/go"
+            filch data put -q ../t --name t; wait='until [ -e "$GO" ]; do sleep 0.05; done'
+            filch map --joblog log {first} & until [ -s log.filch-jobs ]; do sleep 0.05; done
+            kill -9 $!; wait $!; touch "$GO"; {change}; filch map --joblog log --resume {second}"#
+        );
+        c.nodes[0].shell(&line).run().ok().text().lines().last().unwrap_or_default().to_owned()
+    };
+    let echo = r#""$wait; echo \$X {}" ::: 1"#;
+    assert_eq!(resumed(&format!("--env X=a {echo}"), ":", &format!("--env X=b {echo}")), "b 1");
+    assert_eq!(resumed(echo, "export X=b", echo), "b 1");
+    for (files, change) in [
+        (r#""$wait; cat ../t #{}""#, ""),
+        (r#"-i ../t "$wait; cat {in} #{}""#, ""),
+        (r#"--data t "$wait; cat \$FILCH_DATA/t #{}""#, "; filch data put -q ../t --name t"),
+    ] {
+        let command = format!("{files} ::: 1");
+        assert_eq!(resumed(&command, &format!("echo new > ../t{change}"), &command), "new");
+    }
+    let index = |array| format!(r#"--array {array} "$wait; echo \$FILCH_INDEX""#);
+    assert_eq!(resumed(&index(1), ":", &index(11)), "11");
+    c.down();
+}
