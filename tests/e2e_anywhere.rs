@@ -778,6 +778,31 @@ fn a_retry_of_somebody_elses_job_leaves_the_files_here_alone() {
 }
 
 #[test]
+fn a_retry_of_somebody_elses_job_stays_theirs() {
+    let c = Cluster::start(2);
+    let (mine, theirs, go) = (&c.nodes[0], &c.nodes[1], c.path("go"));
+    let line = format!("test -e {} && echo theirs | tee .bashrc > .profile", go.display());
+    let job =
+        job_id(&theirs.filch(["submit", "-o", ".bashrc", "-o", ".profile", &line]).run().ok());
+    theirs.filch(["wait", &job]).run().expect(1);
+    std::fs::write(mine.work().join(".bashrc"), "mine").unwrap();
+    // The page names no directory, and this node owns the retry.
+    let answer = browser(mine)(&format!("v1/jobs/{job}/retry"));
+    let first = answer.lines().find_map(|line| serde_json::from_str(line).ok());
+    let Some(filch_api::SubmitLine::Submitted { job: retry, .. }) = first else {
+        panic!("{answer}")
+    };
+    let retry = &retry.to_string();
+    mine.filch(["wait", retry]).run().expect(1);
+    std::fs::write(&go, "").unwrap();
+    mine.filch(["retry", "--fresh", retry]).run().tells(&["comes from elsewhere"]);
+    mine.filch(["retry", retry]).run().expect(4).tells(&["would write `.profile`"]);
+    assert_eq!(std::fs::read_to_string(mine.work().join(".bashrc")).unwrap(), "mine");
+    assert!(!mine.work().join(".profile").exists());
+    c.down();
+}
+
+#[test]
 fn hidden_files_of_somebody_elses_job_come_only_where_nothing_is() {
     let c = Cluster::start(2);
     let (mine, theirs) = (&c.nodes[0], &c.nodes[1]);

@@ -2,6 +2,7 @@
 
 use filch_core::io::ClientId;
 use filch_core::{Input, Output};
+use filch_types::jobs::Wanted;
 use filch_types::wire::{JobBeatAck, JobState, LeaseKind, LeaseRun, Refusal, Request, Response};
 use filch_types::{Epoch, JobId, JobSpec, SignedManifest, StoreId};
 
@@ -118,6 +119,17 @@ fn l5_an_epoch_that_cannot_be_is_forgotten_once_the_steward_says_its_own() {
         Response::Beat { jobs: vec![ack], digests: vec![] },
     );
     assert!(launches(&a.answer(&again, claims, grant)));
+}
+
+/// Found with a modified member: one such question ended every node.
+#[test]
+fn a_search_from_the_last_id_to_the_first_finds_nothing() {
+    let mut a = Alone::new(2);
+    a.peer(1);
+    a.ask(1, Request::Replicate(kept_by(&[1, 2], 1, spec(1))));
+    let wanted = Wanted { first: JobId([9; 32]), ..Wanted::one(JobId([1; 32])) };
+    let (answer, _) = a.ask(1, Request::Jobs(wanted));
+    assert_eq!(answer, Response::Jobs { jobs: vec![], deleted: vec![], more: false });
 }
 
 fn launches(out: &[Output]) -> bool {

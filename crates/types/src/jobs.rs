@@ -39,6 +39,15 @@ pub struct Counts {
 }
 
 impl Counts {
+    /// Returns false for numbers that only a liar tells. Sums of others do not overflow.
+    pub fn can_be(&self) -> bool {
+        let Self { total, blocked, queued, leased, running, succeeded, failed, cancelled, finals } =
+            *self;
+        [total, blocked, queued, leased, running, succeeded, failed, cancelled, finals]
+            .iter()
+            .all(|n| *n < 1 << 44)
+    }
+
     /// Adds the tasks of another job.
     pub fn add(&mut self, other: &Counts) {
         self.total += other.total;

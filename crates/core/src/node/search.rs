@@ -72,7 +72,7 @@ impl Search {
         if let Some(last) = jobs.iter().map(Kept::place).min().filter(|_| more) {
             self.until = self.until.max(Some(last));
         }
-        for kept in jobs.into_iter().take(MAX_LISTED) {
+        for kept in jobs.into_iter().take(MAX_LISTED).filter(|kept| kept.counts.can_be()) {
             let known = self.found.get(&kept.summary.job);
             let fits = self.wanted.fits(kept.place(), kept.summary.state);
             if fits && known.is_none_or(|known| later(&kept, known)) && self.is_best(&kept) {
@@ -331,6 +331,10 @@ impl Node {
 
     /// Answers the search of another member.
     pub(super) fn on_jobs_request(&mut self, token: Token, wanted: Wanted) {
+        if wanted.first > wanted.last {
+            let (jobs, deleted) = Default::default();
+            return self.cx.respond(token, Response::Jobs { jobs, deleted, more: false });
+        }
         let (jobs, more) = self.kept(&wanted);
         let tombstones =
             self.cx.registry.tombstones_in(wanted.first..=wanted.last).map(|(_, fact)| fact);

@@ -278,15 +278,16 @@ impl Node {
             .or_else(|| self.cx.registry.summary(&id).map(heard_view))
     }
 
-    /// Returns the nonces of all jobs that were not cancelled and whose manifest is here.
-    pub fn nonces(&self) -> impl Iterator<Item = Nonce> {
+    /// Returns all jobs that were not cancelled and whose manifest is here, with their nonces.
+    pub fn nonces(&self) -> impl Iterator<Item = (JobId, Nonce)> {
         let wanted = self.jobs.values().filter(|j| shown_state(j) != JobState::Cancelled);
-        wanted.map(|j| j.manifest.nonce)
+        wanted.map(|j| (j.id, j.manifest.nonce))
     }
 
-    /// Returns the job with this nonce whose manifest is here, whichever node took it.
+    /// Returns the job that this node has taken with this nonce. Other nodes can give theirs any.
     pub fn submitted(&self, nonce: &Nonce) -> Option<JobId> {
-        self.jobs.iter().find(|(_, job)| job.manifest.nonce == *nonce).map(|(id, _)| *id)
+        let is_it = |job: &Job| job.manifest.nonce == *nonce && job.manifest.owner == self.cx.me;
+        self.jobs.values().find(|job| is_it(job)).map(|job| job.id)
     }
 
     /// Returns the reasons why tasks of a job that this node keeps do not run.

@@ -33,6 +33,11 @@ impl Destination {
     /// The `read_ms` of `--force`: all that is there counts as older than the job, and is replaced.
     pub const FORCE: u64 = u64::MAX;
 
+    /// Returns true if somebody on another machine has chosen the names of the files.
+    pub fn is_for_foreign_job(&self) -> bool {
+        self.read_ms == 0
+    }
+
     /// Returns the users who own the directory and all on the way to it. If it is removed below `/tmp`, anybody can put another one there, or a link.
     pub fn owners(&self) -> io::Result<Vec<u32>> {
         let real = self.dir.canonicalize()?;

@@ -54,7 +54,7 @@ impl Note {
     /// Adds files that were written and those that could not be.
     pub fn add(&mut self, outcome: &Outcome) {
         self.files += outcome.files;
-        self.bytes += outcome.bytes;
+        self.bytes = self.bytes.saturating_add(outcome.bytes);
         self.failed += outcome.problems.len() as u64;
         self.clashes += outcome.clashes;
         self.changed += outcome.changed;

@@ -62,7 +62,7 @@ pub(super) fn write(target: &mut Target, from: &TaskOutputs<'_>, out: &mut Outco
         match made {
             Ok(Some(Written::New | Written::Same)) => {
                 out.files += 1;
-                out.bytes += size;
+                out.bytes = out.bytes.saturating_add(size);
             }
             Ok(None) => {}
             Err(e) => {

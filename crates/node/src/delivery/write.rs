@@ -45,9 +45,15 @@ pub async fn write_somehow(
             let written = write_all(&to, &tools, &manifest, &makers, &files);
             (files, written)
         };
-        let Ok((back, written)) = tokio::task::spawn_blocking(work).await else { break };
+        let (back, written) = match tokio::task::spawn_blocking(work).await {
+            Ok(done) => done,
+            Err(e) => {
+                all.problems.push(("results".into(), format!("not all files were written: {e}")));
+                break;
+            }
+        };
         all.files += written.files;
-        all.bytes += written.bytes;
+        all.bytes = all.bytes.saturating_add(written.bytes);
         // A second try changes nothing about files that somebody else has made.
         if last || written.problems.len() as u64 == written.clashes + written.changed {
             all.may_pass = may_pass && !written.problems.is_empty();
@@ -156,7 +162,7 @@ fn write(target: &mut Target, from: &TaskOutputs<'_>, out: &mut Outcome) {
     match written {
         Ok(Written::New | Written::Same) => {
             out.files += 1;
-            out.bytes += file.content.len();
+            out.bytes = out.bytes.saturating_add(file.content.len());
         }
         Err(e) => {
             out.clashes += u64::from(matches!(e, DeliverError::Clash(_)));

@@ -53,7 +53,7 @@ pub async fn fetch(
         to.owners.clone_from(&own.owners);
     }
     let is_empty = std::fs::read_dir(&to.dir).is_ok_and(|mut dir| dir.next().is_none());
-    let trusts = own.is_some() || request.force || is_empty;
+    let trusts = !to.is_for_foreign_job() || is_empty;
     // Elsewhere are other files than those that the tasks got and removed.
     let only_adds = own.is_none_or(|own| own.only_adds || own.dir != to.dir);
     let to = Destination { only_adds, ..to };
@@ -75,16 +75,6 @@ pub async fn fetch(
 /// Returns an error if the results cannot come here.
 async fn check_reach(app: &App, view: &JobView) -> Result<(), Fail> {
     relay::hindrance(app, view).await.map_or(Ok(()), |(fail, _)| Err(fail))
-}
-
-/// Returns true for an output by which somebody could make a file that programs run or trust, as in a home.
-fn hides(path: &str) -> bool {
-    path.trim_end_matches('/') == "." || filch_exec::is_hidden(std::path::Path::new(path))
-}
-
-fn hidden(path: &str) -> Fail {
-    let why = format_args!("the job was not submitted here and would write `{path}`");
-    fail(Code::Refused, why).hint("fetch it into a new directory, or with --force")
 }
 
 /// Waits until the job has ended, as far as this node knows.
@@ -140,8 +130,8 @@ async fn write(
     });
     while let Some(mut files) = batches.try_next().await? {
         files.retain(|left| all || manifest.spec.delivers(left.task));
-        if let Some(left) = files.iter().find(|left| !trusts && hides(&left.file.path)) {
-            return Err(hidden(&left.file.path).into());
+        if let Some(why) = files.iter().filter(|_| !trusts).find_map(collect::Left::hides) {
+            return Err(fail(Code::Refused, why).hint(collect::HIDDEN_HINT).into());
         }
         let blobs: Vec<_> = files.iter().filter_map(|left| left.file.content.blob()).collect();
         let beat = Duration::from_millis(routes::HEARTBEAT_MS);

@@ -152,7 +152,7 @@ async fn mark_retried(app: &SharedApp, jobs: &mut [JobNow]) {
         return;
     }
     let ids: Vec<JobId> = failed.iter().map(|j| j.summary.job).collect();
-    let again = |n: &filch_core::Node, id| n.nonces().any(|nonce| retry::repeats(&nonce, id));
+    let again = |n: &filch_core::Node, id| n.nonces().any(|(_, nonce)| retry::repeats(&nonce, id));
     let read = move |n: &filch_core::Node| ids.iter().map(|id| again(n, *id)).collect();
     let retried: Vec<bool> = app.driver.read(read).await.unwrap_or_default();
     for (job, retried) in failed.iter_mut().zip(retried) {

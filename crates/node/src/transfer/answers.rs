@@ -10,6 +10,7 @@ use filch_types::{BlobId, BlobRef, NodeId};
 use tokio::io::AsyncWriteExt;
 use tokio_util::io::InspectReader;
 
+use super::bad_copies::Stuck;
 use super::closure::blocking;
 use super::flights::Want;
 use super::frame::{self, Head};
@@ -28,12 +29,11 @@ pub struct Tried {
     /// The stream, if it can be used again.
     pub stream: Option<Stream>,
     pub left: Want,
-    /// True if the provider said of all these that it does not have them.
+    /// True if the provider was asked for all these, and has answered without sending them.
     pub absent: bool,
     pub hint: Option<Hint>,
     pub error: Option<AnswerError>,
-    /// The blob and the offset at which the provider has sent something wrong, or has ended its answer.
-    pub spoiled: Option<(BlobId, u64)>,
+    pub stuck: Option<Stuck>,
 }
 
 /// How the blob can be had.
@@ -86,15 +86,15 @@ pub async fn ask(
     let (store, counts) = (store.clone(), stats.clone());
     let take = move |from: &mut dyn Read| {
         let mut answers =
-            Answers { store, since: how.since, helpers, left, hint: None, spoiled: None };
+            Answers { store, since: how.since, helpers, left, hint: None, stuck: None };
         let error = match asked {
             Ok(()) => answers.take(&counts, from, &mut queue),
             Err(e) => Some(AnswerError::Provider(e.to_string())),
         };
-        let Answers { mut left, hint, spoiled, .. } = answers;
+        let Answers { mut left, hint, stuck, .. } = answers;
         left.extend(queue.into_iter().map(|(blob, _)| blob));
-        let absent = error.is_none() && none_busy && hint.is_none();
-        Tried { stream: None, left, absent, hint, error, spoiled }
+        let absent = error.is_none() && none_busy;
+        Tried { stream: None, left, absent, hint, error, stuck }
     };
     let count = |bytes: &[u8]| stats.bytes_fetched.add(bytes.len() as u64);
     let taken = pump::receive(&mut InspectReader::new(&mut stream, count), take).await;
@@ -127,7 +127,7 @@ struct Answers {
     /// Blobs that did not come.
     left: Want,
     hint: Option<Hint>,
-    spoiled: Option<(BlobId, u64)>,
+    stuck: Option<Stuck>,
 }
 
 impl Answers {
@@ -156,7 +156,7 @@ impl Answers {
                     continue;
                 }
                 Ok(Head::Here(found) | Head::Changes(found)) if found != blob.len => {
-                    self.spoiled = Some((blob.id, 0));
+                    self.stuck = Some(Stuck { blob: blob.id, offset: 0, is_silent: false });
                     self.left.push(blob);
                     return Some(AnswerError::Provider(format!(
                         "blob {:?} has {found} bytes there, {} were expected",
@@ -169,13 +169,15 @@ impl Answers {
                 },
                 Ok(Head::Changes(_)) => self.changes(receiver, from),
                 Err(e) => {
+                    self.stuck =
+                        Some(Stuck { blob: blob.id, offset: receiver.offset(), is_silent: true });
                     self.left.push(blob);
                     return Some(AnswerError::Provider(e.to_string()));
                 }
             };
             if let Err(e) = taken {
                 self.left.push(blob);
-                self.spoiled = spoiled_at(&e).map(|offset| (blob.id, offset));
+                self.stuck = stuck_at(blob.id, &e);
                 return Some(match e {
                     ReceiveError::Put(e) => AnswerError::Own(e.into()),
                     e => AnswerError::Provider(e.to_string()),
@@ -199,15 +201,18 @@ impl Answers {
     }
 }
 
-/// Returns the offset at which a transfer has failed, unless its provider may only be slow.
-fn spoiled_at(error: &ReceiveError) -> Option<u64> {
-    match error {
-        ReceiveError::Broken { source, .. } if source.kind() == io::ErrorKind::TimedOut => None,
-        ReceiveError::Put(_) => None,
-        ReceiveError::BadPiece { offset, .. }
-        | ReceiveError::Broken { offset, .. }
-        | ReceiveError::Incomplete { offset, .. } => Some(*offset),
-    }
+/// Returns where a transfer has failed, unless that was the fault of this node.
+fn stuck_at(blob: BlobId, error: &ReceiveError) -> Option<Stuck> {
+    let (offset, is_silent) = match error {
+        ReceiveError::Put(_) => return None,
+        ReceiveError::Broken { offset, source, .. } => {
+            (*offset, source.kind() == io::ErrorKind::TimedOut)
+        }
+        ReceiveError::BadPiece { offset, .. } | ReceiveError::Incomplete { offset, .. } => {
+            (*offset, false)
+        }
+    };
+    Some(Stuck { blob, offset, is_silent })
 }
 
 fn receive(mut receiver: Receiver, from: &mut dyn Read) -> Result<(), ReceiveError> {

@@ -194,8 +194,8 @@ impl Fetcher {
         let (mut refusals, mut absent) = (Refusals::default(), true);
         let since = chunk.first().and_then(|blob| self.store.before(blob.id));
         let how = How { direct: false, since: since.map_or(Since::Unknown, Since::Blob) };
-        let mut order: VecDeque<_> =
-            providers.in_turn(turn).into_iter().map(|node| (node, how)).collect();
+        let all = providers.in_turn(turn);
+        let mut order: VecDeque<_> = all.iter().map(|node| (*node, how)).collect();
         while let Some((provider, how)) = order.pop_front() {
             if chunk.is_empty() {
                 break;
@@ -207,7 +207,8 @@ impl Fetcher {
                     Ok(stream) => Patient::new(stream, SILENCE),
                     Err(e) => {
                         self.stats.fetch_errors.add(1);
-                        absent = false;
+                        // Whom a provider names may be nobody.
+                        absent &= !all.contains(&provider);
                         refusals.no_answer(provider, e.to_string());
                         continue;
                     }
@@ -217,9 +218,9 @@ impl Fetcher {
             let others = providers.near().iter().filter(|node| !refusals.away.contains(node));
             let helpers = self.helpers(&chunk, provider, others.copied());
             let tried = ask(&self.store, &self.stats, stream, (chunk, how), helpers).await?;
-            for next in self.follow(tried.hint, provider, how) {
-                order.push_front(next);
-            }
+            let next = self.follow(tried.hint, provider, how);
+            let is_asked_again = !next.is_empty();
+            next.into_iter().for_each(|next| order.push_front(next));
             if let Some(stream) = tried.stream {
                 idle.lock().push((provider, stream));
             }
@@ -229,13 +230,13 @@ impl Fetcher {
                 Some(AnswerError::Own(e)) => return Err(e),
                 Some(AnswerError::Provider(why)) => {
                     self.peers.blame(provider, &self.stats, &why);
-                    let is_bad = tried.spoiled.is_some_and(|at| self.bad_copies.note(provider, at));
+                    let is_bad = tried.stuck.is_some_and(|at| self.bad_copies.note(provider, at));
                     absent &= is_bad;
                     refusals.last = Some(format!("{provider:?}: {why}"));
                     refusals.away.extend((!is_bad).then_some(provider));
                 }
                 None if !chunk.is_empty() => {
-                    absent &= tried.absent;
+                    absent &= tried.absent || is_asked_again;
                     refusals.last = Some(format!("{provider:?}: the node does not have them"))
                 }
                 None => {}

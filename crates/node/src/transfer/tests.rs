@@ -33,6 +33,8 @@ enum Peer {
     Stalls(Server, usize),
     /// Begins to change the file of the blob when it has sent so many bytes.
     Edited(Server, usize, std::path::PathBuf),
+    /// Always says that this node has the blob.
+    Points(NodeId),
     Away,
 }
 
@@ -66,6 +68,7 @@ impl Peers for Pipes {
                 Peer::Serves(server) => {
                     drop(tokio::spawn(async move { server.serve(me, far).await }))
                 }
+                Peer::Points(node) => drop(tokio::spawn(point(far, node))),
                 Peer::Lies(server, at) => pass(server, me, far, at, |byte| *byte ^= 1),
                 Peer::Dies(server, at) => cut(server, me, far, at, std::future::ready(())),
                 Peer::Stalls(server, at) => cut(server, me, far, at, std::future::pending()),
@@ -77,6 +80,15 @@ impl Peers for Pipes {
             Ok(Box::new(near) as Box<dyn Duplex>)
         })
     }
+}
+
+async fn point(mut far: tokio::io::DuplexStream, to: NodeId) -> io::Result<()> {
+    let mut head = Vec::new();
+    frame::write_head(&mut head, frame::Head::Elsewhere(to))?;
+    while frame::read_ask(&mut far).await?.is_some() {
+        far.write_all(&head).await?;
+    }
+    Ok(())
 }
 
 /// Serves a stream up to this offset of the answers, and closes it after `end`.
@@ -234,6 +246,14 @@ async fn a_copy_that_always_fails_at_the_same_place_counts_as_missing() {
     while let Err(e) = b.fetcher.fetch(&[blob], &[shaky], &|_| ()).await {
         assert_eq!(e.kind, Kind::Other, "{e}");
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_provider_that_only_points_to_others_lacks_the_blob() {
+    let (b, wanted) = (bench(), want(&[bytes(1000, 1)]));
+    b.set(A, Peer::Points(B));
+    let kind = async |from| b.fetcher.fetch(&wanted, from, &|_| ()).await.unwrap_err().kind;
+    assert_eq!([kind(&[A][..]).await, kind(&[A, B][..]).await], [Kind::Absent, Kind::Other]);
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -62,6 +62,7 @@ fn main() -> std::process::ExitCode {
         lives::a_ledger_with_a_rotten_row_loses_that_row_only,
         lives::a_start_removes_blobs_of_deleted_jobs_only,
         lives::a_store_without_its_ledger_is_another_one,
+        member::a_member_cannot_slip_its_job_in_as_a_retry,
         member::a_modified_member_writes_only_what_a_job_declares,
         refusals::bad_requests_are_problems,
         refusals::blobs_and_files_go_in_and_out,

@@ -3,11 +3,12 @@
 use std::path::Path;
 use std::sync::Arc;
 
-use filch_api::{Delivery, Event, EventKind, FetchLine, JobState, ResultLine};
+use filch_api::{Delivery, Event, EventKind, FetchLine, JobState, ResultLine, SubmitLine};
 use filch_exec::{Attempt, Executor, Host, Runner, SlotInfo, Verdict};
 use filch_types::manifest::Program;
+use filch_types::ranges::{Range, RangeSet};
 use filch_types::result::OutFile;
-use filch_types::{Content, Mode, Outcome, TaskOutput};
+use filch_types::{BlobId, Content, Mode, Outcome, TaskOutput};
 use hyper::Method;
 use serde_json::json;
 
@@ -177,6 +178,33 @@ pub async fn a_modified_member_writes_only_what_a_job_declares() {
     }
     assert_untouched(&out, &["out/1.txt"]);
     for node in [honest, liar, owner] {
+        node.end().await;
+    }
+}
+
+pub async fn a_member_cannot_slip_its_job_in_as_a_retry() {
+    let dir = tempfile::tempdir().unwrap();
+    let owner = start(config(dir.path(), "owner", &[])).await;
+    let liar = start(config(dir.path(), "liar", &owner.addresses)).await;
+    owner.meets(1).await;
+    let step = |program: &str| json!({ "tasks": array(1), "program": { "command": { "argv": [program] } } });
+    let (failed, _) = owner.api.submit(&job(1, step("false"))).await;
+    owner.api.results(failed, "follow=true").await;
+
+    // Anybody can compute the nonce of its retry.
+    let which = format!("{:?} {{}}", RangeSet::from_iter([Range::new(0, 1)]));
+    let (of_job, of_tasks) = (failed.to_string(), BlobId::of(which.as_bytes()).to_string());
+    let mut false_one = job(0, step("true"));
+    false_one["nonce"] = json!(format!("{}{}00000000", &of_job[..16], &of_tasks[..8]));
+    let (slipped, _) = liar.api.submit(&false_one).await;
+    owner.api.results(slipped, "follow=true").await;
+
+    let mut lines =
+        owner.api.stream(Method::POST, &format!("/v1/jobs/{failed}/retry"), &json!({})).await;
+    let Some(SubmitLine::Submitted { job: retry, .. }) = lines.next().await else { panic!() };
+    assert_ne!(retry, slipped);
+    assert_eq!(owner.api.submit(&false_one).await.0, retry, "the nonce is another one");
+    for node in [liar, owner] {
         node.end().await;
     }
 }

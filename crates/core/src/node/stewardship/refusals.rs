@@ -15,7 +15,9 @@ impl Job {
     /// As steward, counts attempts of `by` as failed by a fault of that node, as far as it holds these tasks.
     pub fn attempts_refused(&mut self, by: NodeId, tasks: Attempts<Range>, why: &str, cx: &mut Cx) {
         let (id, now) = (self.id, cx.now);
-        let node = cx.peers.hello(&by).map_or_else(|| by.short(), |hello| hello.name.clone());
+        // A node chooses its name, and may take that of another one.
+        let name = cx.peers.hello(&by).map_or("node", |hello| &hello.name);
+        let node = format!("{name} ({})", by.short());
         let (fold, spec) = (self.facts.fold(), &self.manifest.spec);
         let Some(s) = self.stewardship.steward.as_mut() else { return };
         let mut failed = Vec::new();
@@ -40,7 +42,7 @@ impl Job {
             let (tasks, attempt, why) = (*tasks, *attempt, why.to_owned());
             cx.event(Event::TriedElsewhere { job: id, node: by, tasks, attempt, why });
         }
-        let mut why = format!("the result of {node} is refused: {why}");
+        let mut why = format!("it has refused the result of {node}: {why}");
         why.truncate(why.floor_char_boundary(limits::MAX_REASON));
         let run = |(tasks, attempt): &(Range, u64)| {
             let run =

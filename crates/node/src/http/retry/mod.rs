@@ -25,7 +25,7 @@ use crate::transfer::closure::item_lists;
 use crate::transfer::stage;
 use fresh::{Files, OldInputs};
 pub use repeat::repeats;
-use repeat::{InputVisitor, Left, Retry};
+use repeat::{InputVisitor, Left, Retry, are_alike};
 
 /// The same route for the page, which must not name directories of this machine.
 pub async fn of_page(app: State<SharedApp>, id: Path<String>) -> Result<Response, Fail> {
@@ -49,7 +49,7 @@ pub async fn retry(
             notes
                 .push("a --timeout in percent holds only once some of these have succeeded".into());
         }
-        let foreign = is_foreign(&app, &view);
+        let foreign = is_foreign(&app, &manifest);
         if foreign && request.fresh {
             let why = format_args!(
                 "job {} comes from elsewhere: it gets no files from here",
@@ -62,8 +62,7 @@ pub async fn retry(
         let files = old.files(&app, &request, &mut notes).await?;
         let earlier = retries(&app, &old.view).await?;
         let nonce = old.nonce(&files, if request.fresh { &earlier } else { &[] });
-        let same = earlier.iter().find(|(_, m)| m.nonce == nonce).map(|(view, _)| view.job);
-        let Some(job) = app.driver.read(move |n| n.submitted(&nonce)).await?.or(same) else {
+        let Some(job) = old.repeated_by(&app, nonce, &earlier).await? else {
             notes.extend(earlier.last().map(|(other, _)| {
                 format!(
                     "job {} has repeated some of them before; they run once more",
@@ -105,10 +104,7 @@ pub async fn retry(
 async fn retries(app: &App, old: &JobView) -> Result<Vec<(JobView, Arc<Manifest>)>, Fail> {
     let job = old.job;
     let here = move |n: &filch_core::Node| -> BTreeSet<JobId> {
-        n.nonces()
-            .filter(|nonce| repeats(nonce, job))
-            .filter_map(|nonce| n.submitted(&nonce))
-            .collect()
+        n.nonces().filter(|(_, nonce)| repeats(nonce, job)).map(|(job, _)| job).collect()
     };
     let mut jobs = app.driver.read(here).await?;
     let listed = find::find(app, Wanted::list(None, None, MAX_LISTED as u16)).await?.jobs;
@@ -127,7 +123,7 @@ async fn retries(app: &App, old: &JobView) -> Result<Vec<(JobView, Arc<Manifest>
 
 /// Returns a job, and the earlier ones that it repeats, as far as this node has them.
 fn with_origins(node: &filch_core::Node, last: Arc<Manifest>) -> Vec<Arc<Manifest>> {
-    let own: Vec<JobId> = node.nonces().filter_map(|nonce| node.submitted(&nonce)).collect();
+    let own: Vec<JobId> = node.nonces().map(|(job, _)| job).collect();
     let origin = |retry: &Arc<Manifest>| {
         node.job(*own.iter().find(|job| repeats(&retry.nonce, **job))?)?.manifest
     };
@@ -202,9 +198,8 @@ async fn best_try(app: &App, first: (JobView, Arc<Manifest>)) -> Result<JobView,
 }
 
 /// Returns true if somebody has chosen the names of the job's files who is not of this machine, or if it repeats such a job.
-fn is_foreign(app: &App, view: &JobView) -> bool {
-    let to = app.deliveries.destination(view.job);
-    to.map_or(view.owner != app.net.id(), |to| to.read_ms == 0)
+fn is_foreign(app: &App, manifest: &Manifest) -> bool {
+    manifest.owner != app.net.id() || repeat::is_foreign(&manifest.nonce)
 }
 
 /// Returns the tasks that failed and, once the job is over, those that never ran unless only the
@@ -298,16 +293,37 @@ impl Old {
     /// one of these `retries` had gets a new job, if a later one has replaced its results.
     fn nonce(&self, files: &Files, retries: &[(JobView, Arc<Manifest>)]) -> Nonce {
         let which = format!("{:?} {files:?}", self.tasks);
-        let plain = repeat::nonce(self.view.job, &which);
-        let after =
-            |other: &JobView| repeat::nonce(self.view.job, &format!("{which} {}", other.job));
+        let nonce = |which: &str| repeat::nonce(self.view.job, which, self.foreign);
+        let plain = nonce(&which);
+        let after = |other: &JobView| nonce(&format!("{which} {}", other.job));
         match retries {
-            [.., (before, _), (_, last)] if last.nonce == after(before) => last.nonce,
-            [earlier @ .., (last, _)] if earlier.iter().any(|(_, m)| m.nonce == plain) => {
+            [.., (before, _), (_, last)] if are_alike(&last.nonce, &after(before)) => after(before),
+            [earlier @ .., (last, _)]
+                if earlier.iter().any(|(_, m)| are_alike(&m.nonce, &plain)) =>
+            {
                 after(last)
             }
             _ => plain,
         }
+    }
+
+    /// Returns the job that has repeated these tasks. Any member can give a job this nonce, so one of
+    /// another node counts only if it has the steps that this node would give it.
+    async fn repeated_by(
+        &self,
+        app: &App,
+        nonce: Nonce,
+        earlier: &[(JobView, Arc<Manifest>)],
+    ) -> Result<Option<JobId>, Fail> {
+        if let Some(own) = app.driver.read(move |n| n.submitted(&nonce)).await? {
+            return Ok(Some(own));
+        }
+        let alike: Vec<_> = earlier.iter().filter(|(_, m)| are_alike(&m.nonce, &nonce)).collect();
+        if alike.is_empty() {
+            return Ok(None);
+        }
+        let steps = self.repeat(&self.left(app).await?, &mut |_| ())?.spec.steps;
+        Ok(alike.into_iter().find(|(_, other)| other.spec.steps == steps).map(|(view, _)| view.job))
     }
 
     /// Returns the directory of the user that corresponds to that of a task.

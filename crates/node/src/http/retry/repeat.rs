@@ -24,12 +24,26 @@ pub type InputVisitor<'a> = dyn FnMut(&mut InFile) + 'a;
 /// Output files of old tasks, by the index of the task.
 pub type Left = BTreeMap<u32, Vec<InFile>>;
 
+/// End of the nonce of a retry whose files somebody on another machine has named.
+const FOREIGN: [u8; 4] = *b"else";
+
 /// Returns the nonce of the job that repeats tasks of `old`. `which` says what it repeats.
-pub fn nonce(old: JobId, which: &str) -> Nonce {
+pub fn nonce(old: JobId, which: &str, foreign: bool) -> Nonce {
     let mut nonce = [0; 16];
     nonce[..8].copy_from_slice(mark(&old));
-    nonce[8..].copy_from_slice(&BlobId::of(which.as_bytes()).0[..8]);
+    nonce[8..12].copy_from_slice(&BlobId::of(which.as_bytes()).0[..4]);
+    nonce[12..].copy_from_slice(&if foreign { FOREIGN } else { [0; 4] });
     Nonce(nonce)
+}
+
+/// Returns true for the nonce of a retry of a job from elsewhere.
+pub fn is_foreign(nonce: &Nonce) -> bool {
+    nonce.0.ends_with(&FOREIGN)
+}
+
+/// Returns true if retries with these nonces say that they repeat the same, whichever nodes took them.
+pub fn are_alike(a: &Nonce, b: &Nonce) -> bool {
+    a.0[..12] == b.0[..12]
 }
 
 /// Returns the bytes with which the nonces of all retries of a job begin.
