@@ -796,9 +796,24 @@ fn a_retry_of_somebody_elses_job_stays_theirs() {
     mine.filch(["wait", retry]).run().expect(1);
     std::fs::write(&go, "").unwrap();
     mine.filch(["retry", "--fresh", retry]).run().tells(&["comes from elsewhere"]);
-    mine.filch(["retry", retry]).run().expect(4).tells(&["would write `.profile`"]);
+    mine.filch(["retry", retry]).run().expect(4).tells(&["`.profile` is hidden"]);
     assert_eq!(std::fs::read_to_string(mine.work().join(".bashrc")).unwrap(), "mine");
     assert!(!mine.work().join(".profile").exists());
+    c.down();
+}
+
+#[test]
+fn a_job_stays_ones_own_after_a_retry_by_another_node() {
+    let c = Cluster::start(2);
+    let (mine, theirs, go) = (&c.nodes[0], &c.nodes[1], c.path("go"));
+    std::fs::write(mine.work().join(".out"), "old").unwrap();
+    let line = format!("test -e {} && echo new > .out", go.display());
+    let job = job_id(&mine.filch(["submit", "-o", ".out", &line]).run().ok());
+    mine.filch(["wait", &job]).run().expect(1);
+    theirs.filch(["retry", &job]).run().expect(1);
+    std::fs::write(&go, "").unwrap();
+    mine.filch(["retry", "--fresh", &job]).run().ok();
+    assert_eq!(std::fs::read_to_string(mine.work().join(".out")).unwrap(), "new\n");
     c.down();
 }
 
@@ -811,8 +826,12 @@ fn hidden_files_of_somebody_elses_job_come_only_where_nothing_is() {
     theirs.filch(["wait", &job]).run().ok();
     std::fs::write(mine.work().join("mine"), "").unwrap();
     let refused = mine.filch(["fetch", &job]).run();
-    refused.refused(4, &["not submitted here", ".ssh/authorized_keys", "--force"]);
+    refused.expect(4).tells(&["not submitted here", ".ssh/authorized_keys", "--force"]);
     assert!(!mine.work().join(".ssh").exists());
+    let line = "mkdir -p p/.git/hooks; touch p/.git/hooks/pre-commit p/.envrc p/plain";
+    let inside = job_id(&theirs.filch(["submit", "-o", "p/", line]).run().ok());
+    mine.filch(["fetch", &inside]).run().expect(4).tells(&["`p/.envrc` is hidden"]);
+    assert_eq!(mine.shell("ls -A p").run().ok().text(), "plain\n");
     mine.filch(["fetch", &job, "new"]).run().ok();
     assert!(mine.work().join("new/.ssh/authorized_keys").exists());
     c.down();

@@ -23,18 +23,6 @@ pub struct Left {
     pub file: OutFile,
 }
 
-/// Advice for what [`Left::hides`] refuses.
-pub const HIDDEN_HINT: &str = "fetch it into a new directory, or with --force";
-
-impl Left {
-    /// Returns why a job from elsewhere must not write it, if it could make a file that programs run or trust, as in a home.
-    pub fn hides(&self) -> Option<String> {
-        let path = &self.file.path;
-        let hides = path.trim_end_matches('/') == "." || filch_exec::is_hidden(path.as_ref());
-        hides.then(|| format!("the job was not submitted here and would write `{path}`"))
-    }
-}
-
 /// Returns the files that these winners left, also if they failed. Blocks.
 pub fn files(
     result_batches: &ResultBatches,

@@ -27,15 +27,25 @@ pub struct Destination {
     /// What [`Destination::owners`] returned when the directory was named, unless that is unknown. The note has it behind the clock.
     #[serde(skip)]
     pub owners: Vec<u32>,
+    /// True if the directory had nothing in it when it was named. A restart forgets that.
+    #[serde(skip)]
+    pub was_empty: bool,
 }
 
 impl Destination {
     /// The `read_ms` of `--force`: all that is there counts as older than the job, and is replaced.
     pub const FORCE: u64 = u64::MAX;
 
-    /// Returns true if somebody on another machine has chosen the names of the files.
-    pub fn is_for_foreign_job(&self) -> bool {
-        self.read_ms == 0
+    /// Fails for a hidden name that somebody on another machine has chosen, unless the directory was empty. Programs run or
+    /// trust such files, as in a home or a repository.
+    pub fn check_name(&self, path: &str) -> Result<(), DeliverError> {
+        let is_hidden = |name: &str| name.starts_with('.') && name != ".";
+        if self.read_ms == 0 && !self.was_empty && path.split('/').any(is_hidden) {
+            return Err(DeliverError::Changed(format!(
+                "`{path}` is hidden, and the job was not submitted here; fetch it into a new directory"
+            )));
+        }
+        Ok(())
     }
 
     /// Returns the users who own the directory and all on the way to it. If it is removed below `/tmp`, anybody can put another one there, or a link.

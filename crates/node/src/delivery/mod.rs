@@ -346,17 +346,7 @@ impl Deliveries {
             Ok(mut files) => {
                 files.retain(|left| job.manifest.spec.delivers(left.task));
                 let to = job.progress.lock().kept.to.clone();
-                let mut refused = Vec::new();
-                files.retain(|left| {
-                    let why = left.hides().filter(|_| to.is_for_foreign_job());
-                    let problem =
-                        |why| (left.file.path.clone(), format!("{why}; {}", collect::HIDDEN_HINT));
-                    why.map(|why| refused.push(problem(why))).is_none()
-                });
-                let mut written =
-                    write_somehow(&self.tools, &job.manifest, &to, &job.makers, files, from).await;
-                written.problems.extend(refused);
-                written
+                write_somehow(&self.tools, &job.manifest, &to, &job.makers, files, from).await
             }
             Err(why) => Outcome { problems: vec![("results".into(), why)], ..Outcome::default() },
         };

@@ -32,9 +32,10 @@ pub(super) fn write(target: &mut Target, from: &TaskOutputs<'_>, out: &mut Outco
     let at = text::to_path(dir);
     let made = match declared.has(&at) {
         _ if dir.is_empty() => Ok(()),
-        true => target.directory(dir, file.mode),
+        true => from.to.check_name(dir).and_then(|()| target.directory(dir, file.mode)),
         false => Err(from.undeclared(&file.path)),
     };
+    out.changed += u64::from(matches!(made, Err(DeliverError::Changed(_))));
     out.problems.extend(made.err().map(|e| problem(e.to_string())));
     let read = tree::each(packed, &mut |inner, mode, node| {
         let place = at.join(inner);
@@ -42,8 +43,10 @@ pub(super) fn write(target: &mut Target, from: &TaskOutputs<'_>, out: &mut Outco
         target.expect(*task, declared, &makers.sent, &place);
         let may = |content, there| makers.note(path, maker, content, there);
         let mut size = 0;
+        let named = from.to.check_name(path);
         let made = match node {
             _ if !declared.has_entry(&at, inner, &node) => Err(from.undeclared(path)),
+            _ if named.is_err() => named.map(|()| None),
             Node::Directory => target.directory(path, Mode::of(mode)).map(|()| None),
             Node::Link(to) => target.link(path, &to, &may).map(Some),
             // What a task made of a file that it removed may be among what could not be written.

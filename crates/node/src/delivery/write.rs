@@ -70,6 +70,7 @@ pub async fn write_somehow(
 /// What a task left, and what it may leave.
 pub(super) struct TaskOutputs<'a> {
     pub(super) left: &'a Left,
+    pub(super) to: &'a Destination,
     pub(super) declared: &'a Declared,
     pub(super) makers: &'a Makers,
     pub(super) manifest: &'a Manifest,
@@ -128,6 +129,7 @@ fn write_all(
                 Some(Ok(declared)) => {
                     let from = TaskOutputs {
                         left,
+                        to,
                         declared,
                         makers,
                         manifest,
@@ -156,7 +158,10 @@ fn write(target: &mut Target, from: &TaskOutputs<'_>, out: &mut Outcome) {
     target.expect(task, from.declared, &from.makers.sent, &path);
     let may = |content, there| from.makers.note(&file.path, (from.manifest, task), content, there);
     let written = match from.declared.has(&path) {
-        true => target.write(file, from.may_clash.then_some(&may)),
+        true => from
+            .to
+            .check_name(&file.path)
+            .and_then(|()| target.write(file, from.may_clash.then_some(&may))),
         false => Err(from.undeclared(&file.path)),
     };
     match written {

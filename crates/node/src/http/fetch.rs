@@ -52,8 +52,6 @@ pub async fn fetch(
         own.check_owners().map_err(|e| fail(Code::DirectoryUnusable, e))?;
         to.owners.clone_from(&own.owners);
     }
-    let is_empty = std::fs::read_dir(&to.dir).is_ok_and(|mut dir| dir.next().is_none());
-    let trusts = !to.is_for_foreign_job() || is_empty;
     // Elsewhere are other files than those that the tasks got and removed.
     let only_adds = own.is_none_or(|own| own.only_adds || own.dir != to.dir);
     let to = Destination { only_adds, ..to };
@@ -61,7 +59,7 @@ pub async fn fetch(
     Ok(ndjson::stream(&app, move |mut lines| async move {
         let ended = async |lines: &mut Lines| {
             let view = if request.now { view } else { at_its_end(&watched, view, lines).await? };
-            write(&watched, view, &manifest, to, (request.all, trusts), lines).await
+            write(&watched, view, &manifest, to, request.all, lines).await
         };
         let last = match ended(&mut lines).await {
             Ok(done) => FetchLine::Done(done),
@@ -116,7 +114,7 @@ async fn write(
     view: JobView,
     manifest: &Arc<Manifest>,
     to: Destination,
-    (all, trusts): (bool, bool),
+    all: bool,
     lines: &mut Lines,
 ) -> Result<Delivery, Stop> {
     let from = input::others(app, &view);
@@ -130,9 +128,6 @@ async fn write(
     });
     while let Some(mut files) = batches.try_next().await? {
         files.retain(|left| all || manifest.spec.delivers(left.task));
-        if let Some(why) = files.iter().filter(|_| !trusts).find_map(collect::Left::hides) {
-            return Err(fail(Code::Refused, why).hint(collect::HIDDEN_HINT).into());
-        }
         let blobs: Vec<_> = files.iter().filter_map(|left| left.file.content.blob()).collect();
         let beat = Duration::from_millis(routes::HEARTBEAT_MS);
         let mut write = std::pin::pin!(async {

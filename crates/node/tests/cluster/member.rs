@@ -203,7 +203,8 @@ pub async fn a_member_cannot_slip_its_job_in_as_a_retry() {
         owner.api.stream(Method::POST, &format!("/v1/jobs/{failed}/retry"), &json!({})).await;
     let Some(SubmitLine::Submitted { job: retry, .. }) = lines.next().await else { panic!() };
     assert_ne!(retry, slipped);
-    assert_eq!(owner.api.submit(&false_one).await.0, retry, "the nonce is another one");
+    let taken = owner.api.problem(Method::POST, "/v1/jobs", &false_one.to_string()).await;
+    assert!(taken.to_string().contains(&retry.short()), "the nonce is another one: {taken}");
     for node in [liar, owner] {
         node.end().await;
     }

@@ -39,7 +39,7 @@ pub async fn retry(
 ) -> Result<Response, Fail> {
     let request: RetryRequest = input::json(body).await?;
     let (mut view, mut manifest) = input::current_job(&app, &id).await?;
-    let mut failed = request.failed;
+    let (mut failed, foreign, mut home) = (request.failed, is_foreign(&app, &manifest), view.job);
     loop {
         let tasks = unsuccessful(&app, &view, &manifest, failed).await?;
         let mut notes = vec![format!("{} again", count(tasks.len(), "task"))];
@@ -49,7 +49,6 @@ pub async fn retry(
             notes
                 .push("a --timeout in percent holds only once some of these have succeeded".into());
         }
-        let foreign = is_foreign(&app, &manifest);
         if foreign && request.fresh {
             let why = format_args!(
                 "job {} comes from elsewhere: it gets no files from here",
@@ -57,8 +56,8 @@ pub async fn retry(
             );
             return Err(fail(Code::Refused, why).hint("submit a job of your own"));
         }
-        let old =
-            Old { lists: lists(&app, &view, &manifest).await?, view, manifest, tasks, foreign };
+        let lists = lists(&app, &view, &manifest).await?;
+        let old = Old { lists, view, manifest, tasks, foreign, home };
         let files = old.files(&app, &request, &mut notes).await?;
         let earlier = retries(&app, &old.view).await?;
         let nonce = old.nonce(&files, if request.fresh { &earlier } else { &[] });
@@ -80,6 +79,11 @@ pub async fn retry(
             JobState::Succeeded => "has run them again, and all succeeded",
             _ => {
                 failed = false;
+                home = if view.owner == app.net.id() && is_foreign(&app, &manifest) == foreign {
+                    job
+                } else {
+                    home
+                };
                 continue;
             }
         };
@@ -279,8 +283,10 @@ struct Old {
     manifest: Arc<Manifest>,
     lists: Vec<Vec<u8>>,
     tasks: RangeSet,
-    /// See [`is_foreign`].
+    /// What [`is_foreign`] says of the job that the user has named. Retries by other nodes have the same steps.
     foreign: bool,
+    /// The job whose directory for output files counts: that one, or its last retry by this node.
+    home: JobId,
 }
 
 impl Old {
@@ -322,8 +328,9 @@ impl Old {
         if alike.is_empty() {
             return Ok(None);
         }
-        let steps = self.repeat(&self.left(app).await?, &mut |_| ())?.spec.steps;
-        Ok(alike.into_iter().find(|(_, other)| other.spec.steps == steps).map(|(view, _)| view.job))
+        let own = self.repeat(&self.left(app).await?, &mut |_| ())?.spec;
+        let is_same = |other: &JobSpec| (&other.steps, &other.data) == (&own.steps, &own.data);
+        Ok(alike.into_iter().find(|(_, other)| is_same(&other.spec)).map(|(view, _)| view.job))
     }
 
     /// Returns the directory of the user that corresponds to that of a task.
@@ -348,7 +355,7 @@ impl Old {
         let had = OldInputs::of(|look| self.repeat(&Left::default(), look).map(drop))?;
         let (manifest, tools) = (self.manifest.clone(), app.tools.clone());
         let jobs = app.driver.read(move |node| with_origins(node, manifest)).await?;
-        let to = app.deliveries.destination(self.view.job).map_or_else(|| dir.into(), |to| to.dir);
+        let to = app.deliveries.destination(self.home).map_or_else(|| dir.into(), |to| to.dir);
         let compare = move || {
             let without = Without::new(&had.results((&here, &to), &jobs, &tools));
             had.compare(&here, |path| files::read(&store, &incoming, path, &without))
@@ -411,7 +418,7 @@ impl Old {
         if spec.steps.iter().any(|g| !g.outputs.is_empty()) {
             // The old job has the files of the other tasks.
             spec.limits.get_or_insert_default().with.get_or_insert(self.view.job);
-            if let Some(to) = app.deliveries.destination(self.view.job) {
+            if let Some(to) = app.deliveries.destination(self.home) {
                 let hint = "make it again as your own, or submit the job anew from elsewhere";
                 to.check_owners().map_err(|e| fail(Code::DirectoryUnusable, e).hint(hint))?;
                 (deliver_to, umask) = (Some(to.dir.display().to_string()), to.umask);
@@ -422,7 +429,7 @@ impl Old {
             // It is another command, which gets new workers.
             limits.with = None;
         }
-        let old = app.deliveries.destination(self.view.job);
+        let old = app.deliveries.destination(self.home);
         let is_fresh = |to: &std::path::Path| {
             request.fresh && self.directory(&request).is_some_and(|dir| to == dir)
         };
