@@ -2300,7 +2300,7 @@ class Meaning(unittest.TestCase):
     def test_the_copy_of_a_variable_does_not_clean_up_for_the_program(self):
         self.check(
             """
-            import os, shutil, tempfile
+            import functools, os, shutil, tempfile
             import spaces
             from filch import Executor
             class Own(spaces.Space):
@@ -2309,8 +2309,8 @@ class Meaning(unittest.TestCase):
             def there(): return [os.path.isdir(space.path) for space in (one, *many["a"])]
             def again(): return [os.path.isdir(space.path) for space in (one, *many["a"])]
             def mine(): return os.path.isdir(Own().path)
-            with Executor(1) as pool:
-                print(*[all(pool.submit(f).result()) for f in (there, again, there)])
+            with Executor(1, initializer=id, initargs=(one,)) as pool:
+                print(*[all(pool.submit(f).result()) for f in (there, again, *map(functools.partial, [there, there]), there)])
                 one.mark = many["b"] = 1
                 print(all(pool.submit(again).result()), pool.submit(mine).result())
                 try:
@@ -2320,7 +2320,7 @@ class Meaning(unittest.TestCase):
             print(all(there()), os.path.exists(text.name))
             for space in one, *many["a"]: shutil.rmtree(space.path)
             """,
-            "True True True\nTrue False\nTrue\nTrue True\n",
+            "True True True True True\nTrue False\nTrue\nTrue True\n",
             spaces="""
             import shutil, tempfile
             class Space:

@@ -330,10 +330,14 @@ def generator(number: int, sent):
     return found
 
 
-def has_finalizer(kind: type) -> bool:
-    """Whether a class has a `__del__` in Python, and leaves it to pickle to copy its objects."""
+def of_finalized(value) -> "tuple | None":
+    """Reduces an object to one that is `inherited`, if its class has a `__del__` in Python and leaves it to pickle to copy it."""
+    kind = type(value)
     is_plain = kind.__reduce_ex__ is object.__reduce_ex__ and kind.__reduce__ is object.__reduce__ and kind not in copyreg.dispatch_table
-    return is_plain and isinstance(getattr(kind, "__del__", None), types.FunctionType)
+    if not is_plain or not isinstance(getattr(kind, "__del__", None), types.FunctionType):
+        return None
+    make, args, *rest = value.__reduce_ex__(4)
+    return (inherited, (make, args), *rest)
 
 
 def inherited(make, args: tuple):

@@ -452,6 +452,8 @@ class Uses:
                     except Exception as error:
                         if _imports.was_code(place, name):
                             warnings.warn(f"{place}.{name} was replaced, and workers have it as its file says: {error}", stacklevel=7)
+                        elif isinstance(error, _sharing.Refused) and _sharing.is_temporary_file(value):
+                            warnings.warn(f"workers have {place}.{name} as its file says: {error}", stacklevel=7)
                 else:  # A worker may have had a later call before.
                     about = self._about(module, name, known)
                     # A fingerprint is compared once, so it waits until workers import its module.
@@ -630,6 +632,13 @@ def offered(method: Any) -> types.ModuleType | None:
 sent_classes: weakref.WeakValueDictionary[tuple[str, str], type] = weakref.WeakValueDictionary()
 
 
+class _Versions:
+    """The versions of a function's variables. They are the last of it that is pickled."""
+
+    def __init__(self, versions: dict[str, int]):
+        self.versions = versions
+
+
 class Pickler(cloudpickle.Pickler):
     """Pickles functions so that they share their global variables on a worker."""
 
@@ -641,6 +650,8 @@ class Pickler(cloudpickle.Pickler):
         self.is_of_call = buffer_callback is not None
         #: By their `id`: values of global variables, and the generators of random numbers in them.
         self.shared: set[int] = set()
+        #: The number of functions whose variables are being pickled.
+        self.open_functions = 0
         #: The global variables of the function that is sent by itself.
         self.first: dict[str, Any] | None = {} if self.is_of_call else None
 
@@ -686,9 +697,11 @@ class Pickler(cloudpickle.Pickler):
                 self.uses.note_modules(home[0].__name__)
                 return getattr, home
             return _main.generator, (seed(obj), _main.Frozen(obj))
-        if (self.uses.function or id(obj) in self.shared) and _main.has_finalizer(kind):
-            make, args, *rest = obj.__reduce_ex__(self.proto)
-            return _main.inherited, (make, args), *rest
+        if kind is _Versions:
+            self.open_functions -= 1
+            return dict, (obj.versions,)
+        if (self.open_functions or self.uses.function or self.uses.prepares) and (reduced := _main.of_finalized(obj)):
+            return reduced
         if kind.__module__ == "dataclasses" and (home := _main.only_one(obj)):
             return getattr, home
         if isinstance(obj, type) and (obj.__module__ == "__main__" or _imports.defines(obj)):
@@ -784,14 +797,16 @@ class Pickler(cloudpickle.Pickler):
                 values[name] = _Attribute(known.home, name, values.pop(name), known.can_travel)  # After those that import its module.
         if values.get(func.__qualname__) is func:
             make, args = _main.kept, (space, func.__qualname__, versions[func.__qualname__], func.__code__, make, *args)
-        return make, args, (state, slots, versions), None, None, _main.settle
+        self.open_functions += 1
+        return make, args, (state, slots, _Versions(versions)), None, None, _main.settle
 
 
-def dumps(value: Any, protocol: int = 5, buffer_callback: Any = None, uses: Uses | None = None, shared: Iterable[Any] = ()) -> bytes:
-    """Pickles any value. `shared`: what counts as the value of a global variable."""
+def dumps(value: Any, protocol: int = 5, buffer_callback: Any = None, uses: Uses | None = None, shared: Iterable[Any] | None = None) -> bytes:
+    """Pickles any value. With `shared` it is that of a global variable, and these parts of it count as such values, too."""
     with io.BytesIO() as file:
         pickler = Pickler(file, protocol, buffer_callback, uses)
-        pickler.shared.update(map(id, shared))
+        pickler.shared.update(map(id, shared or ()))
+        pickler.open_functions = int(shared is not None)
         pickler.dump(value)
         for space, names in pickler.uses._spaces.values():
             space.sent.update(names)

@@ -53,8 +53,13 @@ def refuse(value: Any) -> None:
     """Raises an error for such an object."""
     if _is_shared(value):
         raise Refused(f"a {type(value).__name__} is shared by processes of one machine: {ADVICE}")
-    if "tempfile._TemporaryFileWrapper" in _bases(type(value)):  # Its copy would remove the file.
-        raise Refused("an open temporary file cannot travel: pass `filch.File(one.name)`")
+    if is_temporary_file(value):  # Its copy would remove the file.
+        raise Refused("a temporary file object cannot travel: pass `filch.File` of its `.name`")
+
+
+def is_temporary_file(value: Any) -> bool:
+    """Whether a value is what `NamedTemporaryFile` returns."""
+    return "tempfile._TemporaryFileWrapper" in _bases(type(value))
 
 
 def tell_of_variable(module: str, name: str, value: Any) -> None:
