@@ -2300,10 +2300,10 @@ class Meaning(unittest.TestCase):
     def test_the_copy_of_a_variable_does_not_clean_up_for_the_program(self):
         self.check(
             """
-            import functools, os, shutil, tempfile
+            import collections, functools, os, shutil, tempfile
             import spaces
             from filch import Executor
-            class Own(spaces.Space):
+            class Own(spaces.Space, collections.OrderedDict):
                 def __del__(self): shutil.rmtree(self.path)
             one, many, text = Own(), {"a": [spaces.Space(), Own()]}, tempfile.NamedTemporaryFile("w+")
             def there(): return [os.path.isdir(space.path) for space in (one, *many["a"])]

@@ -333,8 +333,9 @@ def generator(number: int, sent):
 def of_finalized(value) -> "tuple | None":
     """Reduces an object to one that is `inherited`, if its class has a `__del__` in Python and leaves it to pickle to copy it."""
     kind = type(value)
-    is_plain = kind.__reduce_ex__ is object.__reduce_ex__ and kind.__reduce__ is object.__reduce__ and kind not in copyreg.dispatch_table
-    if not is_plain or not isinstance(getattr(kind, "__del__", None), types.FunctionType):
+    if not isinstance(getattr(kind, "__del__", None), types.FunctionType) or kind in copyreg.dispatch_table:
+        return None
+    if any(base.__module__ not in ("builtins", "collections") and {"__reduce__", "__reduce_ex__"} & vars(base).keys() for base in kind.__mro__):
         return None
     make, args, *rest = value.__reduce_ex__(4)
     return (inherited, (make, args), *rest)
