@@ -803,6 +803,20 @@ fn a_retry_of_somebody_elses_job_stays_theirs() {
 }
 
 #[test]
+fn a_retry_says_which_files_have_gone_to_another_machine() {
+    let c = Cluster::start(2);
+    let (mine, theirs) = (&c.nodes[0], &c.nodes[1]);
+    let line = format!("test -e {}{{}} && echo new > o{{}}", c.path("go").display());
+    let job = job_id(&mine.filch(["submit", "-o", "o{}", &line, ":::", "1", "2"]).run().ok());
+    mine.filch(["wait", &job]).run().expect(1);
+    std::fs::write(c.path("go1"), "").unwrap();
+    theirs.filch(["retry", &job]).run().expect(1);
+    std::fs::write(c.path("go2"), "").unwrap();
+    mine.filch(["retry", &job]).run().ok().tells(&["1 task again", "go to another machine"]);
+    c.down();
+}
+
+#[test]
 fn a_job_stays_ones_own_after_a_retry_by_another_node() {
     let c = Cluster::start(2);
     let (mine, theirs, go) = (&c.nodes[0], &c.nodes[1], c.path("go"));
@@ -832,7 +846,10 @@ fn hidden_files_of_somebody_elses_job_come_only_where_nothing_is() {
     let inside = job_id(&theirs.filch(["submit", "-o", "p/", line]).run().ok());
     mine.filch(["fetch", &inside]).run().expect(4).tells(&["`p/.envrc` is hidden"]);
     assert_eq!(mine.shell("ls -A p").run().ok().text(), "plain\n");
-    mine.filch(["fetch", &job, "new"]).run().ok();
+    for _ in 0..2 {
+        mine.filch(["fetch", &job, "new"]).run().ok();
+        mine.filch(["fetch", &inside, "other"]).run().ok();
+    }
     assert!(mine.work().join("new/.ssh/authorized_keys").exists());
     c.down();
 }

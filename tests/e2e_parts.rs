@@ -58,6 +58,8 @@ fn a_value_in_a_log_does_not_become_code() {
     let line = r#"export SHELL=/bin/bash; filch map --joblog log '(( {} > 1 ))' ::: '$(echo ran >&2)' 2> /dev/null
         filch map --joblog log --retry-failed"#;
     c.nodes[0].shell(line).run().expect(2).tells(&["--resume-failed"]);
+    let line = "filch map --joblog two 'false;# {}' ::: 'a\ntouch ran'; filch map --joblog two --retry-failed";
+    c.nodes[0].shell(line).run().expect(2).tells(&["--resume-failed"]);
     c.down();
 }
 

@@ -165,7 +165,7 @@ impl Planner {
                 }
                 let chunk = self.args.source.chunk(task.slots);
                 let table = Table::read(&self.sources, &self.reading, chunk, &mut self.numbering)?;
-                table.as_wide_as(&self.names)
+                table.widened_to(&self.names)
             } else {
                 let (count, mut number) = (pieces.len(), self.numbering.last);
                 pieces.retain(|_| {

@@ -129,9 +129,9 @@ pub(crate) fn check_values(plan: &Plan) -> Result<(), Error> {
 /// Returns true if a value might become code in the line as it is printed and logged. Only the line that runs has values in variables.
 pub(crate) fn is_unsafe_as_text(plan: &Plan) -> bool {
     let Program::Shell { line, .. } = &plan.step().program else { return false };
-    let text = line.to_string();
+    let text = line.to_string().replace("{#}", "");
     let is_odd = |value: &String| value.contains(|c| "$`\\\"';&|()<>\n".contains(c));
-    ["((", "$(", "${", "$[", "$'", "<<", "`", " #", "\n#"].iter().any(|sign| text.contains(sign))
+    ["((", "$(", "${", "$[", "$'", "<<", "`", "#"].iter().any(|sign| text.contains(sign))
         && first(plan, |values| values.into_iter().find(is_odd)).is_some()
 }
 

@@ -125,7 +125,7 @@ impl Table {
     }
 
     /// Lets placeholders name the columns that the rows before these had, too.
-    pub(crate) fn as_wide_as(mut self, before: &Names) -> Self {
+    pub(crate) fn widened_to(mut self, before: &Names) -> Self {
         if before.width > self.names.width {
             (self.rows.width, self.rows.ragged) = (before.width, true);
             (self.names.width, self.names.ragged) = (before.width, true);

@@ -36,16 +36,12 @@ impl Destination {
     /// The `read_ms` of `--force`: all that is there counts as older than the job, and is replaced.
     pub const FORCE: u64 = u64::MAX;
 
-    /// Fails for a hidden name that somebody on another machine has chosen, unless the directory was empty. Programs run or
+    /// Returns true for a hidden name that somebody on another machine has chosen, unless the directory was empty. Programs run or
     /// trust such files, as in a home or a repository.
-    pub fn check_name(&self, path: &str) -> Result<(), DeliverError> {
-        let is_hidden = |name: &str| name.starts_with('.') && name != ".";
-        if self.read_ms == 0 && !self.was_empty && path.split('/').any(is_hidden) {
-            return Err(DeliverError::Changed(format!(
-                "`{path}` is hidden, and the job was not submitted here; fetch it into a new directory"
-            )));
-        }
-        Ok(())
+    pub fn distrusts(&self, path: &str) -> bool {
+        let mut names = path.split('/').filter(|name| *name != ".").peekable();
+        names.next_if_eq(&filch_exec::FAILED);
+        self.read_ms == 0 && !self.was_empty && names.any(|name| name.starts_with('.'))
     }
 
     /// Returns the users who own the directory and all on the way to it. If it is removed below `/tmp`, anybody can put another one there, or a link.

@@ -32,7 +32,8 @@ pub(super) fn write(target: &mut Target, from: &TaskOutputs<'_>, out: &mut Outco
     let at = text::to_path(dir);
     let made = match declared.has(&at) {
         _ if dir.is_empty() => Ok(()),
-        true => from.to.check_name(dir).and_then(|()| target.directory(dir, file.mode)),
+        true if from.to.distrusts(dir) && target.leads_here(dir) => Ok(()),
+        true => from.check_name(target, dir).and_then(|()| target.directory(dir, file.mode)),
         false => Err(from.undeclared(&file.path)),
     };
     out.changed += u64::from(matches!(made, Err(DeliverError::Changed(_))));
@@ -43,9 +44,10 @@ pub(super) fn write(target: &mut Target, from: &TaskOutputs<'_>, out: &mut Outco
         target.expect(*task, declared, &makers.sent, &place);
         let may = |content, there| makers.note(path, maker, content, there);
         let mut size = 0;
-        let named = from.to.check_name(path);
+        let named = from.check_name(target, path);
         let made = match node {
             _ if !declared.has_entry(&at, inner, &node) => Err(from.undeclared(path)),
+            Node::Directory if named.is_err() && target.leads_here(path) => Ok(None),
             _ if named.is_err() => named.map(|()| None),
             Node::Directory => target.directory(path, Mode::of(mode)).map(|()| None),
             Node::Link(to) => target.link(path, &to, &may).map(Some),

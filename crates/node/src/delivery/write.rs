@@ -87,6 +87,16 @@ impl TaskOutputs<'_> {
         self.refused(path, "the job does not declare it as an output, so it is not touched")
     }
 
+    /// Fails for a name that the directory [distrusts](Destination::distrusts), unless the job has written that file before.
+    pub(super) fn check_name(&self, target: &Target, path: &str) -> Result<(), DeliverError> {
+        if self.to.distrusts(path) && !target.has_written(path) {
+            return Err(DeliverError::Changed(format!(
+                "`{path}` is hidden, and the job was not submitted here; unless you trust it, fetch it into a new directory"
+            )));
+        }
+        Ok(())
+    }
+
     /// Returns the error for what no honest node sends.
     pub(super) fn refused(&self, path: &str, why: impl std::fmt::Display) -> DeliverError {
         let (task, node) = (self.left.task, self.tools.names.known(self.left.by));
@@ -159,8 +169,7 @@ fn write(target: &mut Target, from: &TaskOutputs<'_>, out: &mut Outcome) {
     let may = |content, there| from.makers.note(&file.path, (from.manifest, task), content, there);
     let written = match from.declared.has(&path) {
         true => from
-            .to
-            .check_name(&file.path)
+            .check_name(target, &file.path)
             .and_then(|()| target.write(file, from.may_clash.then_some(&may))),
         false => Err(from.undeclared(&file.path)),
     };

@@ -108,6 +108,18 @@ impl Target {
         })
     }
 
+    /// Returns the same for a path.
+    pub fn has_written(&self, path: &str) -> bool {
+        let stat = rustix::fs::statat(
+            &self.dir,
+            &*filch_types::text::to_path(path),
+            rustix::fs::AtFlags::SYMLINK_NOFOLLOW,
+        );
+        stat.is_ok_and(|stat| {
+            self.shared.stamps.get(&stat).is_some_and(|stamp| self.has_made(stamp))
+        })
+    }
+
     /// Returns the reason why what is in this place must not be replaced, by a file or else by a link.
     pub(super) fn why_it_stays(&self, place: &TargetFile, is_file: bool) -> Option<&'static str> {
         let stat = place.stat().ok()?;

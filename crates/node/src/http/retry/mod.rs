@@ -40,15 +40,12 @@ pub async fn retry(
     let request: RetryRequest = input::json(body).await?;
     let (mut view, mut manifest) = input::current_job(&app, &id).await?;
     let (mut failed, foreign, mut home) = (request.failed, is_foreign(&app, &manifest), view.job);
+    // Notes on retries by other nodes, whose files are not here.
+    let mut elsewhere = Vec::new();
     loop {
         let tasks = unsuccessful(&app, &view, &manifest, failed).await?;
-        let mut notes = vec![format!("{} again", count(tasks.len(), "task"))];
-        notes.extend(left_out(&app, &view, &manifest.spec, &tasks).await?);
-        if manifest.spec.steps.iter().any(|g| matches!(g.limits.timeout, Some(Timeout::Percent(_))))
-        {
-            notes
-                .push("a --timeout in percent holds only once some of these have succeeded".into());
-        }
+        let mut notes = about(&app, &view, &manifest.spec, &tasks).await?;
+        notes.extend_from_slice(&elsewhere);
         if foreign && request.fresh {
             let why = format_args!(
                 "job {} comes from elsewhere: it gets no files from here",
@@ -74,26 +71,24 @@ pub async fn retry(
         };
         // The same tasks were repeated before: what matters is what came of that.
         (view, manifest) = input::current_job(&app, &job.to_string()).await?;
+        let (is_own, may_have_files) =
+            (view.owner == app.net.id(), view.counts.succeeded > 0 || !view.state.is_over());
+        if !is_own && may_have_files && manifest.spec.steps.iter().any(|g| !g.outputs.is_empty()) {
+            let job = job.short();
+            elsewhere.push(format!(
+                "the files of job {job} go to another machine; `filch fetch {job}` writes them here"
+            ));
+        }
         let note = match view.state {
             JobState::Active => "runs them already",
             JobState::Succeeded => "has run them again, and all succeeded",
             _ => {
                 failed = false;
-                home = if view.owner == app.net.id() && is_foreign(&app, &manifest) == foreign {
-                    job
-                } else {
-                    home
-                };
+                home = if is_own && is_foreign(&app, &manifest) == foreign { job } else { home };
                 continue;
             }
         };
-        let mut notes = vec![note.to_owned()];
-        if view.owner != app.net.id() && manifest.spec.steps.iter().any(|g| !g.outputs.is_empty()) {
-            notes.push(format!(
-                "its files go to another machine; `filch fetch {}` writes them here",
-                job.short()
-            ));
-        }
+        let notes = [vec![note.to_owned()], elsewhere].concat();
         let first = SubmitLine::Submitted { job, known: true, notes };
         let holders: Vec<_> = view.holders.iter().map(|(node, _)| *node).collect();
         let last = SubmitLine::Accepted { job, holders: app.names.of(&holders).await };
@@ -102,6 +97,21 @@ pub async fn retry(
             lines.now(&last).await
         }));
     }
+}
+
+/// Returns the first notes on a retry of these tasks.
+async fn about(
+    app: &App,
+    view: &JobView,
+    spec: &JobSpec,
+    tasks: &RangeSet,
+) -> Result<Vec<String>, Fail> {
+    let mut notes = vec![format!("{} again", count(tasks.len(), "task"))];
+    notes.extend(left_out(app, view, spec, tasks).await?);
+    if spec.steps.iter().any(|g| matches!(g.limits.timeout, Some(Timeout::Percent(_)))) {
+        notes.push("a --timeout in percent holds only once some of these have succeeded".into());
+    }
+    Ok(notes)
 }
 
 /// Returns the jobs that repeat tasks of an old one, whichever node took them, the oldest first.
