@@ -143,6 +143,8 @@ impl OutputArgs {
             return Ok(code.max(u8::from(state == JobState::Failed && self.resume)));
         }
         if !state.is_over() {
+            // Who reads this line may press Ctrl-C at once.
+            cx.signals.watch(job, false)?;
             cx.say(format_args!(
                 "filch: job {short} of this log still runs; `filch cancel {short}` ends it"
             ));
