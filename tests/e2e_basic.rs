@@ -279,6 +279,12 @@ fn every_node_knows_what_runs_and_what_a_cancelled_task_had_printed() {
     c.nodes[0].filch(["logs", &job]).run().ok().tells(&["running task", "filch logs -f"]);
     let follow = c.nodes[2].filch(["logs", "--follow", &job, &ran[0].to_string()]).start();
     c.filch(["cancel", &job]).run().ok();
+    for n in &c.nodes {
+        until("the node knows of the cancel", LONG, || {
+            let state = n.job(&job)?.summary.state;
+            check(state == filch_api::JobState::Cancelled, state)
+        });
+    }
     for task in &ran {
         for n in &c.nodes {
             assert_eq!(printed(n, *task).ok().text(), format!("hello {}\n", task + 1));

@@ -58,7 +58,8 @@ impl Live {
         let attempt = task.attempt;
         let nothing = Seen::Output { attempt, written: look.from, bytes: Vec::new() };
         if task.live.is_none() {
-            return nothing; // A function, or its program has ended: the rest comes with its result.
+            // A function, or its program has ended: the rest comes with its result, if it gets one.
+            return self.stopped(look).await.unwrap_or(nothing);
         }
         let which = if look.stderr { LiveStream::Stderr } else { LiveStream::Stdout };
         let exec = self.tools.exec.clone();
@@ -69,7 +70,7 @@ impl Live {
                 Seen::Output { attempt, written, bytes }
             }
             Ok(Some(Err(_))) => nothing,
-            Ok(None) | Err(_) => Seen::Not,
+            Ok(None) | Err(_) => self.stopped(look).await.unwrap_or(Seen::Not),
         }
     }
 
