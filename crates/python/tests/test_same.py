@@ -1166,6 +1166,31 @@ class Same(unittest.TestCase):
         """
         self.prints(text, "20\n")
 
+    def test_changes_of_modules_that_no_import_finds_arrive(self):
+        text = """
+            import importlib.util, types
+            spec = importlib.util.spec_from_file_location("by_path", "app/config.py")
+            spec.loader.exec_module(config := importlib.util.module_from_spec(spec))
+            config.more, made = {}, {"a": types.ModuleType("made")}
+            Child = type("Child", (type("Base", (), {}),), {})
+            def read(): return config.RATE, config.more.get("n"), getattr(made["a"], "n", None), getattr(Child, "n", None)
+            for change in "pass", "config.RATE = 2", "config.more['n'] = 3", "made['a'].n = 4", "Child.__base__.n = 5":
+                exec(change)
+                print(first_pool.submit(read).result() == read(), end=" ")
+        """
+        self.prints(text, "True " * 5)
+
+    def test_a_signal_while_a_call_is_sent_reaches_the_program(self):
+        text = """
+            from unittest import mock
+            for signalled in KeyboardInterrupt, SystemExit:
+                with Pool(1) as pool:
+                    try:
+                        with mock.patch("filch._session.Session.call", side_effect=signalled): pool.submit(abs, -1)
+                    except signalled: print("caught", pool.submit(abs, -2).result())
+        """
+        self.prints(text, "caught 2\n" * 2)
+
     def test_functions_may_use_joblib(self):
         text = """
             from joblib import Parallel, delayed

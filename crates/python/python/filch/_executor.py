@@ -322,8 +322,13 @@ class Executor(futures.Executor):
             try:
                 future.add_done_callback(functools.partial(self._ended, session))
                 send()
-            except BaseException as error:
+            except Exception as error:
                 future.set_exception(error)
+            except BaseException as error:  # Ctrl-C, or `sys.exit` in the handler of a signal: it is meant for the program.
+                self._pumping.discard(threading.get_ident())
+                if not future.done():
+                    future.set_exception(error)
+                raise
             finally:
                 self._pumping.discard(threading.get_ident())
 

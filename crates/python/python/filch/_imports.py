@@ -109,6 +109,8 @@ def advice(module: str) -> str:
     here = PathFinder.find_spec(module)
     if here and here.origin and is_own(here.origin):
         return f"this module of yours has not travelled: write `import {module}` at the top of your program"
+    if not here and has(module):
+        return "this module of yours was loaded by its path, under another name than that of its file: use that name, or leave it out of `sys.modules`"
     known = packages_distributions()
     lacking = set(known.get(module, [module]))
     using = {name for one in _imported() for name in known.get(one, ()) if not needs(name).isdisjoint(map(plain, lacking))}

@@ -21,7 +21,7 @@ from ._files import File, states
 from ._habits import OfTasks
 from ._main import STATE, is_random, local
 
-#: Types whose values cannot change inside.
+#: Types whose values cannot change inside, or are modules: see `is_loose`.
 _FIXED = frozenset([int, float, complex, str, bytes, bool, type(None), type(...), range, types.ModuleType])
 LOCAL = local()
 
@@ -64,8 +64,13 @@ def module_with(variables: dict[str, Any]) -> types.ModuleType | None:
     return module if name == "__main__" and any(one is variables for one in running()) else None
 
 
+def is_loose(value: Any) -> bool:
+    """Whether it is a module that no `import` finds, such as one that was loaded by its path. Its variables travel with it, as those of a class do."""
+    return type(value) is types.ModuleType and vars(value).get("__name__") not in sys.modules
+
+
 def _attributes(owner: Any) -> dict[str, Any]:
-    """Returns those of a class or a function, without the one that pickle adds to a class at its first instance: that is no change."""
+    """Returns those of a class, a function or a module, without the one that pickle adds to a class at its first instance: that is no change."""
     found = vars(owner).copy()
     found.pop("__slotnames__", None)
     return found
@@ -111,7 +116,7 @@ class Inside:
         #: Whether data were left out because of their size.
         self.large = False
         self.functions: list[tuple[Any, Any, Any, Any, int]] = []
-        #: Those of functions and classes: the owner, their names, and their values.
+        #: Those of functions, classes and loose modules: the owner, their names, and their values.
         self.attributes: list[tuple[Any, tuple, tuple]] = []
         self.cells: list[tuple[Any, Any]] = []
         #: Those global variables: all of a function, the name, and the value.
@@ -123,7 +128,7 @@ class Inside:
         left = [value]
         while left:
             one = left.pop()
-            if type(one) not in _FIXED and id(one) not in self._seen:
+            if (type(one) not in _FIXED or is_loose(one)) and id(one) not in self._seen:
                 self._seen[id(one)] = one
                 left += self._parts(one)
 
@@ -133,6 +138,10 @@ class Inside:
             self.files.append((value, states(value)))
         if isinstance(value, OfTasks):
             return [value.run]  # type: ignore[attr-defined]
+        if is_loose(value):
+            attributes = _attributes(value)
+            self.attributes.append((value, tuple(attributes), tuple(attributes.values())))
+            return [part for key, part in attributes.items() if not key.startswith("__")]
         if _is_apart(value):
             if not isinstance(value, (type, types.FunctionType)):
                 return [value.__wrapped__] if isinstance(value, functools._lru_cache_wrapper) else []
@@ -142,7 +151,7 @@ class Inside:
             if attributes:
                 self.attributes.append((value, tuple(attributes), tuple(attributes.values())))
             if isinstance(value, type):
-                return [part for key, part in attributes.items() if key not in _OF_CLASSES]
+                return [*value.__bases__, *(part for key, part in attributes.items() if key not in _OF_CLASSES)]
             self.functions.append((value, value.__code__, value.__defaults__, value.__kwdefaults__, len(attributes)))
             cells = [(cell, contents(cell)) for cell in value.__closure__ or ()]
             self.cells += cells
@@ -235,7 +244,7 @@ def has_identity(value: Any) -> bool:
 def _is_apart(value: Any) -> bool:
     """Whether a value is compared by itself, not as a part of the data that contain it, or never changes inside."""
     kind = type(value)
-    if isinstance(value, (type, types.FunctionType, functools._lru_cache_wrapper)) or kind in LOCAL or is_random(value):
+    if isinstance(value, (type, types.FunctionType, functools._lru_cache_wrapper)) or kind in LOCAL or is_random(value) or is_loose(value):
         return True
     if isinstance(value, io.IOBase):
         return kind not in (io.StringIO, io.BytesIO)

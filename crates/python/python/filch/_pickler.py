@@ -374,7 +374,7 @@ class Uses:
         keys += [(vars(warnings), "filters"), (vars(sys), "argv"), *((sys.modules, name) for name in _USUAL)]
         parts = [(one, type(one).__basicsize__) for one, *_ in (*inside.functions, *inside.cells)]
         wholes = [warnings.filters, sys.argv, *(vars(function) for function, *_ in inside.functions)]
-        rest = [inside.same] * any(isinstance(owner, type) for owner, *_ in inside.attributes)
+        rest = [inside.same] * any(not isinstance(owner, types.FunctionType) for owner, *_ in inside.attributes)
         rest += [self._same_classes] * bool(self._of_classes)
         rest += [lambda: self._settings == self.named_settings()] * any(name in sys.modules for name in _USUAL)
         rest += [lambda: self._surroundings[0] == _worker.most_digits()] * bool(self._surroundings)
