@@ -1,5 +1,6 @@
 //! `GET /v1/jobs/{id}/results`.
 
+mod behind;
 pub mod due;
 mod news;
 
@@ -16,6 +17,7 @@ use filch_types::{JobId, Manifest};
 use serde::Deserialize;
 use tokio::sync::broadcast::Receiver;
 
+use self::behind::Behind;
 use super::input::Query;
 use super::jobs::{counts, delayed, excluded};
 use super::losses::Losses;
@@ -121,8 +123,8 @@ struct Reader {
     todo: RangeSet,
     /// Tasks that will never have a result, once that is known.
     absent: Option<RangeSet>,
-    /// Since when the job has ended, others may have more results of it, and none is on its way.
-    behind: Option<Instant>,
+    /// Wait for results that others may have of a job that has ended.
+    behind: Option<Behind>,
     /// Number of results that were final and are on no disk any more.
     lost: u64,
     events: Receiver<(u64, Happening)>,
@@ -275,9 +277,10 @@ impl Reader {
             self.app.inbox.push(Input::Watch(job));
         }
         let is_receiving = self.app.driver.read(move |n| n.is_receiving(job)).await?;
-        let since = self.behind.filter(|_| !is_receiving).unwrap_or_else(Instant::now);
-        self.behind = view.behind.then_some(since);
-        let are_overdue = view.behind && since.elapsed() >= input::CATCH_UP;
+        let ended = view.counts.succeeded.saturating_add(view.counts.failed);
+        self.behind = view.behind.then(|| self.behind.take().unwrap_or_default());
+        let waited = self.behind.as_mut().map(|b| b.look(Instant::now(), ended, is_receiving));
+        let are_overdue = waited.is_some_and(|waited| waited >= input::CATCH_UP);
         // Who cancels a job wants its commands to end, and their exit code says that results are missing.
         let are_missed = are_overdue && self.manifest.spec.halts();
         if self.app.driver.read(move |n| n.lacks_last_results(job, are_missed)).await? {

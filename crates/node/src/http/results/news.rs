@@ -16,7 +16,7 @@ impl Reader {
     /// Waits for an event about the job, until the next line about progress is due.
     pub(super) async fn wait(&mut self, over: bool, lines: &Lines) -> Result<(), Stop> {
         let beat = Duration::from_millis(routes::HEARTBEAT_MS);
-        let until = tokio::time::Instant::now() + self.behind.map_or(beat, |_| LOOK);
+        let until = tokio::time::Instant::now() + self.behind.as_ref().map_or(beat, |_| LOOK);
         loop {
             let event = tokio::select! {
                 event = tokio::time::timeout_at(until, self.events.recv()) => event,
