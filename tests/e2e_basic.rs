@@ -58,7 +58,7 @@ fn work_spreads_over_the_nodes() {
     let indices: BTreeSet<u32> = pairs.iter().map(|p| p.1).collect();
     assert_eq!((pairs.len(), indices.len()), (60, 60));
     assert_eq!(nodes.len(), 3, "everybody had something to do: {out}");
-    assert_eq!(c.executions(), (60, 60));
+    assert_eq!(c.executions(), 60);
     c.down();
 }
 
@@ -556,8 +556,7 @@ fn a_hundred_thousand_tasks_run_once_each() {
     let id = job_id(&c.filch(submit).run().ok());
     let done = c.nodes[0].succeeded(&id, LONG);
     assert_eq!((done.summary.counts.total, done.summary.counts.succeeded), (100_000, 100_000));
-    // A slow machine takes back what waits in a slot and launches it again. Nothing of that has begun.
-    assert_eq!(c.executions().1, 100_000);
+    assert_eq!(c.executions(), 100_000);
     // The other node learns all results, too.
     let there = c.nodes[1].succeeded(&id, LONG);
     assert_eq!(there.summary.counts.succeeded, 100_000);

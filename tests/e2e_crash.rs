@@ -184,7 +184,7 @@ fn a_task_longer_than_many_leases_runs_once() {
     assert_eq!(d.summary.state, JobState::Succeeded);
     delivered(&c.nodes[0], "out", 3);
     ran(&marks, 3, 0);
-    assert_eq!(c.executions(), (3, 3));
+    assert_eq!(c.executions(), 3);
     c.down();
 }
 

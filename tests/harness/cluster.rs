@@ -333,11 +333,12 @@ impl Cluster {
         self.nodes[0].filch(args)
     }
 
-    /// Returns the number of tasks that the running nodes have started and finished.
-    pub fn executions(&self) -> (u64, u64) {
+    /// Returns the number of tasks that the running nodes have finished. That of launches says nothing: a slow
+    /// machine takes back what waits in a slot and launches it again.
+    pub fn executions(&self) -> u64 {
         let counters =
             self.nodes.iter().filter(|n| n.is_up()).map(|n| n.info().expect("it answers").counters);
-        counters.fold((0, 0), |(l, f), c| (l + c.launched, f + c.finished))
+        counters.map(|c| c.finished).sum()
     }
 
     /// Returns a command of the shell that ends when it has run on every node, so that each has a part
