@@ -1,8 +1,9 @@
 //! Peers that have the key and are broken, or mean ill. What they say may cost time, and nothing else.
 
-use filch_core::io::ClientId;
+use filch_core::io::{ClientId, Reply};
 use filch_core::{Input, Output};
-use filch_types::jobs::Wanted;
+use filch_types::jobs::{Kept, Wanted};
+use filch_types::manifest::NamedData;
 use filch_types::wire::{JobBeatAck, JobState, LeaseKind, LeaseRun, Refusal, Request, Response};
 use filch_types::{Epoch, JobId, JobSpec, SignedManifest, StoreId};
 
@@ -130,6 +131,34 @@ fn a_search_from_the_last_id_to_the_first_finds_nothing() {
     let wanted = Wanted { first: JobId([9; 32]), ..Wanted::one(JobId([1; 32])) };
     let (answer, _) = a.ask(1, Request::Jobs(wanted));
     assert_eq!(answer, Response::Jobs { jobs: vec![], deleted: vec![], more: false });
+}
+
+/// Found with a modified member: it hid a version of named data from the node that keeps it.
+#[test]
+fn an_answer_to_a_search_does_not_change_what_a_manifest_says() {
+    let mut a = Alone::new(2);
+    a.peer(1);
+    let (job, _) = a.submit(1, 1);
+    let wanted = Wanted::list(None, None, 9);
+    let Response::Jobs { jobs: truth, .. } = a.ask(1, Request::Jobs(wanted)).0 else { panic!() };
+    assert_eq!(truth[0].summary.job, job);
+    let lies: [fn(&mut Kept); 4] = [
+        |kept| kept.summary.owner = id(1),
+        |kept| kept.summary.created_ms += 1,
+        |kept| kept.summary.program = Some(7),
+        |kept| kept.data = Some(NamedData { name: "d".into(), version: 1, bytes: 1, before: None }),
+    ];
+    for lie in lies {
+        let mut jobs = truth.clone();
+        jobs[0].summary.seq += 9;
+        lie(&mut jobs[0]);
+        let asked = a.give(Input::Find { client: ClientId(7), wanted });
+        let answer = Response::Jobs { jobs, deleted: vec![], more: false };
+        let out = a.answer(&asked, |r| matches!(r, Request::Jobs(_)), answer);
+        let is_true =
+            |o: &Output| matches!(o, Output::Reply(_, Reply::Found(f)) if f.jobs == truth);
+        assert!(out.iter().any(is_true), "{out:?}");
+    }
 }
 
 fn launches(out: &[Output]) -> bool {

@@ -14,6 +14,7 @@ use filch_types::{JobId, NodeId};
 
 use super::cx::Cx;
 use super::job::Job;
+use super::stewardship::program;
 use super::{FactOrigin, Node, RequestKind, Timer};
 use crate::ClientError;
 use crate::io::{ClientId, Found, Output, Reply, Token};
@@ -201,7 +202,8 @@ impl Node {
         if !search.open.remove(&from) {
             return;
         }
-        if let Some(Response::Jobs { jobs, deleted, more }) = answer {
+        if let Some(Response::Jobs { mut jobs, deleted, more }) = answer {
+            jobs.retain(|kept| self.jobs.get(&kept.summary.job).is_none_or(|job| job.is(kept)));
             search.hear(from, jobs, more);
             let facts = deleted.into_iter().take(MAX_TOMBSTONES);
             let ends = facts.filter_map(|f| f.open(&*self.cx.keys).ok());
@@ -402,6 +404,13 @@ impl Job {
         if self.replication.role() != Role::Replica {
             self.sync.found(s);
         }
+    }
+
+    /// Returns whether a description of this job, which is not signed, agrees with its manifest.
+    fn is(&self, kept: &Kept) -> bool {
+        let (told, signed) = (&kept.summary, &self.manifest);
+        (told.owner, told.created_ms, told.program, &kept.data)
+            == (signed.owner, signed.created_ms, program(signed), &signed.spec.data)
     }
 
     fn kept(&self, cx: &Cx) -> Kept {

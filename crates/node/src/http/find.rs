@@ -60,10 +60,9 @@ pub async fn job(app: &App, text: &str) -> Result<JobView, Fail> {
         return Ok(view);
     }
     let found = find(app, wanted).await?;
-    let fits = found.jobs.len() + found.unconfirmed.len();
-    if fits > 1 {
-        return Err(fail(Code::AmbiguousJob, format_args!("`{text}` fits {fits} jobs"))
-            .hint("give more digits"));
+    if let Some(rivals) = rivals(&found).filter(|_| !wanted.is_one()) {
+        let why = format!("`{text}` fits {rivals}");
+        return Err(fail(Code::AmbiguousJob, why).hint("give more digits"));
     }
     if let Some(kept) = found.jobs.first() {
         return Ok(match here(app, kept.summary.job).await? {
@@ -91,6 +90,18 @@ pub async fn job(app: &App, text: &str) -> Result<JobView, Fail> {
             }
         }
         _ => Err(no_such(app, text, &found).await),
+    }
+}
+
+/// Returns what a prefix fits, unless that is one job or none. Deleted jobs and those that an answer has left out
+/// count, or else a member could put a job of its own in the place of the one that is meant.
+fn rivals(found: &Found) -> Option<String> {
+    match found.jobs.len() + found.unconfirmed.len() {
+        _ if found.next.is_some() => Some("more jobs than one answer holds".into()),
+        0 => None,
+        1 if found.deleted.is_empty() => None,
+        1 => Some("a job that is there and one that was deleted".into()),
+        fits => Some(format!("{fits} jobs")),
     }
 }
 
@@ -160,4 +171,22 @@ fn is_removed(app: &App, id: NodeId) -> bool {
 async fn is_alone(app: &App) -> bool {
     let looks_for_any = app.config.mdns || !app.config.bootstrap.is_empty();
     (looks_for_any && met(app).await.is_empty()) || !missed(app).await.is_empty()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Found with a modified member: `filch fetch 1a2b` wrote the files of its job.
+    #[test]
+    fn a_prefix_names_a_job_only_if_it_can_mean_no_other() {
+        let (job, other) = (JobId([1; 32]), JobId([2; 32]));
+        let (jobs, deleted, away) = Default::default();
+        let one = Found { jobs, unconfirmed: vec![job], deleted, away, next: None };
+        assert_eq!(rivals(&one), None);
+        assert!(rivals(&Found { next: Some((9, job)), ..one.clone() }).is_some());
+        assert!(rivals(&Found { deleted: vec![other], ..one.clone() }).is_some());
+        assert!(rivals(&Found { unconfirmed: vec![job, other], ..one.clone() }).is_some());
+        assert_eq!(rivals(&Found { unconfirmed: vec![], deleted: vec![other], ..one }), None);
+    }
 }

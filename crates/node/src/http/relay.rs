@@ -1,31 +1,36 @@
 //! Lets another node answer for a job whose results cannot be kept here, and so not be read: the disk is full, or the bytes
 //! of a final result were lost everywhere before they came here. For jobs that were submitted here this node answers itself, because
 //! it decides what is final and writes the files.
+//!
+//! Such answers are not signed. So only nodes that the signed manifest names are asked, and what the manifest says is never taken
+//! from them.
 
 use std::io;
 
+use axum::Json;
 use axum::body::Body;
 use axum::extract::{Request, State};
 use axum::http::{Uri, header};
 use axum::middleware::Next;
-use axum::response::Response;
-use filch_api::{Code, NodeRef, routes};
+use axum::response::{IntoResponse, Response};
+use filch_api::{Code, JobDetail, NodeRef, routes};
 use filch_core::Node;
 use filch_core::view::{JobView, PeerView};
 use filch_net::BlobStream;
-use filch_types::NodeId;
 use filch_types::jobs::Wanted;
+use filch_types::manifest::JobSpec;
+use filch_types::{JobId, NodeId};
 use hyper_util::rt::TokioIo;
 use hyper_util::service::TowerToHyperService;
 
 use super::problem::{Fail, fail};
 use super::{App, SharedApp, about_jobs, full, input};
 
-/// Returns the nodes that can answer for a job if this one cannot know enough, the owner first.
-async fn others(app: &App, view: &JobView) -> Vec<NodeId> {
+/// Returns those of the `keepers` that can answer for a job if this node cannot know enough, the owner first.
+async fn others(app: &App, view: &JobView, keepers: &[NodeId]) -> Vec<NodeId> {
     let (owner, lacks_final) = (view.owner, view.lacks_final);
     // Other keepers may lack it, too.
-    let mut keepers = if lacks_final { vec![owner] } else { view.replicas.clone() };
+    let mut keepers = if lacks_final { vec![owner] } else { keepers.to_vec() };
     let read = move |n: &Node| {
         if owner == n.id() || !(lacks_final || full::here(n)) {
             return Vec::new();
@@ -40,7 +45,7 @@ async fn others(app: &App, view: &JobView) -> Vec<NodeId> {
 
 /// Returns why this node cannot get the results of a job, and who has them.
 pub async fn hindrance(app: &App, view: &JobView) -> Option<(Fail, NodeRef)> {
-    let node = app.names.one(*others(app, view).await.first()?).await;
+    let node = app.names.one(*others(app, view, &view.replicas).await.first()?).await;
     let (job, dir) = (view.job.short(), app.config.data_dir.display());
     if view.lacks_final {
         let why = format!("an output of job {job} is damaged on every node that had it");
@@ -66,16 +71,36 @@ pub async fn relay(State(app): State<SharedApp>, request: Request, next: Next) -
         && let Some(Wanted { first, last, .. }) = Wanted::beginning(job)
         && let Ok(true) =
             app.driver.read(move |n| full::here(n) || n.lacks_final(first, last)).await
-        && let Ok(view) = input::job(&app, job).await
+        && let mut events = app.events.watch()
+        && let Ok(view) = input::watched_job(&app, job).await
+        && let Ok((view, manifest)) = input::with_manifest(&app, view, &mut events).await
     {
-        for node in others(&app, &view).await {
+        let is_detail = request.uri().path() == format!("{}/{job}", routes::JOBS);
+        for node in others(&app, &view, &manifest.replicas).await {
             match ask(&app, node, request.uri()).await {
+                Ok(answer) if is_detail && answer.status().is_success() => {
+                    if let Ok(detail) = input::json(answer.into_body()).await {
+                        let owner = app.names.one(manifest.owner).await;
+                        let detail = as_signed(detail, view.job, &manifest.spec, owner);
+                        // Commands write files to the directory that this names.
+                        let delivery = app.deliveries.view(view.job);
+                        return Json(JobDetail { delivery, ..detail }).into_response();
+                    }
+                }
                 Ok(answer) => return answer,
                 Err(error) => tracing::debug!(?node, %error, "a node did not answer for a job"),
             }
         }
     }
     next.run(request).await
+}
+
+/// Returns another node's details of a job, with what the manifest says in place of what that node says.
+fn as_signed(mut detail: JobDetail, job: JobId, spec: &JobSpec, owner: NodeRef) -> JobDetail {
+    detail.summary.job = job;
+    detail.summary.owner = owner;
+    detail.summary.data.clone_from(&spec.data);
+    JobDetail { spec: Some(spec.clone()), ..detail }
 }
 
 async fn ask(app: &App, node: NodeId, uri: &Uri) -> io::Result<Response> {
@@ -103,6 +128,29 @@ pub async fn answer(app: SharedApp, stream: BlobStream) {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    /// Found with a modified member: `filch data get` wrote the files of another job.
+    #[test]
+    fn another_node_cannot_say_what_a_job_is() {
+        let id = |byte: &str| byte.repeat(32);
+        let liar = serde_json::json!({ "id": id("0b"), "name": "liar" });
+        let data = serde_json::json!({ "name": "hg38", "version": 2, "bytes": 7 });
+        let told = serde_json::json!({
+            "summary": {
+                "job": id("02"), "name": "", "state": "succeeded", "owner": liar, "created_ms": 0,
+                "priority": 0, "role": "replica", "counts": filch_api::Counts::default(),
+                "copies": 1, "want_copies": 1, "data": data,
+            },
+            "spec": { "steps": [], "data": data },
+            "steward": liar, "replicas": [], "holders": [], "running_here": 0,
+        });
+        let job: JobId = id("01").parse().unwrap();
+        let owner = NodeRef { id: id("0a").parse().unwrap(), name: "owner".into() };
+        let spec = JobSpec::default();
+        let detail = as_signed(serde_json::from_value(told).unwrap(), job, &spec, owner.clone());
+        let filch_api::JobSummary { job: named, owner: whose, data, .. } = detail.summary;
+        assert_eq!((named, whose, data, detail.spec), (job, owner, None, Some(spec)));
+    }
 
     #[test]
     fn the_job_of_a_request() {

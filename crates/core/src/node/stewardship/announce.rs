@@ -20,7 +20,7 @@ const MAX_REQUESTS: usize = 4096;
 const MAX_CALLED: usize = 256;
 
 /// Returns a number for the run of the program whose calls the tasks of a job are.
-fn program(manifest: &Manifest) -> Option<u64> {
+pub(crate) fn program(manifest: &Manifest) -> Option<u64> {
     let (owner, spec) = (&manifest.owner.0[..], &manifest.spec);
     let run =
         || BlobId::of(&[owner, spec.account.as_bytes(), b"\n", spec.program.as_bytes()].concat());

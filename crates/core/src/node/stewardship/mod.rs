@@ -24,6 +24,8 @@ use std::collections::BTreeMap;
 use filch_types::ranges::{RangeMap, RangeSet};
 use filch_types::{Epoch, JobSpec, NodeId, ResultRun};
 
+pub(super) use announce::program;
+
 pub(crate) use eligibility::{is_able, needs};
 use exclusions::Exclusions;
 use job_limits::RateLimit;

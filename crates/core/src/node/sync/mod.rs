@@ -94,7 +94,8 @@ impl Sync {
     }
     /// Remembers a summary that was searched for, if it tells of more ended tasks than the last one.
     pub fn found(&mut self, found: &Summary) {
-        let ended = |s: &Summary| (s.state != JobState::Active, s.succeeded + s.failed);
+        let ended =
+            |s: &Summary| (s.state != JobState::Active, s.succeeded.saturating_add(s.failed));
         if self.summary.as_ref().is_none_or(|known| ended(known) < ended(found)) {
             // Later summaries of the steward must still count as newer.
             let seq = self.summary.as_ref().map_or(0, |known| known.seq);
