@@ -1,5 +1,6 @@
 """Programs that print the same with `concurrent.futures.ProcessPoolExecutor`, with a private node, and with a node that somebody has started."""
 
+import importlib.util
 import os
 import pathlib
 import subprocess
@@ -1179,6 +1180,27 @@ class Same(unittest.TestCase):
                 print(first_pool.submit(read).result() == read(), end=" ")
         """
         self.prints(text, "True " * 5)
+
+    def test_a_module_that_was_loaded_by_its_path_is_itself_and_has_one_set_of_variables(self):
+        text = """
+            import importlib.util, ways
+            spec = importlib.util.spec_from_file_location("ways", "far.py")
+            spec.loader.exec_module(other := importlib.util.module_from_spec(spec))
+            def trial(value): other.F = value; return other.far(), ways.A
+            print(call(lambda module: module.F, other), call(trial, 5))
+        """
+        self.prints(text, "1 (5, 1)\n")
+
+    @unittest.skipUnless(importlib.util.find_spec("IPython"), "SKIP: needs IPython")
+    def test_functions_of_a_script_that_ipython_has_run_can_be_sent_again(self):
+        text = """
+            import IPython, pathlib
+            pathlib.Path("script.py").write_text("import filch\\ndef triple(x): return 3 * x\\nfilch.Executor().submit(triple, 1).result()")
+            shell = IPython.InteractiveShell.instance()
+            shell.run_cell("%run script.py")
+            shell.run_cell("print(filch.Executor().submit(triple, 5).result())")
+        """
+        self.prints(text, "15\n")
 
     def test_a_signal_while_a_call_is_sent_reaches_the_program(self):
         text = """

@@ -66,7 +66,11 @@ def module_with(variables: dict[str, Any]) -> types.ModuleType | None:
 
 def is_loose(value: Any) -> bool:
     """Whether it is a module that no `import` finds, such as one that was loaded by its path. Its variables travel with it, as those of a class do."""
-    return type(value) is types.ModuleType and vars(value).get("__name__") not in sys.modules
+    if type(value) is not types.ModuleType or (found := sys.modules.get(vars(value).get("__name__", ""))) is value:
+        return False
+    file = vars(value).get("__file__")
+    # Some libraries put another object in the place of their module.
+    return found is None or isinstance(file, str) and file.endswith(".py") and file != getattr(found, "__file__", file)
 
 
 def _attributes(owner: Any) -> dict[str, Any]:

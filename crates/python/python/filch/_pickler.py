@@ -25,7 +25,7 @@ from cloudpickle import cloudpickle
 
 from . import _frames, _imports, _main, _names, _sharing, _worker
 from ._imports import is_own
-from ._inside import LOCAL, Inside, attribute_version, contents, module_of, module_with, running
+from ._inside import LOCAL, Inside, attribute_version, contents, is_loose, module_of, module_with, running
 from ._main import is_random
 from ._names import Names
 
@@ -133,6 +133,16 @@ _cell_numbers = itertools.count()
 def name_cells(inside: Inside) -> list[_Cell]:
     """Gives names to the cells in a value, for as long as the result is kept."""
     return [_cells.setdefault(id(cell), _Cell(cell)) for cell, _ in inside.cells]
+
+
+class _VariablesOf:
+    """The global variables of the functions of a loose module: on a worker, those of its copy."""
+
+    def __init__(self, module: types.ModuleType):
+        self.module = module
+
+    def __reduce__(self) -> tuple:
+        return vars, (self.module,)
 
 
 class _Space:
@@ -707,6 +717,9 @@ class Pickler(cloudpickle.Pickler):
         if isinstance(obj, type) and (obj.__module__ == "__main__" or _imports.defines(obj)):
             self.uses.pickled[obj] = None
             sent_classes[obj.__module__, obj.__qualname__] = obj
+        if is_loose(obj):
+            self.globals_ref.setdefault(id(vars(obj)), _VariablesOf(obj))
+            return types.ModuleType, (vars(obj).get("__name__", ""),), {key: value for key, value in vars(obj).items() if key != "__builtins__"}
         reduced = _main.of_enumeration(obj) or super().reducer_override(obj)
         is_wrapper = callable(obj) and kind.__module__ != "filch._app" and _imports.defines(obj) and isinstance(getattr(obj, "__qualname__", None), str)
         if is_wrapper or isinstance(obj, (type, types.FunctionType, types.ModuleType)):
@@ -740,7 +753,7 @@ class Pickler(cloudpickle.Pickler):
 
     def _is_imported(self, space: _Space) -> bool:
         """Whether functions of a module that travel by value have the variables of the imported one on a worker, as all its other functions do."""
-        place = space.module.__name__
+        place = space.place[1]
         if "filch_worker" in sys.modules:
             return space.own and space.arrived is None and bool(space.variables.get("__spec__")) and not place.endswith("main__")
         return _imports.has(place) and self.uses.is_imported(place)

@@ -425,6 +425,8 @@ def hinted(error: BaseException) -> BaseException:
             "workers have only those classes and functions of your program that a function names: name this one in it, too. "
             "If it has a library's decorator, such as that of cachetools, move it into a module"
         )
+    if isinstance(error, NameError) and getattr(error, "name", None) == "display" and hasattr(error, "add_note"):
+        error.add_note("only notebooks know this name by themselves: write `from IPython.display import display`")
     for text in notes[-4:] * hasattr(error, "add_note"):  # One of them may be the reason.
         error.add_note(text)
     for text in sought.paths and sought.missed(), sought.unset and sought.withheld():
