@@ -648,6 +648,11 @@ fn a_cancel_does_not_undo_a_success_that_does_not_fit() {
             let shown = c.filch(["show", &id]).run().ok().text();
             check(shown.contains("the disk is full"), shown)
         });
+        // A result that is on no disk yet is no success: a cancel may be quicker.
+        until("the other node has it", LONG, || {
+            let counts = c.nodes[1].job(&id)?.summary.counts;
+            check(counts.succeeded == 1, counts)
+        });
         c.nodes[canceller].filch(["cancel", &id]).run().ok();
         c.filch(["wait", &id]).run().expect(3);
         let retry = c.filch(["retry", "--detach", &id]).env("FILCH_RECONNECT", "1s").run();
