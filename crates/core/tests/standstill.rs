@@ -1,5 +1,7 @@
 //! A machine that slept, and a replica without room: what a node does, and says, until it knows more.
 
+use filch_core::Input;
+use filch_core::io::ClientId;
 use filch_core::view::Missing;
 use filch_types::wire::JobState;
 
@@ -83,6 +85,26 @@ fn the_owner_says_whose_disk_keeps_results_from_becoming_final() {
     w.pass_ms(20_000);
     let view = w.node(1).job(job).unwrap();
     assert_eq!((view.counts.finals, view.delay), (2, None));
+}
+
+/// Else `filch retry` runs a task again whose success is on the other disk only.
+#[test]
+fn p10_after_its_own_cancel_a_node_asks_for_what_did_not_fit_a_while_ago() {
+    for was_full in [false, true] {
+        let mut w = World::new(2, 1);
+        let job = w.submit(1, spec(4));
+        if was_full {
+            w.input(id(1), Input::DiskFull { tasks_fit: true });
+        }
+        w.pass_ms(30_000);
+        assert!(!w.node(1).disk_is_full());
+        w.sleep(2);
+        w.input(id(1), Input::Revoke { client: ClientId(99), job, delete: false });
+        assert_eq!(w.node(1).job(job).unwrap().behind, was_full);
+        w.wake(2);
+        w.pass_ms(30_000);
+        assert!(!w.node(1).job(job).unwrap().behind);
+    }
 }
 
 #[test]

@@ -162,6 +162,10 @@ impl Cx {
     pub fn disk_is_full(&self) -> bool {
         self.now < self.disk_full_until
     }
+    /// Returns whether the disk was full at any time since this process began.
+    pub fn disk_was_ever_full(&self) -> bool {
+        self.disk_full_until != Timestamp::default()
+    }
     /// Returns whether the disk was full a moment ago, and would be so again for a job with so many bytes of inputs.
     pub fn has_just_refused(&self, bytes: u64) -> bool {
         self.disk_is_full() && Load::lacks_room(self.load().as_ref(), true, bytes)

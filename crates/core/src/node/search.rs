@@ -203,7 +203,9 @@ impl Node {
             return;
         }
         if let Some(Response::Jobs { mut jobs, deleted, more }) = answer {
-            jobs.retain(|kept| self.jobs.get(&kept.summary.job).is_none_or(|job| job.is(kept)));
+            jobs.retain(|kept| {
+                self.jobs.get(&kept.summary.job).is_none_or(|job| job.agrees_with(kept))
+            });
             search.hear(from, jobs, more);
             let facts = deleted.into_iter().take(MAX_TOMBSTONES);
             let ends = facts.filter_map(|f| f.open(&*self.cx.keys).ok());
@@ -407,7 +409,7 @@ impl Job {
     }
 
     /// Returns whether a description of this job, which is not signed, agrees with its manifest.
-    fn is(&self, kept: &Kept) -> bool {
+    fn agrees_with(&self, kept: &Kept) -> bool {
         let (told, signed) = (&kept.summary, &self.manifest);
         (told.owner, told.created_ms, told.program, &kept.data)
             == (signed.owner, signed.created_ms, program(signed), &signed.spec.data)

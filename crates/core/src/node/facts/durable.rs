@@ -85,8 +85,8 @@ impl Job {
         if news.cancel && origin == FactOrigin::Elsewhere {
             self.sync.cancel_came(self.replication.replicas());
             cx.timers.sooner(Timer::AntiEntropy(id), cx.now);
-        } else if news.cancel && cx.disk_is_full() {
-            // Results that did not fit here are on the other disks.
+        } else if news.cancel && cx.disk_was_ever_full() {
+            // Results that did not fit here are on the other disks, however long ago the last try was.
             self.sync.may_be_ahead(self.replication.replicas());
         }
         self.refresh_state(news.cancel, cx);
