@@ -14,7 +14,7 @@ use filch_core::io::{ClientId, Reply};
 use filch_core::view::{self, JobView};
 use filch_types::jobs::{Kept, MAX_LISTED, Wanted};
 use filch_types::ranges::Range;
-use filch_types::{JobId, NodeId};
+use filch_types::{JobId, JobSpec, NodeId};
 use serde::Deserialize;
 
 use super::find::find;
@@ -192,22 +192,27 @@ pub async fn detail(
     let view = input::watched_job(&app, &id).await?;
     // A node that did not know the job fetches its manifest first.
     let (_, manifest) = input::with_manifest(&app, view.clone(), &mut events).await?;
+    Ok(Json(detail_here(&app, &view, &manifest.spec).await))
+}
+
+/// Returns the details of a job as this node knows them.
+pub async fn detail_here(app: &App, view: &JobView, spec: &JobSpec) -> JobDetail {
     let holders: Vec<NodeId> = view.holders.iter().map(|(n, _)| *n).collect();
     let owner = app.names.one(view.owner).await;
-    Ok(Json(JobDetail {
-        summary: summary(&app, &view, owner),
-        spec: Some(manifest.spec.clone()),
+    JobDetail {
+        summary: summary(app, view, owner),
+        spec: Some(spec.clone()),
         steward: app.names.one(view.steward).await,
         replicas: app.names.of(&view.replicas).await,
         holders: app.names.of(&holders).await,
         running_here: view.running_here,
-        complete: is_complete(&app, &view),
+        complete: is_complete(app, view),
         after: view.after.iter().map(|(job, end)| Awaited { job: *job, end: *end }).collect(),
         delivery: app.deliveries.view(view.job),
-        delay: delayed(&app, &view).await,
-        fault: fault::fault(&app, &view).await,
-        excluded: excluded(&app, &view).await,
-    }))
+        delay: delayed(app, view).await,
+        fault: fault::fault(app, view).await,
+        excluded: excluded(app, view).await,
+    }
 }
 
 /// Returns the nodes that get no tasks of a job for now, with their names.

@@ -13,18 +13,17 @@ use axum::extract::{Request, State};
 use axum::http::{Uri, header};
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
-use filch_api::{Code, JobDetail, NodeRef, routes};
+use filch_api::{Code, JobDetail, JobSummary, NodeRef, routes};
 use filch_core::Node;
 use filch_core::view::{JobView, PeerView};
 use filch_net::BlobStream;
+use filch_types::NodeId;
 use filch_types::jobs::Wanted;
-use filch_types::manifest::JobSpec;
-use filch_types::{JobId, NodeId};
 use hyper_util::rt::TokioIo;
 use hyper_util::service::TowerToHyperService;
 
 use super::problem::{Fail, fail};
-use super::{App, SharedApp, about_jobs, full, input};
+use super::{App, SharedApp, about_jobs, full, input, jobs};
 
 /// Returns those of the `keepers` that can answer for a job if this node cannot know enough, the owner first.
 async fn others(app: &App, view: &JobView, keepers: &[NodeId]) -> Vec<NodeId> {
@@ -79,12 +78,9 @@ pub async fn relay(State(app): State<SharedApp>, request: Request, next: Next) -
         for node in others(&app, &view, &manifest.replicas).await {
             match ask(&app, node, request.uri()).await {
                 Ok(answer) if is_detail && answer.status().is_success() => {
-                    if let Ok(detail) = input::json(answer.into_body()).await {
-                        let owner = app.names.one(manifest.owner).await;
-                        let detail = as_signed(detail, view.job, &manifest.spec, owner);
-                        // Commands write files to the directory that this names.
-                        let delivery = app.deliveries.view(view.job);
-                        return Json(JobDetail { delivery, ..detail }).into_response();
+                    if let Ok(told) = input::json(answer.into_body()).await {
+                        let own = jobs::detail_here(&app, &view, &manifest.spec).await;
+                        return Json(with_progress(own, told)).into_response();
                     }
                 }
                 Ok(answer) => return answer,
@@ -95,12 +91,25 @@ pub async fn relay(State(app): State<SharedApp>, request: Request, next: Next) -
     next.run(request).await
 }
 
-/// Returns another node's details of a job, with what the manifest says in place of what that node says.
-fn as_signed(mut detail: JobDetail, job: JobId, spec: &JobSpec, owner: NodeRef) -> JobDetail {
-    detail.summary.job = job;
-    detail.summary.owner = owner;
-    detail.summary.data.clone_from(&spec.data);
-    JobDetail { spec: Some(spec.clone()), ..detail }
+/// Returns this node's details of a job with the progress that another node has `told`. What the job is, whose it is and where its files
+/// go stays as it is known here.
+fn with_progress(own: JobDetail, told: JobDetail) -> JobDetail {
+    let JobSummary { state, counts, copies, wall_us, used, .. } = told.summary;
+    let summary = JobSummary { state, counts, copies, wall_us, used, ..own.summary };
+    let JobDetail { steward, replicas, holders, complete, after, delay, fault, excluded, .. } =
+        told;
+    JobDetail {
+        summary,
+        steward,
+        replicas,
+        holders,
+        complete,
+        after,
+        delay,
+        fault,
+        excluded,
+        ..own
+    }
 }
 
 async fn ask(app: &App, node: NodeId, uri: &Uri) -> io::Result<Response> {
@@ -129,27 +138,28 @@ pub async fn answer(app: SharedApp, stream: BlobStream) {
 mod tests {
     use super::*;
 
-    /// Found with a modified member: `filch data get` wrote the files of another job.
-    #[test]
-    fn another_node_cannot_say_what_a_job_is() {
-        let id = |byte: &str| byte.repeat(32);
-        let liar = serde_json::json!({ "id": id("0b"), "name": "liar" });
-        let data = serde_json::json!({ "name": "hg38", "version": 2, "bytes": 7 });
-        let told = serde_json::json!({
+    fn detail(byte: &str, state: &str, version: u32, dir: &str) -> JobDetail {
+        let node = serde_json::json!({ "id": byte.repeat(32), "name": byte });
+        let data = serde_json::json!({ "name": "hg38", "version": version, "bytes": 7 });
+        let delivery = filch_api::Delivery { dir: dir.into(), ..Default::default() };
+        let detail = serde_json::json!({
             "summary": {
-                "job": id("02"), "name": "", "state": "succeeded", "owner": liar, "created_ms": 0,
+                "job": byte.repeat(32), "name": byte, "state": state, "owner": node, "created_ms": version,
                 "priority": 0, "role": "replica", "counts": filch_api::Counts::default(),
                 "copies": 1, "want_copies": 1, "data": data,
             },
-            "spec": { "steps": [], "data": data },
-            "steward": liar, "replicas": [], "holders": [], "running_here": 0,
+            "spec": { "steps": [], "data": data }, "delivery": delivery,
+            "steward": { "id": "0c".repeat(32), "name": "c" }, "replicas": [], "holders": [], "running_here": 0,
         });
-        let job: JobId = id("01").parse().unwrap();
-        let owner = NodeRef { id: id("0a").parse().unwrap(), name: "owner".into() };
-        let spec = JobSpec::default();
-        let detail = as_signed(serde_json::from_value(told).unwrap(), job, &spec, owner.clone());
-        let filch_api::JobSummary { job: named, owner: whose, data, .. } = detail.summary;
-        assert_eq!((named, whose, data, detail.spec), (job, owner, None, Some(spec)));
+        serde_json::from_value(detail).unwrap()
+    }
+
+    /// Found with a modified member: `filch data get` wrote the files of another job, `--resume` into another directory.
+    #[test]
+    fn another_node_says_only_how_far_a_job_is() {
+        let (own, told) =
+            (detail("0a", "active", 1, "/work"), detail("0b", "succeeded", 2, "/etc"));
+        assert_eq!(with_progress(own, told), detail("0a", "succeeded", 1, "/work"));
     }
 
     #[test]
