@@ -1213,6 +1213,31 @@ class Same(unittest.TestCase):
         """
         self.prints(text, "caught 2\n" * 2)
 
+    def test_a_signal_at_any_step_of_a_submit_leaves_no_call_open(self):
+        text = """
+            import itertools, sys
+            def interrupt_at(step):
+                steps = itertools.count()
+                def hook(frame, event, _):
+                    # Python runs handlers of signals when a function begins and when a call returns.
+                    is_ours = frame.f_code.co_filename.endswith(("filch/_executor.py", "filch/_session.py"))
+                    if is_ours and event in ("call", "c_return") and next(steps) == step:
+                        raise SystemExit
+                sys.setprofile(hook)
+            with Pool(1) as pool:
+                pool.submit(abs, 0).result()
+                for step in itertools.count():
+                    try:
+                        interrupt_at(step)
+                        future = pool.submit(abs, -1)
+                        sys.setprofile(None)
+                        break
+                    except SystemExit:
+                        assert pool.submit(abs, -2).result(60) == 2
+            print(step > 10, future.result())
+        """
+        self.prints(text, "True 1\n")
+
     def test_functions_may_use_joblib(self):
         text = """
             from joblib import Parallel, delayed

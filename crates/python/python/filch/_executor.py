@@ -118,13 +118,16 @@ class Executor(futures.Executor):
         self._apply.files, self._apply.prints = self._files, True
         #: Futures whose callbacks have not run.
         self._open: set[Future] = set()
-        self._queue: collections.deque[tuple[futures.Future, _session.Session, Callable[[], Any]]] = collections.deque()
-        self._running = 0
+        self._queue: collections.deque[tuple[futures.Future, Callable[[], Any]]] = collections.deque()
+        #: Futures that count against the limit.
+        self._running: set[futures.Future] = set()
         #: Threads that send calls of the queue now.
         self._pumping: set[int] = set()
         #: How many calls may be sent at a time; `None` before the first one.
         self._limit: float | None = None
-        self._lock = threading.Condition()
+        #: Not the condition itself: Ctrl-C can come between its `__enter__` and the block, and leave it locked.
+        self._lock = threading.RLock()
+        self._fewer_open = threading.Condition(self._lock)
         self._closed = False
         _executors[id(self)] = self
 
@@ -200,7 +203,7 @@ class Executor(futures.Executor):
         """Cancels the calls that `max_workers` holds back."""
         with self._lock:
             while self._queue:
-                future, *_ = self._queue.popleft()
+                future, _ = self._queue.popleft()
                 if future.cancel():
                     future.set_running_or_notify_cancel()
 
@@ -208,23 +211,23 @@ class Executor(futures.Executor):
         """Waits until all calls have ended, and what is called then."""
         if not getattr(_callbacks, "here", False):
             with _session.waiting(), self._lock:
-                self._lock.wait_for(lambda: not self._open)
+                self._fewer_open.wait_for(lambda: not self._open)
 
     def _wait_for_present(self) -> None:
         """Waits until the calls that are open now have ended."""
         with _session.waiting(), self._lock:
             for future in list(self._open):
                 while future in self._open:
-                    self._lock.wait()
+                    self._fewer_open.wait()
 
     def _has_unsent(self) -> bool:
         with self._lock:
-            return bool(self._queue or self._pumping)
+            return bool(self._pumping) or not all(future.cancelled() for future, _ in self._queue)
 
     def _forget(self, future: Future) -> None:
         with self._lock:
             self._open.discard(future)
-            self._lock.notify_all()
+            self._fewer_open.notify_all()
 
     def _find_limit(self) -> float:
         """Returns how many calls may be sent at a time. All, if the node has no more slots than `max_workers`, and is private, so that no others join it:
@@ -300,44 +303,54 @@ class Executor(futures.Executor):
             call, _ = known.session.call(known.handle, data, luggage, future, self._app.detached, made, is_followed, is_gated=True)
             future.withdraw = functools.partial(known.session.withdraw, call.number)
 
-        with self._lock:
-            if self._closed or _session.exiting() or _is_ending and not getattr(_callbacks, "here", False):
-                raise RuntimeError("cannot schedule new futures after shutdown")
-            self._open.add(future)
-            self._queue.append((future, known.session, send))
-        self._pump()
+        future.add_done_callback(functools.partial(self._ended, known.session))
+        try:
+            with self._lock:
+                if self._closed or _session.exiting() or _is_ending and not getattr(_callbacks, "here", False):
+                    raise RuntimeError("cannot schedule new futures after shutdown")
+                self._open.add(future)
+                self._queue.append((future, send))
+            self._pump()
+        except BaseException:  # Nobody gets the future. If it has not left the queue, nothing else might end it.
+            futures.Future.cancel(future)
+            raise
         return future
 
     def _pump(self) -> None:
-        """Sends what may run now."""
-        while True:
-            with self._lock:
-                if not self._queue or self._limit is None or self._running >= self._limit:
-                    return
-                future, session, send = self._queue.popleft()
-                if not future.set_running_or_notify_cancel():
-                    continue
-                self._running += 1
-                self._pumping.add(threading.get_ident())
-            try:
-                future.add_done_callback(functools.partial(self._ended, session))
-                send()
-            except Exception as error:
-                future.set_exception(error)
-            except BaseException as error:  # Ctrl-C, or `sys.exit` in the handler of a signal: it is meant for the program.
-                self._pumping.discard(threading.get_ident())
-                if not future.done():
+        """Sends what may run now. The handler of a signal may raise an exception between any two steps: that ends the call at hand."""
+        thread, future = threading.get_ident(), None
+        try:
+            while True:
+                with self._lock:
+                    if not self._queue or self._limit is None or len(self._running) >= self._limit:
+                        return
+                    future, send = self._queue[0]
+                    del self._queue[0]
+                    self._pumping.add(thread)
+                    if not future.set_running_or_notify_cancel():
+                        continue
+                    self._running.add(future)
+                try:
+                    send()
+                except Exception as error:
                     future.set_exception(error)
-                raise
-            finally:
-                self._pumping.discard(threading.get_ident())
+                future = None
+        except BaseException as error:  # Ctrl-C, or `sys.exit` in the handler of a signal: it is meant for the program.
+            self._pumping.discard(thread)
+            if future is not None and not future.done():
+                future.set_exception(error)
+            raise
+        finally:
+            self._pumping.discard(thread)
 
     def _ended(self, session: _session.Session, future: futures.Future) -> None:
         """Makes room for the next call. If the node has stayed away for too long, those that wait fail, too, and not one in each minute."""
+        if future not in self._running and future.cancelled():  # It has never left the queue.
+            return
         error = None if future.cancelled() else future.exception()
         is_away = isinstance(error, errors.NodeError) and self._queue and session.is_away()
         with self._lock:
-            self._running -= 1
+            self._running.discard(future)
             waiting = [self._queue.popleft()[0] for _ in range(len(self._queue))] if is_away else ()
         for one in waiting:
             if one.set_running_or_notify_cancel():
@@ -381,7 +394,8 @@ def _interrupt() -> None:
 def _after_fork() -> None:
     """Leaves the open calls to the parent: nothing here would end them."""
     for one in _alive():
-        one._open, one._queue, one._pumping, one._running, one._lock = set(), collections.deque(), set(), 0, threading.Condition()
+        one._open, one._queue, one._pumping, one._running, one._lock = set(), collections.deque(), set(), set(), threading.RLock()
+        one._fewer_open = threading.Condition(one._lock)
 
 
 def _alive() -> list[Executor]:
