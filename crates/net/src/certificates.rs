@@ -3,6 +3,7 @@
 //! Every member knows all certificates, and passes new ones on. The latest one about a node counts. A node shows its own one, and those of the
 //! members that lead from the founder to it, before it reaches any protocol: so somebody who does not know it yet can check it. What a node
 //! has signed counts as long as it may invite. So who puts a node out signs anew for those that it has let in, as far as it knows of them.
+//! A node that gets around its removal, by a later certificate that the remover does not accept, is put out for good.
 //! Earlier certificates of a node that has signed for others are passed on, too: a member that was away follows them to those.
 //!
 //! A cluster without certificates is an open one: everybody who has its key is a member.
@@ -22,6 +23,8 @@ pub const MOST: usize = 4096;
 pub const MAX_BYTES: usize = 2 * 1024 * 1024;
 /// Maximum number of earlier certificates that are passed on beside the latest ones.
 const MAX_EARLIER: usize = 1024;
+/// Round of a removal that nothing replaces.
+const FOR_GOOD: u32 = u32::MAX;
 /// Maximum number of certificates that a node shows.
 const MAX_PATH: usize = 32;
 /// Maximum size of what it shows.
@@ -100,6 +103,8 @@ pub enum Refused {
     NoRight,
     #[error("the cluster has had {MOST} members, and can have no more")]
     TooMany,
+    #[error("that node is out for good")]
+    ForGood,
 }
 
 /// Certificates by their nodes.
@@ -123,6 +128,11 @@ impl Table {
         if let Some(old) = old.filter(|_| self.earlier.len() < MOST) {
             self.earlier.insert((old.node, old.round), old);
         }
+    }
+    /// Returns whether `host` has signed for a node, even if somebody else has done so since.
+    fn has_let_in(&self, host: NodeId, guest: &Certificate) -> bool {
+        let mut earlier = self.earlier.range((guest.node, 0)..=(guest.node, u32::MAX));
+        guest.by == host || earlier.any(|(_, c)| c.by == host)
     }
     /// Returns whether a certificate would count, if its signer may decide.
     fn is_news(&self, new: &Certificate) -> bool {
@@ -269,6 +279,16 @@ impl Members {
         at_ms: u64,
     ) -> Certificate {
         let round = table.get(&node).map_or(1, |last| last.round.saturating_add(1));
+        self.sign(node, name, round, rights, at_ms)
+    }
+    fn sign(
+        &self,
+        node: NodeId,
+        name: &str,
+        round: u32,
+        rights: Rights,
+        at_ms: u64,
+    ) -> Certificate {
         let (name, by) = (name.chars().take(MAX_NAME / 4).collect(), self.keys.id());
         let mut new = Certificate { node, name, round, rights, at_ms, by, sig: Sig([0; 64]) };
         new.sig = self.keys.sign(&new.signed());
@@ -290,13 +310,16 @@ impl Members {
         if !table.has_room_for(&node) {
             return Err(Refused::TooMany);
         }
+        if rights != Rights::NONE && table.get(&node).is_some_and(|c| c.round == FOR_GOOD) {
+            return Err(Refused::ForGood);
+        }
         let mut new = vec![self.certify(table, node, name, rights, at_ms)];
         if rights == Rights::NONE {
             // Not whom it has put out: a thief may have done that.
             let let_in = table
                 .latest
                 .values()
-                .filter(|c| c.by == node && may(table, c.node, Rights::MEMBER));
+                .filter(|c| table.has_let_in(node, c) && may(table, c.node, Rights::MEMBER));
             let others = let_in.filter(|c| c.node != node && c.node != self.keys.id());
             new.extend(others.map(|c| self.certify(table, c.node, &c.name, c.rights, c.at_ms)));
         }
@@ -312,6 +335,31 @@ impl Members {
             said.into_iter().partition(|c| c.rights.include(Rights::INVITE));
         let (guests, outs) = others.into_iter().partition(|c| c.rights.include(Rights::MEMBER));
         [table.let_in(hosts), table.put_out(outs), table.let_in(guests)].concat()
+    }
+    /// Returns the certificates by which nodes are members here although `by` has put them out, as it has `said`.
+    pub(crate) fn against_removals(&self, by: NodeId, said: &[Certificate]) -> Vec<Certificate> {
+        let table = self.table.read();
+        let Some(table) = table.as_ref() else { return Vec::new() };
+        let removals = said.iter().filter(|c| c.by == by && c.rights == Rights::NONE);
+        let in_vain = removals.filter(|c| may(table, c.node, Rights::MEMBER));
+        in_vain.take(MAX_PATH).flat_map(|c| table.path(c.node)).collect()
+    }
+    /// Puts out for good whom this node has put out, if a member has `said` a later certificate for it that was not taken here: that member
+    /// would overlook the removal. Returns what others have to know.
+    pub(crate) fn insist(&self, said: &[Certificate]) -> Vec<Certificate> {
+        let (mut table, me, mut news) = (self.table.write(), self.keys.id(), Vec::new());
+        let Some(table) = table.as_mut().filter(|t| may(t, me, Rights::INVITE)) else {
+            return news;
+        };
+        for later in said.iter().filter(|c| c.rights != Rights::NONE) {
+            let own = table.get(&later.node).filter(|c| c.by == me && c.rights == Rights::NONE);
+            if let Some(own) = own.filter(|own| later.replaces(own) && later.is_valid()) {
+                let last = self.sign(own.node, &own.name, FOR_GOOD, Rights::NONE, own.at_ms);
+                table.insert(last.clone());
+                news.push(last);
+            }
+        }
+        news
     }
     /// Takes what somebody shows who has the key, and is perhaps no member.
     pub(crate) fn look_at(&self, mut shown: Vec<Certificate>) {

@@ -12,7 +12,7 @@ use filch_types::usage::Pause;
 
 /// Returns the name of a node for people.
 pub(crate) fn node(node: &NodeRef) -> String {
-    if node.name.is_empty() { node.id.short() } else { node.name.clone() }
+    if node.name.is_empty() { node.id.short() } else { escaped(&node.name, hides).collect() }
 }
 
 /// Returns the names of nodes as a list, each once: a machine that was set up again is a new node of the old name.

@@ -219,6 +219,51 @@ fn each_removal_counts_and_no_admission() {
     }
 }
 
+/// Found with a modified member, which signed later certificates for itself and showed them to one member only.
+#[test]
+fn who_gets_around_its_removal_is_out_for_good() {
+    for round in [2, 3, 1000, u32::MAX] {
+        let a = founder();
+        let (b, eve) = (join(&a, 2, Rights::INVITE), join(&a, 3, Rights::INVITE));
+        b.take(a.history().unwrap());
+        b.take(vec![eve.sign(id(&eve), "eve", round, Rights::INVITE, 0)]);
+        let removal = a.decide(id(&eve), "eve", Rights::NONE, 0).unwrap();
+        b.take(removal.clone());
+        assert_eq!(meets(&b, &eve), round > 2);
+        let against = b.against_removals(id(&a), &removal);
+        assert_eq!(a.take(against.clone()), []);
+        b.take(a.insist(&against));
+        assert!(!meets(&b, &eve) && a.digest() == b.digest() && a.insist(&against).is_empty());
+        let again = b.decide(id(&eve), "eve", Rights::MEMBER, 0);
+        assert_eq!(again.err(), (round > 2).then_some(Refused::ForGood));
+    }
+}
+
+#[test]
+fn whom_another_member_lets_in_again_is_a_member_for_its_remover() {
+    let a = founder();
+    let (b, c) = (join(&a, 2, Rights::INVITE), join(&a, 3, Rights::MEMBER));
+    let removal = a.decide(id(&c), "c", Rights::NONE, 0).unwrap();
+    b.take(a.history().unwrap());
+    // The remover has not heard of this one.
+    let d = join(&b, 4, Rights::INVITE);
+    d.decide(id(&c), "c", Rights::MEMBER, 0).unwrap();
+    let against = d.against_removals(id(&a), &removal);
+    a.take(against.clone());
+    assert!(a.insist(&against).is_empty() && meets(&a, &c));
+}
+
+#[test]
+fn a_guest_that_signs_for_itself_is_named_when_its_host_goes() {
+    let a = founder();
+    let eve = join(&a, 2, Rights::INVITE);
+    let guest = join(&eve, 3, Rights::INVITE);
+    guest.decide(id(&guest), "guest", Rights::INVITE, 0).unwrap();
+    a.take(guest.history().unwrap());
+    let news = a.decide(id(&eve), "eve", Rights::NONE, 0).unwrap();
+    assert_eq!(Vec::from_iter(news.iter().map(|c| c.node)), [id(&eve), id(&guest)]);
+}
+
 #[test]
 fn a_changed_certificate_is_worth_nothing() {
     let a = founder();
