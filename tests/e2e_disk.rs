@@ -1,6 +1,8 @@
 //! Tests of full disks: commands are refused with a reason, nodes do not crash (P2), and finished
 //! jobs make room.
 
+use rustix::process::Signal;
+
 use crate::harness::cluster::job_id;
 use crate::harness::disk::{self, possible};
 use crate::harness::{
@@ -133,6 +135,11 @@ fn a_node_with_a_full_disk_lets_others_answer() {
         let said = full.filch(ask).run().ok().text();
         assert!(said.contains("succeeded") && !said.contains("running"), "{ask:?}: {said}");
     }
+    let unread = job_id(&n.filch(["submit", "echo", "precious"]).run().ok());
+    n.succeeded(&unread, LONG);
+    full.shell(&format!("filch wait {unread} > /dev/full")).run().tells(&["No space left"]);
+    let spared = n.filch(["prune", "--dry-run"]).run().ok().text();
+    assert!(spared.contains(&id[..8]) && !spared.contains(&unread[..8]), "{spared}");
     let done = full.filch(["fetch", &id]).run().expect(4);
     done.tells(&["the disk is full", &full.data().display().to_string(), "run the command on n0"]);
     std::fs::remove_file(&ballast).unwrap();
@@ -140,6 +147,32 @@ fn a_node_with_a_full_disk_lets_others_answer() {
         let done = full.filch(["fetch", &id]).run();
         check(done.code() == 0 && tree(&full.work()).len() == 3, &done)
     });
+    c.down();
+}
+
+#[test]
+fn output_through_a_node_that_falls_silent_goes_on() {
+    if !possible("output_through_a_node_that_falls_silent_goes_on") {
+        return;
+    }
+    let owner = NodeOptions { slots: Some(0), ..NodeOptions::default() };
+    let c =
+        Cluster::of(&[owner, NodeOptions::default(), NodeOptions { slots: Some(0), ..small(24) }]);
+    let (n, full, go) = (&c.nodes[0], &c.nodes[2], c.path("go"));
+    let task = format!("echo one; until test -e {}; do sleep 0.05; done; echo two", go.display());
+    let id = job_id(&n.filch(["submit", &task]).run().ok());
+    disk::fill(&full.data().join("ballast"));
+    until("it knows that it is full", LONG, || {
+        let shown = full.filch(["doctor"]).run().text();
+        check(shown.contains("it is full"), shown)
+    });
+    let mut follower = full.filch(["logs", "--follow", &id, "0"]).start();
+    follower.until("the first line", |out, _| out.contains("one").then_some(()));
+    n.signal(Signal::STOP);
+    std::fs::write(go, "").unwrap();
+    follower.until("the second line", |out, _| out.contains("two").then_some(()));
+    n.signal(Signal::CONT);
+    follower.wait().ok();
     c.down();
 }
 

@@ -6,10 +6,11 @@
 //! from them.
 
 use std::io;
+use std::time::Duration;
 
 use axum::Json;
 use axum::body::Body;
-use axum::extract::{Request, State};
+use axum::extract::{Extension, Request, State};
 use axum::http::{Uri, header};
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
@@ -24,6 +25,14 @@ use hyper_util::service::TowerToHyperService;
 
 use super::problem::{Fail, fail};
 use super::{App, SharedApp, about_jobs, full, input, jobs};
+use crate::transfer::Patient;
+
+/// How long a stream between the two nodes may carry nothing. Clients ask again when one ends.
+const PATIENCE: Duration = Duration::from_secs(120);
+
+/// Marks a request that another node has passed on.
+#[derive(Clone, Copy)]
+pub struct Relayed;
 
 /// Returns those of the `keepers` that can answer for a job if this node cannot know enough, the owner first.
 async fn others(app: &App, view: &JobView, keepers: &[NodeId]) -> Vec<NodeId> {
@@ -112,22 +121,39 @@ fn with_progress(own: JobDetail, told: JobDetail) -> JobDetail {
     }
 }
 
-async fn ask(app: &App, node: NodeId, uri: &Uri) -> io::Result<Response> {
-    let stream = TokioIo::new(app.live.api(node).await?);
+async fn ask(app: &SharedApp, node: NodeId, uri: &Uri) -> io::Result<Response> {
+    let stream = TokioIo::new(Patient::new(app.live.api(node).await?, PATIENCE));
     let (mut sender, connection) =
         hyper::client::conn::http1::handshake(stream).await.map_err(io::Error::other)?;
-    // The task ends when the answer was read or dropped.
-    tokio::spawn(connection);
+    // The task ends when the answer was read or dropped. A stream does not tell that its silent connection was closed.
+    let app = app.clone();
+    tokio::spawn(async move {
+        tokio::select! {
+            _ = connection => {}
+            () = gone(&app, node) => {}
+        }
+    });
     let request = Request::get(uri.clone()).header(header::HOST, "localhost").body(Body::empty());
     let answer = sender.send_request(request.map_err(io::Error::other)?).await;
     Ok(answer.map_err(io::Error::other)?.map(Body::new))
 }
 
+/// Waits until a node is no longer believed alive.
+async fn gone(app: &App, node: NodeId) {
+    let is_alive = move |n: &Node| n.peers().iter().any(|p| p.id == node && p.alive);
+    loop {
+        tokio::time::sleep(Duration::from_secs(1)).await;
+        if !app.driver.read(is_alive).await.unwrap_or_default() {
+            return;
+        }
+    }
+}
+
 /// Answers the requests of a peer about jobs, until it closes the stream.
 pub async fn answer(app: SharedApp, stream: BlobStream) {
-    let service = TowerToHyperService::new(about_jobs().with_state(app));
+    let service = TowerToHyperService::new(about_jobs().layer(Extension(Relayed)).with_state(app));
     let served = hyper::server::conn::http1::Builder::new()
-        .serve_connection(TokioIo::new(stream), service)
+        .serve_connection(TokioIo::new(Patient::new(stream, PATIENCE)), service)
         .await;
     if let Err(error) = served {
         tracing::debug!(%error, "a peer that asked about a job is gone");

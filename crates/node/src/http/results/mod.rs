@@ -6,7 +6,7 @@ mod news;
 
 use std::time::{Duration, Instant};
 
-use axum::extract::{Path, State};
+use axum::extract::{Extension, Path, State};
 use axum::http::HeaderMap;
 use axum::response::Response;
 use filch_api::{JobState, ResultLine, SubmitLine, routes};
@@ -44,6 +44,9 @@ pub struct ResultsQuery {
     /// See [`routes::WITHOUT_FILES`]. Older nodes refuse an unknown parameter, but not an unknown header.
     #[serde(skip)]
     without_files: bool,
+    /// True if another node asks. Whether its client gets the results is not known here, so they do not count as fetched.
+    #[serde(skip)]
+    is_relayed: bool,
 }
 
 #[derive(Deserialize, Clone, Copy, PartialEq, Eq)]
@@ -58,7 +61,9 @@ pub async fn results(
     Path(id): Path<String>,
     Query(mut options): Query<ResultsQuery>,
     headers: HeaderMap,
+    relayed: Option<Extension<relay::Relayed>>,
 ) -> Result<Response, Fail> {
+    options.is_relayed = relayed.is_some();
     let (name, value) = routes::WITHOUT_FILES;
     options.without_files = headers.get(name).is_some_and(|given| given == value);
     // A client that follows sees new results as they come. Other clients want all results that any
@@ -117,6 +122,7 @@ struct Reader {
     stage: Stage,
     follow: bool,
     ordered: bool,
+    is_relayed: bool,
     without_files: bool,
     sent: RangeSet,
     /// Tasks whose results may be due.
@@ -160,6 +166,7 @@ impl Reader {
             follow: options.follow,
             ordered: options.ordered,
             without_files: options.without_files,
+            is_relayed: options.is_relayed,
             sent,
             todo,
             absent: None,
@@ -209,7 +216,7 @@ impl Reader {
                 // Files that could not be written are still only here.
                 let written = delivery.as_ref().is_none_or(|d| d.failed == 0);
                 lines.flush().await?;
-                if is_complete && self.is_whole() && written {
+                if is_complete && self.is_whole() && written && !self.is_relayed {
                     self.app.keeper.seen(self.job, self.begun);
                 }
                 return Ok(lines.now(&ResultLine::End { counts, state, delivery }).await?);
