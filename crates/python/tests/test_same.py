@@ -856,6 +856,51 @@ class Same(unittest.TestCase):
         """
         self.prints(text, "a a a a a a a a\nbb\n")
 
+    def test_an_initializer_prepares_global_variables_and_not_copies(self):
+        text = """
+            import functools, os, pathlib, random, sys
+            pathlib.Path("scoring.py").write_text("class Model:\\n    w = 1\\n    def load(self, w): self.w = w\\nmodel = Model()\\n")
+            import scoring
+            model, table, rng = scoring.Model(), {"w": 1}, random.Random()
+            def setup(one, w): one.load(w)
+            def replace():
+                global slow
+                slow = functools.partial(int, 10)
+            def slow(): return 1
+            for first, args, read in [
+                (model.load, (10,), lambda: model.w),
+                (setup, (model, 10), lambda: model.w),
+                (functools.partial(setup, one=model, w=10), (), lambda: model.w),
+                (scoring.model.load, (10,), lambda: scoring.model.w),
+                (table.update, ({"w": 10},), lambda: table["w"]),
+                (rng.seed, (1,), lambda: 10 * (rng.random() == random.Random(1).random())),
+                (os.environ.update, ({"WEIGHT": "10"},), lambda: os.environ.get("WEIGHT")),
+                (sys.path.append, ("10",), lambda: sys.path[-1]),
+                (replace, (), slow),
+            ]:
+                with Pool(1, initializer=first, initargs=args) as pool: print(pool.submit(read).result())
+        """
+        self.prints(text, "10\n" * 9)
+
+    def test_what_an_initializer_prepares_in_vain_is_said(self):
+        text = """
+            import io, pathlib, sys
+            sys.stderr = io.StringIO()
+            pathlib.Path("scoring.py").write_text("weights = {}")
+            import scoring
+            table, rate = {"w": 1}, [1]
+            def load(weights): table["w"] = weights["w"] = 10 * rate[0]
+            def read(): return table["w"] * rate[0]
+            with Pool(1, initializer=load, initargs=(scoring.weights,)) as pool:
+                print(pool.submit(read).result())
+                rate[0] = 2
+                print(pool.submit(read).result())
+                table["title"] = "weights"
+                print(pool.submit(read).result())
+            print(*(line.split(",")[0] for line in sys.stderr.getvalue().splitlines()), sep="\\n")
+        """
+        self.prints(text, "10\n20\n2\nfilch: the initializer has changed a copy of scoring.weights\nfilch: this program has changed 'table'\n")
+
     def test_all_calls_begin_where_the_initializer_has_gone(self):
         text = """
             import os, pathlib

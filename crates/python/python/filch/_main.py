@@ -89,10 +89,66 @@ def take(variables: dict, versions: dict, values: dict) -> None:
         if known.get(name) != version:
             # What was set here before the program sent it is newer, such as a model that an initializer has loaded.
             if name in known or name not in variables:
+                if (module, name) in given:
+                    tell_if_prepared(module, name)
                 variables[name] = values[name]
             known[name] = version
         elif name in variables:
             values[name] = variables[name]  # One copy is enough.
+
+
+#: The variables that have come with the initializer, as they were before it ran: value and `digest`, by module and name.
+given: dict = {}
+
+
+def digest(value) -> "int | None":
+    """Returns a number that is another one if a value changes inside; `None` if it cannot be pickled."""
+    try:
+        return hash(Frozen(value).data)
+    except Exception:
+        return None
+
+
+def note_given() -> None:
+    """Fills `given`."""
+    for module in [module for modules in programs.values() for module in modules.values()]:
+        variables = vars(module)
+        given.update({(module, name): (variables[name], digest(variables[name])) for name in variables[STATE][1].keys() & variables.keys()})
+
+
+def tell_if_prepared(module: types.ModuleType, name: str) -> None:
+    """Says that the program's value of a variable takes the place of what the initializer has made of it."""
+    (value, before), now = given.pop((module, name)), vars(module).get(name)
+    if now is not value or digest(now) != before:
+        sys.modules["filch_worker"].notes.append(
+            "this program has changed %r, also if it has only filled a cache in it, so workers lose what the initializer has made of it. "
+            "Let the initializer set a variable that the program does not use" % name
+        )
+
+
+#: Arguments of the initializer that are variables of the user's modules in the program: name, copy, and its `digest`.
+copies: list = []
+
+
+def copy_of(name: str, value):
+    """Returns such an argument."""
+    copies.append((name, value, digest(value)))
+    return value
+
+
+def tell_of_copies() -> None:
+    """Says which of them the initializer has changed."""
+    text = "the initializer has changed a copy of %s, which functions do not see: name the variable in the initializer, in place of `initargs`"
+    sys.modules["filch_worker"].notes.extend(text % name for name, value, before in copies if digest(value) != before)
+    copies.clear()
+
+
+def as_prepared(function):
+    """Returns a function of the program, or what the initializer has put in its place."""
+    variables, name = getattr(function, "__globals__", {}), getattr(function, "__qualname__", None)
+    value, _ = given.get((variables.get(STATE, [None])[0], name), (None, None))
+    is_that = type(function) is type(value) is types.FunctionType and value.__code__ == function.__code__
+    return variables.get(name, function) if is_that else function
 
 
 #: Variables of the user's modules that the program has changed: their versions, what brought them, and their values after the import, by module and name.

@@ -17,6 +17,7 @@ import re
 import sys
 import threading
 import time
+import types
 import warnings
 import zipfile
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
@@ -454,8 +455,62 @@ def _loggers() -> list[tuple[str, int, bool]]:
     return found
 
 
+class _Call:
+    """Stands for what a function returns on a worker."""
+
+    def __init__(self, function: Callable[..., Any], *args: Any):
+        self.reduced = _main.apply, (function, *args)
+
+    def __reduce__(self) -> tuple:
+        return self.reduced
+
+
+def _names_of(value: Any, module: types.ModuleType) -> list[str]:
+    return [name for name, one in vars(module).copy().items() if one is value and name.isidentifier()]
+
+
+def _as_argument(value: Any) -> Any:
+    """Returns what stands for an argument of an initializer: the variable, if it is one of the script. One of a module is a copy, for the module
+    may have another value on a worker."""
+    if not _imports.has_identity(value):
+        return value
+    for module in _imports.own():
+        if names := _names_of(value, module):
+            return _Call(_main.copy_of, f"{module.__name__}.{names[0]}", value)
+    return _of_script(value)
+
+
+def _of_script(value: Any) -> Any:
+    """Returns what stands for the variables of the script that have a value, or the value if there are none."""
+    script = sys.modules["__main__"]
+    names = [name for name in _names_of(value, script) if not _imports.home(script, name, value)]
+    return _Call(eval(f"lambda: [{', '.join(names)}][0]", vars(script))) if names else value
+
+
+def _as_owner(value: Any) -> Any:
+    """Returns what stands for the `self` of an initializer: the global variable, if it is one."""
+    if not (_imports.has_identity(value) or _main.is_random(value)):
+        return value
+    for module in os, sys, *_imports.own():
+        if names := _names_of(value, module):
+            return _Call(eval(f"lambda: module.{names[0]}", {"module": module}))
+    return _of_script(value)
+
+
+def _on_variables(first: Any) -> Any:
+    """Returns what stands for an initializer, so that one such as `model.load` prepares a global variable, and not its copy."""
+    if type(first) is functools.partial:
+        keywords = {key: _as_argument(one) for key, one in first.keywords.items()}
+        return _Call(functools.partial(functools.partial, **keywords), _on_variables(first.func), *map(_as_argument, first.args))
+    if type(first) not in (types.MethodType, types.BuiltinMethodType):
+        return _as_owner(first)
+    owner = first.__self__ if _pickler.offered(first) else _as_owner(first.__self__)
+    return first if owner is first.__self__ else _Call(getattr, owner, first.__name__)
+
+
 def initializer(first: Callable[..., Any], args: tuple) -> bytes:
     """Packs what each worker calls before its first function. No two are equal."""
+    first, args = _on_variables(first), tuple(map(_as_argument, args))
 
     def pack(uses: _pickler.Uses) -> tuple:
         uses.prepares = True

@@ -283,7 +283,7 @@ class Functions:
                     filch_main.drawing.clear()
                     filch_main.restore(head["imported"])
                     function, steps = filch_main.with_steps(self.load, file)
-                    known = function, head, steps, tuple(filch_main.drawing), file.tell()
+                    known = filch_main.as_prepared(function), head, steps, tuple(filch_main.drawing), file.tell()
                     self.drop_outdated(head["name"])
                     self.versions = head["versions"]
             else:
@@ -365,7 +365,9 @@ class Functions:
             states = filch_main.states() if may_seed else None
             directory, self.first = os.getcwd(), first  # Its cells last as long as it does.
             caches, variables = {cache: cache.cache_info()[:2] for cache in filch_main.caches()}, dict(os.environ)
+            filch_main.note_given()
             finished(first, args, {})
+            filch_main.tell_of_copies()
             self.own = {name for name, _ in variables.items() ^ os.environ.items()}
             choose(directory)
             filch_main.prepared = [cache for cache in filch_main.caches() if cache.cache_info()[:2] != caches.get(cache, (0, 0))]
