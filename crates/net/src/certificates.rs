@@ -23,6 +23,9 @@ pub const MOST: usize = 4096;
 pub const MAX_BYTES: usize = 2 * 1024 * 1024;
 /// Maximum number of earlier certificates that are passed on beside the latest ones.
 const MAX_EARLIER: usize = 1024;
+/// Rounds that a removal is ahead of the last certificate. Members that have not heard of it may sign anew for the same node meanwhile, each
+/// time with one round more, and that must not undo it.
+const REMOVAL_LEAD: u32 = 1024;
 /// Round of a removal that nothing replaces.
 const FOR_GOOD: u32 = u32::MAX;
 /// Maximum number of certificates that a node shows.
@@ -54,7 +57,7 @@ pub struct Certificate {
     pub node: NodeId,
     /// Name of the machine when it was let in.
     pub name: String,
-    /// Number of the decision about this node, from 1. The last one counts.
+    /// Number of the decision about this node, from 1. The highest one counts.
     round: u32,
     pub rights: Rights,
     /// Time of the decision in milliseconds since 1970, by the clock of `by`.
@@ -103,7 +106,7 @@ pub enum Refused {
     NoRight,
     #[error("the cluster has had {MOST} members, and can have no more")]
     TooMany,
-    #[error("that node is out for good")]
+    #[error("that node is out for good: the machine can come back only without its data directory")]
     ForGood,
 }
 
@@ -168,7 +171,8 @@ impl Table {
         loop {
             let before = said.len();
             said.retain(|new| {
-                if !self.is_news(new) {
+                // Only the first member signs for itself. Another one would shed its host so, and stay when that is put out.
+                if !self.is_news(new) || new.by == new.node {
                     return false;
                 }
                 if !may(self, new.by, Rights::INVITE) {
@@ -278,7 +282,8 @@ impl Members {
         rights: Rights,
         at_ms: u64,
     ) -> Certificate {
-        let round = table.get(&node).map_or(1, |last| last.round.saturating_add(1));
+        let lead = if rights == Rights::NONE { REMOVAL_LEAD } else { 1 };
+        let round = table.get(&node).map_or(0, |last| last.round).saturating_add(lead);
         self.sign(node, name, round, rights, at_ms)
     }
     fn sign(

@@ -219,23 +219,26 @@ fn each_removal_counts_and_no_admission() {
     }
 }
 
-/// Found with a modified member, which signed later certificates for itself and showed them to one member only.
+/// Found with a modified member, which had a made-up guest sign later certificates for it, and showed them to one member only.
 #[test]
 fn who_gets_around_its_removal_is_out_for_good() {
-    for round in [2, 3, 1000, u32::MAX] {
+    for round in [2, 1 + REMOVAL_LEAD, 2 + REMOVAL_LEAD, u32::MAX] {
+        let is_later = round > 1 + REMOVAL_LEAD;
         let a = founder();
         let (b, eve) = (join(&a, 2, Rights::INVITE), join(&a, 3, Rights::INVITE));
         b.take(a.history().unwrap());
-        b.take(vec![eve.sign(id(&eve), "eve", round, Rights::INVITE, 0)]);
+        let guest = join(&eve, 4, Rights::INVITE);
+        b.take(guest.history().unwrap());
+        b.take(vec![guest.sign(id(&eve), "eve", round, Rights::INVITE, 0)]);
         let removal = a.decide(id(&eve), "eve", Rights::NONE, 0).unwrap();
         b.take(removal.clone());
-        assert_eq!(meets(&b, &eve), round > 2);
+        assert_eq!(meets(&b, &eve), is_later);
         let against = b.against_removals(id(&a), &removal);
         assert_eq!(a.take(against.clone()), []);
         b.take(a.insist(&against));
-        assert!(!meets(&b, &eve) && a.digest() == b.digest() && a.insist(&against).is_empty());
+        assert!(!meets(&b, &eve) && !meets(&b, &guest) && a.insist(&against).is_empty());
         let again = b.decide(id(&eve), "eve", Rights::MEMBER, 0);
-        assert_eq!(again.err(), (round > 2).then_some(Refused::ForGood));
+        assert_eq!(again.err(), is_later.then_some(Refused::ForGood));
     }
 }
 
@@ -254,12 +257,33 @@ fn whom_another_member_lets_in_again_is_a_member_for_its_remover() {
 }
 
 #[test]
-fn a_guest_that_signs_for_itself_is_named_when_its_host_goes() {
+fn a_removal_outlasts_what_others_have_signed_anew_meanwhile() {
+    let a = founder();
+    let [b, d, x] = [2, 3, 4].map(|n| join(&a, n, Rights::INVITE));
+    let c = join(&x, 5, Rights::MEMBER);
+    [&a, &b, &d].iter().for_each(|member| drop(member.take(c.history().unwrap())));
+    d.take(b.decide(id(&x), "x", Rights::NONE, 0).unwrap());
+    d.decide(id(&b), "b", Rights::NONE, 0).unwrap();
+    d.take(a.decide(id(&c), "c", Rights::NONE, 0).unwrap());
+    a.take(d.history().unwrap());
+    assert!(!meets(&a, &c) && !meets(&d, &c));
+}
+
+#[test]
+fn nobody_signs_for_itself() {
+    let a = founder();
+    let b = join(&a, 2, Rights::INVITE);
+    assert_eq!(a.take(b.decide(id(&b), "b", Rights::INVITE, 0).unwrap()), []);
+}
+
+#[test]
+fn guests_that_sign_for_each_other_are_named_when_their_host_goes() {
     let a = founder();
     let eve = join(&a, 2, Rights::INVITE);
     let guest = join(&eve, 3, Rights::INVITE);
-    guest.decide(id(&guest), "guest", Rights::INVITE, 0).unwrap();
-    a.take(guest.history().unwrap());
+    let other = join(&guest, 4, Rights::INVITE);
+    other.decide(id(&guest), "guest", Rights::INVITE, 0).unwrap();
+    a.take(other.history().unwrap());
     let news = a.decide(id(&eve), "eve", Rights::NONE, 0).unwrap();
     assert_eq!(Vec::from_iter(news.iter().map(|c| c.node)), [id(&eve), id(&guest)]);
 }

@@ -52,9 +52,7 @@ fn refused(e: Refused) -> Fail {
             "to shut somebody out, make a new key with `filch keygen` and start all other nodes with it"
         }
         Refused::NoRight => "ask on a machine that `filch members` lists as one that may",
-        Refused::ForGood => {
-            "remove its data there, with `rm -r ~/.local/share/filch`, and let it in as a new one"
-        }
+        Refused::ForGood => "`rm -r ~/.local/share/filch` there, then let it in again",
         Refused::TooMany => "start a new cluster",
     };
     fail(Code::Refused, e).hint(hint)
