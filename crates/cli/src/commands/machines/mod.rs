@@ -307,6 +307,10 @@ fn look(ssh: &Ssh, host: &str) -> Result<MachineFacts, Error> {
 
 /// Returns the program for a machine: this one, or the one beside it for another architecture.
 fn program(arch: &str) -> Result<PathBuf, Error> {
+    // The other machine has chosen the word, and gets the file.
+    if !arch.bytes().all(|b| b.is_ascii_alphanumeric() || b == b'_') {
+        return Err(unknown(arch));
+    }
     let own = std::env::current_exe()?;
     let other = own.with_file_name(format!("filch-{arch}"));
     if other.exists() {

@@ -1,6 +1,8 @@
 //! Commands on other machines, with the person's own ssh: its configuration, keys, jump hosts and ports.
 
+use std::fs::Permissions;
 use std::io::Write;
+use std::os::unix::fs::PermissionsExt;
 use std::process::{Command, Output, Stdio};
 
 use filch_types::template::push_quoted;
@@ -32,7 +34,11 @@ impl Ssh {
                 "leave it out, or write it like 'ssh -p 2222'",
             ));
         }
-        Ok(Self { words, sockets: tempfile::Builder::new().prefix("filch-ssh-").tempdir()? })
+        // Who can put a socket there answers in place of the other machine, and gets the key.
+        let private = Permissions::from_mode(0o700);
+        let sockets =
+            tempfile::Builder::new().prefix("filch-ssh-").permissions(private).tempdir()?;
+        Ok(Self { words, sockets })
     }
 
     fn command(&self, host: &str, script: &str) -> Command {
@@ -100,5 +106,16 @@ impl Drop for Ssh {
                 .stderr(Stdio::null())
                 .status();
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn nobody_else_reaches_the_sockets() {
+        let ssh = Ssh::new("ssh").unwrap();
+        assert_eq!(ssh.sockets.path().metadata().unwrap().permissions().mode() & 0o077, 0);
     }
 }
