@@ -121,10 +121,13 @@ fn a_node_with_a_full_disk_lets_others_answer() {
     let id = job_id(&n.filch(["submit", "--array", "1-3", "-o", "out/{}", &task]).run().ok());
     let mut early = full.filch(["wait", "-k", &id]).start();
     early.until("it follows the job", |_, err| err.contains("1 running").then_some(()));
+    let mut watcher = full.filch(["watch", &id]).start();
+    watcher.until("it watches the job", |out, _| out.contains("0 of 3").then_some(()));
     let ballast = full.data().join("ballast");
     disk::fill(&ballast);
     std::fs::write(&go, "").unwrap();
     n.succeeded(&id, LONG);
+    watcher.wait().ok();
 
     let all = n.filch(["wait", "-k", &id]).run().ok().text();
     assert_eq!(early.wait().ok().text(), all);

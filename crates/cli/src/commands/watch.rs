@@ -62,6 +62,9 @@ async fn lines(cx: &Context, job: JobId) -> Result<u8, Error> {
         let known = next.map(|next| next.jobs.into_iter().find(|j| j.summary.job == job));
         let now = match known {
             Some(None) => screen::look(cx, job).await?,
+            Some(Some(now)) if !now.summary.state.is_over() => {
+                screen::ended(cx, job).await.or(Some(now))
+            }
             known => known.flatten(),
         };
         let Some(now) = now else {

@@ -105,6 +105,11 @@ pub(crate) async fn show(cx: &Context, job: Option<JobId>) -> Result<Option<JobN
         if let Some(now) = state.followed().filter(|j| job.is_some() && j.summary.state.is_over()) {
             return Ok(Some(now.clone()));
         }
+        if let Some(job) = job.filter(|_| !state.away)
+            && let Some(now) = ended(cx, job).await
+        {
+            return Ok(Some(now));
+        }
         terminal.draw(|size| views::screen(&state, size))?;
         tokio::select! {
             next = following(cx, &mut lines) => state.take(next),
@@ -126,6 +131,11 @@ pub(crate) async fn look(cx: &Context, job: JobId) -> Result<Option<JobNow>, Err
         Err(e) if !e.away().is_empty() => Ok(None),
         detail => Ok(Some(now(detail?.summary))),
     }
+}
+
+/// Returns a job if it has ended. The pictures of a node without room for its results never say so.
+pub(crate) async fn ended(cx: &Context, job: JobId) -> Option<JobNow> {
+    look(cx, job).await.ok()?.filter(|now| now.summary.state.is_over())
 }
 
 /// Returns a job as pictures have it.
