@@ -862,6 +862,11 @@ class Same(unittest.TestCase):
             pathlib.Path("scoring.py").write_text("class Model:\\n    w = 1\\n    def load(self, w): self.w = w\\nmodel = Model()\\n")
             import scoring
             model, table, rng = scoring.Model(), {"w": 1}, random.Random()
+            from scoring import model as alias
+            variants = []
+            for k in 10, 20:
+                def variant(k=k): return k
+                variants.append(variant)
             def setup(one, w): one.load(w)
             def replace():
                 global slow
@@ -877,10 +882,25 @@ class Same(unittest.TestCase):
                 (os.environ.update, ({"WEIGHT": "10"},), lambda: os.environ.get("WEIGHT")),
                 (sys.path.append, ("10",), lambda: sys.path[-1]),
                 (replace, (), slow),
+                (alias.load, (10,), lambda: alias.w),
+                (lambda: variant(), (), variants[0]),
             ]:
                 with Pool(1, initializer=first, initargs=args) as pool: print(pool.submit(read).result())
         """
-        self.prints(text, "10\n" * 9)
+        self.prints(text, "10\n" * 11)
+
+    def test_an_imported_variable_stays_when_its_module_gets_another_one(self):
+        text = """
+            import pathlib
+            pathlib.Path("conf.py").write_text("config = [1]\\ndef load():\\n    global config\\n    config = [2]\\n")
+            import conf
+            from conf import config
+            def read(): return config[0], conf.config[0]
+            print(call(read))
+            conf.load()
+            print(call(read))
+        """
+        self.prints(text, "(1, 1)\n(1, 2)\n")
 
     def test_what_an_initializer_prepares_in_vain_is_said(self):
         text = """
@@ -899,7 +919,7 @@ class Same(unittest.TestCase):
                 print(pool.submit(read).result())
             print(*(line.split(",")[0] for line in sys.stderr.getvalue().splitlines()), sep="\\n")
         """
-        self.prints(text, "10\n20\n2\nfilch: the initializer has changed a copy of scoring.weights\nfilch: this program has changed 'table'\n")
+        self.prints(text, "10\n20\n2\nfilch: the initializer has changed a copy of scoring.weights\nfilch: this program has changed its variable table\n")
 
     def test_all_calls_begin_where_the_initializer_has_gone(self):
         text = """

@@ -103,10 +103,21 @@ given: dict = {}
 
 def digest(value) -> "int | None":
     """Returns a number that is another one if a value changes inside; `None` if it cannot be pickled."""
+    import zlib
+
+    class Sum:
+        number = 0
+
+        def write(self, data) -> None:
+            self.number = zlib.crc32(pickle.PickleBuffer(data).raw(), self.number)
+
+    pickler = _freezer()(found := Sum(), 5)
+    pickler.beside, pickler.is_argument = [], False
     try:
-        return hash(Frozen(value).data)
+        pickler.dump(value)
     except Exception:
         return None
+    return found.number
 
 
 def note_given() -> None:
@@ -121,25 +132,32 @@ def tell_if_prepared(module: types.ModuleType, name: str) -> None:
     (value, before), now = given.pop((module, name)), vars(module).get(name)
     if now is not value or digest(now) != before:
         sys.modules["filch_worker"].notes.append(
-            "this program has changed %r, also if it has only filled a cache in it, so workers lose what the initializer has made of it. "
+            "this program has changed its variable %s, also if it has only filled a cache in it, so workers lose what the initializer has made of it. "
             "Let the initializer set a variable that the program does not use" % name
         )
 
 
-#: Arguments of the initializer that are variables of the user's modules in the program: name, copy, and its `digest`.
+#: What the initializer gets as a copy, although the program may mean a global variable: name, copy, and its `digest`.
 copies: list = []
 
 
 def copy_of(name: str, value):
-    """Returns such an argument."""
+    """Returns such a copy."""
     copies.append((name, value, digest(value)))
     return value
 
 
-def tell_of_copies() -> None:
-    """Says which of them the initializer has changed."""
-    text = "the initializer has changed a copy of %s, which functions do not see: name the variable in the initializer, in place of `initargs`"
-    sys.modules["filch_worker"].notes.extend(text % name for name, value, before in copies if digest(value) != before)
+def references() -> list:
+    """Returns the number of references to each of them."""
+    return [sys.getrefcount(value) for _, value, _ in copies]
+
+
+def tell_of_copies(before: list) -> None:
+    """Says which of them the initializer has changed and kept nowhere. `before`: their `references` before it ran."""
+    text = "the initializer has changed a copy of %s, which functions do not see: let it be a function that names the global variable"
+    for is_kept, (name, value, number) in zip(map(int.__gt__, references(), before), copies):
+        if not is_kept and digest(value) != number:
+            sys.modules["filch_worker"].notes.append(text % name)
     copies.clear()
 
 
@@ -147,8 +165,7 @@ def as_prepared(function):
     """Returns a function of the program, or what the initializer has put in its place."""
     variables, name = getattr(function, "__globals__", {}), getattr(function, "__qualname__", None)
     value, _ = given.get((variables.get(STATE, [None])[0], name), (None, None))
-    is_that = type(function) is type(value) is types.FunctionType and value.__code__ == function.__code__
-    return variables.get(name, function) if is_that else function
+    return variables.get(name, function) if function is value else function
 
 
 #: Variables of the user's modules that the program has changed: their versions, what brought them, and their values after the import, by module and name.
@@ -484,7 +501,7 @@ found_here: weakref.WeakSet = weakref.WeakSet()
 
 def kept(variables: dict, name: str, version: int, code: types.CodeType, make, *args):
     """Returns the beginning of a function of the program, or the function itself if it is here in this version: pickle wants the one of that name."""
-    function = variables.get(name)
+    function, _ = given.get((variables[STATE][0], name)) or (variables.get(name), None)
     if variables[STATE][1].get(name) != version or type(function) is not types.FunctionType or function.__code__ != code:
         return make(*args)
     found_here.add(function)

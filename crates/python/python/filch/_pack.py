@@ -477,24 +477,33 @@ def _as_argument(value: Any) -> Any:
     for module in _imports.own():
         if names := _names_of(value, module):
             return _Call(_main.copy_of, f"{module.__name__}.{names[0]}", value)
-    return _of_script(value)
+    own = _own_names(value)
+    return _variable(own[0], own) if own else value
 
 
-def _of_script(value: Any) -> Any:
-    """Returns what stands for the variables of the script that have a value, or the value if there are none."""
+def _own_names(value: Any) -> list[str]:
+    """Returns the variables of the script that have a value, except those that it has imported under their name."""
     script = sys.modules["__main__"]
-    names = [name for name in _names_of(value, script) if not _imports.home(script, name, value)]
-    return _Call(eval(f"lambda: [{', '.join(names)}][0]", vars(script))) if names else value
+    return [name for name in _names_of(value, script) if not _imports.home(script, name, value)]
+
+
+def _variable(source: str, names: list[str], module: types.ModuleType | None = None) -> _Call:
+    """Returns what stands for the value of an expression in the script on a worker. It becomes that of these variables, too."""
+    lines = [*(f"global {name}" for name in names), " = ".join(["_value", *names, source]), "return _value"]
+    made: dict[str, Any] = {}
+    exec("\n ".join(["def _variable(_module):", *lines]), vars(sys.modules["__main__"]), made)
+    return _Call(made["_variable"], module)
 
 
 def _as_owner(value: Any) -> Any:
     """Returns what stands for the `self` of an initializer: the global variable, if it is one."""
     if not (_imports.has_identity(value) or _main.is_random(value)):
         return value
+    own = _own_names(value)
     for module in os, sys, *_imports.own():
         if names := _names_of(value, module):
-            return _Call(eval(f"lambda: module.{names[0]}", {"module": module}))
-    return _of_script(value)
+            return _variable(f"_module.{names[0]}", own, module)
+    return _variable(own[0], own) if own else _Call(_main.copy_of, f"an object of {type(value).__name__}", value)
 
 
 def _on_variables(first: Any) -> Any:
@@ -503,7 +512,7 @@ def _on_variables(first: Any) -> Any:
         keywords = {key: _as_argument(one) for key, one in first.keywords.items()}
         return _Call(functools.partial(functools.partial, **keywords), _on_variables(first.func), *map(_as_argument, first.args))
     if type(first) not in (types.MethodType, types.BuiltinMethodType):
-        return _as_owner(first)
+        return _as_owner(first) if _imports.defines(type(first)) or type(first).__module__ == "__main__" else first
     owner = first.__self__ if _pickler.offered(first) else _as_owner(first.__self__)
     return first if owner is first.__self__ else _Call(getattr, owner, first.__name__)
 

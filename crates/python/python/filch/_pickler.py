@@ -184,7 +184,8 @@ class _Space:
         value, known = self.variables.get(name), self.known.get(name)
         if self.arrived is not None:
             return _Known(self.arrived.get(name, 0), value, Inside(None), _imports.home(self.module, name, value), Inside(value).can_travel(), [])
-        if known is None or self.own and (known.value is not value or not known.inside.same()):
+        is_left = known and known.home and vars(known.home).get(name) is not value  # Its module has another one by now.
+        if known is None or self.own and (known.value is not value or is_left or not known.inside.same()):
             home, inside = _imports.home(self.module, name, value), Inside(value)
             can_travel = home is None or inside.can_travel()
             inside = inside if can_travel else Inside(None)
@@ -324,6 +325,8 @@ class Uses:
             if space.own and names:
                 for name, known in names.items():
                     self._checks.append((space.variables, name, known.value))
+                    if known.home:
+                        self._checks.append((vars(known.home), name, known.value))
                     self._inside.add(known.inside)
         self._inside.add(self._modules)
         self._has_data = bool(self._inside.data or self._large)

@@ -366,8 +366,9 @@ class Functions:
             directory, self.first = os.getcwd(), first  # Its cells last as long as it does.
             caches, variables = {cache: cache.cache_info()[:2] for cache in filch_main.caches()}, dict(os.environ)
             filch_main.note_given()
+            references = filch_main.references()
             finished(first, args, {})
-            filch_main.tell_of_copies()
+            filch_main.tell_of_copies(references)
             self.own = {name for name, _ in variables.items() ^ os.environ.items()}
             choose(directory)
             filch_main.prepared = [cache for cache in filch_main.caches() if cache.cache_info()[:2] != caches.get(cache, (0, 0))]
