@@ -446,3 +446,15 @@ impl Here<'_> {
         Row { host: host.to_owned(), arch: arch.clone(), slots: new.slots, state: state.to_owned() }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_other_machine_names_no_file() {
+        let said = program("0.1.0/../../.ssh/id").unwrap_err().to_string();
+        assert!(said.contains("something else than expected"), "{said}");
+        assert!(program(std::env::consts::ARCH).is_ok());
+    }
+}
