@@ -27,8 +27,10 @@ use super::problem::{Fail, fail};
 use super::{App, SharedApp, about_jobs, full, input, jobs};
 use crate::transfer::Patient;
 
-/// How long a stream between the two nodes may carry nothing. Clients ask again when one ends.
+/// How long the node that answers may send nothing. A client that follows asks again then.
 const PATIENCE: Duration = Duration::from_secs(120);
+/// How long the node that asks may take nothing: its client may write to a pager.
+const PAUSE: Duration = Duration::from_secs(3600);
 
 /// Marks a request that another node has passed on.
 #[derive(Clone, Copy)]
@@ -153,7 +155,7 @@ async fn gone(app: &App, node: NodeId) {
 pub async fn answer(app: SharedApp, stream: BlobStream) {
     let service = TowerToHyperService::new(about_jobs().layer(Extension(Relayed)).with_state(app));
     let served = hyper::server::conn::http1::Builder::new()
-        .serve_connection(TokioIo::new(Patient::new(stream, PATIENCE)), service)
+        .serve_connection(TokioIo::new(Patient::new(stream, PAUSE)), service)
         .await;
     if let Err(error) = served {
         tracing::debug!(%error, "a peer that asked about a job is gone");
