@@ -863,7 +863,10 @@ class Same(unittest.TestCase):
             import scoring
             model, table, rng = scoring.Model(), {"w": 1}, random.Random()
             from scoring import model as alias
-            variants = []
+            class Heavy(scoring.Model):
+                def load(self, w): self.w = 2 * w
+                def __load(self): self.w = 10
+            heavy, variants = Heavy(), []
             for k in 10, 20:
                 def variant(k=k): return k
                 variants.append(variant)
@@ -882,12 +885,15 @@ class Same(unittest.TestCase):
                 (os.environ.update, ({"WEIGHT": "10"},), lambda: os.environ.get("WEIGHT")),
                 (sys.path.append, ("10",), lambda: sys.path[-1]),
                 (replace, (), slow),
+                (super(Heavy, heavy).load, (10,), lambda: heavy.w),
+                (heavy._Heavy__load, (), lambda: heavy.w),
+                (table.__setitem__, ("w", 10), lambda: table["w"]),
                 (alias.load, (10,), lambda: alias.w),
                 (lambda: variant(), (), variants[0]),
             ]:
                 with Pool(1, initializer=first, initargs=args) as pool: print(pool.submit(read).result())
         """
-        self.prints(text, "10\n" * 11)
+        self.prints(text, "10\n" * 14)
 
     def test_an_imported_variable_stays_when_its_module_gets_another_one(self):
         text = """
@@ -899,8 +905,10 @@ class Same(unittest.TestCase):
             print(call(read))
             conf.load()
             print(call(read))
+            conf.config = config
+            print(call(lambda: config is conf.config))
         """
-        self.prints(text, "(1, 1)\n(1, 2)\n")
+        self.prints(text, "(1, 1)\n(1, 2)\nTrue\n")
 
     def test_what_an_initializer_prepares_in_vain_is_said(self):
         text = """

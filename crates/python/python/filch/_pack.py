@@ -469,16 +469,29 @@ def _names_of(value: Any, module: types.ModuleType) -> list[str]:
     return [name for name, one in vars(module).copy().items() if one is value and name.isidentifier()]
 
 
+def _may_be_prepared(value: Any) -> bool:
+    return _imports.has_identity(value) or _main.is_random(value)
+
+
+def _is_of_own_class(value: Any) -> bool:
+    return type(value).__module__ == "__main__" or _imports.defines(type(value))
+
+
 def _as_argument(value: Any) -> Any:
     """Returns what stands for an argument of an initializer: the variable, if it is one of the script. One of a module is a copy, for the module
     may have another value on a worker."""
-    if not _imports.has_identity(value):
+    if not _may_be_prepared(value):
         return value
     for module in _imports.own():
         if names := _names_of(value, module):
             return _Call(_main.copy_of, f"{module.__name__}.{names[0]}", value)
-    own = _own_names(value)
-    return _variable(own[0], own) if own else value
+    if own := _own_names(value):
+        return _variable(own[0], own)
+    return _copy(value) if _is_of_own_class(value) else value
+
+
+def _copy(value: Any) -> _Call:
+    return _Call(_main.copy_of, f"an object of {type(value).__name__}", value)
 
 
 def _own_names(value: Any) -> list[str]:
@@ -497,13 +510,13 @@ def _variable(source: str, names: list[str], module: types.ModuleType | None = N
 
 def _as_owner(value: Any) -> Any:
     """Returns what stands for the `self` of an initializer: the global variable, if it is one."""
-    if not (_imports.has_identity(value) or _main.is_random(value)):
+    if not _may_be_prepared(value):
         return value
     own = _own_names(value)
     for module in os, sys, *_imports.own():
         if names := _names_of(value, module):
             return _variable(f"_module.{names[0]}", own, module)
-    return _variable(own[0], own) if own else _Call(_main.copy_of, f"an object of {type(value).__name__}", value)
+    return _variable(own[0], own) if own else _copy(value)
 
 
 def _on_variables(first: Any) -> Any:
@@ -511,10 +524,13 @@ def _on_variables(first: Any) -> Any:
     if type(first) is functools.partial:
         keywords = {key: _as_argument(one) for key, one in first.keywords.items()}
         return _Call(functools.partial(functools.partial, **keywords), _on_variables(first.func), *map(_as_argument, first.args))
-    if type(first) not in (types.MethodType, types.BuiltinMethodType):
-        return _as_owner(first) if _imports.defines(type(first)) or type(first).__module__ == "__main__" else first
+    if type(first) not in (types.MethodType, types.BuiltinMethodType, types.MethodWrapperType):
+        return _as_owner(first) if _is_of_own_class(first) else first
     owner = first.__self__ if _pickler.offered(first) else _as_owner(first.__self__)
-    return first if owner is first.__self__ else _Call(getattr, owner, first.__name__)
+    if owner is first.__self__:
+        return first
+    # The name of a method may lead to another one, or to none.
+    return _Call(types.MethodType, first.__func__, owner) if type(first) is types.MethodType and _is_of_own_class(first.__self__) else _Call(getattr, owner, first.__name__)
 
 
 def initializer(first: Callable[..., Any], args: tuple) -> bytes:

@@ -47,6 +47,8 @@ class _Known(NamedTuple):
     #: Whether it can be pickled. Else it travels as the name that it has there.
     can_travel: bool
     cells: list[_Cell]
+    #: Its `home`, also while that module has another value.
+    origin: types.ModuleType | None = None
 
 
 #: Versions of variables. Threads that run the same script must not give two values the same one.
@@ -184,12 +186,13 @@ class _Space:
         value, known = self.variables.get(name), self.known.get(name)
         if self.arrived is not None:
             return _Known(self.arrived.get(name, 0), value, Inside(None), _imports.home(self.module, name, value), Inside(value).can_travel(), [])
-        is_left = known and known.home and vars(known.home).get(name) is not value  # Its module has another one by now.
-        if known is None or self.own and (known.value is not value or is_left or not known.inside.same()):
+        origin = known.origin if known and known.value is value else None
+        has_moved = known and origin and (vars(origin).get(name) is value) != (known.home is not None)
+        if known is None or self.own and (known.value is not value or has_moved or not known.inside.same()):
             home, inside = _imports.home(self.module, name, value), Inside(value)
             can_travel = home is None or inside.can_travel()
             inside = inside if can_travel else Inside(None)
-            known = self.known[name] = _Known(next(_versions), value, inside, home, can_travel, name_cells(inside))
+            known = self.known[name] = _Known(next(_versions), value, inside, home, can_travel, name_cells(inside), home or origin)
         return known
 
 
@@ -325,8 +328,8 @@ class Uses:
             if space.own and names:
                 for name, known in names.items():
                     self._checks.append((space.variables, name, known.value))
-                    if known.home:
-                        self._checks.append((vars(known.home), name, known.value))
+                    if known.origin:
+                        self._checks.append((vars(known.origin), name, vars(known.origin).get(name)))
                     self._inside.add(known.inside)
         self._inside.add(self._modules)
         self._has_data = bool(self._inside.data or self._large)
