@@ -512,8 +512,9 @@ class Mistakes(unittest.TestCase):
             os.kill(os.getpid(), signal)
             time.sleep(600)
 
-        for call in app.task(timeout=5)(stuck).delay(0), app.task(stuck).delay(11):
-            error = call.get(60, propagate=False)
+        # The limit includes the start of a worker.
+        for call in app.task(timeout=20)(stuck).delay(0), app.task(stuck).delay(11):
+            error = call.get(120, propagate=False)
             self.assertEqual(call.logs(), "so far\n")
             self.assertRegex(call.logs(stderr=True), r'test_filch.py", line \d+ in stuck')
             if sys.version_info >= (3, 11):

@@ -32,7 +32,7 @@ from . import _copies, _failures, _files, _graph, _install, _nested, _output, _s
 _LONG = 1 << 16
 #: Seconds between two looks at whether anybody still waits.
 _PACE = 0.5
-#: Calls that are asked at a time whether their node installs packages, and how often each is asked.
+#: Calls that are asked at a time whether their node installs packages, and how often each is asked before that happens only every so many times.
 _ASKED, _TIMES = 16, 4
 #: After so many news at once the next ones gather for some seconds: each time that threads of a program take turns costs both.
 _MANY = 64
@@ -372,17 +372,18 @@ class Session:
 
     def _tell_of_packages(self) -> None:
         asked: dict[int, int] = {}
-        while not self.over:
+        for turn in itertools.takewhile(lambda _: not self.over, itertools.count()):
             time.sleep(_PACE)
             calls = {call.number: call for call in self.open(_ASKED)}
             asked = {number: times for number, times in asked.items() if number in calls}
-            sent = ((number, call) for number, call in calls.items() if call.job and asked.get(number, 0) < _TIMES)
-            for number, call in itertools.islice(sent, _ASKED):
+            # A worker may take long to start, so a log that is empty says nothing.
+            due = [call for call in calls.values() if call.job and (asked.get(call.number, 0) < _TIMES or turn % _TIMES == 0)]
+            for call in due[:_ASKED]:
                 try:
                     line = self.native.logs(str(call.job), call.task, True, first=True).decode(errors="replace").partition("\n")[0]
                 except errors.NodeError:  # The call has not begun.
                     continue
-                asked[number] = asked.get(number, 0) + 1
+                asked[call.number] = asked.get(call.number, 0) + 1
                 if _install.INSTALLS in line and line not in self.told:  # It is the first thing that the log has.
                     self.told[line] = None
                     _output.show(f"{line}\n", sys.stderr)
