@@ -186,8 +186,8 @@ fn machines_that_have_only_ssh_join_and_leave() {
 }
 
 #[test]
-fn who_was_put_out_stays_out_until_somebody_lets_it_in_again() {
-    let test = "who_was_put_out_stays_out_until_somebody_lets_it_in_again";
+fn who_was_put_out_comes_back_only_as_a_new_node() {
+    let test = "who_was_put_out_comes_back_only_as_a_new_node";
     let Some(w) = World::new(test) else { return };
     let alive = |n: usize, wanted: &[&str]| {
         until(&format!("{} sees {wanted:?}", MACHINES[n]), LONG, || {
@@ -248,8 +248,21 @@ fn who_was_put_out_stays_out_until_somebody_lets_it_in_again() {
     assert!(back.err.contains("a member was removed since"), "{back:?}");
     drop(open);
 
-    w.with_ssh(&["add", "desktop"]).ok();
+    // It comes back as a new node, by either way. A copy of its old data is worth nothing.
+    let id = || w.at_machine(1, &["nodes", "--this", "--json"]).run().ok().json()["id"].clone();
+    let mut ids = vec![id()];
+    w.with_ssh(&["add", "desktop", "--", "--slots", "7"])
+        .ok()
+        .tells(&["is a new node", "removed-"]);
     alive(2, &["desktop", "laptop"]);
+    ids.push(id());
+    assert_eq!(w.filch(&["remove", "desktop"]).ok().text(), "desktop  out\n");
+    join(&w, 1);
+    alive(2, &["desktop", "laptop"]);
+    assert!(ids[0] != ids[1] && !ids.contains(&id()));
+    let this = w.at_machine(1, &["nodes", "--this", "--json"]).run().ok().json();
+    assert_eq!(this["slots"], 7, "it keeps its options");
+    assert_eq!(w.filch(&["run", "--on", "desktop", "hostname"]).ok().text(), "desktop\n");
 }
 
 /// Invites a machine. Returns the running command and the line that it has printed.

@@ -45,6 +45,9 @@ pub struct AdmitRequest {
     pub name: String,
     /// True if it may let others in and put them out.
     pub invites: bool,
+    /// Public key that the machine takes instead if `id` was removed, as such a node never comes back.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub anew: Option<NodeId>,
 }
 
 /// The answer to `POST /v1/members/remove`.
@@ -52,7 +55,7 @@ pub struct AdmitRequest {
 pub struct Expelled {
     /// Who was put out.
     pub nodes: Vec<NodeRef>,
-    /// Members that these have let in. They stay.
+    /// Members that these, or their guests, have let in. They stay.
     pub let_in: Vec<NodeRef>,
 }
 
@@ -63,4 +66,7 @@ pub struct AdmitAnswer {
     pub certificates: Option<String>,
     /// False if it was a member already.
     pub new: bool,
+    /// True if the key `anew` was let in.
+    #[serde(default)]
+    pub anew: bool,
 }

@@ -1,14 +1,15 @@
-//! Who belongs to the cluster: one certificate for each node that was let in or put out, signed by a member that may do that.
+//! Who belongs to the cluster: signed certificates, each of which lets a node in or removes it.
 //!
-//! Every member knows all certificates, and passes new ones on. The latest one about a node counts. A node shows its own one, and those of the
-//! members that lead from the founder to it, before it reaches any protocol: so somebody who does not know it yet can check it. What a node
-//! has signed counts as long as it may invite. So who puts a node out signs anew for those that it has let in, as far as it knows of them.
-//! A node that gets around its removal, by a later certificate that the remover does not accept, is put out for good.
-//! Earlier certificates of a node that has signed for others are passed on, too: a member that was away follows them to those.
+//! A member is a node that a member has let in and nobody has removed. A removal is for good: a machine that comes back is a new node. So
+//! certificates need no order, and members merge them by union. A node takes a certificate only while its signer is a member that may invite.
+//!
+//! Nobody can tell whether a node has signed before or after its removal, so its guests would be out with it. Who removes a node therefore
+//! signs anew for those that it knows of. A node shows the certificates that lead from the first member to it before it reaches any
+//! protocol: so somebody who does not know it yet can check it.
 //!
 //! A cluster without certificates is an open one: everybody who has its key is a member.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+mod table;
 
 use filch_types::codec::{self, CodecError};
 use filch_types::limits::MAX_NAME;
@@ -17,17 +18,14 @@ use filch_types::{BlobId, NodeId};
 use parking_lot::{Mutex, RwLock};
 use serde::{Deserialize, Serialize};
 
+use table::Table;
+
 /// Maximum number of nodes that were ever let in.
 pub const MOST: usize = 4096;
+/// Maximum number of certificates. One removal of each node comes on top.
+const MAX_CERTIFICATES: usize = 7 * 1024;
 /// Maximum size of all certificates in bytes.
-pub const MAX_BYTES: usize = 2 * 1024 * 1024;
-/// Maximum number of earlier certificates that are passed on beside the latest ones.
-const MAX_EARLIER: usize = 1024;
-/// Rounds that a removal is ahead of the last certificate. Members that have not heard of it may sign anew for the same node meanwhile, each
-/// time with one round more, and that must not undo it.
-const REMOVAL_LEAD: u32 = 1024;
-/// Round of a removal that nothing replaces.
-const FOR_GOOD: u32 = u32::MAX;
+pub const MAX_BYTES: usize = 4 * 1024 * 1024;
 /// Maximum number of certificates that a node shows.
 const MAX_PATH: usize = 32;
 /// Maximum size of what it shows.
@@ -56,21 +54,23 @@ impl Rights {
 pub struct Certificate {
     pub node: NodeId,
     /// Name of the machine when it was let in.
-    pub name: String,
-    /// Number of the decision about this node, from 1. The highest one counts.
+    name: String,
+    /// Only for earlier versions, for which the highest number about a node counts.
     round: u32,
-    pub rights: Rights,
+    rights: Rights,
     /// Time of the decision in milliseconds since 1970, by the clock of `by`.
-    pub at_ms: u64,
+    at_ms: u64,
     /// The member that decided.
-    pub by: NodeId,
+    by: NodeId,
     sig: Sig,
 }
 
 impl Certificate {
-    /// Returns a number that grows each time that the node is put out, and not when it is let in.
-    pub fn removals(&self) -> u64 {
-        u64::from(self.round).saturating_sub((self.rights != Rights::NONE).into())
+    fn is_removal(&self) -> bool {
+        self.rights == Rights::NONE
+    }
+    fn may_invite(&self) -> bool {
+        self.rights.include(Rights::INVITE)
     }
     fn signed(&self) -> Vec<u8> {
         let all = ("filch certificate", self.node, &self.name, self.round, self.rights);
@@ -79,13 +79,27 @@ impl Certificate {
     fn is_valid(&self) -> bool {
         let bytes = self.signed();
         let any = Ed25519::from_secret(&[0; 32]);
-        self.name.len() <= MAX_NAME && !bytes.is_empty() && any.verify(self.by, &bytes, &self.sig)
+        (self.is_removal() || self.rights.include(Rights::MEMBER))
+            && self.name.len() <= MAX_NAME
+            && !bytes.is_empty()
+            && any.verify(self.by, &bytes, &self.sig)
     }
-    /// Returns whether this one counts, of two about the same node. Of two decisions at the same time, the one to put it out does.
-    fn replaces(&self, other: &Self) -> bool {
-        let rank = |c: &Self| (c.round, !c.rights.0, c.sig.0);
-        rank(self) > rank(other)
-    }
+}
+
+/// What is decided about a node.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Standing {
+    pub node: NodeId,
+    /// Name of the machine when it was let in.
+    pub name: String,
+    /// Time at which it was let in, in milliseconds since 1970.
+    pub since_ms: u64,
+    /// The member whose certificate counts.
+    pub by: NodeId,
+    /// [`Rights::NONE`] if it is out.
+    pub rights: Rights,
+    /// True if somebody has removed it. Other nodes are out only because their host is, and can be let in again.
+    pub is_removed: bool,
 }
 
 /// What two members tell each other of certificates.
@@ -106,101 +120,8 @@ pub enum Refused {
     NoRight,
     #[error("the cluster has had {MOST} members, and can have no more")]
     TooMany,
-    #[error("that node is out for good: the machine can come back only without its data directory")]
-    ForGood,
-}
-
-/// Certificates by their nodes.
-#[derive(Default)]
-struct Table {
-    latest: BTreeMap<NodeId, Certificate>,
-    /// Those that have let in a node which may invite, if later ones have replaced them. With their rounds.
-    earlier: BTreeMap<(NodeId, u32), Certificate>,
-}
-
-impl Table {
-    fn get(&self, node: &NodeId) -> Option<&Certificate> {
-        self.latest.get(node)
-    }
-    fn has_room_for(&self, node: &NodeId) -> bool {
-        self.latest.len() < MOST || self.latest.contains_key(node)
-    }
-    fn insert(&mut self, new: Certificate) {
-        let old =
-            self.latest.insert(new.node, new).filter(|old| old.rights.include(Rights::INVITE));
-        if let Some(old) = old.filter(|_| self.earlier.len() < MOST) {
-            self.earlier.insert((old.node, old.round), old);
-        }
-    }
-    /// Returns whether `host` has signed for a node, even if somebody else has done so since.
-    fn has_let_in(&self, host: NodeId, guest: &Certificate) -> bool {
-        let mut earlier = self.earlier.range((guest.node, 0)..=(guest.node, u32::MAX));
-        guest.by == host || earlier.any(|(_, c)| c.by == host)
-    }
-    /// Returns whether a certificate would count, if its signer may decide.
-    fn is_news(&self, new: &Certificate) -> bool {
-        self.has_room_for(&new.node) && self.get(&new.node).is_none_or(|old| new.replaces(old))
-    }
-    /// Returns the earlier certificates of the nodes that have signed some, and then all latest ones.
-    fn history(&self) -> Vec<Certificate> {
-        let signers: BTreeSet<NodeId> =
-            self.earlier.values().chain(self.latest.values()).map(|c| c.by).collect();
-        let earlier = self.earlier.values().filter(|c| signers.contains(&c.node)).take(MAX_EARLIER);
-        earlier.chain(self.latest.values()).cloned().collect()
-    }
-    /// Returns the certificates that have let in a node, those that have let in their signers, and so on.
-    fn path(&self, node: NodeId) -> Vec<Certificate> {
-        let (mut path, mut seen, mut next) =
-            (Vec::new(), BTreeSet::from([node]), VecDeque::from([node]));
-        while let Some(node) = next.pop_front().filter(|_| path.len() < MAX_PATH) {
-            let latest = self.get(&node).filter(|c| c.rights != Rights::NONE);
-            let earlier = self.earlier.range((node, 0)..=(node, u32::MAX)).map(|(_, c)| c);
-            for c in latest.into_iter().chain(earlier.take(MAX_PATH / 8)) {
-                path.push(c.clone());
-                next.extend(seen.insert(c.by).then_some(c.by));
-            }
-        }
-        path.truncate(MAX_PATH);
-        path
-    }
-    /// Adds the admissions that are news and were signed by somebody who may do that. Returns them.
-    fn let_in(&mut self, mut said: Vec<Certificate>) -> Vec<Certificate> {
-        let mut news = Vec::new();
-        said.sort_by_key(|c| c.round);
-        // Whoever signed one may be let in by another one of them.
-        loop {
-            let before = said.len();
-            said.retain(|new| {
-                // Only the first member signs for itself. Another one would shed its host so, and stay when that is put out.
-                if !self.is_news(new) || new.by == new.node {
-                    return false;
-                }
-                if !may(self, new.by, Rights::INVITE) {
-                    return true;
-                }
-                if new.is_valid() {
-                    self.insert(new.clone());
-                    news.push(new.clone());
-                }
-                false
-            });
-            if said.len() == before {
-                return news;
-            }
-        }
-    }
-    /// Does the same for removals. Who may sign them is judged before any of them counts, for their order is not known.
-    fn put_out(&mut self, mut said: Vec<Certificate>) -> Vec<Certificate> {
-        said.retain(|new| self.is_news(new) && may(self, new.by, Rights::INVITE) && new.is_valid());
-        said.retain(|new| {
-            let is_news = self.is_news(new);
-            if is_news {
-                self.insert(new.clone());
-            }
-            is_news
-        });
-        said
-    }
+    #[error("that node was removed, and its machine can come back only as a new node")]
+    Removed,
 }
 
 /// The certificates of a cluster, as one node knows them.
@@ -211,24 +132,6 @@ pub struct Members {
     /// What peers have shown, until the others are told.
     shown: Mutex<Vec<Certificate>>,
     saving: Mutex<()>,
-}
-
-fn may(table: &Table, node: NodeId, what: Rights) -> bool {
-    rights(table, node).is_some_and(|rights| rights.include(what))
-}
-
-/// Returns what a node may do: nothing if its certificate goes back to a node that is out, unless it has put that one out itself.
-fn rights(table: &Table, node: NodeId) -> Option<Rights> {
-    let own = table.get(&node)?;
-    let mut guest = own;
-    for _ in 0..MAX_PATH {
-        match table.get(&guest.by).filter(|host| host.node != guest.node) {
-            Some(host) if host.rights != Rights::NONE => guest = host,
-            Some(host) if host.by != guest.node => return Some(Rights::NONE),
-            _ => break,
-        }
-    }
-    Some(own.rights)
 }
 
 impl Members {
@@ -244,36 +147,31 @@ impl Members {
         if !list.iter().all(Certificate::is_valid) {
             return Err(CodecError::Malformed("a signature is wrong".into()));
         }
-        let mut table = Table::default();
-        list.into_iter().for_each(|c| table.insert(c));
-        Ok(Self { table: RwLock::new(Some(table)), ..Self::open(secret) })
+        Ok(Self { table: RwLock::new(Some(Table::of(list))), ..Self::open(secret) })
     }
     /// Returns all certificates, for the next start or for a new member.
     pub fn to_bytes(&self) -> Option<Vec<u8>> {
-        let list = self.history()?;
-        codec::encode(&list, MAX_BYTES).ok()
+        codec::encode(&self.certificates()?, MAX_BYTES).ok()
     }
     /// Passes all certificates to `write`, for one caller at a time. Does nothing in an open cluster.
     pub fn save<E>(&self, write: impl FnOnce(&[u8]) -> Result<(), E>) -> Result<(), E> {
         let _one = self.saving.lock();
         self.to_bytes().map_or(Ok(()), |all| write(&all))
     }
-    /// Returns all certificates, also of nodes that were put out; `None` in an open cluster.
-    pub fn all(&self) -> Option<Vec<Certificate>> {
-        self.table.read().as_ref().map(|table| table.latest.values().cloned().collect())
+    /// Returns what is decided about each node, also those that are out; `None` in an open cluster.
+    pub fn all(&self) -> Option<Vec<Standing>> {
+        self.table.read().as_ref().map(Table::standings)
     }
-    /// Returns the same, after the earlier certificates that another member may need to check them.
-    pub(crate) fn history(&self) -> Option<Vec<Certificate>> {
-        self.table.read().as_ref().map(Table::history)
+    /// Returns all certificates; `None` in an open cluster.
+    pub(crate) fn certificates(&self) -> Option<Vec<Certificate>> {
+        self.table.read().as_ref().map(|table| table.all().cloned().collect())
     }
     /// Makes an open cluster one with certificates, with this node as its first member.
     pub fn found(&self, name: &str, at_ms: u64) {
-        let mut table = self.table.write();
-        if table.is_none() {
-            let table = table.insert(Table::default());
-            table.insert(self.certify(table, self.keys.id(), name, Rights::INVITE, at_ms));
-        }
+        let first = self.certify(&Table::default(), self.keys.id(), name, Rights::INVITE, at_ms);
+        self.table.write().get_or_insert_with(|| Table::of(vec![first]));
     }
+    /// Returns this node's certificate for a decision: the one that it has signed before, or a new one.
     fn certify(
         &self,
         table: &Table,
@@ -282,24 +180,15 @@ impl Members {
         rights: Rights,
         at_ms: u64,
     ) -> Certificate {
-        let lead = if rights == Rights::NONE { REMOVAL_LEAD } else { 1 };
-        let round = table.get(&node).map_or(0, |last| last.round).saturating_add(lead);
-        self.sign(node, name, round, rights, at_ms)
-    }
-    fn sign(
-        &self,
-        node: NodeId,
-        name: &str,
-        round: u32,
-        rights: Rights,
-        at_ms: u64,
-    ) -> Certificate {
+        let last = table.about(node).iter().map(|c| c.round).max().unwrap_or(0);
+        let round = if rights == Rights::NONE { u32::MAX } else { last.saturating_add(1) };
         let (name, by) = (name.chars().take(MAX_NAME / 4).collect(), self.keys.id());
         let mut new = Certificate { node, name, round, rights, at_ms, by, sig: Sig([0; 64]) };
         new.sig = self.keys.sign(&new.signed());
-        new
+        table.same(&new).cloned().unwrap_or(new)
     }
-    /// Lets a node in, or puts it out. Returns what others have to know.
+    /// Lets a node in, or removes it with [`Rights::NONE`]. Returns what others have to know: that certificate, and then one for each
+    /// member that depended on a removed node and stays.
     pub fn decide(
         &self,
         node: NodeId,
@@ -307,71 +196,45 @@ impl Members {
         rights: Rights,
         at_ms: u64,
     ) -> Result<Vec<Certificate>, Refused> {
-        let mut table = self.table.write();
+        let (mut table, me) = (self.table.write(), self.keys.id());
         let table = table.as_mut().ok_or(Refused::Open)?;
-        if !may(table, self.keys.id(), Rights::INVITE) {
+        if !table.may_invite(me) || node == me {
             return Err(Refused::NoRight);
         }
-        if !table.has_room_for(&node) {
+        if rights != Rights::NONE && table.is_removed(node) {
+            return Err(Refused::Removed);
+        }
+        let add = |table: &mut Table, c: &Certificate| table.same(c).is_some() || table.insert(c);
+        let (before, first) = (table.standings(), self.certify(table, node, name, rights, at_ms));
+        if !add(table, &first) {
             return Err(Refused::TooMany);
         }
-        if rights != Rights::NONE && table.get(&node).is_some_and(|c| c.round == FOR_GOOD) {
-            return Err(Refused::ForGood);
-        }
-        let mut new = vec![self.certify(table, node, name, rights, at_ms)];
+        table.judge();
+        let mut news = vec![first];
         if rights == Rights::NONE {
-            // Not whom it has put out: a thief may have done that.
-            let let_in = table
-                .latest
-                .values()
-                .filter(|c| table.has_let_in(node, c) && may(table, c.node, Rights::MEMBER));
-            let others = let_in.filter(|c| c.node != node && c.node != self.keys.id());
-            new.extend(others.map(|c| self.certify(table, c.node, &c.name, c.rights, c.at_ms)));
+            // Also for a guest that has another host: somebody else may remove that one at the same time.
+            let depends = |one: &Standing| {
+                !table.members().contains_key(&one.node)
+                    || table.about(one.node).iter().any(|c| c.by == node)
+            };
+            let others = before.iter().filter(|one| ![node, me].contains(&one.node));
+            let stay = others.filter(|one| one.rights != Rights::NONE && depends(one));
+            let anew = stay.map(|s| self.certify(table, s.node, &s.name, s.rights, s.since_ms));
+            news.extend(Vec::from_iter(anew).into_iter().filter(|c| add(table, c)));
+            table.judge();
         }
-        new.iter().for_each(|c| table.insert(c.clone()));
-        Ok(new)
+        Ok(news)
     }
     /// Takes certificates that a member passes on. Returns those that are news.
     pub(crate) fn take(&self, said: Vec<Certificate>) -> Vec<Certificate> {
-        let mut table = self.table.write();
-        let Some(table) = table.as_mut() else { return Vec::new() };
-        // Who was put out, or came back with fewer rights, may have decided something before.
-        let (hosts, others): (_, Vec<_>) =
-            said.into_iter().partition(|c| c.rights.include(Rights::INVITE));
-        let (guests, outs) = others.into_iter().partition(|c| c.rights.include(Rights::MEMBER));
-        [table.let_in(hosts), table.put_out(outs), table.let_in(guests)].concat()
-    }
-    /// Returns the certificates by which nodes are members here although `by` has put them out, as it has `said`.
-    pub(crate) fn against_removals(&self, by: NodeId, said: &[Certificate]) -> Vec<Certificate> {
-        let table = self.table.read();
-        let Some(table) = table.as_ref() else { return Vec::new() };
-        let removals = said.iter().filter(|c| c.by == by && c.rights == Rights::NONE);
-        let in_vain = removals.filter(|c| may(table, c.node, Rights::MEMBER));
-        in_vain.take(MAX_PATH).flat_map(|c| table.path(c.node)).collect()
-    }
-    /// Puts out for good whom this node has put out, if a member has `said` a later certificate for it that was not taken here: that member
-    /// would overlook the removal. Returns what others have to know.
-    pub(crate) fn insist(&self, said: &[Certificate]) -> Vec<Certificate> {
-        let (mut table, me, mut news) = (self.table.write(), self.keys.id(), Vec::new());
-        let Some(table) = table.as_mut().filter(|t| may(t, me, Rights::INVITE)) else {
-            return news;
-        };
-        for later in said.iter().filter(|c| c.rights != Rights::NONE) {
-            let own = table.get(&later.node).filter(|c| c.by == me && c.rights == Rights::NONE);
-            if let Some(own) = own.filter(|own| later.replaces(own) && later.is_valid()) {
-                let last = self.sign(own.node, &own.name, FOR_GOOD, Rights::NONE, own.at_ms);
-                table.insert(last.clone());
-                news.push(last);
-            }
-        }
-        news
+        self.table.write().as_mut().map_or_else(Vec::new, |table| table.take(said))
     }
     /// Takes what somebody shows who has the key, and is perhaps no member.
     pub(crate) fn look_at(&self, mut shown: Vec<Certificate>) {
-        // Nobody else shows so many, or one that is made up.
-        if shown.len() <= MAX_PATH && shown.iter().all(Certificate::is_valid) {
+        // Nobody else shows so many.
+        if shown.len() <= MAX_PATH {
             // A removal counts only together with what its signer has signed anew.
-            shown.retain(|c| c.rights != Rights::NONE);
+            shown.retain(|c| !c.is_removal());
             let news = self.take(shown);
             self.shown.lock().extend(news);
         }
@@ -388,14 +251,13 @@ impl Members {
     pub fn rights(&self, node: NodeId) -> Option<Rights> {
         match self.table.read().as_ref() {
             None => Some(Rights::MEMBER),
-            Some(table) => rights(table, node),
+            Some(table) if table.about(node).is_empty() => None,
+            Some(table) => Some(table.members().get(&node).map_or(Rights::NONE, |c| c.rights)),
         }
     }
     /// Returns a hash of all certificates; that of nothing in an open cluster.
     pub(crate) fn digest(&self) -> BlobId {
-        let table = self.table.read();
-        let all = table.iter().flat_map(|table| table.latest.values()).flat_map(|c| c.sig.0);
-        BlobId::of(&all.collect::<Vec<u8>>())
+        self.table.read().as_ref().map_or_else(|| BlobId::of(&[]), Table::digest)
     }
 }
 

@@ -31,7 +31,7 @@ mod streams;
 mod transport;
 
 pub use admission::{Admission, ConnectionSlot, Remote};
-pub use certificates::{Certificate, Members, Refused, Rights};
+pub use certificates::{Certificate, Members, Refused, Rights, Standing};
 pub use config::{NetConfig, NetError, NetLimits};
 pub use counters::NetCounters;
 pub use handle::{Command, Net, NetEvent, OtherKey, Overflow, Unreached};

@@ -17,6 +17,14 @@ fn meets(at: &Members, other: &Members) -> bool {
     at.look_at(other.shown());
     at.rights(id(other)).is_some_and(|rights| rights.include(Rights::MEMBER))
 }
+/// Removes a node, as `filch remove` does. Returns what others are told.
+fn remove(by: &Members, node: &Members) -> Vec<Certificate> {
+    by.decide(id(node), "", Rights::NONE, 0).unwrap()
+}
+/// Tells `to` all that `from` knows.
+fn tell(from: &Members, to: &Members) -> Vec<Certificate> {
+    to.take(from.certificates().unwrap())
+}
 fn founder() -> Members {
     let a = node(1);
     a.found("a", 0);
@@ -56,29 +64,24 @@ fn who_was_put_out_stays_out_with_everything_that_it_had() {
     let a = founder();
     let (b, c) = (join(&a, 2, Rights::INVITE), join(&a, 3, Rights::INVITE));
     let d = join(&b, 4, Rights::INVITE);
-    a.take(b.all().unwrap());
+    a.take(b.certificates().unwrap());
     let before = b.to_bytes().unwrap();
     a.decide(id(&b), "b", Rights::NONE, 0).unwrap();
     assert!(!meets(&a, &b) && meets(&a, &d), "whom it has let in stays");
     assert!(meets(&c, &b), "it was away, and has not heard of it");
-    c.take(a.all().unwrap());
+    c.take(a.certificates().unwrap());
     assert!(!meets(&c, &b) && meets(&c, &d) && c.digest() == a.digest());
     // A copy of its data lets nobody in, not even a new node that it certifies.
     let copy = Members::read(&[2; 32], &before).unwrap();
     let thief = join(&copy, 8, Rights::INVITE);
-    for _ in 0..5 {
-        copy.decide(id(&b), "b", Rights::INVITE, 0).unwrap();
-        copy.decide(id(&a), "a", Rights::NONE, 0).unwrap();
-    }
+    copy.take(thief.decide(id(&b), "b", Rights::INVITE, 0).unwrap());
+    remove(&copy, &a);
     assert!(!meets(&c, &copy) && !meets(&c, &thief) && meets(&c, &a));
     // Nor does somebody help who was away and still believes it.
     let away = Members::read(&[4; 32], &before).unwrap();
-    away.take(copy.all().unwrap());
-    assert!(c.take(away.all().unwrap()).is_empty());
-    // Somebody can let it in again.
-    c.decide(id(&b), "b", Rights::MEMBER, 0).unwrap();
-    assert_eq!(a.take(c.all().unwrap()).len(), 1);
-    assert!(meets(&a, &b));
+    away.take(copy.certificates().unwrap());
+    assert!(c.take(away.certificates().unwrap()).is_empty());
+    assert_eq!(c.decide(id(&b), "b", Rights::MEMBER, 0), Err(Refused::Removed));
 }
 
 #[test]
@@ -89,7 +92,7 @@ fn guests_of_a_removed_node_of_whom_the_remover_knew_nothing_are_out_for_all() {
     let e = join(&b, 5, Rights::INVITE);
     let f = join(&e, 6, Rights::INVITE);
     assert!(meets(&c, &e) && meets(&c, &f), "it was away");
-    c.take(a.all().unwrap());
+    c.take(a.certificates().unwrap());
     let d = join(&c, 4, Rights::INVITE);
     for member in [&a, &c, &d] {
         assert!(!meets(member, &e) && !meets(member, &f) && meets(member, &c));
@@ -97,7 +100,7 @@ fn guests_of_a_removed_node_of_whom_the_remover_knew_nothing_are_out_for_all() {
     c.decide(id(&e), "e", Rights::NONE, 0).unwrap();
     assert!(!meets(&c, &f), "it is not signed anew");
     c.decide(id(&f), "f", Rights::MEMBER, 0).unwrap();
-    a.take(c.all().unwrap());
+    a.take(c.certificates().unwrap());
     assert!(meets(&a, &f) && !meets(&a, &e));
 }
 
@@ -108,11 +111,11 @@ fn who_removes_its_host_stays() {
     assert!(meets(&b, &c));
     let d = join(&b, 4, Rights::INVITE);
     b.decide(id(&a), "a", Rights::NONE, 0).unwrap();
-    c.take(b.all().unwrap());
+    c.take(b.certificates().unwrap());
     assert!(meets(&c, &b) && meets(&b, &c) && meets(&c, &d) && !meets(&c, &a));
-    d.take(b.all().unwrap());
+    d.take(b.certificates().unwrap());
     d.decide(id(&b), "b", Rights::NONE, 0).unwrap();
-    c.take(d.all().unwrap());
+    c.take(d.certificates().unwrap());
     assert!(meets(&c, &d) && meets(&d, &c) && !meets(&c, &b) && !meets(&c, &a));
 }
 
@@ -136,20 +139,14 @@ fn a_member_that_was_away_learns_all_from_whichever_it_meets() {
                     out.push(online.remove(other));
                     news
                 }
-                (3, _) if !out.is_empty() => {
-                    let back = out.swap_remove(pick(out.len()));
-                    let news = online[by].decide(id(&back), "", Rights::INVITE, 0).unwrap();
-                    let all = online[by].to_bytes().unwrap();
-                    online.push(Members {
-                        keys: back.keys,
-                        ..Members::read(&[0; 32], &all).unwrap()
-                    });
-                    news
-                }
                 _ => {
                     let new = join(&online[by], 2 + step + 12 * pick(20) as u8, Rights::INVITE);
-                    let news =
-                        new.all().unwrap().into_iter().filter(|c| c.node == id(&new)).collect();
+                    let news = new
+                        .certificates()
+                        .unwrap()
+                        .into_iter()
+                        .filter(|c| c.node == id(&new))
+                        .collect();
                     online.push(new);
                     news
                 }
@@ -158,7 +155,7 @@ fn a_member_that_was_away_learns_all_from_whichever_it_meets() {
         }
         let (Some(away), met) = (away, &online[pick(online.len())]) else { continue };
         assert!(meets(&away, met) && meets(met, &away), "seed {seed}");
-        away.take(met.history().unwrap());
+        away.take(met.certificates().unwrap());
         assert!(
             online.iter().all(|one| one.digest() == away.digest() && meets(&away, one)),
             "seed {seed}"
@@ -171,23 +168,21 @@ fn a_member_that_was_away_learns_all_from_whichever_it_meets() {
 fn whom_a_thief_has_put_out_stays_for_those_who_knew_of_the_theft() {
     let a = founder();
     let [stolen, b, away] = [2, 3, 4].map(|n| join(&a, n, Rights::INVITE));
-    stolen.take(a.history().unwrap());
+    stolen.take(a.certificates().unwrap());
     a.decide(id(&stolen), "", Rights::NONE, 0).unwrap();
     away.take(stolen.decide(id(&b), "", Rights::NONE, 0).unwrap());
     away.decide(id(&stolen), "", Rights::NONE, 0).unwrap();
-    a.take(away.history().unwrap());
+    a.take(away.certificates().unwrap());
     assert!(meets(&a, &b) && !meets(&a, &stolen));
 }
 
 #[test]
-fn what_a_member_has_decided_holds_when_it_comes_back_with_fewer_rights() {
+fn what_a_member_has_decided_holds_when_it_is_removed_itself() {
     let a = founder();
     let [stolen, away, b] = [2, 3, 4].map(|n| join(&a, n, Rights::INVITE));
-    a.take(b.decide(id(&stolen), "", Rights::NONE, 0).unwrap());
-    for rights in [Rights::NONE, Rights::MEMBER] {
-        a.decide(id(&b), "", rights, 0).unwrap();
-    }
-    away.take(a.history().unwrap());
+    a.take(remove(&b, &stolen));
+    remove(&a, &b);
+    tell(&a, &away);
     assert!(away.digest() == a.digest() && !meets(&away, &stolen));
 }
 
@@ -196,64 +191,125 @@ fn what_a_member_shows_puts_out_nobody() {
     let a = founder();
     let (b, c) = (join(&a, 2, Rights::INVITE), join(&a, 3, Rights::INVITE));
     let away = join(&a, 4, Rights::INVITE);
-    b.take(a.history().unwrap());
+    b.take(a.certificates().unwrap());
     b.decide(id(&a), "a", Rights::NONE, 0).unwrap();
     // Earlier versions show the removal of their host.
-    away.look_at(b.all().unwrap().into_iter().filter(|one| one.node != id(&c)).collect());
+    away.look_at(b.certificates().unwrap().into_iter().filter(|one| one.node != id(&c)).collect());
     assert!(meets(&away, &b) && meets(&away, &c));
 }
 
+/// Found with a modified member, which had a made-up guest sign for it, and showed that to one member only.
 #[test]
-fn each_removal_counts_and_no_admission() {
+fn nothing_that_a_liar_has_signed_keeps_it_or_its_secret_guests_in() {
+    let a = founder();
+    let (b, eve) = (join(&a, 2, Rights::INVITE), join(&a, 3, Rights::INVITE));
+    tell(&a, &b);
+    let guest = join(&eve, 4, Rights::INVITE);
+    let other = join(&guest, 5, Rights::INVITE);
+    for signed_for in [&eve, &guest] {
+        other.decide(id(signed_for), "", Rights::INVITE, 0).unwrap();
+    }
+    // That gives it the place of its host, but only until somebody else removes that one, too.
+    remove(&other, &eve);
+    tell(&other, &b);
+    assert!(meets(&b, &other));
+    b.take(remove(&a, &eve));
+    assert!([&eve, &guest, &other].iter().all(|one| !meets(&b, one) && !meets(&a, one)));
+}
+
+#[test]
+fn a_removal_holds_against_an_admission_by_a_member_that_was_apart() {
     let a = founder();
     let b = join(&a, 2, Rights::INVITE);
-    let guest = join(&b, 3, Rights::INVITE);
-    a.take(b.history().unwrap());
-    let removals = || a.all().unwrap().iter().map(Certificate::removals).sum::<u64>();
-    for (node, rights) in
-        [(&b, Rights::NONE), (&guest, Rights::NONE), (&b, Rights::MEMBER), (&b, Rights::NONE)]
-    {
-        let before = removals();
-        a.decide(id(node), "", rights, 0).unwrap();
-        assert_eq!(removals() > before, rights == Rights::NONE);
-    }
+    let c = join(&a, 3, Rights::MEMBER);
+    remove(&a, &c);
+    b.decide(id(&c), "c", Rights::INVITE, 0).unwrap();
+    tell(&a, &b);
+    tell(&b, &a);
+    assert!(!meets(&a, &c) && !meets(&b, &c) && a.digest() == b.digest());
 }
 
-/// Found with a modified member, which had a made-up guest sign later certificates for it, and showed them to one member only.
+/// Whichever of the two is the first member, the one that a person trusts can win each machine back as a new node.
 #[test]
-fn who_gets_around_its_removal_is_out_for_good() {
-    for round in [2, 1 + REMOVAL_LEAD, 2 + REMOVAL_LEAD, u32::MAX] {
-        let is_later = round > 1 + REMOVAL_LEAD;
+fn two_that_have_removed_each_other_leave_the_choice_to_a_person() {
+    for is_first_trusted in [true, false] {
         let a = founder();
-        let (b, eve) = (join(&a, 2, Rights::INVITE), join(&a, 3, Rights::INVITE));
-        b.take(a.history().unwrap());
-        let guest = join(&eve, 4, Rights::INVITE);
-        b.take(guest.history().unwrap());
-        b.take(vec![guest.sign(id(&eve), "eve", round, Rights::INVITE, 0)]);
-        let removal = a.decide(id(&eve), "eve", Rights::NONE, 0).unwrap();
-        b.take(removal.clone());
-        assert_eq!(meets(&b, &eve), is_later);
-        let against = b.against_removals(id(&a), &removal);
-        assert_eq!(a.take(against.clone()), []);
-        b.take(a.insist(&against));
-        assert!(!meets(&b, &eve) && !meets(&b, &guest) && a.insist(&against).is_empty());
-        let again = b.decide(id(&eve), "eve", Rights::MEMBER, 0);
-        assert_eq!(again.err(), is_later.then_some(Refused::ForGood));
+        let [b, loyal, misled] = [2, 3, 4].map(|n| join(&a, n, Rights::INVITE));
+        [&b, &loyal].iter().for_each(|member| drop(tell(&a, member)));
+        let (trusted, thief) = if is_first_trusted { (&a, &b) } else { (&b, &a) };
+        loyal.take(remove(trusted, thief));
+        misled.take(remove(thief, trusted));
+        tell(&misled, &loyal);
+        assert!(meets(&loyal, trusted) && !meets(&loyal, thief) && !meets(&misled, trusted));
+        loyal.take(remove(trusted, &misled));
+        let back = join(trusted, 5, Rights::INVITE);
+        for one in [trusted, &loyal, &back] {
+            assert!([trusted, &loyal, &back].iter().all(|other| meets(one, other)));
+            assert!(!meets(one, thief) && !meets(one, &misled));
+        }
+    }
+}
+
+/// Members that are apart let nodes in and remove them. Nobody removes one of those that decide, which may be anywhere in the tree.
+#[test]
+fn decisions_of_members_that_were_apart_give_the_same_members_in_any_order() {
+    for seed in 0..200u64 {
+        let mut draws =
+            (0u64..).map(|n| BlobId::of(&[seed, n].map(u64::to_le_bytes).concat()).0[0]);
+        let mut pick = |count: usize| usize::from(draws.next().unwrap()) % count;
+        let mut all = vec![founder()];
+        for new in 2..8 {
+            let new = join(&all[pick(all.len())], new, Rights::INVITE);
+            all.iter().for_each(|member| drop(tell(&new, member)));
+            all.push(new);
+        }
+        let deciders = [(); 3].map(|()| all.swap_remove(pick(all.len())));
+        let mut removed = Vec::new();
+        for new in 8..16 {
+            let (by, other) = (&deciders[pick(3)], &all[pick(all.len())]);
+            match pick(4) {
+                0 => all.push(join(by, new, Rights::INVITE)),
+                1 => drop(tell(&deciders[pick(3)], by)),
+                _ => removed.push(remove(by, other)[0].node),
+            }
+        }
+        for (from, to) in [(0, 1), (1, 2), (2, 0), (0, 1)] {
+            assert!(meets(&deciders[to], &deciders[from]), "seed {seed}");
+            tell(&deciders[from], &deciders[to]);
+        }
+        for by in &deciders {
+            for one in all.iter().chain(&deciders) {
+                let is_in = by.rights(id(one)) != Some(Rights::NONE);
+                assert_eq!(is_in, !removed.contains(&id(one)), "seed {seed}");
+            }
+        }
     }
 }
 
 #[test]
-fn whom_another_member_lets_in_again_is_a_member_for_its_remover() {
+fn a_liar_that_has_used_up_all_room_can_be_removed_and_all_fits_into_a_message() {
     let a = founder();
-    let (b, c) = (join(&a, 2, Rights::INVITE), join(&a, 3, Rights::MEMBER));
-    let removal = a.decide(id(&c), "c", Rights::NONE, 0).unwrap();
-    b.take(a.history().unwrap());
-    // The remover has not heard of this one.
-    let d = join(&b, 4, Rights::INVITE);
-    d.decide(id(&c), "c", Rights::MEMBER, 0).unwrap();
-    let against = d.against_removals(id(&a), &removal);
-    a.take(against.clone());
-    assert!(a.insist(&against).is_empty() && meets(&a, &c));
+    let eve = join(&a, 2, Rights::INVITE);
+    let mut large = eve.certify(&Table::default(), id(&eve), "", Rights::INVITE, u64::MAX);
+    (large.name, large.round) = ("n".repeat(MAX_NAME), u32::MAX);
+    let made_up = |n: usize| NodeId(BlobId::of(&n.to_le_bytes()).0);
+    {
+        let mut table = a.table.write();
+        let table = table.as_mut().unwrap();
+        for n in 0..2 * MAX_CERTIFICATES {
+            table.insert(&Certificate {
+                node: made_up(n % MOST),
+                by: made_up(n + 1),
+                ..large.clone()
+            });
+        }
+        for node in (0..2 * MOST).map(made_up) {
+            table.insert(&Certificate { node, rights: Rights::NONE, ..large.clone() });
+        }
+    }
+    assert_eq!(a.decide(id(&node(3)), "", Rights::MEMBER, 0), Err(Refused::TooMany));
+    remove(&a, &eve);
+    assert!(!meets(&a, &eve) && a.to_bytes().is_some());
 }
 
 #[test]
@@ -261,11 +317,11 @@ fn a_removal_outlasts_what_others_have_signed_anew_meanwhile() {
     let a = founder();
     let [b, d, x] = [2, 3, 4].map(|n| join(&a, n, Rights::INVITE));
     let c = join(&x, 5, Rights::MEMBER);
-    [&a, &b, &d].iter().for_each(|member| drop(member.take(c.history().unwrap())));
+    [&a, &b, &d].iter().for_each(|member| drop(member.take(c.certificates().unwrap())));
     d.take(b.decide(id(&x), "x", Rights::NONE, 0).unwrap());
     d.decide(id(&b), "b", Rights::NONE, 0).unwrap();
     d.take(a.decide(id(&c), "c", Rights::NONE, 0).unwrap());
-    a.take(d.history().unwrap());
+    a.take(d.certificates().unwrap());
     assert!(!meets(&a, &c) && !meets(&d, &c));
 }
 
@@ -273,26 +329,26 @@ fn a_removal_outlasts_what_others_have_signed_anew_meanwhile() {
 fn nobody_signs_for_itself() {
     let a = founder();
     let b = join(&a, 2, Rights::INVITE);
-    assert_eq!(a.take(b.decide(id(&b), "b", Rights::INVITE, 0).unwrap()), []);
+    assert_eq!(a.take(vec![b.certify(&Table::default(), id(&b), "b", Rights::INVITE, 0)]), []);
 }
 
 #[test]
-fn guests_that_sign_for_each_other_are_named_when_their_host_goes() {
+fn all_who_depend_on_a_removed_node_are_named() {
     let a = founder();
-    let eve = join(&a, 2, Rights::INVITE);
+    let (eve, _other) = (join(&a, 2, Rights::INVITE), join(&a, 5, Rights::INVITE));
     let guest = join(&eve, 3, Rights::INVITE);
-    let other = join(&guest, 4, Rights::INVITE);
-    other.decide(id(&guest), "guest", Rights::INVITE, 0).unwrap();
-    a.take(other.history().unwrap());
-    let news = a.decide(id(&eve), "eve", Rights::NONE, 0).unwrap();
-    assert_eq!(Vec::from_iter(news.iter().map(|c| c.node)), [id(&eve), id(&guest)]);
+    let next = join(&guest, 4, Rights::MEMBER);
+    tell(&next, &a);
+    let mut named = Vec::from_iter(remove(&a, &eve).iter().map(|c| c.node));
+    assert_eq!(named.remove(0), id(&eve));
+    assert!(named.len() == 2 && named.contains(&id(&guest)) && named.contains(&id(&next)));
 }
 
 #[test]
 fn a_changed_certificate_is_worth_nothing() {
     let a = founder();
     let b = join(&a, 2, Rights::MEMBER);
-    let mut shown = a.all().unwrap();
+    let mut shown = a.certificates().unwrap();
     shown.iter_mut().for_each(|c| (c.rights, c.round) = (Rights::INVITE, 7));
     assert!(a.take(shown.clone()).is_empty() && b.take(shown).is_empty());
     assert!(codec::encode(&vec![a.shown().remove(0); MAX_PATH], MAX_SHOWN).is_ok());

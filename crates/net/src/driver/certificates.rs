@@ -18,7 +18,7 @@ impl Driver {
     }
 
     fn all_certificates(&self) -> Vec<Certificate> {
-        self.shared.members.history().unwrap_or_default()
+        self.shared.members.certificates().unwrap_or_default()
     }
 
     /// Asks a peer for what is new.
@@ -40,7 +40,7 @@ impl Driver {
                     Err(error) => return self.refused_peer(&peer, frame::bad(&error), now),
                 };
                 let asked = request.list.is_empty();
-                self.take_certificates(&peer, request.list);
+                self.take_certificates(request.list);
                 // Who has told something gets only the hash: two that never agree stop here.
                 let same = request.digest == self.shared.members.digest();
                 let list = if asked && !same { self.all_certificates() } else { Vec::new() };
@@ -49,7 +49,7 @@ impl Driver {
             }
             Event::Message { peer, message: Message::Response { response, .. }, .. } => {
                 let compared = !response.list.is_empty();
-                self.take_certificates(&peer, response.list);
+                self.take_certificates(response.list);
                 if compared && response.digest != self.shared.members.digest() {
                     let all = self.certified(self.all_certificates());
                     self.swarm.behaviour_mut().certificates.send_request(&peer, Ok(all));
@@ -64,15 +64,8 @@ impl Driver {
         }
     }
 
-    fn take_certificates(&mut self, peer: &PeerId, list: Vec<Certificate>) {
-        let members = &self.shared.members;
-        let news = [members.take(list.clone()), members.insist(&list)].concat();
-        let against = self.peers.get(peer).map(|p| members.against_removals(p.node, &list));
-        // These are no removals, so the peer has nothing to say against them.
-        if let Some(against) = against.filter(|against| !against.is_empty()) {
-            let said = self.certified(against);
-            self.swarm.behaviour_mut().certificates.send_request(peer, Ok(said));
-        }
+    fn take_certificates(&mut self, list: Vec<Certificate>) {
+        let news = self.shared.members.take(list);
         if !news.is_empty() {
             self.spread_certificates(news);
         }

@@ -1,6 +1,6 @@
 //! Requests about who belongs to the cluster.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::time::Duration;
 
 use axum::Json;
@@ -10,7 +10,7 @@ use data_encoding::HEXLOWER;
 use filch_api::{
     Admissions, AdmitAnswer, AdmitRequest, Admitted, Code, Expelled, ForgetRequest, NodeRef, routes,
 };
-use filch_net::{Certificate, Command, Refused, Rights};
+use filch_net::{Certificate, Command, Refused, Rights, Standing};
 use filch_types::NodeId;
 
 use super::problem::{Fail, fail};
@@ -52,7 +52,7 @@ fn refused(e: Refused) -> Fail {
             "to shut somebody out, make a new key with `filch keygen` and start all other nodes with it"
         }
         Refused::NoRight => "ask on a machine that `filch members` lists as one that may",
-        Refused::ForGood => "`rm -r ~/.local/share/filch` there, then let it in again",
+        Refused::Removed => "update filch there, or remove its data directory, and let it in again",
         Refused::TooMany => "start a new cluster",
     };
     fail(Code::Refused, e).hint(hint)
@@ -70,13 +70,13 @@ fn is_member(app: &App, node: NodeId) -> bool {
 /// Returns the nodes that were members and are none any more.
 pub fn put_out(app: &App) -> Vec<NodeId> {
     let all = app.net.members().all().into_iter().flatten();
-    all.map(|c| c.node).filter(|node| !is_member(app, *node)).collect()
+    all.filter(|c| c.rights == Rights::NONE).map(|c| c.node).collect()
 }
 
 /// Returns those of them that somebody has removed.
 pub fn removed(app: &App) -> Vec<NodeId> {
     let all = app.net.members().all().into_iter().flatten();
-    all.filter(|c| c.rights == Rights::NONE).map(|c| c.node).collect()
+    all.filter(|c| c.is_removed).map(|c| c.node).collect()
 }
 
 /// `GET /v1/members`.
@@ -94,12 +94,12 @@ pub async fn list(State(app): State<SharedApp>) -> Result<Json<Admissions>, Fail
         Some(true) => Some(now),
         _ => app.missing.since(id).map(|at| app.passed.wall_ms(at)),
     };
-    let removals = all.iter().map(Certificate::removals).sum();
+    let removals = all.iter().filter(|c| c.is_removed).count() as u64;
     let inside = all.into_iter().filter(|c| is_member(&app, c.node));
     let mut members: Vec<Admitted> = inside
         .map(|c| Admitted {
             id: c.node,
-            since_ms: c.at_ms,
+            since_ms: c.since_ms,
             by: NodeRef { id: c.by, name: names.get(&c.by).cloned().unwrap_or_default() },
             invites: c.rights.include(Rights::INVITE),
             seen_ms: seen(&c.node),
@@ -116,13 +116,14 @@ pub async fn admit(State(app): State<SharedApp>, body: Body) -> Result<Json<Admi
     let (members, now) = (app.net.members(), Clock.wall_ms());
     let wanted = if request.invites { Rights::INVITE } else { Rights::MEMBER };
     let known = is_member(&app, request.id);
+    let anew = request.anew.filter(|_| removed(&app).contains(&request.id));
     // The rights of a member stay as they are.
     if !known {
-        let news = members.decide(request.id, &request.name, wanted, now).map_err(refused)?;
-        decided(&app, news).await?;
+        let id = anew.unwrap_or(request.id);
+        decided(&app, members.decide(id, &request.name, wanted, now).map_err(refused)?).await?;
     }
     let certificates = members.to_bytes().map(|bytes| HEXLOWER.encode(&bytes));
-    Ok(Json(AdmitAnswer { certificates, new: !known }))
+    Ok(Json(AdmitAnswer { certificates, new: !known, anew: anew.is_some() }))
 }
 
 /// `POST /v1/members/remove`.
@@ -131,14 +132,14 @@ pub async fn remove(State(app): State<SharedApp>, body: Body) -> Result<Json<Exp
     let members = app.net.members();
     let all = members.all().ok_or_else(|| refused(Refused::Open))?;
     let by_id = request.node.len() >= routes::MIN_PREFIX;
-    let (mut names, mut meant) = (current_names(&app).await?, all);
+    let (mut names, mut meant) = (current_names(&app).await?, all.clone());
     names.insert(app.net.id(), app.config.name.clone());
-    let called = |c: &Certificate| {
+    let called = |c: &Standing| {
         let name = names.get(&c.node).unwrap_or(&c.name).clone();
         NodeRef { id: c.node, name }
     };
     // Who has stolen a machine can give it another name, and its old one to another machine.
-    let was_called = |c: &&Certificate| c.name == request.node && is_member(&app, c.node);
+    let was_called = |c: &&Standing| c.name == request.node && is_member(&app, c.node);
     let let_in: Vec<NodeRef> = meant.iter().filter(was_called).map(called).collect();
     if let_in.iter().any(|member| member.name != request.node) {
         let all = let_in.iter().map(|m| format!("{} calls itself `{}` now", m.id.short(), m.name));
@@ -160,21 +161,20 @@ pub async fn remove(State(app): State<SharedApp>, body: Body) -> Result<Json<Exp
         let why = format_args!("`{}` are {} members", request.node, inside.len());
         return Err(fail(Code::Refused, why).hint(format!("say which: {}", inside.join(" or "))));
     }
+    // A machine that has come back has the name of its earlier node.
+    meant.retain(|c| inside.is_empty() || c.rights != Rights::NONE);
     if meant.iter().any(|c| c.node == app.net.id()) {
         let why = format_args!("`{}` is this machine", request.node);
         return Err(fail(Code::Refused, why).hint("remove it on another member"));
     }
     let mut done = Expelled { nodes: Vec::new(), let_in: Vec::new() };
     for member in meant {
-        // Some may not know that it is out already, or not believe the other member who has put it out.
-        let news = match member.rights {
-            Rights::NONE if member.by == app.net.id() => vec![member],
-            _ => members
-                .decide(member.node, &member.name, Rights::NONE, Clock.wall_ms())
-                .map_err(refused)?,
-        };
-        done.nodes.extend(news.first().map(called));
-        done.let_in.extend(news.iter().skip(1).map(called));
+        // Also if it is out already: some may not know that, or not believe the other member who has removed it.
+        let news = members.decide(member.node, &member.name, Rights::NONE, Clock.wall_ms());
+        let news = news.map_err(refused)?;
+        let stay: HashSet<NodeId> = news.iter().skip(1).map(|c| c.node).collect();
+        done.nodes.push(called(&member));
+        done.let_in.extend(all.iter().filter(|c| stay.contains(&c.node)).map(called));
         decided(&app, news).await?;
     }
     Ok(Json(done))

@@ -11,4 +11,5 @@ pub mod result_batches;
 pub mod retention;
 pub mod rights;
 pub mod scrub;
+pub mod successor;
 pub mod sweep;

@@ -212,8 +212,7 @@ pub(crate) fn invite(args: &InviteArgs, global: &Global) -> Result<u8, Error> {
         if door.members()?.removals != members.removals {
             return Err(refusal("a member was removed since this invitation was made"));
         }
-        let admitted = Some(door.admit(guest)?);
-        Ok(Welcome { key: key.clone(), bootstrap: bootstrap.clone(), admitted, refused: None })
+        door.admit(guest, &key, bootstrap.clone())
     };
     serve(&listener, (&line, &settle::fingerprint(&key)), &welcome, args, global)
 }
@@ -335,6 +334,12 @@ impl Guests {
         }
         came.contains_key(&guest)
     }
+    /// Gives the place of a machine to the node that it becomes, or frees it.
+    fn pass_on(&self, guest: NodeId, to: Option<NodeId>) {
+        let mut came = self.came.lock().unwrap_or_else(PoisonError::into_inner);
+        came.remove(&guest);
+        came.extend(to.map(|to| (to, false)));
+    }
     fn is_in(&self, guest: NodeId) {
         self.came.lock().unwrap_or_else(PoisonError::into_inner).insert(guest, true);
     }
@@ -351,12 +356,16 @@ fn receive_guest(mut channel: Channel, welcome: &Host<'_>, guests: &Guests) -> R
         true => welcome(&guest),
         false => Err(refusal("the invitation was used already")),
     };
+    let id = answer.as_ref().ok().map(|welcome| welcome.successor.map_or(guest.id, |new| new.id));
+    if id != Some(guest.id) {
+        guests.pass_on(guest.id, id);
+    }
     if let Err(e) = &answer {
         channel.say(&Welcome { refused: Some(e.to_string()), ..Welcome::default() })?;
     }
     channel.say(&answer?)?;
     let row = channel.hear(START)?;
-    guests.is_in(guest.id);
+    id.into_iter().for_each(|id| guests.is_in(id));
     Ok(row)
 }
 
@@ -388,7 +397,10 @@ pub(crate) fn join(args: &JoinArgs, global: &Global) -> Result<u8, Error> {
     if let Some(why) = &welcome.refused {
         return Err(refusal(why));
     }
-    let Settled { node, lasts, .. } = settle(Some(&welcome), &args.up, global)?;
+    let Settled { node, lasts, aside, .. } = settle(Some(&welcome), &args.up, global)?;
+    if let Some(aside) = aside {
+        say(format_args!("{}: {}", node.name, settle::came_back(&aside)));
+    }
     let arch = std::env::consts::ARCH.to_owned();
     channel.say(&Row {
         host: node.name.clone(),
@@ -437,7 +449,7 @@ mod tests {
 
     fn come(line: &Line, id: u8, stays: bool) -> Result<String, Error> {
         let mut channel = reach(line)?;
-        channel.say(&Guest { id: NodeId([id; 32]), name: "guest".into() })?;
+        channel.say(&Guest { id: NodeId([id; 32]), name: "guest".into(), successor: None })?;
         let Welcome { key, refused, .. } = channel.hear(ANSWER)?;
         if let Some(why) = refused {
             return Err(refusal(&why));
@@ -454,7 +466,10 @@ mod tests {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let port = listener.local_addr().unwrap().port();
         let key = "the key".repeat(10_000);
-        let welcome = |_: &Guest| Ok(Welcome { key: key.clone(), ..Welcome::default() });
+        let welcome = |guest: &Guest| match guest.id.0 {
+            [9, ..] => Err(refusal("not this one")),
+            _ => Ok(Welcome { key: key.clone(), ..Welcome::default() }),
+        };
         let args = InviteArgs { uses: 2, time: Duration::from_secs(600), no_invite: false };
         let cli = <crate::args::Cli as clap::Parser>::parse_from(["filch", "-q", "invite"]);
         std::thread::scope(|scope| {
@@ -466,6 +481,7 @@ mod tests {
                 .collect();
             let refused = come(&line(2, port), 1, true).unwrap_err().to_string();
             assert!(refused.contains("does not know this invitation"), "{refused}");
+            assert!(come(&line(1, port), 9, true).is_err(), "who is refused uses no place");
             // One whose node does not start has used its place, and may come again.
             for (id, stays) in [(1, false), (2, true), (1, false)] {
                 assert_eq!(come(&line(1, port), id, stays).unwrap(), key);

@@ -14,9 +14,7 @@ use std::process::Stdio;
 use std::time::{Duration, Instant};
 
 use clap::Args;
-use filch_api::{
-    Admissions, AdmitAnswer, AdmitRequest, Admitted, Expelled, JobState, NodeInfo, routes,
-};
+use filch_api::{Admissions, AdmitRequest, Admitted, Expelled, JobState, NodeInfo, routes};
 use filch_client::Client;
 use serde::{Deserialize, Serialize};
 use tokio::runtime::Runtime;
@@ -69,7 +67,7 @@ pub(crate) struct AddArgs {
 /// Put machines out of the cluster
 ///
 /// No member talks to them from now on, also not to copies of their data. Members that are away do so once they hear of it.
-/// Their jobs are cancelled.
+/// Their jobs are cancelled. This is for good: a machine that is added again is a new node, without its old jobs and files.
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:
@@ -196,9 +194,18 @@ impl Door {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
         Ok(Self { client: Context::new(global.clone())?.client, runtime, invites })
     }
-    fn admit(&self, guest: &Guest) -> Result<AdmitAnswer, Error> {
-        let (id, name, invites) = (guest.id, guest.name.clone(), self.invites);
-        Ok(self.runtime.block_on(self.client.admit(&AdmitRequest { id, name, invites }))?)
+    /// Lets a machine in. Returns what it needs, with the key and the addresses of this cluster.
+    fn admit(&self, guest: &Guest, key: &str, bootstrap: Vec<String>) -> Result<Welcome, Error> {
+        let request = AdmitRequest {
+            id: guest.id,
+            name: guest.name.clone(),
+            invites: self.invites,
+            anew: guest.successor.map(|successor| successor.id),
+        };
+        let admitted = self.runtime.block_on(self.client.admit(&request))?;
+        let successor = guest.successor.filter(|_| admitted.anew);
+        let (key, admitted) = (key.to_owned(), Some(admitted));
+        Ok(Welcome { key, bootstrap, admitted, successor, refused: None })
     }
     fn members(&self) -> Result<Admissions, Error> {
         Ok(self.runtime.block_on(self.client.members())?)
@@ -363,9 +370,8 @@ impl Here<'_> {
     fn add(&self, host: &str) -> Result<(NodeInfo, String), Error> {
         let found = look(self.ssh, host)?;
         self.copy(host, &found)?;
-        let admitted = Some(self.door.admit(&who(self.ssh, host, Some(self.key), self.up)?)?);
-        let bootstrap = self.addresses(found.caller);
-        let welcome = Welcome { key: self.key.to_owned(), bootstrap, admitted, refused: None };
+        let guest = who(self.ssh, host, Some(self.key), self.up)?;
+        let welcome = self.door.admit(&guest, self.key, self.addresses(found.caller))?;
         let script = format!("~/{PROGRAM} service settle --{}", as_words(self.up));
         let said =
             self.ssh.write(host, &script, &serde_json::to_vec(&welcome).map_err(unknown)?)?;
@@ -374,6 +380,9 @@ impl Here<'_> {
             say(format_args!(
                 "{host}: the node there does not start with the machine: neither systemd nor cron does that for this user"
             ));
+        }
+        if let Some(aside) = &settled.aside {
+            say(format_args!("{host}: {}", settle::came_back(aside)));
         }
         if settled.root {
             say(format_args!("{host}: {}", as_root::WHAT));

@@ -12,7 +12,7 @@ use clap::Args;
 use data_encoding::HEXLOWER;
 use filch_api::{AdmitAnswer, Member, NodeInfo};
 use filch_client::Client;
-use filch_node::{ClusterKey, Config, Settings};
+use filch_node::{ClusterKey, Config, Settings, Successor};
 use filch_types::{BlobId, NodeId};
 use serde::{Deserialize, Serialize};
 
@@ -56,6 +56,9 @@ pub(super) struct Welcome {
     pub(super) bootstrap: Vec<String>,
     /// Who belongs to it, the new machine included.
     pub(super) admitted: Option<AdmitAnswer>,
+    /// The node that it has to become, because its present one was removed.
+    #[serde(default)]
+    pub(super) successor: Option<Successor>,
     /// Why it may not join. All else is empty then.
     #[serde(default)]
     pub(super) refused: Option<String>,
@@ -66,6 +69,9 @@ pub(super) struct Welcome {
 pub(super) struct Guest {
     pub(super) id: NodeId,
     pub(super) name: String,
+    /// The node that it would become if this one was removed.
+    #[serde(default)]
+    pub(super) successor: Option<Successor>,
 }
 
 /// A node that others reach.
@@ -78,6 +84,17 @@ pub(super) struct Settled {
     pub(super) lasts: bool,
     /// True if all that members run is root there.
     pub(super) root: bool,
+    /// Directory with the data of the removed node whose place it has taken.
+    #[serde(default)]
+    pub(super) aside: Option<PathBuf>,
+}
+
+/// Returns what a person is told of a machine that has come back.
+pub(super) fn came_back(aside: &Path) -> String {
+    let aside = words::tame(&aside.display().to_string(), 300);
+    format!(
+        "it had been removed, so it is a new node and starts empty; its old data are in {aside}"
+    )
 }
 
 pub(crate) fn run(args: &SettleArgs, global: &Global) -> Result<u8, Error> {
@@ -149,12 +166,15 @@ pub(super) fn guest(up: &[String], global: &Global) -> Result<Guest, Error> {
     let Config { name, .. } = check(&places(global), up)?;
     let data_dir = config(global)?.data_dir;
     key_file(global)?;
-    if let Some(node) = node(global) {
-        may_open(&node, global)?;
-        Start::new(up, global)?;
-        return Ok(Guest { id: node.id, name: node.name });
-    }
-    Ok(Guest { id: filch_node::identity(&data_dir)?, name })
+    let (id, name) = match node(global) {
+        Some(node) => {
+            may_open(&node, global)?;
+            Start::new(up, global)?;
+            (node.id, node.name)
+        }
+        None => (filch_node::identity(&data_dir)?, name),
+    };
+    Ok(Guest { id, name, successor: Some(Successor::of(&data_dir)?) })
 }
 
 /// Returns the key of this user's cluster.
@@ -255,9 +275,12 @@ pub(super) fn settle(
         may_leave(&file, global)?;
         filch(global, &["down"])?;
     }
-    if let Some(welcome) = welcome {
-        keep_members(welcome, global)?;
-    }
+    welcome.iter().try_for_each(|welcome| keep_members(welcome, global))?;
+    // That has ended the node.
+    let aside = match welcome.and_then(|welcome| welcome.successor) {
+        Some(successor) => Some(successor.take_over(&config(global)?.data_dir)?),
+        None => None,
+    };
     if let Some(welcome) = moves {
         write_key(&file, &welcome.key)?;
     }
@@ -270,7 +293,7 @@ pub(super) fn settle(
     let closed = before.as_ref().is_none_or(|node| !node.addresses.iter().any(|a| is_far(a)));
     if let Some(node) = before.filter(|_| !old && !closed && moves.is_none() && up.is_empty()) {
         let root = as_root::is_root(node.pid);
-        return Ok(Settled { node, opened: false, lasts: true, root });
+        return Ok(Settled { node, opened: false, lasts: true, root, aside });
     }
     let mut start = start?;
     if moves.is_some() && !up.iter().any(|word| word.starts_with("--bootstrap")) {
@@ -288,7 +311,7 @@ pub(super) fn settle(
         Error::failed("the node does not answer", "its log says why: `filch doctor`")
     })?;
     let root = as_root::is_root(node.pid);
-    Ok(Settled { node, opened: closed, lasts, root })
+    Ok(Settled { node, opened: closed, lasts, root, aside })
 }
 
 /// Writes who belongs to the cluster, unless this machine knows it already. That must come before the key, which alone opens the node to

@@ -1,0 +1,81 @@
+//! The node that takes the place of a removed one in its data directory. A removal is for good, so a machine comes back under a new id.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+
+use filch_types::NodeId;
+use filch_types::sign::{Ed25519, Keyring};
+use serde::{Deserialize, Serialize};
+
+use super::data_dir::{DataDir, io_at, random, replace};
+use crate::error::UpError;
+
+/// What belongs to a node, and does not pass on to its successor. Its key is the last, so that a move that was cut off goes on.
+const OF_THE_NODE: [&str; 5] = ["ledger.redb", "blobs", "store", "boot", "identity"];
+
+/// A node that a data directory may have next. Its secret key follows from the present one and from `salt`, which is never written down:
+/// neither a copy of the directory nor the member that lets it in is enough to know it.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub struct Successor {
+    /// Public key of that node.
+    pub id: NodeId,
+    salt: [u8; 32],
+}
+
+impl Successor {
+    /// Returns a new one for the node of a data directory, which may run. Changes nothing there.
+    pub fn of(data_dir: &Path) -> Result<Self, UpError> {
+        let path = data_dir.join("identity");
+        let (present, salt) = (fs::read(&path).map_err(io_at(&path))?, random());
+        let salt = salt.map_err(io_at(&path))?;
+        Ok(Self { id: Ed25519::from_secret(&secret(&present, &salt)).id(), salt })
+    }
+
+    /// Makes this the node of a data directory. Returns the directory that has the jobs and files of the one before.
+    ///
+    /// # Errors
+    /// A node runs there, this is the successor of another node, or the directory cannot be written.
+    pub fn take_over(&self, data_dir: &Path) -> Result<PathBuf, UpError> {
+        let dir = DataDir::open(data_dir)?;
+        let new = secret(&dir.secret, &self.salt);
+        if Ed25519::from_secret(&new).id() != self.id {
+            let message = format!("{} has got another node meanwhile", data_dir.display());
+            return Err(UpError::failed(message, "let this machine in again"));
+        }
+        let old = Ed25519::from_secret(&dir.secret).id();
+        let aside = data_dir.join(format!("removed-{}", old.short()));
+        fs::create_dir_all(&aside).map_err(io_at(&aside))?;
+        fs::copy(data_dir.join("format"), aside.join("format")).map_err(io_at(&aside))?;
+        for name in OF_THE_NODE {
+            let (from, to) = (data_dir.join(name), aside.join(name));
+            if from.exists() && !to.exists() {
+                fs::rename(&from, to).map_err(io_at(&from))?;
+            }
+        }
+        replace(&data_dir.join("identity"), &new)?;
+        Ok(aside)
+    }
+}
+
+fn secret(present: &[u8], salt: &[u8; 32]) -> [u8; 32] {
+    blake3::derive_key("filch 2026 successor of a node", &[present, salt].concat())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::data_dir::identity;
+    use super::*;
+
+    #[test]
+    fn a_successor_starts_empty_and_the_old_node_can_still_be_opened() {
+        let dir = tempfile::tempdir().unwrap();
+        let old = identity(dir.path()).unwrap();
+        fs::write(dir.path().join("blobs/kept"), "").unwrap();
+        let [next, other] = [(); 2].map(|()| Successor::of(dir.path()).unwrap());
+        assert_ne!(next.id, other.id, "a copy of the directory does not know it");
+        let aside = next.take_over(dir.path()).unwrap();
+        assert!(other.take_over(dir.path()).is_err());
+        assert_eq!((identity(dir.path()).unwrap(), identity(&aside).unwrap()), (next.id, old));
+        assert!(aside.join("blobs/kept").exists() && !dir.path().join("blobs/kept").exists());
+    }
+}
