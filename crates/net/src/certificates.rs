@@ -4,12 +4,14 @@
 //! certificates need no order, and members merge them by union. A node takes a certificate only while its signer is a member that may invite.
 //!
 //! Nobody can tell whether a node has signed before or after its removal, so its guests would be out with it. Who removes a node therefore
-//! signs anew for those that it knows of. A node shows the certificates that lead from the first member to it before it reaches any
+//! signs anew for all members that it knows of. A node shows the certificates that lead from the first member to it before it reaches any
 //! protocol: so somebody who does not know it yet can check it.
 //!
 //! A cluster without certificates is an open one: everybody who has its key is a member.
 
 mod table;
+
+use std::collections::VecDeque;
 
 use filch_types::codec::{self, CodecError};
 use filch_types::limits::MAX_NAME;
@@ -26,6 +28,8 @@ pub const MOST: usize = 4096;
 const MAX_CERTIFICATES: usize = 7 * 1024;
 /// Maximum size of all certificates in bytes.
 pub const MAX_BYTES: usize = 4 * 1024 * 1024;
+/// Maximum number of peers whose other certificates are kept.
+const DISSENTERS: usize = 16;
 /// Maximum number of certificates that a node shows.
 const MAX_PATH: usize = 32;
 /// Maximum size of what it shows.
@@ -94,7 +98,7 @@ pub struct Standing {
     pub name: String,
     /// Time at which it was let in, in milliseconds since 1970.
     pub since_ms: u64,
-    /// The member whose certificate counts.
+    /// The member that has let it in, or one that has signed for it if that is out.
     pub by: NodeId,
     /// [`Rights::NONE`] if it is out.
     pub rights: Rights,
@@ -132,13 +136,15 @@ pub struct Members {
     /// What peers have shown, until the others are told.
     shown: Mutex<Vec<Certificate>>,
     saving: Mutex<()>,
+    /// Peers that believe certificates which were not taken here, with all of theirs.
+    dissenters: Mutex<VecDeque<(NodeId, Table)>>,
 }
 
 impl Members {
     /// Returns those of an open cluster. `secret` is the key of this node.
     pub fn open(secret: &[u8; 32]) -> Self {
-        let (shown, saving) = Default::default();
-        Self { keys: Ed25519::from_secret(secret), table: RwLock::default(), shown, saving }
+        let (table, shown, saving, dissenters) = Default::default();
+        Self { keys: Ed25519::from_secret(secret), table, shown, saving, dissenters }
     }
     /// Takes what [`Members::to_bytes`] has returned.
     pub fn read(secret: &[u8; 32], saved: &[u8]) -> Result<Self, CodecError> {
@@ -187,8 +193,7 @@ impl Members {
         new.sig = self.keys.sign(&new.signed());
         table.same(&new).cloned().unwrap_or(new)
     }
-    /// Lets a node in, or removes it with [`Rights::NONE`]. Returns what others have to know: that certificate, and then one for each
-    /// member that depended on a removed node and stays.
+    /// Lets a node in, or removes it with [`Rights::NONE`]. Returns what others have to know: that certificate, and those for who stays.
     pub fn decide(
         &self,
         node: NodeId,
@@ -212,15 +217,14 @@ impl Members {
         table.judge();
         let mut news = vec![first];
         if rights == Rights::NONE {
-            // Also for a guest that has another host: somebody else may remove that one at the same time.
-            let depends = |one: &Standing| {
-                !table.members().contains_key(&one.node)
-                    || table.about(one.node).iter().any(|c| c.by == node)
-            };
-            let others = before.iter().filter(|one| ![node, me].contains(&one.node));
-            let stay = others.filter(|one| one.rights != Rights::NONE && depends(one));
-            let anew = stay.map(|s| self.certify(table, s.node, &s.name, s.rights, s.since_ms));
-            news.extend(Vec::from_iter(anew).into_iter().filter(|c| add(table, c)));
+            // Not only for those that need it here: other members may know of more removals, by which everybody depends on this node.
+            for one in before.iter().filter(|one| ![node, me].contains(&one.node)) {
+                let is_needed = !table.members().contains_key(&one.node);
+                if one.rights != Rights::NONE && (is_needed || table.is_roomy()) {
+                    let anew = self.certify(table, one.node, &one.name, one.rights, one.since_ms);
+                    news.extend(add(table, &anew).then_some(anew));
+                }
+            }
             table.judge();
         }
         Ok(news)
@@ -228,6 +232,43 @@ impl Members {
     /// Takes certificates that a member passes on. Returns those that are news.
     pub(crate) fn take(&self, said: Vec<Certificate>) -> Vec<Certificate> {
         self.table.write().as_mut().map_or_else(Vec::new, |table| table.take(said))
+    }
+    /// Returns the other members that have come in through a node.
+    pub fn guests(&self, host: NodeId) -> Vec<NodeId> {
+        let table = self.table.read();
+        let Some(table) = table.as_ref() else { return Vec::new() };
+        let others = table.members().keys().copied().filter(|node| *node != self.keys.id());
+        others.filter(|node| table.has_come_through(host, *node)).collect()
+    }
+    /// Returns the certificates that a member has `given` to a machine, with those of the machine's `own` that this member would take.
+    pub fn merged(given: &[u8], own: &[u8]) -> Result<Vec<u8>, CodecError> {
+        let mut table = Table::of(codec::decode(given, MAX_BYTES)?);
+        table.take(codec::decode(own, MAX_BYTES).unwrap_or_default());
+        codec::encode(&Vec::from_iter(table.all()), MAX_BYTES)
+    }
+    /// Keeps what a peer has `said` if those are all its certificates, and it believes some that were not taken here.
+    pub(crate) fn note(&self, peer: NodeId, said: Certified) {
+        let theirs = Table::of(said.list);
+        if theirs.digest() == said.digest {
+            let table = self.table.read();
+            let mut others = self.dissenters.lock();
+            others.retain(|(node, _)| *node != peer);
+            if table.as_ref().is_some_and(|own| theirs.all().any(|c| own.same(c).is_none())) {
+                others.truncate(DISSENTERS - 1);
+                others.push_front((peer, theirs));
+            }
+        }
+    }
+    /// Returns members that have other members than this node, although they know all that it knows. Some that were met last, at most.
+    pub fn dissenters(&self) -> Vec<NodeId> {
+        let table = self.table.read();
+        let Some(own) = table.as_ref() else { return Vec::new() };
+        let mut others = self.dissenters.lock();
+        others.retain_mut(|(node, theirs)| {
+            theirs.take(own.all().cloned().collect());
+            own.members().contains_key(node) && !theirs.members().keys().eq(own.members().keys())
+        });
+        others.iter().map(|(node, _)| *node).collect()
     }
     /// Takes what somebody shows who has the key, and is perhaps no member.
     pub(crate) fn look_at(&self, mut shown: Vec<Certificate>) {

@@ -211,7 +211,9 @@ impl Cx {
     pub fn on_disk_full(&mut self, tasks_fit: bool) {
         self.disk_full_until = self.now + filch_types::time::Span::secs(10);
         if !tasks_fit {
-            tracing::warn!("the disk is full: nothing new is taken for a while");
+            if self.no_tasks_until <= self.now {
+                tracing::warn!("the disk is full: nothing new is taken for a while");
+            }
             self.no_tasks_until = self.disk_full_until;
         }
     }

@@ -9,42 +9,26 @@ use super::{Certificate, MAX_CERTIFICATES, MAX_PATH, MOST, Rights, Standing};
 /// Members, each with the certificate by which it is one.
 type Inside<'a> = BTreeMap<NodeId, &'a Certificate>;
 
-/// Returns who is a member by these certificates: who is not removed, and was let in by a member that may invite. The first one has let in
-/// itself. Who has removed a node takes its place, or nobody could remove its own host; but not if a remover is a member without that place.
-fn inside<'a>(all: impl Iterator<Item = &'a Certificate>) -> Inside<'a> {
-    let mut guests = BTreeMap::<NodeId, Vec<&Certificate>>::new();
-    let mut removers = BTreeMap::<NodeId, Vec<NodeId>>::new();
-    let (mut hosts, mut next) = (Inside::new(), VecDeque::new());
-    for c in all {
-        match c.rights {
-            Rights::NONE => removers.entry(c.node).or_default().push(c.by),
-            _ if c.by == c.node => next.push_back(c),
-            _ => guests.entry(c.by).or_default().push(c),
+/// Returns who is a member by these certificates: the first one, whoever has removed a node, and whom a member has let in; but nobody who is
+/// removed. A remover needs no host, or nobody could remove its own.
+fn inside<'a>(all: impl Iterator<Item = &'a Certificate> + Clone) -> Inside<'a> {
+    let removals = all.clone().filter(|c| c.is_removal());
+    let (removed, removers): (BTreeSet<_>, BTreeSet<_>) = removals.map(|c| (c.node, c.by)).unzip();
+    let (mut guests, mut next) = (BTreeMap::<_, Vec<_>>::new(), VecDeque::new());
+    for c in all.filter(|c| !removed.contains(&c.node)) {
+        if c.by == c.node || removers.contains(&c.node) {
+            next.push_back(c);
         }
-        if c.may_invite() {
-            hosts.entry(c.node).or_insert(c);
+        guests.entry(c.by).or_default().push(c);
+    }
+    let mut members = Inside::new();
+    while let Some(c) = next.pop_front() {
+        if members.get(&c.node).is_none_or(|known| !known.may_invite() && c.may_invite()) {
+            members.insert(c.node, c);
+            next.extend(guests.get(&c.node).filter(|_| c.may_invite()).into_iter().flatten());
         }
     }
-    let (mut reached, mut places) = (Inside::new(), VecDeque::new());
-    loop {
-        while let Some(c) = next.pop_front() {
-            if reached.get(&c.node).is_some_and(|known| known.may_invite() || !c.may_invite()) {
-                continue;
-            }
-            reached.insert(c.node, c);
-            match removers.get(&c.node) {
-                Some(removers) => places.push_back(removers),
-                None if c.may_invite() => next.extend(guests.get(&c.node).into_iter().flatten()),
-                None => {}
-            }
-        }
-        let Some(heirs) = places.pop_front() else { break };
-        if !heirs.iter().any(|heir| reached.contains_key(heir)) {
-            next.extend(heirs.iter().filter_map(|heir| hosts.get(heir)));
-        }
-    }
-    reached.retain(|node, _| !removers.contains_key(node));
-    reached
+    members
 }
 
 /// Certificates of a cluster. None is ever replaced or dropped.
@@ -68,7 +52,7 @@ impl Table {
         table.judge();
         table
     }
-    pub fn all(&self) -> impl Iterator<Item = &Certificate> {
+    pub fn all(&self) -> impl Iterator<Item = &Certificate> + Clone {
         self.about.values().flatten()
     }
     pub fn about(&self, node: NodeId) -> &[Certificate] {
@@ -82,6 +66,21 @@ impl Table {
     }
     pub fn is_removed(&self, node: NodeId) -> bool {
         self.about(node).iter().any(Certificate::is_removal)
+    }
+    /// Returns whether half of the room is left.
+    pub fn is_roomy(&self) -> bool {
+        self.count < MAX_CERTIFICATES / 2
+    }
+    /// Returns whether a node has come in through `host`, or may have: its first certificates do not lead to the first member without it.
+    pub fn has_come_through(&self, host: NodeId, mut node: NodeId) -> bool {
+        for _ in 0..MAX_PATH {
+            match self.about(node).iter().find(|c| !c.is_removal()) {
+                Some(first) if first.by == node => return false,
+                Some(first) if first.by != host => node = first.by,
+                _ => break,
+            }
+        }
+        true
     }
     /// Returns the certificate that says the same as this one, if there is one.
     pub fn same(&self, new: &Certificate) -> Option<&Certificate> {
@@ -140,11 +139,12 @@ impl Table {
         let firsts = self.about.values().filter_map(|about| about.first());
         let standing = |first: &Certificate| {
             let counts = self.members.get(&first.node);
+            let host = counts.filter(|_| !self.members.contains_key(&first.by)).unwrap_or(first);
             Standing {
                 node: first.node,
                 name: first.name.clone(),
                 since_ms: first.at_ms,
-                by: counts.unwrap_or(first).by,
+                by: host.by,
                 rights: counts.map_or(Rights::NONE, |c| c.rights),
                 is_removed: self.is_removed(first.node),
             }

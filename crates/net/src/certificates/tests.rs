@@ -209,12 +209,70 @@ fn nothing_that_a_liar_has_signed_keeps_it_or_its_secret_guests_in() {
     for signed_for in [&eve, &guest] {
         other.decide(id(signed_for), "", Rights::INVITE, 0).unwrap();
     }
-    // That gives it the place of its host, but only until somebody else removes that one, too.
-    remove(&other, &eve);
     tell(&other, &b);
     assert!(meets(&b, &other));
     b.take(remove(&a, &eve));
     assert!([&eve, &guest, &other].iter().all(|one| !meets(&b, one) && !meets(&a, one)));
+    assert!(dissenters(&a, &b).is_empty(), "it has more certificates, but the same members");
+}
+
+/// Returns what `at` finds when it has compared certificates with `other`.
+fn dissenters(at: &Members, other: &Members) -> Vec<NodeId> {
+    tell(other, at);
+    at.note(id(other), Certified { digest: other.digest(), list: other.certificates().unwrap() });
+    at.dissenters()
+}
+
+#[test]
+fn a_member_that_believes_a_thief_is_named_until_it_is_removed() {
+    let a = founder();
+    let [stolen, victim, misled, away] = [2, 3, 4, 5].map(|n| join(&a, n, Rights::INVITE));
+    remove(&a, &stolen);
+    let guest = join(&stolen, 6, Rights::INVITE);
+    remove(&guest, &victim);
+    tell(&guest, &misled);
+    assert_eq!(dissenters(&a, &away), []);
+    tell(&misled, &away);
+    assert_eq!(dissenters(&a, &away), [id(&away)]);
+    remove(&a, &away);
+    assert_eq!(a.dissenters(), []);
+}
+
+#[test]
+fn a_removal_lets_nobody_in() {
+    let a = founder();
+    let (n, stolen) = (join(&a, 2, Rights::INVITE), join(&a, 3, Rights::INVITE));
+    let first = join(&stolen, 4, Rights::INVITE);
+    let second = join(&first, 5, Rights::INVITE);
+    a.take(second.certificates().unwrap());
+    for (by, node) in [(&second, &n), (&first, &n), (&stolen, &first)] {
+        a.take(remove(by, node));
+    }
+    let before = a.rights(id(&second));
+    remove(&a, &stolen);
+    assert_eq!((a.rights(id(&second)), a.guests(id(&stolen))), (before, vec![id(&second)]));
+}
+
+#[test]
+fn members_stay_when_a_remover_is_removed_by_one_that_has_not_heard_of_that() {
+    let a = founder();
+    let [b, c, d, e] = [2, 3, 4, 5].map(|n| join(&a, n, Rights::INVITE));
+    [&b, &c, &d].iter().for_each(|member| drop(tell(&a, member)));
+    d.take(remove(&b, &a));
+    d.take(remove(&c, &b));
+    assert!([&c, &d, &e].iter().all(|one| meets(&d, one)) && !meets(&d, &a) && !meets(&d, &b));
+}
+
+#[test]
+fn a_machine_that_is_let_in_twice_keeps_its_removals() {
+    let a = founder();
+    let [b, stolen] = [2, 3].map(|n| join(&a, n, Rights::INVITE));
+    tell(&a, &b);
+    let c = join(&b, 4, Rights::INVITE);
+    remove(&c, &stolen);
+    let given = join(&a, 4, Rights::INVITE).to_bytes().unwrap();
+    let merged = Members::merged(&given, &c.to_bytes().unwrap()).unwrap();
+    assert!(!meets(&Members::read(&[4; 32], &merged).unwrap(), &stolen));
 }
 
 #[test]
@@ -339,8 +397,8 @@ fn all_who_depend_on_a_removed_node_are_named() {
     let guest = join(&eve, 3, Rights::INVITE);
     let next = join(&guest, 4, Rights::MEMBER);
     tell(&next, &a);
-    let mut named = Vec::from_iter(remove(&a, &eve).iter().map(|c| c.node));
-    assert_eq!(named.remove(0), id(&eve));
+    remove(&a, &eve);
+    let named = a.guests(id(&eve));
     assert!(named.len() == 2 && named.contains(&id(&guest)) && named.contains(&id(&next)));
 }
 

@@ -40,7 +40,7 @@ impl Driver {
                     Err(error) => return self.refused_peer(&peer, frame::bad(&error), now),
                 };
                 let asked = request.list.is_empty();
-                self.take_certificates(request.list);
+                self.take_certificates(&peer, &request);
                 // Who has told something gets only the hash: two that never agree stop here.
                 let same = request.digest == self.shared.members.digest();
                 let list = if asked && !same { self.all_certificates() } else { Vec::new() };
@@ -49,7 +49,7 @@ impl Driver {
             }
             Event::Message { peer, message: Message::Response { response, .. }, .. } => {
                 let compared = !response.list.is_empty();
-                self.take_certificates(response.list);
+                self.take_certificates(&peer, &response);
                 if compared && response.digest != self.shared.members.digest() {
                     let all = self.certified(self.all_certificates());
                     self.swarm.behaviour_mut().certificates.send_request(&peer, Ok(all));
@@ -64,8 +64,11 @@ impl Driver {
         }
     }
 
-    fn take_certificates(&mut self, list: Vec<Certificate>) {
-        let news = self.shared.members.take(list);
+    fn take_certificates(&mut self, peer: &PeerId, said: &Certified) {
+        let news = self.shared.members.take(said.list.clone());
+        if let Some(peer) = self.peers.get(peer) {
+            self.shared.members.note(peer.node, said.clone());
+        }
         if !news.is_empty() {
             self.spread_certificates(news);
         }

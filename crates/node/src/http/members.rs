@@ -107,7 +107,9 @@ pub async fn list(State(app): State<SharedApp>) -> Result<Json<Admissions>, Fail
         })
         .collect();
     members.sort_by(|a, b| (a.since_ms, &a.name).cmp(&(b.since_ms, &b.name)));
-    Ok(Json(Admissions { open: false, removals, members }))
+    let called = |id| NodeRef { id, name: names.get(&id).cloned().unwrap_or_default() };
+    let dissenters = app.net.members().dissenters().into_iter().map(called).collect();
+    Ok(Json(Admissions { open: false, removals, members, dissenters }))
 }
 
 /// `POST /v1/members`.
@@ -115,15 +117,17 @@ pub async fn admit(State(app): State<SharedApp>, body: Body) -> Result<Json<Admi
     let request: AdmitRequest = input::json(body).await?;
     let (members, now) = (app.net.members(), Clock.wall_ms());
     let wanted = if request.invites { Rights::INVITE } else { Rights::MEMBER };
-    let known = is_member(&app, request.id);
-    let anew = request.anew.filter(|_| removed(&app).contains(&request.id));
-    // The rights of a member stay as they are.
-    if !known {
-        let id = anew.unwrap_or(request.id);
-        decided(&app, members.decide(id, &request.name, wanted, now).map_err(refused)?).await?;
+    let known = members.rights(request.id).filter(|rights| *rights != Rights::NONE);
+    let is_removed = removed(&app).contains(&request.id);
+    let anew = request.anew.filter(|id| is_removed && members.rights(*id).is_none());
+    // The rights of a member stay as they are. It gets a certificate all the same, for others may not believe those that it has.
+    match members.decide(anew.unwrap_or(request.id), &request.name, known.unwrap_or(wanted), now) {
+        Ok(news) => decided(&app, news).await?,
+        Err(_) if known.is_some() => {}
+        Err(e) => return Err(refused(e)),
     }
     let certificates = members.to_bytes().map(|bytes| HEXLOWER.encode(&bytes));
-    Ok(Json(AdmitAnswer { certificates, new: !known, anew: anew.is_some() }))
+    Ok(Json(AdmitAnswer { certificates, new: known.is_none(), anew: anew.is_some() }))
 }
 
 /// `POST /v1/members/remove`.
@@ -172,7 +176,7 @@ pub async fn remove(State(app): State<SharedApp>, body: Body) -> Result<Json<Exp
         // Also if it is out already: some may not know that, or not believe the other member who has removed it.
         let news = members.decide(member.node, &member.name, Rights::NONE, Clock.wall_ms());
         let news = news.map_err(refused)?;
-        let stay: HashSet<NodeId> = news.iter().skip(1).map(|c| c.node).collect();
+        let stay: HashSet<NodeId> = members.guests(member.node).into_iter().collect();
         done.nodes.push(called(&member));
         done.let_in.extend(all.iter().filter(|c| stay.contains(&c.node)).map(called));
         decided(&app, news).await?;

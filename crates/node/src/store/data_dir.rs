@@ -180,6 +180,18 @@ pub fn keep_members(data_dir: &Path, key: &ClusterKey, certificates: &[u8]) -> R
     Ok(())
 }
 
+/// Does the same with the certificates that a member has `given`. Removals that only this machine has heard of stay.
+pub fn join_members(data_dir: &Path, key: &ClusterKey, given: &[u8]) -> Result<(), UpError> {
+    let own = fs::read(members_file(data_dir, key)).unwrap_or_default();
+    let all = Members::merged(given, &own).map_err(|e| {
+        UpError::failed(
+            format!("the certificates cannot be read: {e}"),
+            "let this machine in again",
+        )
+    })?;
+    keep_members(data_dir, key, &all)
+}
+
 /// Returns the empty file which says that a key alone lets nobody in, also if its file of members gets lost.
 fn closed_mark(members: &Path) -> PathBuf {
     let name = members.file_name().unwrap_or_default().to_string_lossy();

@@ -10,6 +10,7 @@ use filch_client::ClientError;
 use serde::Serialize;
 
 use super::as_root;
+use super::machines::{self, DISSENT_MEND};
 use crate::args::Global;
 use crate::context::Context;
 use crate::error::Error;
@@ -70,6 +71,9 @@ pub(crate) async fn run(cx: &mut Context, global: &Global) -> Result<u8, Error> 
             findings.extend(place::noexec(&node.data_dir));
             findings.push(machine::clock());
             findings.extend(network(&node, &members).await);
+            let dissenters = cx.client.members().await?.dissenters;
+            let wrong = |one| Finding::wrong("members", machines::dissent(one), DISSENT_MEND);
+            findings.extend(dissenters.iter().map(wrong));
         }
         Err(ClientError::NoNode { .. }) => {
             let mend = "start one: filch up --detach, or with others on the LAN: filch up --detach \

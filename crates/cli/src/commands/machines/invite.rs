@@ -176,7 +176,8 @@ pub(crate) fn invite(args: &InviteArgs, global: &Global) -> Result<u8, Error> {
     }
     let (key, door) = (key(global)?, Door::new(!args.no_invite, global)?);
     let members = door.members()?;
-    if members.members.iter().any(|member| member.id == node.id && !member.invites) {
+    if !members.open && !members.members.iter().any(|member| member.id == node.id && member.invites)
+    {
         let hint = "run `filch invite` on one that `filch members` lists without that";
         return Err(Error::usage("this machine may not let others in", hint));
     }
@@ -325,20 +326,16 @@ struct Guests {
 }
 
 impl Guests {
-    /// Returns whether a machine may come: it was let in already, or there is a place left.
-    fn take(&self, guest: NodeId) -> bool {
+    /// Lets a machine in, one at a time, if it was let in already or there is a place left. The place is that of the node which it becomes.
+    fn take(&self, guest: &Guest, welcome: &Host<'_>) -> Result<(NodeId, Welcome), Error> {
         let mut came = self.came.lock().unwrap_or_else(PoisonError::into_inner);
-        let room = came.len() < self.uses;
-        if room {
-            came.entry(guest).or_insert(false);
+        if came.len() >= self.uses && !came.contains_key(&guest.id) {
+            return Err(refusal("the invitation was used already"));
         }
-        came.contains_key(&guest)
-    }
-    /// Gives the place of a machine to the node that it becomes, or frees it.
-    fn pass_on(&self, guest: NodeId, to: Option<NodeId>) {
-        let mut came = self.came.lock().unwrap_or_else(PoisonError::into_inner);
-        came.remove(&guest);
-        came.extend(to.map(|to| (to, false)));
+        let welcome = welcome(guest)?;
+        let id = welcome.successor.map_or(guest.id, |new| new.id);
+        came.entry(id).or_insert(false);
+        Ok((id, welcome))
     }
     fn is_in(&self, guest: NodeId) {
         self.came.lock().unwrap_or_else(PoisonError::into_inner).insert(guest, true);
@@ -352,20 +349,14 @@ impl Guests {
 /// Lets a machine in that has proved the secret. One whose node does not start may come again.
 fn receive_guest(mut channel: Channel, welcome: &Host<'_>, guests: &Guests) -> Result<Row, Error> {
     let guest: Guest = channel.hear(START)?;
-    let answer = match guests.take(guest.id) {
-        true => welcome(&guest),
-        false => Err(refusal("the invitation was used already")),
-    };
-    let id = answer.as_ref().ok().map(|welcome| welcome.successor.map_or(guest.id, |new| new.id));
-    if id != Some(guest.id) {
-        guests.pass_on(guest.id, id);
-    }
+    let answer = guests.take(&guest, welcome);
     if let Err(e) = &answer {
         channel.say(&Welcome { refused: Some(e.to_string()), ..Welcome::default() })?;
     }
-    channel.say(&answer?)?;
+    let (id, welcome) = answer?;
+    channel.say(&welcome)?;
     let row = channel.hear(START)?;
-    id.into_iter().for_each(|id| guests.is_in(id));
+    guests.is_in(id);
     Ok(row)
 }
 
@@ -459,6 +450,20 @@ mod tests {
         }
         channel.say(&Row { host: "guest".into(), ..Row::default() })?;
         Ok(key)
+    }
+
+    #[test]
+    fn copies_of_a_removed_node_need_a_place_each() {
+        let dir = tempfile::tempdir().unwrap();
+        let id = filch_node::identity(dir.path()).unwrap();
+        let guests = Guests { uses: 1, came: Mutex::default() };
+        let welcome =
+            |guest: &Guest| Ok(Welcome { successor: guest.successor, ..Welcome::default() });
+        let come = |id| {
+            let successor = filch_node::Successor::of(dir.path()).ok();
+            guests.take(&Guest { id, name: "copy".into(), successor }, &welcome).map(|(id, _)| id)
+        };
+        assert!(come(id).is_ok_and(|new| new != id) && come(id).is_err());
     }
 
     #[test]

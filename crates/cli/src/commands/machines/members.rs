@@ -1,12 +1,12 @@
 //! `filch members`.
 
 use clap::Args;
-use filch_api::Admissions;
+use filch_api::{Admissions, NodeRef};
 
 use crate::context::Context;
 use crate::error::Error;
 use crate::render::table::table;
-use crate::render::words::{age, tame};
+use crate::render::words::{age, node, tame};
 
 /// List who belongs to the cluster
 ///
@@ -17,6 +17,14 @@ pub(crate) struct MembersArgs {}
 pub(crate) async fn run(_: MembersArgs, cx: &mut Context) -> Result<u8, Error> {
     cx.print(&cx.client.members().await?, text)?;
     Ok(0)
+}
+
+/// What a person can do about a member that has other members.
+pub(crate) const DISSENT_MEND: &str = "compare `filch members` there, then remove or add the others here; after a theft, remove and add that machine";
+
+/// Returns what is wrong with such a member.
+pub(crate) fn dissent(member: &NodeRef) -> String {
+    format!("{} has other members: it believes a machine that is out here", node(member))
 }
 
 fn text(all: &Admissions) -> String {
@@ -39,5 +47,6 @@ fn text(all: &Admissions) -> String {
             format!("{}{may}", tame(&member.by.name, 30)),
         ]);
     }
-    table(&rows)
+    let notes = all.dissenters.iter().map(|one| format!("{}; {DISSENT_MEND}\n", dissent(one)));
+    table(&rows) + &notes.collect::<String>()
 }

@@ -25,7 +25,7 @@ use crate::context::{Context, say};
 use crate::error::Error;
 use crate::render::words;
 pub(crate) use invite::{InviteArgs, JoinArgs, invite, join};
-pub(crate) use members::{MembersArgs, run as members};
+pub(crate) use members::{DISSENT_MEND, MembersArgs, dissent, run as members};
 use settle::{Guest, Settled, Welcome, is_far, key};
 pub(crate) use settle::{SettleArgs, run as settle};
 use ssh::{Ssh, quoted};

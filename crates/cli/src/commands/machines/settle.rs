@@ -275,12 +275,9 @@ pub(super) fn settle(
         may_leave(&file, global)?;
         filch(global, &["down"])?;
     }
+    let successor = welcome.and_then(|welcome| welcome.successor);
+    let aside = successor.map(|successor| take_over(&successor, global)).transpose()?;
     welcome.iter().try_for_each(|welcome| keep_members(welcome, global))?;
-    // That has ended the node.
-    let aside = match welcome.and_then(|welcome| welcome.successor) {
-        Some(successor) => Some(successor.take_over(&config(global)?.data_dir)?),
-        None => None,
-    };
     if let Some(welcome) = moves {
         write_key(&file, &welcome.key)?;
     }
@@ -314,6 +311,15 @@ pub(super) fn settle(
     Ok(Settled { node, opened: closed, lasts, root, aside })
 }
 
+/// Ends this user's node, which was removed, and puts another one in its place. Returns where its data are now.
+fn take_over(successor: &Successor, global: &Global) -> Result<PathBuf, Error> {
+    let data_dir = config(global)?.data_dir;
+    if node(global).is_some() {
+        filch(global, &["down"])?;
+    }
+    Ok(successor.take_over(&data_dir)?)
+}
+
 /// Writes who belongs to the cluster, unless this machine knows it already. That must come before the key, which alone opens the node to
 /// everybody who has it.
 fn keep_members(welcome: &Welcome, global: &Global) -> Result<(), Error> {
@@ -328,7 +334,7 @@ fn keep_members(welcome: &Welcome, global: &Global) -> Result<(), Error> {
         filch(global, &["down"])?;
     }
     let certificates = HEXLOWER.decode(certificates.as_bytes()).map_err(unreadable)?;
-    Ok(filch_node::keep_members(&data_dir, &key, &certificates)?)
+    Ok(filch_node::join_members(&data_dir, &key, &certificates)?)
 }
 
 fn unreadable(e: impl std::fmt::Display) -> Error {
