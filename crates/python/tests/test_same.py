@@ -82,6 +82,15 @@ FILES = {
             def scaled(self): return 10 * self.rate
         class Small(Config): pass
     """,
+    "sets.py": """
+        import decimal, os, random, warnings
+        decimal.getcontext().prec, os.environ["STAGE"], os.environ["FILES"] = 6, "dev", __file__
+        warnings.simplefilter("ignore")
+        random.seed(42)
+        def look(): return decimal.Decimal(1) / 3, os.environ["STAGE"], os.environ["FILES"] == __file__, warnings.filters[0][0]
+        def is_first(): return random.random() == random.Random(42).random()
+    """,
+    "keeps.py": "import plans\ndef keep(rate=plans.rate): return rate",
     "plans.py": "rate, names = 1, []",
     "early.py": "import plans; plans.rate = 3; plans.names.append('a')",
     "settings.py": "rate, options, names, nothing = 1, {'add': 0}, [], object()",
@@ -546,6 +555,21 @@ PROGRAMS = {
         try: call(fail)
         except Mine as error: print(error)
     """,
+    "an import does not undo what the program has set since": """
+        import decimal, os, warnings, sets
+        decimal.getcontext().prec, os.environ["STAGE"] = 12, "prod"
+        warnings.simplefilter("always")
+        print(call(sets.look))
+    """,
+    "an import does not undo what an initializer has set": """
+        import os, random, sets
+        def prepare(): random.seed(1); os.environ["STAGE"] = "gpu"
+        def later():
+            from sets import is_first
+            return is_first()
+        with Pool(1, initializer=prepare) as pool: print(pool.submit(sets.is_first).result(), pool.submit(sets.look).result())
+        with Pool(1, initializer=int) as pool: print(pool.submit(later).result())
+    """,
     "what was set before filch was imported": """
         import plans
         from plans import names
@@ -805,6 +829,16 @@ class Same(unittest.TestCase):
     def prints(self, text, expected):
         for env in {}, {"FILCH_SOCKET": str(self.node.socket)}:
             self.assertEqual(self.run_program(text, "filch", **env), expected)
+
+    def test_a_program_hears_of_an_import_that_finds_another_value(self):
+        text = """
+            import plans
+            sys.stderr, plans.rate = sys.stdout, %d
+            import keeps
+            print(call(keeps.keep))
+        """
+        self.assertRegex(self.run_program(text % 9, "filch"), "the import of keeps finds another value of plans.rate on workers")
+        self.assertEqual(self.run_program(text % 1, "filch"), "1\n")
 
     def test_functions_start_processes_as_the_program_does(self):
         text = """

@@ -22,12 +22,14 @@ from typing import Any, NamedTuple
 
 from ._inside import Inside, digest, has_identity, module_of
 from ._install import plain
-from ._main import is_random
+from ._main import fingerprint, is_random
 
 #: Values up to this size are compared part by part, larger ones as a whole.
 MOST = 1 << 20
 #: Of still larger ones, a program hears that they are not compared.
 LARGEST = 1 << 30
+#: Flag of the code of a function: `inspect.CO_OPTIMIZED`.
+_FUNCTION = 1
 
 
 class Variable(NamedTuple):
@@ -65,6 +67,8 @@ _ended: weakref.WeakValueDictionary[str, types.ModuleType] = weakref.WeakValueDi
 _versions: Iterator[int]
 #: The texts of the modules as they were imported, by their real paths.
 _texts: dict[str, bytes] = {}
+#: What `past` says of them.
+_past: dict[str, tuple[bool, dict[tuple[str, str], bytes]]] = {}
 #: Those that workers import, because a pickle has named them. Tasks and closures of the others travel without their module.
 needed: dict[str, bool] = {}
 #: How often one was imported or reloaded.
@@ -149,6 +153,34 @@ def needs(requirement: str) -> set[str]:
 def own() -> list[types.ModuleType]:
     """Returns the user's own modules that are imported."""
     return [sys.modules[name] for name in list(_known) if name in sys.modules]
+
+
+def past() -> dict[str, tuple[bool, dict[tuple[str, str], bytes]]]:
+    """Returns for each of them whether its import names a function with `seed` in its name, and the fingerprints of the numbers, texts and paths of
+    others that it names, as they were at its end."""
+    return dict(_past)
+
+
+def _names_at_import(code: types.CodeType) -> set[str]:
+    """Returns the names in the code of a module and of its classes, but not of its functions."""
+    classes = [one for one in code.co_consts if isinstance(one, types.CodeType) and not one.co_flags & _FUNCTION]
+    return set(code.co_names).union(*map(_names_at_import, classes))
+
+
+def _note_past(module: types.ModuleType, is_new: bool) -> None:
+    """Notes what `past` says of a module. Of one that is not new, nobody knows what it has found."""
+    names: set[str] = set()
+    with contextlib.suppress(Exception):  # Its loader may be any.
+        names = _names_at_import(vars(module)["__spec__"].loader.get_code(module.__name__))
+    variables, found = vars(module), {}
+    modules = {id(one) for one in variables.values()}
+    for other in [one for one in own() if one is not module] * is_new:
+        for name in sorted(names & vars(other).keys()):
+            value = vars(other).get(name)
+            is_plain = type(value) in (type(None), bool, int, float, str) or type(value).__module__ in ("pathlib", "pathlib._local")
+            if is_plain and not name.startswith("__") and (id(other) in modules or name in variables and variables[name] is value):
+                found[other.__name__, name] = fingerprint(other, name)
+    _past[module.__name__] = any("seed" in name for name in names), {key: one for key, one in found.items() if one}
 
 
 def classes(module: types.ModuleType) -> list[tuple[type, dict[str, Any]]]:
@@ -306,6 +338,7 @@ def _remember(module: types.ModuleType, is_new: bool = True) -> None:
     if module.__name__.partition(".")[0] in ("__main__", "__mp_main__", "<run_path>", "filch", "filch_main") or not file.endswith(".py") or not is_own(file):
         return
     _remember_text(file)
+    _note_past(module, is_new)
     if is_new:
         _ended[module.__name__] = module
     # A reload leaves variables as they are that the module does not set.

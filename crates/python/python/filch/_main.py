@@ -222,13 +222,18 @@ def as_imported(place: str, name: str, about: "bytes | int | None") -> bool:
     if not about or module is None or name not in vars(module):
         return True
     if type(about) is bytes:
-        here = is_first and fingerprint(module, name)
-        return not here or here[:2] == about[:2] or here[2:] == about[2:]
+        return not (is_first and differs(module, name, about))
     if searched.get((place, name), (None,))[0] != about:
         searched[place, name] = about, generators_in(vars(module)[name])
     for number, one in enumerate(searched[place, name][1], about):
         generator(number, one)  # It is seeded, not replaced: other objects of the module may have it.
     return True
+
+
+def differs(module: "types.ModuleType | None", name: str, there: bytes) -> bool:
+    """Whether a variable is known to have another `fingerprint` here."""
+    here = module is not None and fingerprint(module, name)
+    return bool(here) and here[:2] != there[:2] and here[2:] != there[2:]
 
 
 def is_random(value) -> bool:

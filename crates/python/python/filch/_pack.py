@@ -40,7 +40,7 @@ _MAX_LINKED = 250
 #: A file of a fixed date, so that equal modules are equal bytes: a worker is then used again.
 DATE = (1980, 1, 1, 0, 0, 0)
 #: The modules of a worker, by their names there.
-WORKER = ("filch_worker", "filch_main", "filch_results", "filch_sought", "filch_install", "filch_spawned")
+WORKER = ("filch_worker", "filch_main", "filch_results", "filch_sought", "filch_install", "filch_spawned", "filch_again")
 
 
 def dumps(value: Any, what: str, uses: _pickler.Uses | None = None) -> bytes:
@@ -430,7 +430,7 @@ def head(private: bool, env: Mapping[str, str], words: frozenset[str]) -> Callab
             "argv": sys.argv, "environment": environment, "env": dict(env), "zone": zone,
             "near": _surroundings.near(), "above": _surroundings.near(".."),
             "umask": _surroundings.umask(), "settings": uses.settings, "versions": uses.versions(),
-            "start": _start_method(), "loggers": _loggers(), "withheld": sorted(_surroundings.variables(os.environ).keys() - environment.keys() - env.keys()),
+            "past": _imports.past(), "start": _start_method(), "loggers": _loggers(), "withheld": sorted(_surroundings.variables(os.environ).keys() - environment.keys() - env.keys()),
         }
 
     return head

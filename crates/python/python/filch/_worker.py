@@ -338,8 +338,10 @@ class Functions:
 
     def prepare(self, head: dict) -> None:
         """Makes the surroundings those of the caller, and calls the initializer before anything else."""
+        import filch_again
         import filch_main
 
+        filch_again.past = head["past"]
         if sys.modules["__main__"].__spec__ is None:  # No function of the program itself has come so far.
             sys.modules["__main__"].__spec__ = filch_main.Started()
         if head["argv"] != self.argv:  # Else these two stay as the initializer has set them.
@@ -1056,6 +1058,7 @@ def main() -> None:
                 if entry.external_attr >> 16 & 0o100 and not entry.is_dir():
                     os.chmod(os.path.join(modules, entry.filename), 0o700)
     sys.path.insert(0, modules)
+    import filch_again
     import filch_main
     import filch_sought
 
@@ -1069,5 +1072,6 @@ def main() -> None:
     answers.flush()
     functions = Functions(home)
     sought.begin()
+    filch_again.begin()
     keep_last_words()
     serve(tasks, answers, functions, filch_main, setup["memory"])
