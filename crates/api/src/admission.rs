@@ -16,7 +16,7 @@ pub struct Admissions {
     pub removals: u64,
     /// Who was let in and not put out since, oldest first.
     pub members: Vec<Admitted>,
-    /// Members that have other members than these, because they believe a machine that is out here. At most 16.
+    /// Members that have other members than these, because one side believes a machine that is out for the other. At most 16.
     #[serde(default)]
     pub dissenters: Vec<NodeRef>,
 }

@@ -61,6 +61,23 @@ fn a_copy_goes_from_one_node_only_and_another_node_replaces_it() {
 }
 
 #[test]
+fn the_copy_of_a_removed_node_is_replaced_at_once_and_that_of_an_absent_one_later() {
+    let (mut w, job) = done(6);
+    let number = |node: NodeId| (1..=6).find(|n| id(*n) == node).unwrap();
+    let removed = keepers(&w, job)[1];
+    w.kill(number(removed));
+    for n in (1..=6).map(id).filter(|n| *n != removed) {
+        w.input(n, Input::PutOut { all: vec![removed], removed: vec![removed] });
+    }
+    w.pass_ms(30_000);
+    let after = keepers(&w, job);
+    assert_eq!(after.len(), 3);
+    w.kill(number(after[2]));
+    w.pass_ms(60_000);
+    assert_eq!(keepers(&w, job), after[..2]);
+}
+
+#[test]
 fn a_cancelled_job_is_left_to_others_too() {
     for (ended, leaver) in [(0, 1), (0, 3), (2, 1), (2, 3)] {
         let mut w = World::new(3, 2);

@@ -136,7 +136,7 @@ pub struct Members {
     /// What peers have shown, until the others are told.
     shown: Mutex<Vec<Certificate>>,
     saving: Mutex<()>,
-    /// Peers that believe certificates which were not taken here, with all of theirs.
+    /// Peers that have other members, with all their certificates.
     dissenters: Mutex<VecDeque<(NodeId, Table)>>,
 }
 
@@ -246,18 +246,19 @@ impl Members {
         table.take(codec::decode(own, MAX_BYTES).unwrap_or_default());
         codec::encode(&Vec::from_iter(table.all()), MAX_BYTES)
     }
-    /// Keeps what a peer has `said` if those are all its certificates, and it believes some that were not taken here.
-    pub(crate) fn note(&self, peer: NodeId, said: Certified) {
-        let theirs = Table::of(said.list);
-        if theirs.digest() == said.digest {
-            let table = self.table.read();
+    /// Keeps what a peer has `said` if it has other members, whatever it is told. Returns false unless those are all its certificates.
+    pub(crate) fn note(&self, peer: NodeId, said: Certified) -> bool {
+        let mut theirs = Table::of(said.list);
+        let is_all = theirs.digest() == said.digest;
+        if let Some(own) = self.table.read().as_ref().filter(|_| is_all) {
             let mut others = self.dissenters.lock();
             others.retain(|(node, _)| *node != peer);
-            if table.as_ref().is_some_and(|own| theirs.all().any(|c| own.same(c).is_none())) {
+            if !theirs.would_agree_with(own) {
                 others.truncate(DISSENTERS - 1);
                 others.push_front((peer, theirs));
             }
         }
+        is_all
     }
     /// Returns members that have other members than this node, although they know all that it knows. Some that were met last, at most.
     pub fn dissenters(&self) -> Vec<NodeId> {
@@ -265,8 +266,7 @@ impl Members {
         let Some(own) = table.as_ref() else { return Vec::new() };
         let mut others = self.dissenters.lock();
         others.retain_mut(|(node, theirs)| {
-            theirs.take(own.all().cloned().collect());
-            own.members().contains_key(node) && !theirs.members().keys().eq(own.members().keys())
+            own.members().contains_key(node) && !theirs.would_agree_with(own)
         });
         others.iter().map(|(node, _)| *node).collect()
     }

@@ -1,5 +1,6 @@
 //! What all jobs of a node share: time, configuration, peers, slots, and the ways to get something done.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use filch_types::sign::Keyring;
@@ -49,6 +50,8 @@ pub(super) struct Cx {
     disk_full_until: Timestamp,
     /// Time until which no tasks are asked for, because the disk has no room for them either.
     no_tasks_until: Timestamp,
+    /// Nodes that were removed from the cluster, and never come back.
+    pub removed: BTreeSet<NodeId>,
     pub timers: Timers,
     pub effects: Effects,
     pub peers: Peers,
@@ -91,6 +94,7 @@ impl Cx {
             pause: None,
             disk_full_until: Timestamp::default(),
             no_tasks_until: Timestamp::default(),
+            removed: BTreeSet::new(),
             counters: Counters::default(),
         }
     }

@@ -159,8 +159,12 @@ impl Node {
     /// Ends what runs here of jobs that only nodes keep which are `out`, and the active jobs of those that were `removed`: whoever
     /// has done that may not know of all.
     pub(super) fn on_put_out(&mut self, out: &[NodeId], removed: &[NodeId]) {
+        self.cx.removed = removed.iter().copied().collect();
         for id in self.jobs.keys().copied().collect::<Vec<_>>() {
             let Some(job) = self.jobs.get(&id) else { continue };
+            if job.has_lost_a_copy(&self.cx) {
+                self.cx.timers.sooner(Timer::Repair(id), self.cx.now + self.cx.cfg.timing.resend);
+            }
             let is_kept_by =
                 |nodes: &[NodeId]| job.replication.replicas().iter().all(|r| nodes.contains(r));
             let is_theirs =

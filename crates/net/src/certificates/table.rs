@@ -118,6 +118,11 @@ impl Table {
         self.judge();
         said
     }
+    /// Takes the certificates of another table, and returns whether both have the same members then.
+    pub fn would_agree_with(&mut self, other: &Self) -> bool {
+        self.take(other.all().cloned().collect());
+        self.members.keys().eq(other.members.keys())
+    }
     /// Returns the certificates that have let in a node, those that have let in their signers, and so on. Of each node, these are the one
     /// that counts and the first ones, which a member needs that was away.
     pub fn path(&self, node: NodeId) -> Vec<Certificate> {

@@ -234,6 +234,7 @@ fn a_member_that_believes_a_thief_is_named_until_it_is_removed() {
     assert_eq!(dissenters(&a, &away), []);
     tell(&misled, &away);
     assert_eq!(dissenters(&a, &away), [id(&away)]);
+    assert_eq!(dissenters(&away, &a), [id(&a)], "it does not know which of them is misled");
     remove(&a, &away);
     assert_eq!(a.dissenters(), []);
 }

@@ -40,9 +40,13 @@ impl Driver {
                     Err(error) => return self.refused_peer(&peer, frame::bad(&error), now),
                 };
                 let asked = request.list.is_empty();
-                self.take_certificates(&peer, &request);
+                let is_all = self.take_certificates(&peer, &request);
                 // Who has told something gets only the hash: two that never agree stop here.
                 let same = request.digest == self.shared.members.digest();
+                // News after which two differ: one may not believe what the other does.
+                if !asked && !is_all && !same {
+                    self.compare_certificates(&peer);
+                }
                 let list = if asked && !same { self.all_certificates() } else { Vec::new() };
                 let answer = self.certified(list);
                 let _ = self.swarm.behaviour_mut().certificates.send_response(channel, answer);
@@ -64,14 +68,13 @@ impl Driver {
         }
     }
 
-    fn take_certificates(&mut self, peer: &PeerId, said: &Certified) {
+    /// Takes what a peer says. Returns whether those are all its certificates.
+    fn take_certificates(&mut self, peer: &PeerId, said: &Certified) -> bool {
         let news = self.shared.members.take(said.list.clone());
-        if let Some(peer) = self.peers.get(peer) {
-            self.shared.members.note(peer.node, said.clone());
-        }
         if !news.is_empty() {
             self.spread_certificates(news);
         }
+        self.peers.get(peer).is_some_and(|peer| self.shared.members.note(peer.node, said.clone()))
     }
 
     /// Returns whether a node belongs to the cluster.

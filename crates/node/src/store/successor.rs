@@ -10,8 +10,8 @@ use serde::{Deserialize, Serialize};
 use super::data_dir::{DataDir, io_at, random, replace};
 use crate::error::UpError;
 
-/// What belongs to a node, and does not pass on to its successor. Its key is the last, so that a move that was cut off goes on.
-const OF_THE_NODE: [&str; 5] = ["ledger.redb", "blobs", "store", "boot", "identity"];
+/// What belongs to a node, and does not pass on to its successor. Its key is replaced last, so that a move that was cut off goes on.
+const OF_THE_NODE: [&str; 4] = ["ledger.redb", "blobs", "store", "boot"];
 
 /// A node that a data directory may have next. Its secret key follows from the present one and from `salt`, which is never written down:
 /// neither a copy of the directory nor the member that lets it in is enough to know it.
@@ -44,15 +44,22 @@ impl Successor {
         }
         let old = Ed25519::from_secret(&dir.secret).id();
         let aside = data_dir.join(format!("removed-{}", old.short()));
+        // All that needs room comes before anything is moved. The file of members is written next, and makes its spare room anew.
+        let (identity, next) = (data_dir.join("identity"), data_dir.join("successor"));
+        let _ = fs::remove_file(data_dir.join("spare"));
+        replace(&next, &new)?;
         fs::create_dir_all(&aside).map_err(io_at(&aside))?;
-        fs::copy(data_dir.join("format"), aside.join("format")).map_err(io_at(&aside))?;
+        for name in ["format", "identity"] {
+            fs::copy(data_dir.join(name), aside.join(name)).map_err(io_at(&aside))?;
+        }
         for name in OF_THE_NODE {
             let (from, to) = (data_dir.join(name), aside.join(name));
             if from.exists() && !to.exists() {
                 fs::rename(&from, to).map_err(io_at(&from))?;
             }
         }
-        replace(&data_dir.join("identity"), &new)?;
+        fs::rename(next, &identity).map_err(io_at(&identity))?;
+        filch_disk::sync_dir(data_dir).map_err(io_at(data_dir))?;
         Ok(aside)
     }
 }

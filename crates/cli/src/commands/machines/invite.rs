@@ -253,10 +253,15 @@ fn serve(
             let (guests, strangers) = (&guests, &strangers);
             let Ok(number) = strangers.add(&stream, from.ip()) else { continue };
             scope.spawn(move || {
-                let proved = Channel::open(stream, line, Some(cluster));
-                strangers.remove(number);
-                let Ok(channel) = proved else { return };
-                match receive_guest(channel, welcome, guests) {
+                let opened = Channel::open(stream, line, Some(cluster));
+                // Whoever has listened can send the first message again, so only the second one is a proof.
+                let proved = opened.map(|mut channel| (channel.hear(START), channel));
+                let is_in_time = strangers.remove(number);
+                let Ok((Ok(guest), channel)) = proved else { return };
+                if !is_in_time {
+                    return;
+                }
+                match receive_guest(channel, &guest, welcome, guests) {
                     Ok(row) if global.json => drop(crate::render::object(&row)),
                     Ok(row) => say(format_args!(
                         "{}  {}  {}  joined",
@@ -302,8 +307,9 @@ impl Strangers {
         open.insert(*last, (from, stream.try_clone()?));
         Ok(*last)
     }
-    fn remove(&self, number: u64) {
-        self.lock().open.remove(&number);
+    /// Takes a connection out. Returns false if it was closed.
+    fn remove(&self, number: u64) -> bool {
+        self.lock().open.remove(&number).is_some()
     }
 }
 
@@ -312,7 +318,8 @@ struct Closes<'a>(&'a Strangers);
 
 impl Drop for Closes<'_> {
     fn drop(&mut self) {
-        self.0.lock().open.values().for_each(|(_, stream)| drop(stream.shutdown(Shutdown::Both)));
+        let open = std::mem::take(&mut self.0.lock().open);
+        open.values().for_each(|(_, stream)| drop(stream.shutdown(Shutdown::Both)));
     }
 }
 
@@ -347,9 +354,13 @@ impl Guests {
 }
 
 /// Lets a machine in that has proved the secret. One whose node does not start may come again.
-fn receive_guest(mut channel: Channel, welcome: &Host<'_>, guests: &Guests) -> Result<Row, Error> {
-    let guest: Guest = channel.hear(START)?;
-    let answer = guests.take(&guest, welcome);
+fn receive_guest(
+    mut channel: Channel,
+    guest: &Guest,
+    welcome: &Host<'_>,
+    guests: &Guests,
+) -> Result<Row, Error> {
+    let answer = guests.take(guest, welcome);
     if let Err(e) = &answer {
         channel.say(&Welcome { refused: Some(e.to_string()), ..Welcome::default() })?;
     }
@@ -484,6 +495,8 @@ mod tests {
             let silent: Vec<_> = (0..2 * STRANGERS)
                 .map(|_| TcpStream::connect(("127.0.0.1", port)).unwrap())
                 .collect();
+            // Nor do those who stop after the first message, and they get nothing when it is over.
+            let mut late = reach(&line(1, port)).unwrap();
             let refused = come(&line(2, port), 1, true).unwrap_err().to_string();
             assert!(refused.contains("does not know this invitation"), "{refused}");
             assert!(come(&line(1, port), 9, true).is_err(), "who is refused uses no place");
@@ -495,6 +508,8 @@ mod tests {
             come(&line(1, port), 1, true).unwrap();
             drop(silent);
             assert_eq!(served.join().unwrap().unwrap(), 0);
+            let _ = late.say(&Guest { id: NodeId([1; 32]), name: "late".into(), successor: None });
+            assert!(late.hear::<Welcome>(ANSWER).is_err());
         });
         drop(listener);
         assert!(come(&line(1, port), 1, true).is_err(), "it was used");

@@ -20,11 +20,14 @@ pub(crate) async fn run(_: MembersArgs, cx: &mut Context) -> Result<u8, Error> {
 }
 
 /// What a person can do about a member that has other members.
-pub(crate) const DISSENT_MEND: &str = "compare `filch members` there, then remove or add the others here; after a theft, remove and add that machine";
+pub(crate) const DISSENT_MEND: &str = "compare `filch members` on both, and remove or add the others on one that you trust; after a theft, also the one that was misled";
 
 /// Returns what is wrong with such a member.
 pub(crate) fn dissent(member: &NodeRef) -> String {
-    format!("{} has other members: it believes a machine that is out here", node(member))
+    format!(
+        "{} has other members than this machine: one of the two believes one that is out for the other",
+        node(member)
+    )
 }
 
 fn text(all: &Admissions) -> String {

@@ -14,8 +14,9 @@ use std::process::Stdio;
 use std::time::{Duration, Instant};
 
 use clap::Args;
-use filch_api::{Admissions, AdmitRequest, Admitted, Expelled, JobState, NodeInfo, routes};
-use filch_client::Client;
+use filch_api::{Admissions, AdmitRequest, Admitted, Code, Expelled, JobState, NodeInfo, routes};
+use filch_client::{Client, ClientError};
+use filch_types::NodeId;
 use serde::{Deserialize, Serialize};
 use tokio::runtime::Runtime;
 
@@ -34,6 +35,8 @@ use ssh::{Ssh, quoted};
 const PROGRAM: &str = ".local/bin/filch";
 /// Time that a new node gets to meet this one.
 const MEETING: Duration = Duration::from_secs(15);
+/// Time for which a removal waits to hear what only that machine keeps.
+const ASKING: Duration = Duration::from_secs(3);
 /// Time between two checks.
 const LOOK: Duration = Duration::from_millis(50);
 
@@ -210,12 +213,31 @@ impl Door {
     fn members(&self) -> Result<Admissions, Error> {
         Ok(self.runtime.block_on(self.client.members())?)
     }
+    /// Returns the versions of named data that only one member keeps, each with that one.
+    async fn last_copies(&self) -> Result<Vec<(String, NodeId)>, ClientError> {
+        let (members, mut found) = (self.client.members().await?.members, Vec::new());
+        for job in self.client.named_data().await?.jobs.iter().filter(|job| job.copies <= 1) {
+            let Some(data) = &job.data else { continue };
+            let mut keepers = self.client.job(&job.job.to_string()).await?.replicas;
+            keepers.retain(|keeper| members.iter().any(|member| member.id == keeper.id));
+            if let [only] = &keepers[..] {
+                found.push((format!("{}@{}", data.name, data.version), only.id));
+            }
+        }
+        Ok(found)
+    }
     /// Puts a member out, cancels its jobs, and names whom it had let in.
     fn expel(&self, node: &str) -> Result<Expelled, Error> {
         // Afterwards, those who keep them cancel them by themselves.
         let active = self.client.jobs(Some(routes::MAX_PAGE), Some(JobState::Active), true);
         let jobs = self.runtime.block_on(active).map(|list| list.jobs).unwrap_or_default();
+        let alone = async { tokio::time::timeout(ASKING, self.last_copies()).await };
+        let alone = self.runtime.block_on(alone).ok().and_then(Result::ok).unwrap_or_default();
         let out = self.runtime.block_on(self.client.expel(node))?;
+        for (data, _) in alone.iter().filter(|(_, at)| out.nodes.iter().any(|n| n.id == *at)) {
+            let data = words::tame(data, 200);
+            say(format_args!("it had the last copy of the data {data} that this machine knows of"));
+        }
         for guest in &out.let_in {
             let (name, id) = (words::node(guest), guest.id.short());
             say(format_args!(
@@ -228,6 +250,7 @@ impl Door {
             // The node that is out may be the only one that keeps it.
             match self.runtime.block_on(self.client.cancel(job.job)) {
                 Ok(_) => cancelled += 1,
+                Err(ClientError::Problem(p)) if p.code == Code::JobDeleted => cancelled += 1,
                 Err(e) => say(format_args!(
                     "job {} of it is not cancelled yet: {e}; each member ends its tasks when it hears of the removal",
                     job.job.short()

@@ -29,9 +29,18 @@ impl Job {
             None
         };
         if under_replicated {
-            cx.timers.ensure(Timer::Repair(self.id), now + cx.cfg.timing.repair);
+            let timing = &cx.cfg.timing;
+            let wait = if self.has_lost_a_copy(cx) { timing.resend } else { timing.repair };
+            cx.timers.ensure(Timer::Repair(self.id), now + wait);
         }
         self.try_pin(cx);
+    }
+
+    /// Returns whether this node keeps the job, and R has too few members without those that were removed from the cluster.
+    pub fn has_lost_a_copy(&self, cx: &Cx) -> bool {
+        let members = &self.replication.replicas;
+        let left = members.iter().filter(|r| !cx.removed.contains(r)).count();
+        self.replication.role == Role::Replica && left < members.len().min(self.manifest.k.into())
     }
 
     /// Adds a peer to R that keeps the job although no fact names it as a member: the one that did
@@ -81,7 +90,7 @@ impl Job {
         // One of R does it.
         let mine = self.first_holder(cx);
         // A submit that waits for its copies does not wait five minutes for a member that died.
-        let urgent = self.replication.submission.is_some();
+        let urgent = self.replication.submission.is_some() || self.has_lost_a_copy(cx);
         let due = since + if urgent { cx.cfg.timing.resend } else { wait };
         if now < due {
             return cx.timers.set(Timer::Repair(self.id), due);
