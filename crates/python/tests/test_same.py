@@ -90,6 +90,7 @@ FILES = {
         def look(): return decimal.Decimal(1) / 3, os.environ["STAGE"], os.environ["FILES"] == __file__, warnings.filters[0][0]
         def is_first(): return random.random() == random.Random(42).random()
     """,
+    "warns.py": "import numpy, warnings\nwarnings.warn('old')\nLOG = numpy.log(0.0)\ndef log(): return LOG",
     "keeps.py": "import plans\ndef keep(rate=plans.rate): return rate",
     "plans.py": "rate, names = 1, []",
     "early.py": "import plans; plans.rate = 3; plans.names.append('a')",
@@ -560,6 +561,22 @@ PROGRAMS = {
         decimal.getcontext().prec, os.environ["STAGE"] = 12, "prod"
         warnings.simplefilter("always")
         print(call(sets.look))
+    """,
+    "a variable that led to the files of a module": """
+        import os, sets
+        os.environ["FILES"] = "/srv"
+        print(call(sets.look))
+    """,
+    "an import does not fail because the program has become strict since": """
+        import numpy, warnings, warns
+        warnings.simplefilter("error"), numpy.seterr(all="raise")
+        print(call(warns.log))
+    """,
+    "a module that a test has taken away": """
+        import plans
+        from unittest import mock
+        with mock.patch.dict(sys.modules, {"plans": None}): import far
+        print(call(abs, far.far()))
     """,
     "an import does not undo what an initializer has set": """
         import os, random, sets

@@ -1,11 +1,13 @@
 """Imports modules on a worker that the program has imported already. It travels beside the worker.
 
 In the program such an import is past, and what the program or an initializer has set since counts. So here it does not undo settings, the
-environment, the working directory or a seed. If it finds other values in the modules that it reads, the program is told.
+environment, the working directory or a seed; nor does it fail because the program has become strict since. If it finds other values in the modules that
+it reads, the program is told.
 """
 
 import contextlib
 import os
+import re
 import sys
 import time
 import zipimport
@@ -37,9 +39,10 @@ def again(execute):
         name = module.__name__
         if name not in past or name in done:
             return execute(loader, module)
-        (may_seed, read), is_outermost = past[name], around is None  # Modules that import each other count as one.
+        (may_seed, roots, read), is_outermost = past[name], around is None  # Modules that import each other count as one.
         mine = around = around or Surroundings()
         mine.may_seed |= may_seed
+        mine.roots.update(roots)
         try:
             execute(loader, module)
         finally:
@@ -70,16 +73,29 @@ class Surroundings:
     def __init__(self) -> None:
         worker = sys.modules["filch_worker"]
         given, drawing = worker.functions, {id(one) for one, _ in filch_main.drawing}.union(filch_main.seeded)
-        self.directory, self.home = None, given.home
+        self.directory, self.modules = None, worker.sought.MODULES
         with contextlib.suppress(OSError):  # A function may have removed it.
             self.directory = os.getcwd()
         self.environment = {name: os.environ.get(name) for name in {*given.environment, *given.own}}
         chosen = [(sys.modules[name], *worker.SETTINGS[name]) for name in {*given.settings, *given.fixed} if name in sys.modules]
         self.settings = [(module, read, write, read(module)) for module, read, write in chosen]
-        seeded = [(sys.modules[name], *methods) for name, methods in STATES.items() if id(sys.modules.get(name)) in drawing]
+        seeded = [(sys.modules[name], *methods) for name, methods in STATES.items() if name in sys.modules]
+        seeded = [one for one in seeded if given.initializer or id(one[0]) in drawing]
         self.states = [(getattr(module, write), getattr(module, read)()) for module, read, write in seeded]
         #: Whether the generators are put back, too. Other threads may draw meanwhile, so not without need.
         self.may_seed = False
+        #: The directories in which the program has these modules.
+        self.roots: set = set()
+        for module, *_ in chosen:
+            if module.__name__ == "warnings":
+                module.simplefilter("ignore")
+            elif module.__name__ == "numpy":
+                module.seterr(all="ignore")
+
+    def is_copy(self, here: "str | None", there: "str | None") -> bool:
+        """Whether a value has paths of the copies of modules, and the one of the program has the same ones of its own."""
+        paths = re.findall(re.escape(self.modules) + r"(?:\.zip)?([^:]*)", here or "")
+        return bool(paths) and all(any(root + path in (there or "") for root in self.roots) for path in paths)
 
     def put_back(self) -> None:
         """Makes all that what it was."""
@@ -88,8 +104,7 @@ class Surroundings:
                 os.chdir(self.directory)
         for name, value in self.environment.items():
             now = os.environ.get(name)
-            # One that leads to the files of the module must lead to their copies.
-            if now != value and self.home not in (now or ""):
+            if now != value and not self.is_copy(now, value):
                 os.environ.pop(name) if value is None else os.environ.update({name: value})
         time.tzset()
         for module, read, write, value in self.settings:

@@ -22,7 +22,7 @@ from typing import Any, NamedTuple
 
 from ._inside import Inside, digest, has_identity, module_of
 from ._install import plain
-from ._main import fingerprint, is_random
+from ._main import fingerprint, is_random, root_of
 
 #: Values up to this size are compared part by part, larger ones as a whole.
 MOST = 1 << 20
@@ -68,7 +68,7 @@ _versions: Iterator[int]
 #: The texts of the modules as they were imported, by their real paths.
 _texts: dict[str, bytes] = {}
 #: What `past` says of them.
-_past: dict[str, tuple[bool, dict[tuple[str, str], bytes]]] = {}
+_past: dict[str, tuple[bool, list[str], dict[tuple[str, str], bytes]]] = {}
 #: Those that workers import, because a pickle has named them. Tasks and closures of the others travel without their module.
 needed: dict[str, bool] = {}
 #: How often one was imported or reloaded.
@@ -152,12 +152,13 @@ def needs(requirement: str) -> set[str]:
 
 def own() -> list[types.ModuleType]:
     """Returns the user's own modules that are imported."""
-    return [sys.modules[name] for name in list(_known) if name in sys.modules]
+    found = map(sys.modules.get, list(_known))  # Tests put `None` there, and a module may put any object in its place.
+    return [module for module in found if issubclass(type(module), types.ModuleType)]  # type: ignore[misc]
 
 
-def past() -> dict[str, tuple[bool, dict[tuple[str, str], bytes]]]:
-    """Returns for each of them whether its import names a function with `seed` in its name, and the fingerprints of the numbers, texts and paths of
-    others that it names, as they were at its end."""
+def past() -> dict[str, tuple[bool, list[str], dict[tuple[str, str], bytes]]]:
+    """Returns for each of them: whether its import names a function with `seed` in its name; the paths of its `root_of`; and the fingerprints of the
+    numbers, texts and paths of others that it names, as they were at its end."""
     return dict(_past)
 
 
@@ -173,14 +174,16 @@ def _note_past(module: types.ModuleType, is_new: bool) -> None:
     with contextlib.suppress(Exception):  # Its loader may be any.
         names = _names_at_import(vars(module)["__spec__"].loader.get_code(module.__name__))
     variables, found = vars(module), {}
-    modules = {id(one) for one in variables.values()}
+    modules, words = {id(one) for one in variables.values()}, {name.rpartition(".")[2] for name in names}
     for other in [one for one in own() if one is not module] * is_new:
+        is_named = id(other) in modules or other.__name__.rpartition(".")[2] in words
         for name in sorted(names & vars(other).keys()):
             value = vars(other).get(name)
             is_plain = type(value) in (type(None), bool, int, float, str) or type(value).__module__ in ("pathlib", "pathlib._local")
-            if is_plain and not name.startswith("__") and (id(other) in modules or name in variables and variables[name] is value):
+            if is_plain and not name.startswith("__") and (is_named or name in variables and variables[name] is value):
                 found[other.__name__, name] = fingerprint(other, name)
-    _past[module.__name__] = any("seed" in name for name in names), {key: one for key, one in found.items() if one}
+    root = root_of(module)
+    _past[module.__name__] = any("seed" in name for name in names), [root, os.path.realpath(root)], {key: one for key, one in found.items() if one}
 
 
 def classes(module: types.ModuleType) -> list[tuple[type, dict[str, Any]]]:

@@ -266,14 +266,20 @@ def generators_in(value) -> list:
 SHOWN = ("decimal", "fractions", "datetime", "uuid", "pydantic.networks", "pydantic_core._pydantic_core")
 
 
+def root_of(module: types.ModuleType) -> str:
+    """Returns the directory in which `import` has found a module, or its outermost package."""
+    root = os.path.abspath(module.__file__ or "")
+    for _ in range(module.__name__.count(".") + 1 + ("__path__" in vars(module))):
+        root = os.path.dirname(root)
+    return root
+
+
 def fingerprint(module: types.ModuleType, name: str) -> "bytes | None":
     """Returns two hashes of a small setting that are the same in each process: as it is, and without the place of the user's modules. `None` for
     other values. They are too short to give a secret away."""
     import hashlib
 
-    room, root = iter(range(5000)), os.path.abspath(module.__file__ or "")
-    for _ in range(module.__name__.count(".") + 1 + ("__path__" in vars(module))):
-        root = os.path.dirname(root)
+    room, root = iter(range(5000)), root_of(module)
 
     def text(one) -> str:
         kind, _ = type(one), next(room)

@@ -30,6 +30,7 @@ import sys
 import time
 import traceback
 import types
+import warnings
 import weakref
 from _signal import SIGTERM  # `signal` takes long to import.
 
@@ -228,8 +229,12 @@ def set_logger(name: str, level: int, writes: bool) -> None:
 
 def found(module: str) -> bool:
     """Imports a module that a function names. If the node lacks it, the function will see."""
+    if module in sys.modules:
+        return sys.modules[module] is not None
     try:
-        __import__(module)
+        with warnings.catch_warnings():  # The program has had them, perhaps before it made them errors.
+            warnings.simplefilter("ignore")
+            __import__(module)
         return True
     except ImportError:
         return False
