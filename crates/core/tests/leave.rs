@@ -65,10 +65,11 @@ fn the_copy_of_a_removed_node_is_replaced_at_once_and_that_of_an_absent_one_late
     let (mut w, job) = done(6);
     let number = |node: NodeId| (1..=6).find(|n| id(*n) == node).unwrap();
     let removed = keepers(&w, job)[1];
-    w.kill(number(removed));
     for n in (1..=6).map(id).filter(|n| *n != removed) {
         w.input(n, Input::PutOut { all: vec![removed], removed: vec![removed] });
     }
+    assert_eq!(w.node(1).job(job).unwrap().holders.len(), 2, "before its silence is noticed");
+    w.kill(number(removed));
     w.pass_ms(30_000);
     let after = keepers(&w, job);
     assert_eq!(after.len(), 3);

@@ -120,7 +120,8 @@ impl Job {
     pub(super) fn holders_there(&self, cx: &Cx) -> Vec<(NodeId, StoreId)> {
         // Those who keep a job are connected. Others may have no connection to a node that is there.
         let member = self.replication.role() == Role::Replica;
-        let gone = |n: &NodeId| !cx.alive(*n) && (member || cx.peers.get(n).is_some());
+        let away = |n: &NodeId| !cx.alive(*n) && (member || cx.peers.get(n).is_some());
+        let gone = |n: &NodeId| away(n) || cx.removed.contains(n);
         let there = self.replication.holders().iter().filter(|(n, _)| !gone(n));
         there.map(|(n, store)| (*n, *store)).collect()
     }

@@ -52,6 +52,7 @@ pub struct Pump {
 impl Pump {
     /// Runs until the network ends.
     pub async fn run(self, mut events: mpsc::Receiver<NetEvent>) {
+        http::members::tell_core(&self.app);
         while let Some(event) = events.recv().await {
             self.take(event).await;
         }
@@ -110,9 +111,7 @@ impl Pump {
             }
             NetEvent::Reachable(peer, addresses) => self.app.remembered.learn(peer, addresses),
             NetEvent::Certificates => {
-                let (all, removed) =
-                    (http::members::put_out(&self.app), http::members::removed(&self.app));
-                self.app.inbox.push(Input::PutOut { all, removed });
+                http::members::tell_core(&self.app);
                 tokio::spawn(http::members::keep_at_last(self.app.clone()));
             }
             NetEvent::Refused { who, why, other_key } => {

@@ -10,6 +10,7 @@ use data_encoding::HEXLOWER;
 use filch_api::{
     Admissions, AdmitAnswer, AdmitRequest, Admitted, Code, Expelled, ForgetRequest, NodeRef, routes,
 };
+use filch_core::Input;
 use filch_net::{Certificate, Command, Refused, Rights, Standing};
 use filch_types::NodeId;
 
@@ -67,16 +68,17 @@ fn is_member(app: &App, node: NodeId) -> bool {
     app.net.members().rights(node).is_some_and(|rights| rights.include(Rights::MEMBER))
 }
 
-/// Returns the nodes that were members and are none any more.
-pub fn put_out(app: &App) -> Vec<NodeId> {
-    let all = app.net.members().all().into_iter().flatten();
-    all.filter(|c| c.rights == Rights::NONE).map(|c| c.node).collect()
-}
-
-/// Returns those of them that somebody has removed.
+/// Returns the nodes that somebody has removed.
 pub fn removed(app: &App) -> Vec<NodeId> {
     let all = app.net.members().all().into_iter().flatten();
     all.filter(|c| c.is_removed).map(|c| c.node).collect()
+}
+
+/// Tells the core which nodes were members and are none any more.
+pub fn tell_core(app: &App) {
+    let all = app.net.members().all().into_iter().flatten();
+    let all = all.filter(|c| c.rights == Rights::NONE).map(|c| c.node).collect();
+    app.inbox.push(Input::PutOut { all, removed: removed(app) });
 }
 
 /// `GET /v1/members`.
