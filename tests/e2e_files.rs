@@ -331,6 +331,14 @@ fn old_files_do_not_lie_beside_new_results() {
     {
         assert_eq!([tells(line), tells(line)], [false, true], "{line}");
     }
+    // Of whichever task.
+    for (output, make) in [("?hit{}", "true"), ("r{}/", "true"), ("p{}_*", "touch p{}_1")] {
+        let line = format!("filch map -o '{output}' 'mkdir -p r{{}}; {make}' ::: 1 2");
+        let old = "mkdir -p r2; touch hit2 r2/old p2_0";
+        assert!(tells(&format!("{old}; {line}")), "{line}");
+    }
+    let deep = n.shell("mkdir d; touch d/x; filch run -o 'd/**' 'ls d'").run().ok();
+    deep.tells(&["`d/**` matches files that go along"]);
     assert!(!tells("filch run -i log -o 'l*' 'date >> log'"), "an input is no old result");
     let plot =
         || n.shell("mkdir -p plots; filch run -o 'plots/*.png' 'date > plots/a.png; ls plots'");
@@ -1406,4 +1414,20 @@ fn a_job_that_has_halted_has_its_files_or_says_why_not() {
     ];
     transcript(&c.nodes[0], &lines);
     c.down();
+}
+
+#[test]
+fn a_sparse_file_in_a_directory_comes_back_sparse() {
+    let c = Cluster::start(1);
+    let n = &c.nodes[0];
+    n.shell("filch run -o d 'mkdir d; echo x > d/s; truncate -s 20M d/s'").run().ok();
+    let back = std::fs::metadata(n.work().join("d/s")).unwrap();
+    assert!(back.len() == 20 << 20 && back.blocks() < 2048, "{back:?}");
+}
+
+#[test]
+fn a_command_says_that_it_may_not_write_so_long_a_file() {
+    let c = Cluster::start(1);
+    let done = c.nodes[0].shell("ulimit -f 100; seq 1000000 | filch run --stdin wc -l").run();
+    assert!(done.code() != 153 && (done.code() == 0 || done.err.contains("too large")), "{done:?}");
 }

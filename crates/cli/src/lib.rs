@@ -51,6 +51,7 @@ pub fn main() -> ExitCode {
     }
     large_pages(false);
     blocking_streams();
+    signals::outlive_long_files();
     // Bytes that are not UTF-8 are characters of their own until the system gets them back.
     let text =
         |arg: std::ffi::OsString| filch_types::text::from_path(arg.as_ref()).into_owned().into();

@@ -29,6 +29,14 @@ const ANSWER: Duration = Duration::from_secs(2);
 /// Time that a message may take. A stopped terminal takes none.
 const MESSAGE: Duration = Duration::from_millis(100);
 
+/// Makes a write beyond `ulimit -f` an error, which can be told. Programs start with the default again, which they would not if the signal
+/// were ignored.
+pub(crate) fn outlive_long_files() {
+    extern "C" fn nothing(_: i32) {}
+    // SAFETY: the handler does nothing, so it may run at any time.
+    unsafe { libc::signal(libc::SIGXFSZ, nothing as *const () as libc::sighandler_t) };
+}
+
 /// Jobs that a command follows, and what a signal does with them.
 #[derive(Debug)]
 pub(crate) struct Signals(Arc<Watched>);

@@ -11,7 +11,12 @@ use super::JobError;
 use super::files::whole;
 use super::implicit_inputs::is_covered;
 use super::outputs::{Match, key};
-use super::plan::{Plan, Task};
+use super::pattern::Listings;
+use super::plan::{Plan, PlannedTask, Task};
+
+/// Maximum number of tasks whose outputs are looked for here before a submit, and that of patterns, each of which reads a directory.
+const MAX_TASKS: usize = 100_000;
+const MAX_SEARCHES: usize = 200;
 
 impl Plan {
     /// Returns the directory for output files.
@@ -81,34 +86,71 @@ impl Plan {
         ))
     }
 
-    /// Returns an output of the first task that has files here already which the task need not make again: a directory, a pattern,
-    /// or a file that may be missing. Not one of its inputs, nor a directory that all tasks add to.
-    pub fn may_stay(&self) -> Option<String> {
-        let (to, task) = (self.target(), self.task(0).ok()?);
-        let places: Vec<&str> =
-            task.inputs.iter().map(|(_, at)| at.trim_end_matches('/')).collect();
-        let is_old = |path: &str| path != "." && !is_covered(path, &places);
-        let stays = |(output, path): &(&Output, &String)| match output.kind {
-            OutputKind::Path if output.optional => is_old(path) && is_there(&to, output.kind, path),
-            OutputKind::Path => is_old(path) && is_there(&to, OutputKind::Directory, path),
-            OutputKind::Pattern => found(&to, path).any(|path| is_old(&path)),
-            OutputKind::Directory | OutputKind::Changed => false,
+    /// Returns the first output of any task for which `is_here` holds, and then `is_meant`, which takes longer.
+    fn first_output(
+        &self,
+        is_here: impl Fn(&Output, &str) -> bool,
+        is_meant: impl Fn(&Output, &str, &PlannedTask) -> bool,
+    ) -> Option<String> {
+        let (mut found, mut last, mut tasks, mut searches) = (None, Vec::new(), 0, 0);
+        let look = &mut |task: &Task<'_>| {
+            for (n, (output, path)) in self.step.outputs.iter().zip(&task.outputs).enumerate() {
+                let is_pattern = output.kind == OutputKind::Pattern;
+                if last.get(n) == Some(path) || is_pattern && searches >= MAX_SEARCHES {
+                    continue;
+                }
+                searches += usize::from(is_pattern);
+                if is_here(output, path) {
+                    let planned = self.view(task);
+                    let meant = planned.outputs.get(n).filter(|_| is_meant(output, path, &planned));
+                    found = found.take().or(meant.cloned());
+                }
+            }
+            tasks += 1;
+            last.clone_from(&task.outputs);
+            Ok(found.is_none() && !last.is_empty() && tasks < MAX_TASKS)
         };
-        self.step.outputs.iter().zip(&task.outputs).find(stays).map(|(_, path)| path.clone())
+        self.walk(look).ok().and(found)
     }
 
-    /// Returns a pattern for outputs of the first task that matches files in a directory which goes along. They may be old results,
-    /// or inputs that the task changes: nothing tells.
+    /// Returns an output that has files here already which its task need not make again: a directory, a pattern, or a file that may be
+    /// missing. Not one of its inputs, nor a directory that all tasks add to.
+    pub fn may_stay(&self) -> Option<String> {
+        let to = Place::new(&self.target());
+        let ends = [0, self.count().saturating_sub(1)].map(|index| self.task(index).ok());
+        let is_shared = |path: &str| {
+            let has =
+                |task: &PlannedTask| task.outputs.iter().any(|o| o.trim_end_matches('/') == path);
+            ends.iter().flatten().all(has)
+        };
+        let is_here = |output: &Output, path: &str| match output.kind {
+            OutputKind::Path if !output.optional => to.has(OutputKind::Directory, path),
+            OutputKind::Directory if is_shared(path) => false,
+            kind => to.has(kind, path),
+        };
+        self.first_output(is_here, |output, path, task| {
+            let places = Vec::from_iter(task.inputs.iter().map(|(_, at)| at.trim_end_matches('/')));
+            let is_old = |path: &str| path != "." && !is_covered(path, &places);
+            match output.kind {
+                OutputKind::Pattern => to.found(path).any(|path| is_old(&path)),
+                _ => is_old(path),
+            }
+        })
+    }
+
+    /// Returns a pattern for outputs that matches files in a directory which goes along. They may be old results, or inputs that the
+    /// task changes: nothing tells.
     pub fn matches_inputs(&self) -> Option<String> {
-        let task = self.task(0).ok()?;
-        let dirs = task.inputs.iter().filter(|(path, _)| text::to_path(path).is_dir());
-        let dirs: Vec<&str> = dirs.map(|(_, at)| at.trim_end_matches('/')).collect();
-        let is_input = |path: String| !dirs.contains(&path.as_str()) && is_covered(&path, &dirs);
-        let mut all = self.step.outputs.iter().zip(&task.outputs);
-        let found = all.find(|(output, path)| {
-            output.kind == OutputKind::Pattern && found(".", path).any(is_input)
-        });
-        found.map(|(_, path)| path.clone())
+        let is_pattern = |output: &Output| output.kind == OutputKind::Pattern;
+        self.step.outputs.iter().find(|output| is_pattern(output))?;
+        let here = Place::new(".");
+        let is_here =
+            |output: &Output, path: &str| is_pattern(output) && here.has(output.kind, path);
+        self.first_output(is_here, |_, path, task| {
+            let dirs = task.inputs.iter().filter(|(path, _)| text::to_path(path).is_dir());
+            let dirs: Vec<&str> = dirs.map(|(_, at)| at.trim_end_matches('/')).collect();
+            here.found(path).any(|path| !dirs.contains(&path.as_str()) && is_covered(&path, &dirs))
+        })
     }
 
     /// Returns a file that is the value of a task, and lies in a shared directory of the step's outputs or matches a pattern of them.
@@ -135,12 +177,11 @@ impl Plan {
     /// Returns an output of an earlier run that is where a task would put its own, unless the task has
     /// it as an input.
     pub(super) fn old_output(&self) -> Result<Option<String>, JobError> {
-        let (to, mut old) = (self.target(), None);
+        let (to, mut old) = (Place::new(&self.target()), None);
         self.walk(&mut |task| {
             let mut all = self.step.outputs.iter().zip(&task.outputs);
-            let found = all.find(|(output, path)| {
-                !task.places.contains(path) && is_there(&to, output.kind, path)
-            });
+            let found =
+                all.find(|(output, path)| !task.places.contains(path) && to.has(output.kind, path));
             old = found.map(|(_, path)| path.clone());
             Ok(old.is_none() && !task.outputs.is_empty())
         })?;
@@ -148,24 +189,36 @@ impl Plan {
     }
 }
 
-/// Returns true if a directory has what an output of this kind would leave.
-fn is_there(dir: &str, kind: OutputKind, path: &str) -> bool {
-    let at = text::to_path(dir).join(text::to_path(path));
-    match kind {
-        OutputKind::Path => at.symlink_metadata().is_ok(),
-        OutputKind::Directory => at.read_dir().is_ok_and(|mut entries| entries.next().is_some()),
-        OutputKind::Pattern => found(dir, path).next().is_some(),
-        OutputKind::Changed => false,
-    }
+/// A directory in which outputs are looked for. Each of its listings is read once.
+struct Place {
+    dir: String,
+    listings: Listings,
 }
 
-/// Returns what matches a pattern in a directory, by its paths in there.
-fn found(dir: &str, pattern: &str) -> impl Iterator<Item = String> {
-    let all = super::find(&format!("{}/{pattern}", Pattern::escape(dir))).unwrap_or_default();
-    all.into_iter().filter_map(move |path| {
-        Some(
-            text::from_path(text::to_path(&path).strip_prefix(text::to_path(dir)).ok()?)
-                .into_owned(),
-        )
-    })
+impl Place {
+    fn new(dir: &str) -> Self {
+        Self { dir: dir.to_owned(), listings: Listings::default() }
+    }
+
+    /// Returns true if it has what an output of this kind would leave.
+    fn has(&self, kind: OutputKind, path: &str) -> bool {
+        let at = text::to_path(&self.dir).join(text::to_path(path));
+        match kind {
+            OutputKind::Path => at.symlink_metadata().is_ok(),
+            OutputKind::Directory => at.read_dir().is_ok_and(|mut all| all.next().is_some()),
+            OutputKind::Pattern => self.found(path).next().is_some(),
+            OutputKind::Changed => false,
+        }
+    }
+
+    /// Returns what matches a pattern, by its paths in there.
+    fn found(&self, pattern: &str) -> impl Iterator<Item = String> {
+        // Among outputs, `**` at the end takes files, too.
+        let files = if pattern.rsplit('/').next() == Some("**") { "/*" } else { "" };
+        let all = self.listings.find(&format!("{}/{pattern}{files}", Pattern::escape(&self.dir)));
+        all.unwrap_or_default().into_iter().filter_map(|path| {
+            let path = text::to_path(&path);
+            Some(text::from_path(path.strip_prefix(text::to_path(&self.dir)).ok()?).into_owned())
+        })
+    }
 }

@@ -280,7 +280,7 @@ impl Plan {
         self.error(JobErrorKind::Input, task, path, &format!("the input `{path}` {why}"))
     }
 
-    fn view(&self, task: &Task<'_>) -> PlannedTask {
+    pub(super) fn view(&self, task: &Task<'_>) -> PlannedTask {
         let cx = Context { inputs: &task.places, outputs: &task.outputs, ..task.cx };
         let output = |(path, output): (&String, &Output)| match output.kind {
             OutputKind::Directory => format!("{path}/"),

@@ -138,6 +138,24 @@ pub fn id_of(content: &Content) -> BlobId {
     }
 }
 
+/// Copies everything into an empty file, with holes in place of zeros. Returns the hash and the length of the content.
+pub(super) fn copy_sparse(from: &mut dyn Read, to: &File) -> io::Result<BlobRef> {
+    struct Sparse<'a>(&'a File, u64);
+    impl Write for Sparse<'_> {
+        fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+            filch_disk::write_sparse_at(self.0, bytes, self.1)?;
+            self.1 += bytes.len() as u64;
+            Ok(bytes.len())
+        }
+        fn flush(&mut self) -> io::Result<()> {
+            Ok(())
+        }
+    }
+    let blob = copy(from, &mut Sparse(to, 0))?;
+    to.set_len(blob.len)?;
+    Ok(blob)
+}
+
 /// Copies everything. Returns the hash and the length of the content.
 pub fn copy(from: &mut dyn Read, to: &mut dyn Write) -> io::Result<BlobRef> {
     let mut hasher = blake3::Hasher::new();

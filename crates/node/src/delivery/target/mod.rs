@@ -189,8 +189,8 @@ impl Target {
     ) -> Result<Written, DeliverError> {
         let place = self.place(path)?;
         place.make(|temp| {
-            let mut made = place.create(temp, mode)?;
-            let blob = copy(bytes, &mut made).map_err(|e| place.failed(e))?;
+            let made = place.create(temp, mode)?;
+            let blob = file::copy_sparse(bytes, &made).map_err(|e| place.failed(e))?;
             let file = OutFile { path: place.path.clone(), mode, content: blob.into() };
             if !may(blob.id, self.maker(&place).filter(|_| !place.holds(&file.content)))? {
                 return Ok(Written::Same);
