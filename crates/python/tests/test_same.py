@@ -91,6 +91,7 @@ FILES = {
         def is_first(): return random.random() == random.Random(42).random()
     """,
     "warns.py": "import numpy, warnings\nwarnings.warn('old')\nLOG = numpy.log(0.0)\ndef log(): return LOG",
+    "captures.py": "import logging\nlogging.captureWarnings(True)\nN = 1",
     "keeps.py": "import plans\ndef keep(rate=plans.rate): return rate",
     "plans.py": "rate, names = 1, []",
     "early.py": "import plans; plans.rate = 3; plans.names.append('a')",
@@ -572,6 +573,13 @@ PROGRAMS = {
         warnings.simplefilter("error"), numpy.seterr(all="raise")
         print(call(warns.log))
     """,
+    "logging as a module and an initializer have set it up": """
+        import captures, logging, warnings
+        logging.getLogger("app").setLevel("INFO")
+        def prepare(): logging.getLogger("app").setLevel("DEBUG")
+        def look(): return captures.N, warnings.showwarning.__module__, logging.getLogger("app").level
+        with Pool(initializer=prepare) as pool: print(pool.submit(look).result(), call(look))
+    """,
     "a module that a test has taken away": """
         import plans
         from unittest import mock
@@ -841,7 +849,7 @@ class Same(unittest.TestCase):
     def test_programs_print_the_same_in_all_three_ways(self):
         for name, text in PROGRAMS.items():
             self.compare(name, text)
-        self.compare("without assertions", "def check(): assert False, 'on'\nprint(call(check))", "-O")
+        self.compare("without assertions", "def check(): assert False, 'on'\nprint(call(check))", "-O", "-bb")
 
     def prints(self, text, expected):
         for env in {}, {"FILCH_SOCKET": str(self.node.socket)}:

@@ -678,7 +678,7 @@ class Pickler(cloudpickle.Pickler):
             self.uses.files.add(obj.co_filename)
             self.uses.note(_names.in_code(obj))
             self.uses.texts.update(text for text in obj.co_consts if isinstance(text, str))
-            return make, tuple(obj.co_filename if arg == "<dynamic-code>" else arg for arg in args)
+            return make, tuple(obj.co_filename if type(arg) is str and arg == "<dynamic-code>" else arg for arg in args)
         if kind is types.MethodType or kind is types.BuiltinMethodType:
             module = offered(obj)
             return (getattr, (self._owner(module, obj), obj.__name__)) if module else NotImplemented

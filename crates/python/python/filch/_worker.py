@@ -231,13 +231,21 @@ def found(module: str) -> bool:
     """Imports a module that a function names. If the node lacks it, the function will see."""
     if module in sys.modules:
         return sys.modules[module] is not None
+    filters = [*warnings.filters]
+    warnings.simplefilter("ignore")  # The program has had the warnings, perhaps before it made them errors.
     try:
-        with warnings.catch_warnings():  # The program has had them, perhaps before it made them errors.
-            warnings.simplefilter("ignore")
-            __import__(module)
+        __import__(module)
         return True
     except ImportError:
         return False
+    finally:
+        _set_filters(warnings, filters)
+
+
+def levels() -> dict:
+    """Returns the levels of the loggers that have one, by their names."""
+    loggers = sys.modules["logging"].root.manager.loggerDict.copy() if "logging" in sys.modules else {}
+    return {name: logger.level for name, logger in loggers.items() if getattr(logger, "level", 0)}
 
 
 class Functions:
@@ -258,6 +266,8 @@ class Functions:
         self.fixed = set()
         #: The same for variables of the environment.
         self.own = set()
+        #: The levels that it has given loggers, with their names.
+        self.levels = set()
         #: Versions of the caller's packages that are to be compared after the next call.
         self.versions = {}
         first = os.path.join(home, "initializer")
@@ -285,6 +295,8 @@ class Functions:
                         found(name)
                     for one in head["loggers"]:
                         set_logger(*one)
+                    for one in self.levels:
+                        set_logger(*one, False)
                     filch_main.drawing.clear()
                     filch_main.restore(head["imported"])
                     function, steps = filch_main.with_steps(self.load, file)
@@ -373,8 +385,9 @@ class Functions:
             directory, self.first = os.getcwd(), first  # Its cells last as long as it does.
             caches, variables = {cache: cache.cache_info()[:2] for cache in filch_main.caches()}, dict(os.environ)
             filch_main.note_given()
-            references = filch_main.references()
+            references, logged_before = filch_main.references(), levels()
             finished(first, args, {})
+            self.levels = levels().items() - logged_before.items()
             filch_main.tell_of_copies(references)
             self.own = {name for name, _ in variables.items() ^ os.environ.items()}
             choose(directory)
