@@ -332,8 +332,8 @@ fn old_files_do_not_lie_beside_new_results() {
         assert_eq!([tells(line), tells(line)], [false, true], "{line}");
     }
     // Of whichever task.
-    for (output, make) in [("?hit{}", "true"), ("r{}/", "true"), ("p{}_*", "touch p{}_1")] {
-        let line = format!("filch map -o '{output}' 'mkdir -p r{{}}; {make}' ::: 1 2");
+    for (output, make) in [("?hit{}", "true"), ("r{}/", "true {out}"), ("p{}_*", "touch p{}_1")] {
+        let line = format!("filch map -o '{output}' '{make}' ::: 1 2");
         let old = "mkdir -p r2; touch hit2 r2/old p2_0";
         assert!(tells(&format!("{old}; {line}")), "{line}");
     }
