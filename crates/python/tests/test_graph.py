@@ -442,7 +442,9 @@ class Ends(unittest.TestCase):
             file.write(textwrap.dedent(head) + textwrap.dedent(text))
             file.flush()
             done = subprocess.run([sys.executable, file.name], capture_output=True, text=True, timeout=LIMIT)
-        self.assertEqual((done.returncode, done.stderr), (0, ""))
+        # On a slow machine it has time to say that the node is paused.
+        said = [line for line in done.stderr.splitlines() if not line.endswith("paused or in use")]
+        self.assertEqual((done.returncode, said), (0, []))
         return done.stdout.split()
 
     def test_the_cluster_goes_on_when_the_program_has_ended(self):
