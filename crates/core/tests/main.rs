@@ -14,6 +14,7 @@ mod node_faults;
 mod placement;
 mod protocol;
 mod refusals;
+mod removal;
 mod rows;
 mod search;
 mod slow_disk;

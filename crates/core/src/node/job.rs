@@ -6,6 +6,7 @@ use filch_types::ranges::Range;
 use filch_types::wire::{JobState, LeaseKind, LeaseRun};
 use filch_types::{JobId, Manifest, NodeId, SignedManifest};
 
+use super::cx::Cx;
 use super::divide::Divide;
 use super::facts::Facts;
 use super::outbox::Outbox;
@@ -115,15 +116,9 @@ impl Job {
         usize::from(self.manifest.r).clamp(1, self.replication.replicas().len().max(1))
     }
 
-    /// Recomputes R after facts that add members, or by the word of those that left.
-    pub fn refresh_replicas(&mut self) {
-        let mut all = self.manifest.replicas.clone();
-        for n in self.facts.fold().added() {
-            if !all.contains(&n) && all.len() < filch_types::limits::MAX_REPLICAS {
-                all.push(n);
-            }
-        }
-        all.retain(|n| !self.replication.has_left(n));
-        self.replication.set_replicas(all);
+    /// Recomputes R after facts that add members, by the word of those that left, or after a removal.
+    pub fn refresh_replicas(&mut self, cx: &Cx) {
+        let named = self.manifest.replicas.iter().copied().chain(self.facts.fold().added());
+        self.replication.set_replicas(named, &cx.removed);
     }
 }

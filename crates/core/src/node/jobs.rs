@@ -184,7 +184,7 @@ impl Node {
         };
         let mut job = Job::new(id, signed, manifest);
         if self.cx.registry.has_left(&id) {
-            job.leaves(self.cx.me);
+            job.leaves(self.cx.me, &self.cx);
         }
         let watched = self.cx.registry.unwatch(&id);
         if job.replication.replicas().contains(&self.cx.me) {

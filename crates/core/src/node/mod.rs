@@ -165,6 +165,7 @@ impl Node {
             Timer::Lifeline(j) => self.at(j, Job::serve_waiters),
             Timer::Resend(j) => self.at(j, Job::on_resend_timer),
             Timer::AntiEntropy(j) => self.at(j, Job::on_anti_entropy_timer),
+            Timer::Orphan(j) => self.at(j, Job::on_orphan_timer),
             Timer::Repair(j) => self.at(j, Job::on_repair_timer),
             Timer::Lonely(j) => self.at(j, Job::on_lonely_timer),
             Timer::Submit(j) => self.at(j, Job::on_submit_timer),

@@ -161,7 +161,10 @@ impl Node {
     pub(super) fn on_put_out(&mut self, out: &[NodeId], removed: &[NodeId]) {
         self.cx.removed = removed.iter().copied().collect();
         for id in self.jobs.keys().copied().collect::<Vec<_>>() {
-            let Some(job) = self.jobs.get(&id) else { continue };
+            let Some(job) = self.jobs.get_mut(&id) else { continue };
+            if job.replication.role() == Role::Replica {
+                job.refresh_replicas(&self.cx);
+            }
             if job.has_lost_a_copy(&self.cx) {
                 self.cx.timers.sooner(Timer::Repair(id), self.cx.now + self.cx.cfg.timing.resend);
             }
@@ -176,8 +179,9 @@ impl Node {
                 _ if job.state.is_over() || !is_theirs => {}
                 // Nobody is left who could tell those who wait for it.
                 Role::Observer if is_kept_by(removed) => self.delete_here(id, Vec::new()),
-                _ if self.speaks_for(id) => {
-                    self.at(id, |job, cx| job.make_fact(FactBody::Cancel, FactOrigin::Here, cx))
+                Role::Replica if !self.cx.timers.is_set(Timer::Orphan(id)) => {
+                    job.sync.may_be_ahead(job.replication.replicas());
+                    job.ask_whether_over(&mut self.cx);
                 }
                 _ => {}
             }
@@ -309,6 +313,29 @@ impl Node {
 }
 
 impl Job {
+    /// Cancels the job of a removed owner, unless it may have ended already: a cancel would also end the jobs that wait for it.
+    pub(super) fn on_orphan_timer(&mut self, cx: &mut Cx) {
+        if self.state.is_over() || !self.replication.replicas().contains(&cx.me) {
+            return;
+        }
+        let may_lag = match self.replication.held() {
+            true => self.members_ahead(cx).next().is_some(),
+            false => self.replication.holders().keys().any(|holder| cx.alive(*holder)),
+        };
+        // While results keep coming, no two members need ever have the same ones.
+        let runs = self.stewardship.steward().is_some_and(|steward| steward.leased() > 0);
+        if may_lag && !runs {
+            return self.ask_whether_over(cx);
+        }
+        self.make_fact(FactBody::Cancel, FactOrigin::Here, cx);
+    }
+
+    /// Compares the facts here with those of the members that may have more, and leaves them time to answer.
+    fn ask_whether_over(&mut self, cx: &mut Cx) {
+        self.compare_with_those_ahead(cx);
+        cx.timers.set(Timer::Orphan(self.id), cx.now + cx.cfg.timing.resend);
+    }
+
     /// Cancels the job, unless it is cancelled already.
     fn cancel(&mut self, asker: Asker, cx: &mut Cx) {
         tracing::debug!(job = ?self.id, "the job is cancelled");

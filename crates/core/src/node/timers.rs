@@ -50,6 +50,8 @@ pub(crate) enum Timer {
     Tell(JobId),
     /// A tombstone is not on disk yet.
     Bury(JobId),
+    /// A job whose owner was removed may have to be cancelled.
+    Orphan(JobId),
     /// Look for work.
     Seek,
     /// Finish draining.
@@ -75,6 +77,7 @@ impl Timer {
             | Timer::Lonely(j)
             | Timer::Submit(j)
             | Timer::Tell(j)
+            | Timer::Orphan(j)
             | Timer::Bury(j) => Some(j),
             Timer::Beat(_)
             | Timer::Probes
@@ -107,6 +110,7 @@ impl Timer {
             Timer::Submit(_) => "submit time limit",
             Timer::Tell(_) => "tell of a delete",
             Timer::Bury(_) => "write a tombstone",
+            Timer::Orphan(_) => "cancel the job of a removed node",
             Timer::Seek => "look for work",
             Timer::Drain => "drain",
         }

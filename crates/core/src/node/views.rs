@@ -116,14 +116,25 @@ impl Job {
         c
     }
 
-    /// Returns the stores that hold the job, except those of nodes that are gone.
+    /// Returns the stores that hold the job, except those of nodes that are gone or still wait for its results.
     pub(super) fn holders_there(&self, cx: &Cx) -> Vec<(NodeId, StoreId)> {
         // Those who keep a job are connected. Others may have no connection to a node that is there.
         let member = self.replication.role() == Role::Replica;
         let away = |n: &NodeId| !cx.alive(*n) && (member || cx.peers.get(n).is_some());
         let gone = |n: &NodeId| away(n) || cx.removed.contains(n);
         let there = self.replication.holders().iter().filter(|(n, _)| !gone(n));
-        there.map(|(n, store)| (*n, *store)).collect()
+        there.filter(|(n, _)| !self.is_filling(n, cx)).map(|(n, store)| (*n, *store)).collect()
+    }
+
+    /// Returns whether a node has joined R later, and may not have the results yet.
+    fn is_filling(&self, node: &NodeId, cx: &Cx) -> bool {
+        if self.manifest.replicas.contains(node) || self.replication.is_awaited() {
+            return false;
+        }
+        match *node == cx.me {
+            true => self.members_ahead(cx).next().is_some(),
+            false => self.state.is_over() && !self.sync.was_settled(node),
+        }
     }
 
     fn view(&self, cx: &Cx) -> JobView {

@@ -416,7 +416,7 @@ impl Job {
             self.outbox.remove(f);
         }
         self.pins.forget(gone);
-        self.refresh_replicas();
+        self.refresh_replicas(cx);
         let result_batches: Vec<FactId> = self
             .facts
             .fold

@@ -149,9 +149,9 @@ impl Job {
     /// Updates R after new facts. Returns whether this node has to keep the job now.
     fn members_changed(&mut self, cx: &mut Cx) -> bool {
         self.sync.facts_changed();
-        let members = self.replication.replicas().len();
-        self.refresh_replicas();
-        let more = self.replication.replicas().len() > members;
+        let members = self.replication.members_ever();
+        self.refresh_replicas(cx);
+        let more = self.replication.members_ever() > members;
         if more && !self.outbox.is_empty() {
             // There is somebody new to take what nobody acked.
             self.outbox.try_soon();

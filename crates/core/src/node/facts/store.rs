@@ -27,7 +27,7 @@ const SOON: Span = Span::secs(2);
 
 /// Returns whether a member of R says who joins it. Such a fact is kept before the job itself, since nobody holds a job who is not in R.
 fn joins(job: &Job, fact: &Fact) -> bool {
-    matches!(fact.body, FactBody::AddReplica(_)) && job.replication.replicas().contains(&fact.by)
+    matches!(fact.body, FactBody::AddReplica(_)) && job.replication.was_member(&fact.by)
 }
 
 /// Tasks with their attempts.
@@ -297,8 +297,7 @@ impl Job {
             | FactBody::AddReplica(_)
             | FactBody::Awaited(..) => {
                 // What a member said before it left R still holds, also for those who hear of it later.
-                self.replication.replicas().contains(&fact.by)
-                    || self.replication.has_left(&fact.by)
+                self.replication.was_member(&fact.by)
             }
         };
         if !may {

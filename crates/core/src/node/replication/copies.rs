@@ -20,7 +20,7 @@ impl Job {
     /// Returns whether what the ledger had of the job at start is of no use: this node is no
     /// member, and others have all that it did.
     pub fn only_helped(&mut self, cx: &Cx) -> bool {
-        self.refresh_replicas();
+        self.refresh_replicas(cx);
         let member = self.replication.held()
             || self.replication.replicas.contains(&cx.me)
             || self.manifest.owner == cx.me;
@@ -54,7 +54,7 @@ impl Job {
     /// Takes up the job after a restart, when the ledger was replayed.
     pub fn resume(&mut self, cx: &mut Cx) {
         let (me, store) = (cx.me, cx.cfg.store);
-        self.refresh_replicas();
+        self.refresh_replicas(cx);
         let member = self.replication.replicas.contains(&me);
         if !self.replication.held()
             && member

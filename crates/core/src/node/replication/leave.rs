@@ -61,7 +61,7 @@ impl Node {
     fn give_up(&mut self, client: ClientId, id: JobId, next: NodeId) {
         let Some(job) = self.jobs.get_mut(&id) else { return };
         tracing::debug!(job = ?id, "the copy here is given up: others keep the job");
-        job.leaves(self.cx.me);
+        job.leaves(self.cx.me, &self.cx);
         job.step_down(&mut self.cx);
         job.stewardship.suppose(next);
         let members = job.replication.replicas().to_vec();
@@ -149,9 +149,9 @@ impl Job {
     }
 
     /// Removes a member from R that keeps the job no longer.
-    pub fn leaves(&mut self, member: NodeId) {
+    pub fn leaves(&mut self, member: NodeId, cx: &Cx) {
         self.replication.leaves(member);
-        self.refresh_replicas();
+        self.refresh_replicas(cx);
     }
 
     /// Handles the word of a member that it keeps the job no longer. An owner says so once the results were fetched from it.
@@ -165,7 +165,7 @@ impl Job {
         if !members.contains(&from) || members.len() < 2 {
             return;
         }
-        self.leaves(from);
+        self.leaves(from, cx);
         self.vacate(from, cx);
         if self.stewardship.steward_id() == from
             && let Some(next) = self.replication.replicas().first()

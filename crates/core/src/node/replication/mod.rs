@@ -66,6 +66,8 @@ pub(crate) struct Replication {
     left: BTreeSet<NodeId>,
     /// The job's owner is one of them, and has said so itself.
     passed_on: bool,
+    /// Members that were removed from the cluster, and whose places in R others have now.
+    replaced: BTreeSet<NodeId>,
 }
 
 impl Replication {
@@ -85,6 +87,7 @@ impl Replication {
             under_replicated_since: None,
             left: BTreeSet::new(),
             passed_on: false,
+            replaced: BTreeSet::new(),
         }
     }
     pub fn role(&self) -> Role {
@@ -201,12 +204,37 @@ impl Replication {
     pub fn passed_on(&self) -> bool {
         self.passed_on
     }
-    /// Returns whether another node may join R. Those that left still count.
-    fn has_room(&self) -> bool {
-        self.replicas.len() + self.left.len() < limits::MAX_REPLICAS
+    /// Returns the number of members of R, with those that were replaced.
+    pub fn members_ever(&self) -> usize {
+        self.replicas.len() + self.replaced.len()
     }
-    /// Replaces R.
-    pub fn set_replicas(&mut self, replicas: Vec<NodeId>) {
+    /// Returns whether a node is a member of R, or has been one.
+    pub fn was_member(&self, node: &NodeId) -> bool {
+        self.replicas.contains(node) || self.left.contains(node) || self.replaced.contains(node)
+    }
+    /// Returns whether another node may join R. Those that left still count, those that were `removed` from the cluster do not.
+    pub fn has_room(&self, removed: &BTreeSet<NodeId>) -> bool {
+        let all = self.replicas.iter().chain(&self.left);
+        all.filter(|n| !removed.contains(n)).count() < limits::MAX_REPLICAS
+    }
+    /// Makes R of the nodes that manifest and facts have `named`. If they are too many, `removed` ones give up their places.
+    pub fn set_replicas(
+        &mut self,
+        named: impl Iterator<Item = NodeId>,
+        removed: &BTreeSet<NodeId>,
+    ) {
+        let mut replicas = Vec::new();
+        for n in named {
+            if !replicas.contains(&n) {
+                replicas.push(n);
+            }
+            if replicas.len() > limits::MAX_REPLICAS {
+                let gone = replicas.iter().rposition(|r| removed.contains(r));
+                self.replaced.extend(gone.map(|at| replicas.remove(at)));
+                replicas.truncate(limits::MAX_REPLICAS);
+            }
+        }
+        replicas.retain(|n| !self.left.contains(n));
         debug_assert!(replicas.len() >= self.replicas.len().min(1), "R never becomes empty");
         self.replicas = replicas;
     }

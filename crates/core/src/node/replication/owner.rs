@@ -39,6 +39,9 @@ impl Job {
         self.earlier.kept(now);
         self.facts.job_held();
         self.sync.facts_changed();
+        if !self.manifest.replicas.contains(&me) {
+            self.sync.may_be_ahead(&self.replication.replicas);
+        }
         self.replication.holders.insert(me, store);
         self.outbox.kept_here(me, store);
         let tell: Vec<NodeId> =

@@ -48,9 +48,9 @@ impl Job {
     pub fn name_keeper(&mut self, p: NodeId, cx: &mut Cx) {
         if self.replication.left.remove(&p) {
             // It started again since, and was asked to keep the job.
-            return self.refresh_replicas();
+            return self.refresh_replicas(cx);
         }
-        if self.replication.has_room()
+        if self.replication.has_room(&cx.removed)
             && !self.replication.replicas.contains(&p)
             && self.first_holder(cx)
         {
@@ -118,7 +118,7 @@ impl Job {
         if alive + coming >= usize::from(self.manifest.k) {
             return if mine { self.resend_replication(cx) } else { self.ask_who_holds(cx) };
         }
-        if !mine || !self.replication.has_room() {
+        if !mine || !self.replication.has_room(&cx.removed) {
             return;
         }
         let mut others = cx.usable_peers();

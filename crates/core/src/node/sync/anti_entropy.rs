@@ -119,11 +119,16 @@ impl Job {
         if self.replication.role() == Role::Observer {
             cx.timers.sooner(Timer::AntiEntropy(self.id), cx.now);
         }
+        self.compare_with_those_ahead(cx);
+        self.refresh_state(false, cx);
+    }
+
+    /// Compares the facts here with those of all members that may have more results.
+    pub fn compare_with_those_ahead(&mut self, cx: &mut Cx) {
         let unasked = self.members_ahead(cx).filter(|p| !cx.compares_with(*p, self.id));
         for p in unasked.collect::<Vec<_>>() {
             self.compare_with(p, cx);
         }
-        self.refresh_state(false, cx);
     }
 
     /// Returns the living members of R that may have results which this replica lacks: one of the two was away, or a cancel has come.
@@ -316,7 +321,7 @@ impl Job {
             && missing.is_empty()
             && self.facts.fold().digest() == c.own
         {
-            self.sync.settled.insert(from);
+            self.sync.agrees(from);
             self.copies_listed(from, None, cx);
         } else {
             self.copies_listed(from, Some(&theirs), cx);

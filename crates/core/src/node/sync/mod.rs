@@ -16,6 +16,8 @@ pub(crate) use anti_entropy::{Comparison, Pull};
 pub(crate) struct Sync {
     /// Replicas known to hold exactly the same facts.
     settled: BTreeSet<NodeId>,
+    /// Replicas that have done so at some time.
+    once_settled: BTreeSet<NodeId>,
     /// Members of R that answered a digest with none: they do not keep the job, nothing is to be compared with them.
     non_holders: BTreeSet<NodeId>,
     /// Members of R that may have results which never came here, until the facts have been compared.
@@ -34,7 +36,12 @@ impl Sync {
     /// Notes that a replica holds the same facts.
     pub fn agrees(&mut self, p: NodeId) {
         self.settled.insert(p);
+        self.once_settled.insert(p);
         self.caught_up(&p);
+    }
+    /// Returns whether a replica has ever been known to hold the same facts.
+    pub fn was_settled(&self, p: &NodeId) -> bool {
+        self.once_settled.contains(p)
     }
     /// Notes that the facts of a replica may differ from those here.
     pub fn differs(&mut self, p: &NodeId) {

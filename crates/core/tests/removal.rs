@@ -1,0 +1,100 @@
+//! Nodes that keep a job are removed from the cluster (P12).
+
+use filch_core::Input;
+use filch_core::view::Role;
+use filch_types::wire::JobState;
+use filch_types::{JobId, NodeId};
+
+use crate::common::*;
+
+/// Tells all nodes that are there of these removals.
+fn tell(w: &mut World, removed: &[NodeId]) {
+    for n in Vec::from_iter(w.nodes.keys().copied()) {
+        w.input(n, Input::PutOut { all: removed.to_vec(), removed: removed.to_vec() });
+    }
+}
+
+/// Returns the copies that any keeper counts.
+fn counted(w: &World, job: JobId) -> Vec<NodeId> {
+    let views = w.nodes.iter().filter(|(n, _)| !w.down.contains(n)).filter_map(|n| n.1.job(job));
+    let holders = views.filter(|v| v.role == Role::Replica).flat_map(|v| v.holders);
+    let mut all = Vec::from_iter(holders.map(|(node, _)| node));
+    all.sort();
+    all.dedup();
+    all
+}
+
+/// Removes the oldest keeper of a finished job again and again, each time as soon as it has three copies. `check` sees each moment.
+fn remove_in_turn(times: u8, check: impl Fn(&World, JobId)) {
+    let mut w = World::new(times + 3, 2);
+    let job = w.submit(1, spec(6));
+    w.run_all(1000);
+    w.pass_ms(10_000);
+    let mut keepers = counted(&w, job);
+    for n in 0..usize::from(times) {
+        w.kill(keepers[n].0[0]);
+        tell(&mut w, &keepers[..=n]);
+        let new = (0..1200).find_map(|_| {
+            w.pass_ms(100);
+            check(&w, job);
+            counted(&w, job).into_iter().find(|node| !keepers.contains(node))
+        });
+        keepers.push(new.unwrap_or_else(|| panic!("keeper {n} is not replaced")));
+    }
+    for node in counted(&w, job) {
+        w.kill(node.0[0]);
+        w.restart(node.0[0], 2);
+        tell(&mut w, &keepers[..times.into()]);
+    }
+    w.pass_ms(30_000);
+    let last = counted(&w, job);
+    assert_eq!(last.len(), 3);
+    assert!(last.iter().all(|n| w.nodes[n].job(job).unwrap().state == JobState::Succeeded));
+}
+
+#[test]
+fn a_new_copy_counts_only_with_its_results() {
+    remove_in_turn(3, |w, job| {
+        for node in counted(w, job) {
+            assert_eq!(w.nodes[&node].job(job).unwrap().counts.succeeded, 6, "{node:?}");
+        }
+    });
+}
+
+#[test]
+fn removed_keepers_use_up_no_places() {
+    remove_in_turn(20, |_, _| {});
+}
+
+#[test]
+fn a_keeper_that_lags_does_not_cancel_what_a_removed_owner_has_finished() {
+    let mut w = World::new(3, 2);
+    let job = w.submit(1, spec(6));
+    w.kill(3);
+    for _ in 0..2 {
+        w.run_all(1000);
+        w.pass_ms(10_000);
+    }
+    assert_eq!(w.node(2).job(job).unwrap().state, JobState::Succeeded);
+    w.kill(1);
+    w.restart(3, 2);
+    tell(&mut w, &[id(1)]);
+    for _ in 0..200 {
+        assert_ne!(w.node(3).job(job).unwrap().state, JobState::Cancelled);
+        w.pass_ms(100);
+    }
+    assert_eq!(w.node(3).job(job).unwrap().state, JobState::Succeeded);
+}
+
+#[test]
+fn what_a_removed_owner_has_not_finished_is_cancelled() {
+    for nodes in [2, 3] {
+        let mut w = World::new(nodes, 2);
+        let job = w.submit(1, spec(60));
+        w.kill(1);
+        tell(&mut w, &[id(1)]);
+        w.pass_ms(10_000);
+        assert_eq!(w.node(2).job(job).unwrap().state, JobState::Cancelled);
+        assert!(w.launched.is_empty());
+    }
+}
