@@ -46,6 +46,7 @@ pub use filch_exec::{Divisible, DivisibleKind, FunctionCx, Functions, Kinds, Pro
 pub use process::fatal::EXIT as FATAL_EXIT;
 pub use process::huge_pages::spawner_main;
 pub use process::shutdown::Down;
+pub use store::checksum::forget_checksum;
 pub use store::data_dir::{check_ours, identity, join_members, members_file};
 pub use store::successor::Successor;
 pub use up::{Ready, RunningNode, up};

@@ -10,6 +10,7 @@ use filch_net::Members;
 use filch_types::sign::{Ed25519, Keyring};
 use filch_types::{MachineId, NodeId, StoreId};
 
+use super::checksum::{self, forget_checksum};
 use crate::cluster_key::ClusterKey;
 use crate::error::UpError;
 
@@ -66,7 +67,10 @@ impl DataDir {
         make_private(path)?;
         let lock = lock(path)?;
         check_format(path)?;
-        let secret = fixed(&path.join("identity"), random::<32>)?;
+        let identity = path.join("identity");
+        let secret = fixed(&identity, random::<32>)?;
+        let mend = "restore it from a backup, or start afresh with another --data-dir";
+        checksum::verify(&identity, &secret, mend)?;
         let store = StoreId(fixed(&path.join("store"), random::<16>)?);
         let boot = count_boot(&path.join("boot"))?;
         let incoming = path.join("incoming");
@@ -109,28 +113,40 @@ impl DataDir {
     pub fn lock_file(&self) -> PathBuf {
         self.path.join("lock")
     }
-    /// Returns the cluster key from the given file, or the directory's own, which is made if there
-    /// is none. The directory keeps a given key: a later start without the file leads back to the
+    /// Returns the cluster key from the given file, or the directory's own.
+    /// The directory keeps a given key: a later start without the file leads back to the
     /// same cluster.
     pub fn cluster_key(&self, file: Option<&Path>) -> Result<ClusterKey, UpError> {
         let own = self.path.join("cluster.key");
-        let key = match file {
-            Some(file) => ClusterKey::read(file)?,
-            None if own.exists() => return ClusterKey::read(&own),
-            None => ClusterKey::generate().map_err(|e| {
-                let message = format!("the system gave no random bytes for a cluster key: {e}");
-                UpError::usage(message, "check the machine's entropy source")
-            })?,
-        };
-        let text = key.to_text();
-        if fs::read(&own).ok().as_deref() != Some(text.as_bytes()) {
-            replace(&own, text.as_bytes())?;
+        let key = ClusterKey::read(file.unwrap_or(&own))?;
+        if file.is_some() {
+            self.keep_key(&key)?;
         }
+        checksum::verify(&own, key.as_bytes(), "copy it from another member")?;
         Ok(key)
     }
-    /// Returns whether the directory has a cluster key already.
-    pub fn has_key(&self) -> bool {
-        self.path.join("cluster.key").exists()
+    fn keep_key(&self, key: &ClusterKey) -> Result<(), UpError> {
+        let (own, text) = (self.path.join("cluster.key"), key.to_text());
+        if fs::read(&own).ok().as_deref() == Some(text.as_bytes()) {
+            return Ok(());
+        }
+        forget_checksum(&own)?;
+        replace(&own, text.as_bytes())
+    }
+    /// Begins a cluster whose only member is this node, unless the directory has a key. The key is written last: alone, it lets in
+    /// whoever has it.
+    pub fn found_cluster(&self, name: &str, now_ms: u64) -> Result<(), UpError> {
+        if self.path.join("cluster.key").exists() {
+            return Ok(());
+        }
+        let key = ClusterKey::generate().map_err(|e| {
+            let message = format!("the system gave no random bytes for a cluster key: {e}");
+            UpError::usage(message, "check the machine's entropy source")
+        })?;
+        let members = Members::open(&self.secret);
+        members.found(name, now_ms);
+        members.save(|all| keep_members(&self.path, &key, all))?;
+        self.keep_key(&key)
     }
     /// Returns who belongs to the cluster with this key, as [`keep_members`] has written it.
     pub fn members(&self, key: &ClusterKey) -> Result<Members, UpError> {
@@ -368,6 +384,7 @@ fn fixed<const N: usize>(
         }
         Err(e) if e.kind() == io::ErrorKind::NotFound => {
             let bytes = make().map_err(io_at(path))?;
+            forget_checksum(path)?;
             replace(path, &bytes)?;
             Ok(bytes)
         }
@@ -431,6 +448,7 @@ mod tests {
         let dir = tmp.path().join("a/b");
         let first = DataDir::open(&dir).unwrap();
         let (secret, store) = (first.secret, first.store);
+        first.found_cluster("a", 0).unwrap();
         let key = first.cluster_key(None).unwrap();
         assert_eq!(first.boot, 1);
         drop(first);
@@ -455,10 +473,8 @@ mod tests {
     fn a_cluster_does_not_open_when_its_file_of_members_is_lost() {
         let tmp = tempfile::tempdir().unwrap();
         let dir = DataDir::open(tmp.path()).unwrap();
+        dir.found_cluster("a", 0).unwrap();
         let key = dir.cluster_key(None).unwrap();
-        let members = dir.members(&key).unwrap();
-        members.found("a", 0);
-        members.save(|all| keep_members(tmp.path(), &key, all)).unwrap();
         fs::remove_file(members_file(tmp.path(), &key)).unwrap();
         assert!(dir.members(&key).is_err_and(|e| e.to_string().ends_with("is missing")));
         assert!(dir.members(&ClusterKey::generate().unwrap()).is_ok());

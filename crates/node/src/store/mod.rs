@@ -1,6 +1,7 @@
 //! What the node keeps on its disk, and how long.
 
 pub mod brief_ledger;
+pub mod checksum;
 pub mod damage;
 pub mod data_dir;
 mod ended;

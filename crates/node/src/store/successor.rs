@@ -58,6 +58,7 @@ impl Successor {
                 fs::rename(&from, to).map_err(io_at(&from))?;
             }
         }
+        super::checksum::forget_checksum(&identity)?;
         fs::rename(next, &identity).map_err(io_at(&identity))?;
         filch_disk::sync_dir(data_dir).map_err(io_at(data_dir))?;
         Ok(aside)

@@ -36,7 +36,7 @@ use crate::process::owner::{self, Owner};
 use crate::process::rlimits;
 use crate::process::shutdown::Down;
 use crate::process::stats::Stats;
-use crate::store::data_dir::{self, DataDir};
+use crate::store::data_dir::DataDir;
 use crate::store::result_batches::ResultBatches;
 use crate::store::retention::Keeper;
 use crate::store::scrub::{self, Scrub};
@@ -243,13 +243,11 @@ fn start_upkeep(config: &Config, tools: &Arc<Tools>) -> Result<(), UpError> {
 /// Returns the key of the cluster, and who belongs to it. Who has a key that somebody made by hand is a member; with a key of its own, the
 /// node decides who is.
 fn cluster(config: &Config, dir: &DataDir) -> Result<(ClusterKey, Arc<Members>), UpError> {
-    let founds = config.cluster_key.is_none() && !dir.has_key();
+    if config.cluster_key.is_none() {
+        dir.found_cluster(&config.name, Clock.wall_ms())?;
+    }
     let key = dir.cluster_key(config.cluster_key.as_deref())?;
     let members = dir.members(&key)?;
-    if founds {
-        members.found(&config.name, Clock.wall_ms());
-        members.save(|all| data_dir::keep_members(&config.data_dir, &key, all))?;
-    }
     Ok((key, Arc::new(members)))
 }
 

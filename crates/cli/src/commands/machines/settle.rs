@@ -387,6 +387,7 @@ fn may_leave(file: &Path, global: &Global) -> Result<(), Error> {
 fn write_key(file: &Path, key: &str) -> Result<(), Error> {
     let dir = file.parent().unwrap_or(Path::new("/"));
     fs::DirBuilder::new().recursive(true).mode(0o700).create(dir)?;
+    filch_node::forget_checksum(file)?;
     let _ = fs::remove_file(file);
     crate::commands::keygen::write(file, &format!("{key}\n"))
 }
@@ -451,6 +452,7 @@ fn undo(global: &Global) -> Result<u8, Error> {
         if rest.is_empty() { fs::remove_file(&path)? } else { replace(&path, rest)? }
     }
     for key in keys {
+        filch_node::forget_checksum(&key)?;
         if let Err(e) = fs::remove_file(key)
             && e.kind() != std::io::ErrorKind::NotFound
         {
