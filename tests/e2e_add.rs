@@ -363,6 +363,11 @@ fn a_job_that_only_a_removed_machine_keeps_saves_none_of_its_others() {
     });
     let out = w.filch(&["remove", "desktop"]).ok();
     assert!(out.text() == "desktop  out\n" && out.err.contains("jobs of it cancelled"), "{out:?}");
+    let last = out.err.lines().find(|line| line.contains("last copy"));
+    match last {
+        Some(line) => assert!(line.ends_with(&format!(": job {}", &jobs[1][..10])), "{line}"),
+        None => assert!(out.err.contains("have said in time"), "{out:?}"),
+    }
     // Nobody is told to wait for it.
     w.filch(&["wait", &jobs[1]]).tells(&["has been removed"]);
 }

@@ -4,7 +4,7 @@ use filch_types::NodeId;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-use crate::NodeRef;
+use crate::{JobSummary, NodeRef};
 
 /// The answer to `GET /v1/members`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
@@ -60,6 +60,9 @@ pub struct Expelled {
     pub nodes: Vec<NodeRef>,
     /// Members that these, or their guests, have let in. They stay.
     pub let_in: Vec<NodeRef>,
+    /// Named data and jobs of which no other member that is there has a copy: the newest 100 of each. Absent if that was not known in time.
+    #[serde(default)]
+    pub last_copies: Option<Vec<JobSummary>>,
 }
 
 /// The answer to `POST /v1/members`.

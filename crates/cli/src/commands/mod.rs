@@ -137,10 +137,13 @@ async fn warn_not_final(cx: &Context, job: JobId) {
     let (counts, owner) = (&job.summary.counts, &job.summary.owner);
     let open = (counts.succeeded + counts.failed).saturating_sub(counts.finals);
     if open > 0 && !all.nodes.iter().any(|n| n.id == owner.id && (n.alive || n.this)) {
+        let members = cx.client.members().await;
+        let is_out =
+            members.is_ok_and(|all| !all.open && all.members.iter().all(|m| m.id != owner.id));
+        let how = if is_out { "was removed;" } else { "is away; until it is back," };
         let owner = words::node(owner);
         cx.warn(format_args!(
-            "{open} results are not final: {owner}, where the job was submitted, is away; until it is back, a task that runs again may \
-             replace them"
+            "{open} results are not final: {owner}, where the job was submitted, {how} a task that runs again may replace them"
         ));
     }
 }

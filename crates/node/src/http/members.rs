@@ -8,19 +8,24 @@ use axum::body::Body;
 use axum::extract::State;
 use data_encoding::HEXLOWER;
 use filch_api::{
-    Admissions, AdmitAnswer, AdmitRequest, Admitted, Code, Expelled, ForgetRequest, NodeRef, routes,
+    Admissions, AdmitAnswer, AdmitRequest, Admitted, Code, Expelled, ForgetRequest, JobSummary,
+    NodeRef, routes,
 };
 use filch_core::Input;
 use filch_net::{Certificate, Command, Refused, Rights, Standing};
 use filch_types::NodeId;
+use filch_types::jobs::{Kept, Wanted};
 
 use super::problem::{Fail, fail};
-use super::{App, SharedApp, input};
+use super::{App, SharedApp, input, jobs};
 use crate::clock::Clock;
 use crate::store::data_dir;
 
 /// Time between two attempts to write the certificates.
 const AGAIN: Duration = Duration::from_secs(5);
+/// Time for which a removal waits to hear what only that machine keeps, and the most that it names of each kind.
+const ASKING: Duration = Duration::from_secs(3);
+const LAST_COPIES: usize = 100;
 
 /// Writes the certificates into the data directory. Says so in the log if that fails.
 fn keep(app: &App) -> bool {
@@ -173,7 +178,9 @@ pub async fn remove(State(app): State<SharedApp>, body: Body) -> Result<Json<Exp
         let why = format_args!("`{}` is this machine", request.node);
         return Err(fail(Code::Refused, why).hint("remove it on another member"));
     }
-    let mut done = Expelled { nodes: Vec::new(), let_in: Vec::new() };
+    let going = Vec::from_iter(meant.iter().map(|c| c.node));
+    let last_copies = tokio::time::timeout(ASKING, last_copies(&app, &going)).await.ok().flatten();
+    let mut done = Expelled { nodes: Vec::new(), let_in: Vec::new(), last_copies };
     for member in meant {
         // Also if it is out already: some may not know that, or not believe the other member who has removed it.
         let news = members.decide(member.node, &member.name, Rights::NONE, Clock.wall_ms());
@@ -184,6 +191,17 @@ pub async fn remove(State(app): State<SharedApp>, body: Body) -> Result<Json<Exp
         decided(&app, news).await?;
     }
     Ok(Json(done))
+}
+
+/// Returns named data and jobs that only these nodes have, of those that are there.
+async fn last_copies(app: &App, nodes: &[NodeId]) -> Option<Vec<JobSummary>> {
+    let is_theirs = |job: &Kept| matches!(&job.holders[..], [(only, _)] if nodes.contains(only));
+    let mut all = Vec::new();
+    for data in [true, false] {
+        let wanted = Wanted { data, ..Wanted::list(None, None, 0) };
+        all.extend(jobs::selected(app, wanted, LAST_COPIES, Some(&is_theirs)).await.ok()?.jobs);
+    }
+    Some(all)
 }
 
 /// Tells the others of a decision, and keeps it.

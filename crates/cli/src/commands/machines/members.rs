@@ -25,7 +25,7 @@ pub(crate) const DISSENT_MEND: &str = "compare `filch members` on both, and remo
 /// Returns what is wrong with such a member.
 pub(crate) fn dissent(member: &NodeRef) -> String {
     format!(
-        "{} has other members than this machine: one of the two believes one that is out for the other",
+        "{} has other members than this machine: one of the two trusts a machine that the other has removed",
         node(member)
     )
 }

@@ -1,5 +1,6 @@
 //! `filch add` and `filch remove`: other machines that this one reaches with ssh.
 
+mod door;
 mod invite;
 mod line;
 mod members;
@@ -14,20 +15,18 @@ use std::process::Stdio;
 use std::time::{Duration, Instant};
 
 use clap::Args;
-use filch_api::{Admissions, AdmitRequest, Admitted, Code, Expelled, JobState, NodeInfo, routes};
-use filch_client::{Client, ClientError};
-use filch_types::NodeId;
+use filch_api::{Admissions, Admitted, NodeInfo};
 use serde::{Deserialize, Serialize};
-use tokio::runtime::Runtime;
 
 use super::as_root;
 use crate::args::Global;
-use crate::context::{Context, say};
+use crate::context::say;
 use crate::error::Error;
 use crate::render::words;
+use door::Door;
 pub(crate) use invite::{InviteArgs, JoinArgs, invite, join};
 pub(crate) use members::{DISSENT_MEND, MembersArgs, dissent, run as members};
-use settle::{Guest, Settled, Welcome, is_far, key};
+use settle::{Guest, Settled, is_far, key};
 pub(crate) use settle::{SettleArgs, run as settle};
 use ssh::{Ssh, quoted};
 
@@ -35,8 +34,6 @@ use ssh::{Ssh, quoted};
 const PROGRAM: &str = ".local/bin/filch";
 /// Time that a new node gets to meet this one.
 const MEETING: Duration = Duration::from_secs(15);
-/// Time for which a removal waits to hear what only that machine keeps.
-const ASKING: Duration = Duration::from_secs(3);
 /// Time between two checks.
 const LOOK: Duration = Duration::from_millis(50);
 
@@ -182,86 +179,6 @@ fn member<'m>(
         ),
         &format!("`filch remove {id}` puts {name} out without asking the machine"),
     ))
-}
-
-/// The node of this machine, which lets others in and puts them out.
-struct Door {
-    client: Client,
-    runtime: Runtime,
-    /// True if whoever comes in may do the same.
-    invites: bool,
-}
-
-impl Door {
-    fn new(invites: bool, global: &Global) -> Result<Self, Error> {
-        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-        Ok(Self { client: Context::new(global.clone())?.client, runtime, invites })
-    }
-    /// Lets a machine in. Returns what it needs, with the key and the addresses of this cluster.
-    fn admit(&self, guest: &Guest, key: &str, bootstrap: Vec<String>) -> Result<Welcome, Error> {
-        let request = AdmitRequest {
-            id: guest.id,
-            name: guest.name.clone(),
-            invites: self.invites,
-            anew: guest.successor.map(|successor| successor.id),
-        };
-        let admitted = self.runtime.block_on(self.client.admit(&request))?;
-        let successor = guest.successor.filter(|_| admitted.anew);
-        let (key, admitted) = (key.to_owned(), Some(admitted));
-        Ok(Welcome { key, bootstrap, admitted, successor, refused: None })
-    }
-    fn members(&self) -> Result<Admissions, Error> {
-        Ok(self.runtime.block_on(self.client.members())?)
-    }
-    /// Returns the versions of named data that only one member keeps, each with that one.
-    async fn last_copies(&self) -> Result<Vec<(String, NodeId)>, ClientError> {
-        let (members, mut found) = (self.client.members().await?.members, Vec::new());
-        for job in self.client.named_data().await?.jobs.iter().filter(|job| job.copies <= 1) {
-            let Some(data) = &job.data else { continue };
-            let mut keepers = self.client.job(&job.job.to_string()).await?.replicas;
-            keepers.retain(|keeper| members.iter().any(|member| member.id == keeper.id));
-            if let [only] = &keepers[..] {
-                found.push((format!("{}@{}", data.name, data.version), only.id));
-            }
-        }
-        Ok(found)
-    }
-    /// Puts a member out, cancels its jobs, and names whom it had let in.
-    fn expel(&self, node: &str) -> Result<Expelled, Error> {
-        // Afterwards, those who keep them cancel them by themselves.
-        let active = self.client.jobs(Some(routes::MAX_PAGE), Some(JobState::Active), true);
-        let jobs = self.runtime.block_on(active).map(|list| list.jobs).unwrap_or_default();
-        let alone = async { tokio::time::timeout(ASKING, self.last_copies()).await };
-        let alone = self.runtime.block_on(alone).ok().and_then(Result::ok).unwrap_or_default();
-        let out = self.runtime.block_on(self.client.expel(node))?;
-        for (data, _) in alone.iter().filter(|(_, at)| out.nodes.iter().any(|n| n.id == *at)) {
-            let data = words::tame(data, 200);
-            say(format_args!("it had the last copy of the data {data} that this machine knows of"));
-        }
-        for guest in &out.let_in {
-            let (name, id) = (words::node(guest), guest.id.short());
-            say(format_args!(
-                "it had let in {name}, which stays: `filch remove {id}` puts it out, too"
-            ));
-        }
-        let theirs = jobs.iter().filter(|job| out.nodes.iter().any(|node| node.id == job.owner.id));
-        let mut cancelled = 0;
-        for job in theirs {
-            // The node that is out may be the only one that keeps it.
-            match self.runtime.block_on(self.client.cancel(job.job)) {
-                Ok(_) => cancelled += 1,
-                Err(ClientError::Problem(p)) if p.code == Code::JobDeleted => cancelled += 1,
-                Err(e) => say(format_args!(
-                    "job {} of it is not cancelled yet: {e}; each member ends its tasks when it hears of the removal",
-                    job.job.short()
-                )),
-            }
-        }
-        if cancelled > 0 {
-            say(format_args!("{} of it cancelled", words::count(cancelled, "job")));
-        }
-        Ok(out)
-    }
 }
 
 /// Returns which node a machine has. Fails if it could not start with the options `up`, or has a cluster with another `key`.
