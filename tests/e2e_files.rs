@@ -337,6 +337,10 @@ fn old_files_do_not_lie_beside_new_results() {
         let old = "mkdir -p r2; touch hit2 r2/old p2_0";
         assert!(tells(&format!("{old}; {line}")), "{line}");
     }
+    assert!(tells("filch map -o 'r{}/' 'touch r{}/late; ls r{}' ::: 2 3"), "it goes along");
+    let job = job_id(&n.shell("filch submit -o new 'mkdir new; touch new/a'").run().ok());
+    let stay = |dir| n.filch(["fetch", &job, dir]).run().ok().err.contains("stay beside");
+    assert_eq!([stay("."), stay("empty"), stay("r2")], [false, false, true]);
     let deep = n.shell("mkdir d; touch d/x; filch run -o 'd/**' 'ls d'").run().ok();
     deep.tells(&["`d/**` matches files that go along"]);
     assert!(!tells("filch run -i log -o 'l*' 'date >> log'"), "an input is no old result");
@@ -1429,5 +1433,5 @@ fn a_sparse_file_in_a_directory_comes_back_sparse() {
 fn a_command_says_that_it_may_not_write_so_long_a_file() {
     let c = Cluster::start(1);
     let done = c.nodes[0].shell("ulimit -f 100; seq 1000000 | filch run --stdin wc -l").run();
-    assert!(done.code() != 153 && (done.code() == 0 || done.err.contains("too large")), "{done:?}");
+    done.expect(125).tells(&["too large", "ulimit -f"]);
 }

@@ -54,7 +54,9 @@ impl Error {
             ),
             Error::Usage { hint, .. } | Error::Failed { hint, .. } => hint.clone(),
             Error::NotRun(e) => e.hint(),
-            Error::Io(_) | Error::Stdout(_) => None,
+            Error::Io(e) | Error::Stdout(e) => (e.kind() == std::io::ErrorKind::FileTooLarge).then(|| {
+                "`ulimit -f` limits all files that this command writes, also its copy of stdin: raise it".into()
+            }),
         }
     }
 

@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use clap::Args;
-use filch_api::{Delivery, FetchLine};
+use filch_api::{Delivery, FetchLine, JobDetail};
 use filch_client::{ClientError, Lines};
 use filch_types::JobId;
 
@@ -51,9 +51,8 @@ impl FetchArgs {
 
 /// Says which tasks have made no files, and where further files are: in the cluster if only later steps need them, or in an earlier job of
 /// which this one is a part or has repeated some tasks.
-async fn say_more(cx: &Context, job: JobId, all: bool, none: bool) {
-    let Ok(detail) = cx.client.job(&job.to_string()).await else { return };
-    let (job, counts) = (job.short(), detail.summary.counts);
+async fn say_more(cx: &Context, detail: JobDetail, all: bool, none: bool) {
+    let (job, counts) = (detail.summary.job.short(), detail.summary.counts);
     for (count, how) in [(counts.failed, "failed"), (counts.cancelled, "cancelled")] {
         if count > 0 {
             cx.warn(format_args!(
@@ -80,6 +79,7 @@ async fn say_more(cx: &Context, job: JobId, all: bool, none: bool) {
 pub(crate) async fn run(args: FetchArgs, cx: &mut Context) -> Result<u8, Error> {
     let job = find(cx, &args.job).await?;
     let dir = delivery_dir(args.dir.as_deref())?;
+    let had_files = std::fs::read_dir(&dir).is_ok_and(|mut all| all.next().is_some());
     let (client, dir) = (cx.client.impatient(), dir.as_ref());
     // What is written already stays when the request is repeated.
     let fetch = || async {
@@ -88,7 +88,14 @@ pub(crate) async fn run(args: FetchArgs, cx: &mut Context) -> Result<u8, Error> 
     let delivery = cx.client.persist(fetch).await?;
     unwritten(job, &delivery).iter().for_each(|line| cx.warn(line));
     cx.print(&delivery, text::fetched)?;
-    say_more(cx, job, args.all, delivery.files + delivery.failed == 0).await;
+    if let Ok(detail) = cx.client.job(&job.to_string()).await {
+        // Of the directory of the submit, that has said it.
+        let is_other = detail.delivery.as_ref().is_none_or(|first| first.dir != delivery.dir);
+        if had_files && is_other && delivery.files > 0 && detail.summary.data.is_none() {
+            cx.say("filch: the directory was not empty: older files stay beside those of this job");
+        }
+        say_more(cx, detail, args.all, delivery.files + delivery.failed == 0).await;
+    }
     warn_not_final(cx, job).await;
     Ok(if delivery.failed > 0 { code::INFRASTRUCTURE } else { 0 })
 }

@@ -240,7 +240,10 @@ impl Implicit {
         // Options of the task's shell decide whether `**` is more than `*`.
         let mut all = find(&pattern.replace("**", "*"));
         if pattern.contains("**") {
-            all.extend(find(pattern).into_iter().filter(|path| !is_only_dots(path)));
+            // Directories bring what is in them.
+            let deep =
+                find(&format!("{pattern}{}", if pattern.ends_with("**") { "/" } else { "" }));
+            all.extend(deep.into_iter().filter(|path| !is_only_dots(path)));
             all.sort_unstable();
             all.dedup();
         }

@@ -114,7 +114,7 @@ impl Plan {
     }
 
     /// Returns an output that has files here already which its task need not make again: a directory, a pattern, or a file that may be
-    /// missing. Not one of its inputs, nor a directory that all tasks add to.
+    /// missing. Not a file among its inputs, nor a directory that all tasks add to.
     pub fn may_stay(&self) -> Option<String> {
         let to = Place::new(&self.target());
         let ends = [0, self.count().saturating_sub(1)].map(|index| self.task(index).ok());
@@ -133,6 +133,8 @@ impl Plan {
             let is_old = |path: &str| path != "." && !is_covered(path, &places);
             match output.kind {
                 OutputKind::Pattern => to.found(path).any(|path| is_old(&path)),
+                // If it goes along, that may be only because the command says where it writes.
+                OutputKind::Directory => true,
                 _ => is_old(path),
             }
         })
@@ -213,9 +215,7 @@ impl Place {
 
     /// Returns what matches a pattern, by its paths in there.
     fn found(&self, pattern: &str) -> impl Iterator<Item = String> {
-        // Among outputs, `**` at the end takes files, too.
-        let files = if pattern.rsplit('/').next() == Some("**") { "/*" } else { "" };
-        let all = self.listings.find(&format!("{}/{pattern}{files}", Pattern::escape(&self.dir)));
+        let all = self.listings.find(&format!("{}/{pattern}", Pattern::escape(&self.dir)));
         all.unwrap_or_default().into_iter().filter_map(|path| {
             let path = text::to_path(&path);
             Some(text::from_path(path.strip_prefix(text::to_path(&self.dir)).ok()?).into_owned())

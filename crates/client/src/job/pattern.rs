@@ -1,5 +1,5 @@
 //! Finds files by a pattern, as a shell does: `*` leaves out names that begin with a dot, and `**`
-//! stands for any number of directories. With a `/` at its end, it finds only directories. Names need not be UTF-8.
+//! stands for any number of directories, at the end for all that is in them. With a `/` at its end, it finds only directories. Names need not be UTF-8.
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -27,7 +27,8 @@ impl Listings {
     /// Returns what matches a pattern.
     pub(super) fn find(&self, pattern: &str) -> Result<Vec<String>, PatternError> {
         let mut found = vec![if pattern.starts_with('/') { "/" } else { "" }.to_owned()];
-        for part in pattern.split('/').filter(|part| !part.is_empty()) {
+        let files = (pattern.rsplit('/').next() == Some("**")).then_some("*");
+        for part in pattern.split('/').filter(|part| !part.is_empty()).chain(files) {
             let mut inner = Vec::new();
             for dir in &found {
                 self.add(dir, part, &mut inner)?;
@@ -107,6 +108,8 @@ mod tests {
         assert_eq!(found("*"), ["a.fq", "b.fq", "d"]);
         assert_eq!(found("**/*.fq"), ["a.fq", "b.fq", "d/c.fq", &odd, "d/e/x.fq"]);
         assert_eq!(found("*/"), ["d"]);
+        assert_eq!(found("d/**"), ["d/c.fq", "d/e", &odd, "d/e/x.fq"]);
+        assert_eq!(found("d/**/"), ["d", "d/e"]);
         assert_eq!(found("[^a].fq"), ["b.fq"]);
         assert_eq!(found("[[:lower:]].fq"), ["a.fq", "b.fq"]);
         assert_eq!(found("*/c.fq"), ["d/c.fq"]);
