@@ -50,7 +50,7 @@ impl Snapshot {
     /// Returns whether all of it is as it was. No code of Python runs after the last look.
     pub fn holds(&self, py: Python<'_>) -> PyResult<bool> {
         for same in &self.places.3 {
-            if !same.bind(py).call0()?.is_truthy()? {
+            if !call(same.bind(py))?.is_truthy()? {
                 return Ok(false);
             }
         }
@@ -155,4 +155,27 @@ fn settings<T>(_: Python<'_>, read: impl FnOnce(&CStr, i32) -> T) -> T {
         let name = libc::setlocale(libc::LC_ALL, null());
         read(if name.is_null() { c"" } else { CStr::from_ptr(name) }, ffi::Py_GetRecursionLimit())
     }
+}
+
+/// Calls a function of Python. Before 3.14, Python ends daemon threads at its exit by unwinding them, which aborts the process when it
+/// reaches PyO3. Such a thread stays here instead, as it does in later versions.
+fn call<'py>(function: &Bound<'py, PyAny>) -> PyResult<Bound<'py, PyAny>> {
+    use pyo3::ffi::PyObject;
+    unsafe extern "C-unwind" {
+        fn PyObject_CallObject(function: *mut PyObject, args: *mut PyObject) -> *mut PyObject;
+    }
+    struct Stay;
+    impl Drop for Stay {
+        fn drop(&mut self) {
+            loop {
+                std::thread::park();
+            }
+        }
+    }
+    let stay = Stay;
+    // SAFETY: this thread is attached, and null means no arguments.
+    let value = unsafe { PyObject_CallObject(function.as_ptr(), std::ptr::null_mut()) };
+    std::mem::forget(stay);
+    // SAFETY: the call has returned a new reference, or null with an exception.
+    unsafe { Bound::from_owned_ptr_or_err(function.py(), value) }
 }

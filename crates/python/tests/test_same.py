@@ -29,6 +29,25 @@ def call(f, *args):
 
 #: Modules that the programs may import.
 FILES = {
+    "hidden.py": """
+        import os
+        os.umask(0o027)
+        __rates = {"a": 1}
+        def set_up(): global LATE; LATE = 5
+        def rate(**new): __rates.update(new); return __rates["a"]
+        def late():
+            try: return LATE
+            except NameError: return None
+        class Plugin:
+            name, all = "plain", {}
+            def __init_subclass__(cls): Plugin.all[cls.name] = cls
+        class One:
+            only = None
+            def __new__(cls): One.only = One.only or super().__new__(cls); return One.only
+        one = One()
+        one.model = None
+        def load(): one.model = "loaded"
+    """,
     "far.py": "F = 1\ndef far(): return F",
     "ways.py": """
         import functools
@@ -128,6 +147,77 @@ FILES = {
 }
 
 PROGRAMS = {
+    "classes that lead to their own instances": """
+        import dataclasses, enum, typing
+        @dataclasses.dataclass(frozen=True)
+        class Point:
+            x: int
+            def cost(self): return self in WALLS, self.FEES.get(self)
+        class Door(Point): pass
+        WALLS, Point.FEES = {Door(2), Point(0)}, {Point(1): 7}
+        class Step(typing.NamedTuple):
+            x: int
+            def near(self): return [self.x + one.x for one in STEPS]
+        STEPS = [Step(1), Step(-1)]
+        class Model:
+            def __init__(self, w): self.w, self.total = w, sum(w) * FACTOR
+            def __getstate__(self): return {"w": self.w}
+            def __setstate__(self, state): self.__init__(**state)
+            def base(self): return BASE.total
+        FACTOR = 2
+        BASE = Model([2, 3])
+        class Colour(enum.Enum):
+            RED = 1
+            def __hash__(self): return self.value
+            def word(self): return WORDS.get(self)
+        WORDS = {Colour.RED: "red"}
+        def work(step): return Door(2).cost(), Point(0).cost(), Point(1).cost(), step.near(), BASE.base(), Colour.RED.word()
+        print(call(work, Step(5)))
+        WALLS.add(Point(1))
+        print(call(work, Step(6)))
+    """,
+    "a result leaves the variables of its class behind": """
+        import dataclasses, os, sqlite3
+        class Scratch:
+            def __del__(self): print("removed")
+        db, scratch = None, Scratch()
+        def connect(): global db; db = sqlite3.connect(":memory:")
+        @dataclasses.dataclass
+        class User:
+            n: int
+            def load(self): return User(*db.execute("select 1").fetchone())
+            def place(self): return scratch
+        class Missing(Exception):
+            def log(self): db.commit()
+        def fail(): raise Missing
+        with Pool(initializer=connect) as pool: print(pool.submit(User(0).load).result(), type(pool.submit(fail).exception()) is Missing)
+        __import__("gc").collect()
+        del Scratch.__del__
+    """,
+    "variables that are easy to miss": """
+        import hidden, os
+        os.umask(0o077)
+        LIMIT = 1
+        class Fast(hidden.Plugin): name = "fast"
+        def read():
+            class Settings: limit = LIMIT
+            return Settings.limit, hidden.rate(), hidden.late(), hidden.Plugin.all == {"fast": Fast}, os.umask(0o077)
+        for change in "pass", "hidden.set_up()", "hidden.rate(a=2)", "LIMIT = 2":
+            exec(change)
+            print(call(read))
+    """,
+    "singletons stay as an initializer has made them": """
+        from hidden import load, one
+        class Config:
+            only = None
+            def __new__(cls): Config.only = Config.only or super().__new__(cls); return Config.only
+        config = Config()
+        config.model = None
+        def prepare(): config.model = "ready"; load()
+        def read(): return config.model, one.model
+        with Pool(initializer=prepare) as pool: print(pool.submit(read).result())
+        for config.model in 1, 2, 1: one.model = config.model; print(call(read))
+    """,
     "what a program does to the classes and objects of its modules by using them": """
         import units
         def use(weights): return units.Store().count(), given.weights == weights
@@ -872,6 +962,44 @@ class Same(unittest.TestCase):
             print(call(lambda: multiprocessing.get_start_method()), end="")
         """
         self.prints(text, "spawn")
+
+    def test_map_uses_the_submit_of_a_subclass(self):
+        text = """
+            class Counting(Pool):
+                def submit(self, *args): print("call"); return super().submit(*args)
+            print(*Counting().map(abs, [-1, -2]))
+        """
+        self.prints(text, "call\ncall\n1 2\n")
+
+    def test_a_child_can_call_what_another_thread_was_sending_at_the_fork(self):
+        text = """
+            import filch, multiprocessing, threading
+            sending, forked = threading.Event(), threading.Event()
+            task = filch.Filch().task(lambda: 7)
+            def declare(session): del task.declare; sending.set(); forked.wait(); return task.declare(session)
+            task.declare = declare
+            threading.Thread(target=lambda: task.delay().get()).start()
+            sending.wait()
+            child = multiprocessing.get_context("fork").Process(target=lambda: print(task.delay().get()))
+            child.start(); forked.set(); child.join()
+        """
+        self.prints(text, "7\n")
+
+    def test_a_program_ends_well_while_a_daemon_thread_compares_variables(self):
+        text = """
+            import filch, threading, time
+            inside = threading.Event()
+            class Data:
+                def __reduce__(self):
+                    while threading.current_thread().daemon: inside.set(); time.sleep(0)
+                    return int, ()
+            data = Data()
+            task = filch.Filch().task(lambda: data)
+            print(task.delay().get(), task.delay().get())
+            threading.Thread(target=task.delay, daemon=True).start()
+            inside.wait()
+        """
+        self.prints(text, "0 0\n")
 
     def test_what_c_code_prints_arrives(self):
         text = """

@@ -1,7 +1,7 @@
 """Imports modules on a worker that the program has imported already. It travels beside the worker.
 
 In the program such an import is past, and what the program or an initializer has set since counts. So here it does not undo settings, the
-environment, the working directory or a seed; nor does it fail because the program has become strict since. If it finds other values in the modules that
+environment, the umask, the working directory or a seed; nor does it fail because the program has become strict since. If it finds other values in the modules that
 it reads, the program is told.
 """
 
@@ -76,6 +76,8 @@ class Surroundings:
         self.directory, self.modules = None, worker.sought.MODULES
         with contextlib.suppress(OSError):  # A function may have removed it.
             self.directory = os.getcwd()
+        self.umask = os.umask(given.umask)
+        os.umask(self.umask)
         self.environment = {name: os.environ.get(name) for name in {*given.environment, *given.own}}
         chosen = [(sys.modules[name], *worker.SETTINGS[name]) for name in {*given.settings, *given.fixed} if name in sys.modules]
         self.settings = [(module, read, write, read(module)) for module, read, write in chosen]
@@ -107,6 +109,7 @@ class Surroundings:
             if now != value and not self.is_copy(now, value):
                 os.environ.pop(name) if value is None else os.environ.update({name: value})
         time.tzset()
+        os.umask(self.umask)
         for module, read, write, value in self.settings:
             if read(module) != value:
                 write(module, value)

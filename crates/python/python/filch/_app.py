@@ -214,7 +214,8 @@ class Task(_habits.OfTasks, Generic[P, R]):
         self.prints = False
         #: Names the task for functions that call it.
         self.key = os.urandom(8).hex()
-        self._lock = threading.Lock()
+        #: One for each process: at a fork, another thread may hold that of the parent.
+        self._locks: dict[int, threading.Lock] = {}
 
     def __call__(self, *args: P.args, **kwargs: P.kwargs) -> R:
         """Calls the function here."""
@@ -292,7 +293,7 @@ class Task(_habits.OfTasks, Generic[P, R]):
         """Returns the function with the classes of some results, which cost its calls nothing from then on."""
         classes = [one for some in given for one in some]
         if not {*map(id, known.classes)}.issuperset(map(id, classes)):
-            with self._lock:
+            with self._locks.setdefault(os.getpid(), threading.Lock()):
                 self._given.update({(one.__module__, one.__qualname__): one for one in classes})
                 known = self._known = self.declare(known.session)
         has = {*map(id, known.classes)}
@@ -315,7 +316,7 @@ class Task(_habits.OfTasks, Generic[P, R]):
         """Returns the function as it is now. The session learns of it at the first call, and again when what it uses has changed."""
         known = self._known
         if known is None or known.session.over or not known.uses.same():
-            with self._lock:
+            with self._locks.setdefault(os.getpid(), threading.Lock()):
                 known = self._known
                 if known is None or known.session.over or not known.uses.same():
                     known = self._known = self.declare(_session.session(self.app.socket))

@@ -67,6 +67,8 @@ _ended: weakref.WeakValueDictionary[str, types.ModuleType] = weakref.WeakValueDi
 _versions: Iterator[int]
 #: The texts of the modules as they were imported, by their real paths.
 _texts: dict[str, bytes] = {}
+#: The names behind `global` in these texts, by the files of their modules.
+_global: dict[str, list[str]] = {}
 #: What `past` says of them.
 _past: dict[str, tuple[bool, list[str], dict[tuple[str, str], bytes]]] = {}
 #: Those that workers import, because a pickle has named them. Tasks and closures of the others travel without their module.
@@ -180,7 +182,7 @@ def _note_past(module: types.ModuleType, is_new: bool) -> None:
         for name in sorted(names & vars(other).keys()):
             value = vars(other).get(name)
             is_plain = type(value) in (type(None), bool, int, float, str) or type(value).__module__ in ("pathlib", "pathlib._local")
-            if is_plain and not name.startswith("__") and (is_named or name in variables and variables[name] is value):
+            if is_plain and not is_special(name) and (is_named or name in variables and variables[name] is value):
                 found[other.__name__, name] = fingerprint(other, name)
     root = root_of(module)
     _past[module.__name__] = any("seed" in name for name in names), [root, os.path.realpath(root)], {key: one for key, one in found.items() if one}
@@ -196,6 +198,16 @@ def _classes_in(variables: Mapping[str, Any], place: str, outer: str = "") -> It
         if issubclass(type(one), type) and (module_of(one), one.__qualname__) == (place, outer + str(name)):
             yield one, dict(vars(one))
             yield from _classes_in(vars(one), place, f"{outer}{name}.")
+
+
+def is_special(name: str) -> bool:
+    """Whether a variable is one of Python's own, such as `__file__`."""
+    return name.startswith("__") and name.endswith("__")
+
+
+def to_come(module: types.ModuleType) -> set[str]:
+    """Returns the variables that one of them lacks so far, and that its functions call `global`."""
+    return {name for name in _global.get(module.__file__ or "", ()) if name not in vars(module)}
 
 
 def has(place: str) -> bool:
@@ -352,7 +364,7 @@ def _remember(module: types.ModuleType, is_new: bool = True) -> None:
     _classes[module.__name__] = list(_classes_in(vars(module), module.__name__))
     _known[module.__name__] = {
         name: _variable(next(_versions) if name in changed else 0, value)
-        for name, value in vars(module).items() if not name.startswith("__") and not isinstance(value, types.ModuleType)
+        for name, value in vars(module).items() if not is_special(name) and not isinstance(value, types.ModuleType)
     }
 
 
@@ -360,7 +372,8 @@ def _remember_text(file: str) -> None:
     """Notes the text of an own module, which the program runs from now on."""
     global count
     with contextlib.suppress(OSError):
-        _texts[os.path.realpath(file)] = pathlib.Path(file).read_bytes()
+        text = _texts[os.path.realpath(file)] = pathlib.Path(file).read_bytes()
+        _global[file] = re.findall(r"\w+", b" ".join(re.findall(rb"global (.*)", text)).decode(errors="replace"))
     count += 1
 
 

@@ -145,7 +145,7 @@ class Inside:
         if is_loose(value):
             attributes = _attributes(value)
             self.attributes.append((value, tuple(attributes), tuple(attributes.values())))
-            return [part for key, part in attributes.items() if not key.startswith("__")]
+            return [part for key, part in attributes.items() if not key.endswith("__")]
         if _is_apart(value):
             if not isinstance(value, (type, types.FunctionType)):
                 return [value.__wrapped__] if isinstance(value, functools._lru_cache_wrapper) else []

@@ -111,10 +111,8 @@ def digest(value) -> "int | None":
         def write(self, data) -> None:
             self.number = zlib.crc32(pickle.PickleBuffer(data).raw(), self.number)
 
-    pickler = _freezer()(found := Sum(), 5)
-    pickler.beside, pickler.is_argument = [], False
     try:
-        pickler.dump(value)
+        freeze(value, found := Sum())
     except Exception:
         return None
     return found.number
@@ -690,6 +688,7 @@ def take_class(cls: type, state: tuple, variables: dict, name: str, version: int
 
 def settle_local(cls: type, state: tuple) -> None:
     """Completes an unpickled class that has no name in the program, and so no versions."""
+    unsettled.discard(cls)
     _set(refill, cls, state)
 
 
@@ -741,15 +740,21 @@ def at(file: str, name: str):
     return found.__func__ if type(found) in (staticmethod, classmethod) else found
 
 
-def returned_class(where: tuple, make, *args):
-    """Returns the beginning of a class of a result. If another run of the program has sent it, that is the one of its name, as with pickle."""
+def known_class(where: tuple, tracked: str) -> "type | None":
+    """Returns a class of a result if it is here. If another run of the program has sent it, that is the one of its name, as with pickle."""
     from cloudpickle import cloudpickle
 
-    known = cloudpickle._DYNAMIC_CLASS_TRACKER_BY_ID.get(args[-2])
+    known = cloudpickle._DYNAMIC_CLASS_TRACKER_BY_ID.get(tracked)
     if known is not None and known not in stand_ins:
         return known
     found = at(*where)
-    if not isinstance(found, type) or not found.__module__.endswith("main__"):
+    return found if isinstance(found, type) and found.__module__.endswith("main__") else known
+
+
+def returned_class(where: tuple, make, *args):
+    """Returns such a class, or the beginning of its copy."""
+    found = known_class(where, args[-2])
+    if found is None:
         stand_ins[found := begun(make, *args)] = where
     return found
 
@@ -826,31 +831,11 @@ def of_wrapper(value) -> tuple | None:
 
 
 def dumps(value, protocol=None, buffer_callback=None, first=None) -> bytes:
-    """Pickles a result for the caller. `first` may reduce a value in another way; it also gets the types that the pickler reduces itself."""
-    from cloudpickle import cloudpickle
-
-    class Pickler(cloudpickle.Pickler):
-        if protocol == 5 and "filch_worker" in sys.modules and sys.modules["filch_worker"].has_frames():
-            from filch._frames import reducers
-
-            dispatch_table = cloudpickle.Pickler.dispatch_table.new_child(reducers())
-
-        def reducer_override(self, obj):
-            if first and (reduced := first(obj, self.dispatch_table)):
-                return reduced
-            reduced = writable(obj) if is_read_only(obj) else of_enumeration(obj) or super().reducer_override(obj)
-            if isinstance(reduced, tuple) and reduced[-1] is cloudpickle._class_setstate:
-                begin = (returned_class, (where, *beginning(obj, reduced))) if (where := not first and address(obj)) else (begun, beginning(obj, reduced))
-                return *begin, attributes(obj, reduced), None, None, settle_returned
-            if isinstance(reduced, tuple) and reduced[-1] is cloudpickle._function_setstate and (where := not first and address(obj)):
-                return returned_function, (where, reduced[0], *reduced[1]), reduced[2], None, None, settle_returned_function
-            return reduced
-
-        def _function_getnewargs(self, func):
-            return sharing(self, func, super()._function_getnewargs(func))
+    """Pickles a result for the caller. `first` is that of `filch_classes.Results`."""
+    import filch_classes
 
     with io.BytesIO() as file:
-        Pickler(file, protocol, buffer_callback).dump(value)
+        filch_classes.Results(file, protocol, buffer_callback, first).dump(value)
         return file.getvalue()
 
 
@@ -869,9 +854,7 @@ class Frozen:
         except Exception:
             pass
         with io.BytesIO() as file:
-            pickler = _freezer()(file, 5)
-            pickler.beside, pickler.is_argument = self.beside, is_argument
-            pickler.dump(value)
+            self.beside = freeze(value, file, is_argument)
             self.data = file.getvalue()
 
     def has_files(self) -> bool:
@@ -884,6 +867,14 @@ class Frozen:
 
     def __reduce__(self):
         return (thaw, (self.data, self.beside)) if self.beside else (pickle.loads, (self.data,))
+
+
+def freeze(value, file, is_argument: bool = False) -> list:
+    """Writes the pickle of a `Frozen`, and returns what is beside it."""
+    pickler = _freezer()(file, 5)
+    pickler.beside, pickler.is_argument = [], is_argument
+    pickler.dump(value)
+    return pickler.beside
 
 
 @functools.lru_cache(maxsize=1)

@@ -155,9 +155,15 @@ def inner(code: types.CodeType) -> list[types.CodeType]:
     return [one for part in code.co_consts if isinstance(part, types.CodeType) for one in (part, *inner(part))]
 
 
-def quoted(code: types.CodeType) -> set[str]:
-    """Returns the names behind an `@` in the texts of a function: variables, as in `df.query("x > @limit")`."""
-    return {name for one in (code, *inner(code)) for name in _quoted(one)}
+@functools.lru_cache(maxsize=1024)
+def overlooked(code: types.CodeType) -> frozenset[str]:
+    """Returns the global variables of a function that cloudpickle misses: those behind an `@` in its texts, as in `df.query("x > @limit")`, and those in
+    the bodies of its classes."""
+    found = {name for one in (code, *inner(code)) for name in _quoted(one)}
+    for body in [one for one in inner(code) if dis.opmap["LOAD_NAME"] in one.co_code[::2]]:
+        first = {step.argval: step.opname for step in reversed(_steps(body)) if step.opname in ("LOAD_NAME", "STORE_NAME")}
+        found.update(name for name, how in first.items() if how == "LOAD_NAME" and not _imports.is_special(name))
+    return frozenset(found)
 
 
 def _quoted(code: types.CodeType) -> list[str]:

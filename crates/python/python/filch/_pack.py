@@ -9,7 +9,6 @@ import importlib.util
 import io
 import json
 import logging
-import operator
 import os
 import pathlib
 import pickle
@@ -28,6 +27,7 @@ from typing import Any, NamedTuple
 import cloudpickle
 
 from . import _environment, _files, _imports, _main, _names, _pickler, _sharing, _surroundings, _worker
+from ._classes import Nth
 from ._imports import is_own
 
 #: Own modules travel as their source. More than this is a mistake, such as a home directory on the path.
@@ -40,7 +40,7 @@ _MAX_LINKED = 250
 #: A file of a fixed date, so that equal modules are equal bytes: a worker is then used again.
 DATE = (1980, 1, 1, 0, 0, 0)
 #: The modules of a worker, by their names there.
-WORKER = ("filch_worker", "filch_main", "filch_results", "filch_sought", "filch_install", "filch_spawned", "filch_again")
+WORKER = ("filch_worker", "filch_main", "filch_results", "filch_sought", "filch_install", "filch_spawned", "filch_again", "filch_classes")
 
 
 def dumps(value: Any, what: str, uses: _pickler.Uses | None = None) -> bytes:
@@ -124,6 +124,7 @@ def _unimported(count: int) -> dict[str, list[pathlib.Path]]:
 #: How many calls got a number.
 _numbered = 0
 _lock = threading.Lock()
+os.register_at_fork(after_in_child=_lock._at_fork_reinit)  # type: ignore[attr-defined]
 
 
 def _number(calls: int) -> int:
@@ -397,17 +398,10 @@ def setup(packages: _environment.Packages, requirements: Iterable[str], wheels: 
     return json.dumps({**known, "wheels": wheels, "unpack": unpack, "log": level, "memory": memory, "run": _surroundings.run()}).encode()
 
 
-class _Along(tuple):
-    """Values of which only the first one is wanted where they are unpickled."""
-
-    def __reduce__(self):
-        return operator.getitem, (tuple(self), 0)
-
-
 def function(call: Callable[..., Any], name: str, head: Callable[[_pickler.Uses], dict] | dict, classes: tuple[type, ...] = ()) -> tuple[bytes, _pickler.Uses]:
     """Packs a function, and returns what it uses. It travels by value if it is of the main program or a notebook, else by the name of its module,
     which travels too. `head`: what a worker must know besides, or what makes that (see `head`). `classes` go along."""
-    whole, what = _Along((call, *_pickler.along(classes))) if classes else call, f"the function {name}()"
+    whole, what = Nth(0, call, *_pickler.along(classes)) if classes else call, f"the function {name}()"
     (packed, imported), uses = _settled(lambda uses: (dumps(whole, what, uses), uses.imported(_names_in_unimported)), function=True)
     # Code may count on a submodule that another part of the program has imported.
     below = [name for name in list(sys.modules) if "." in name and uses.reaches(name)]

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import copyreg
 import functools
 import hashlib
 import io
@@ -24,6 +25,7 @@ from typing import Any, NamedTuple
 from cloudpickle import cloudpickle
 
 from . import _frames, _imports, _main, _names, _sharing, _worker
+from ._classes import CALLS, Unfinished, settle_singleton
 from ._imports import is_own
 from ._inside import LOCAL, Inside, attribute_version, contents, is_loose, module_of, module_with, running
 from ._main import is_random
@@ -431,6 +433,7 @@ class Uses:
                     continue
                 for module in near:
                     self._watch_classes(module)
+                    self._checks += [(vars(module), name, None) for name in self.names & _imports.to_come(module)]
                 return found
             seen |= new
             for place, name in sorted(new):
@@ -438,7 +441,7 @@ class Uses:
                 value = vars(module)[name]
                 if isinstance(value, types.ModuleType):
                     self.note_modules(value.__name__)
-                if name.startswith("__") or isinstance(value, types.ModuleType):
+                if _imports.is_special(name) or isinstance(value, types.ModuleType):
                     continue
                 _sharing.tell_of_variable(place, name, value)
                 known = _imports.look(module, name)
@@ -632,6 +635,30 @@ def _space_of(cls: type) -> _Space | None:
     return next((space for space in others if space and space.name_of(cls)), None)
 
 
+def _is_registered(cls: type) -> bool:
+    """Whether code of the user's modules sees a class when a worker makes it: its metaclass, or the `__init_subclass__` of a base."""
+    return _imports.defines(type(cls)) or any(_imports.defines(base) and "__init_subclass__" in vars(base) for base in cls.__mro__[1:])
+
+
+def _of_singleton(value: Any) -> tuple | None:
+    """Reduces an object whose `__new__` may return one that a worker has already, so that each pickle does not set that back."""
+    kind = type(value)
+    if type(kind.__new__) is not types.FunctionType or not kind.__weakrefoffset__ or not (module_of(kind) == "__main__" or _imports.defines(kind)):
+        return None
+    if isinstance(value, type) or kind in copyreg.dispatch_table or any({*CALLS, "__setstate__"} & vars(base).keys() for base in kind.__mro__[:-1]):
+        return None
+    make, args, state, *items = value.__reduce_ex__(4)
+    if type(state) is not dict:
+        return None
+    home = _imports.made_by(value)
+    number = 0 if home and not _imports.version(*home) else _main.digest(state)
+    return make, args, (state, number), *items, settle_singleton
+
+
+def _is_constant(value: Any) -> bool:
+    return all(map(_is_constant, value)) if type(value) in (tuple, frozenset) else type(value) in _worker.PLAIN
+
+
 def offered(method: Any) -> types.ModuleType | None:
     """Returns the module that offers a method of an object of its own as a function, as `random` does with `random.random`."""
     owner, name = getattr(method, "__self__", None), getattr(method, "__name__", None)
@@ -668,6 +695,7 @@ class Pickler(cloudpickle.Pickler):
         self.shared: set[int] = set()
         #: The number of functions whose variables are being pickled.
         self.open_functions = 0
+        self.unfinished = Unfinished()
         #: The global variables of the function that is sent by itself.
         self.first: dict[str, Any] | None = {} if self.is_of_call else None
 
@@ -688,7 +716,7 @@ class Pickler(cloudpickle.Pickler):
             return NotImplemented
         if kind is _Optional:
             return _main.optional, (dumps(obj.cls, uses=self.uses),)
-        if reduced := _main.of_wrapper(obj):
+        if reduced := _main.of_wrapper(obj) or self.unfinished.after_draft(obj):
             return reduced
         if kind is object:  # It means that it is the same wherever it is.
             home = _imports.made_by(obj)
@@ -716,7 +744,7 @@ class Pickler(cloudpickle.Pickler):
         if kind is _Versions:
             self.open_functions -= 1
             return dict, (obj.versions,)
-        if (self.open_functions or self.uses.function or self.uses.prepares) and (reduced := _main.of_finalized(obj)):
+        if (self.open_functions or self.uses.function or self.uses.prepares) and (reduced := _main.of_finalized(obj) or _of_singleton(obj)):
             return reduced
         if kind.__module__ == "dataclasses" and (home := _main.only_one(obj)):
             return getattr, home
@@ -736,16 +764,22 @@ class Pickler(cloudpickle.Pickler):
                 self.uses.modules[place] = None
                 _imports.need(place)
         if isinstance(reduced, tuple) and len(reduced) == 6 and reduced[5] is cloudpickle._class_setstate:
-            attributes = _main.attributes(obj, reduced)
-            self.shared.update(id(value) for value in attributes[0].values() if type(value) in LOCAL)
-            versions = {key: None if key.startswith("__") else attribute_version(obj, key, value) for key, value in attributes[0].items()}
-            reduced = _main.begun, _main.beginning(obj, reduced), (attributes, versions), None, None, _main.settle_local
-            space = _space_of(obj)
-            name = space and space.name_of(obj)
-            if space and name and not self._is_imported(space):
-                version = self.uses.add(space, name.partition(".")[0]).version  # A class inside of another one has the version of that.
-                return (*reduced[:2], (reduced[2], self._shared(space), name, version), None, None, _main.settle_class)
+            return self.unfinished.begin(obj, self._of_class(obj, reduced))
         return reduced
+
+    def _of_class(self, cls: type, reduced: tuple) -> tuple:
+        """Reduces a class that travels by value, from what cloudpickle makes of it."""
+        attributes, begin = _main.attributes(cls, reduced), _main.beginning(cls, reduced)
+        self.shared.update(id(value) for value in attributes[0].values() if type(value) in LOCAL)
+        versions = {key: None if key.startswith("__") else attribute_version(cls, key, value) for key, value in attributes[0].items()}
+        if begin[0] is cloudpickle._make_skeleton_class and _is_registered(cls):
+            begin[4].update({key: value for key, value in attributes[0].items() if _is_constant(value) and not key.startswith("__")})
+        space = _space_of(cls)
+        name = space and space.name_of(cls)
+        if not space or not name or self._is_imported(space):
+            return _main.begun, begin, (attributes, versions), None, None, _main.settle_local
+        version = self.uses.add(space, name.partition(".")[0]).version  # A class inside of another one has the version of that.
+        return _main.begun, begin, ((attributes, versions), self._shared(space), name, version), None, None, _main.settle_class
 
     def _owner(self, module: types.ModuleType, method: Any) -> Any:
         """Returns what has a method that a module offers. In one of the user that is the object, which the program may have changed."""
@@ -796,7 +830,7 @@ class Pickler(cloudpickle.Pickler):
         # So that functions can be pickled on the worker, too, for example by multiprocessing.
         if space.variables.get(func.__qualname__) is func:
             values[func.__qualname__] = func
-        named, unnamed = cloudpickle._extract_code_globals(func.__code__), _names.quoted(func.__code__)
+        named, unnamed = cloudpickle._extract_code_globals(func.__code__), _names.overlooked(func.__code__)
         if space.own and not _names.INDIRECT.isdisjoint(named):  # It would find what other functions have brought, however old.
             unnamed |= self.uses.every(space.sent)
         for name in unnamed & space.variables.keys() - values.keys():

@@ -1,0 +1,210 @@
+"""Pickles a class of the program by itself, with only the small variables that its methods name. It travels beside the worker.
+
+A result has such a *definition* of its classes, which is read only by a process that lacks them. And where a class leads to its own instances, as when a
+method names a set of them, a *draft* without these comes first: pickle needs `__hash__` and `__setstate__` to make them.
+"""
+
+import io
+import operator
+import pickle
+import sys
+import types
+import weakref
+
+import filch_main
+from cloudpickle import cloudpickle
+
+# As for `filch_main`.
+sys.modules[__name__] = sys.modules.setdefault("filch_classes", sys.modules[__name__])
+__name__ = "filch_classes"
+
+#: Most bytes of a variable or an attribute in such a pickle.
+SMALL = 64 << 10
+#: Methods with which a class says how pickle calls it, and all those that decide how pickle makes its instances.
+CALLS = ("__reduce__", "__reduce_ex__", "__getnewargs__", "__getnewargs_ex__")
+HOOKS = (*CALLS, "__hash__", "__setstate__")
+
+
+class Unfinished:
+    """The classes whose attributes a pickler is writing."""
+
+    def __init__(self) -> None:
+        #: By their `id`, those that have `HOOKS` and no draft yet.
+        self.classes: dict = {}
+
+    def begin(self, cls: type, reduced: tuple) -> tuple:
+        """Notes that a class is reduced to this. Returns what is pickled for it."""
+        own = [base for base in cls.__mro__ if base.__module__ not in ("builtins", "enum")]
+        if not any(vars(base).get(name) for base in own for name in HOOKS):
+            return reduced
+        self.classes[id(cls)] = cls
+        return *reduced[:2], Nth(0, reduced[2], End(self.classes, id(cls))), *reduced[3:]
+
+    def bases_of(self, kind: type) -> list:
+        """Returns those from which a type inherits, itself included."""
+        return [base for base in kind.__mro__ if id(base) in self.classes]
+
+    def after_draft(self, value) -> "tuple | None":
+        """Reduces the first instance of one of them, so that it comes after a draft."""
+        bases = self.classes and self.bases_of(type(value))
+        if not bases:
+            return None
+        for base in bases:
+            del self.classes[id(base)]
+        return Nth(1, Draft(alone(type(value), is_draft=True)), value).__reduce__()
+
+
+class Nth:
+    """Stands for one of some values, all of which are unpickled."""
+
+    def __init__(self, index: int, *values):
+        self.index, self.values = index, values
+
+    def __reduce__(self) -> tuple:
+        return operator.getitem, (self.values, self.index)
+
+
+class End:
+    """Removes a key from a dictionary when it is pickled."""
+
+    def __init__(self, entries: dict, key):
+        self.entries, self.key = entries, key
+
+    def __reduce__(self) -> tuple:
+        self.entries.pop(self.key, None)
+        return int, ()
+
+
+class Draft(bytes):
+    """A pickle that is read for its effect."""
+
+    def __reduce__(self) -> tuple:
+        return filch_main.optional, (bytes(self),)
+
+
+def settle_draft(cls: type, state: tuple) -> None:
+    """Gives a new class the attributes of a draft, until its own ones come."""
+    if cls in filch_main.unsettled:
+        found, *others = state
+        # A forked process would call neither of these, and they may not be meant for pickle.
+        unasked = ["__getattr__"] + ["__new__"] * found.keys().isdisjoint(CALLS)
+        filch_main.fill(cls, ({key: value for key, value in found.items() if key not in unasked}, *others))
+
+
+def defined(where: tuple, tracked: str, definition: bytes) -> type:
+    """Returns a class of a result: the one that is here, else a copy."""
+    found = filch_main.known_class(where, tracked)
+    if found is None and not definition:
+        raise pickle.UnpicklingError("this process lacks the class %s of %s, which cannot be pickled" % where[::-1])
+    return pickle.loads(definition) if found is None else found
+
+
+#: The state that each object with a `__new__` of its own has got last, as a number, by its `id`.
+states: dict = {}
+
+
+def settle_singleton(value, state: tuple) -> None:
+    """Sets the attributes of an object that its `__new__` may have found here, unless it has had these. 0 is the number of those of an import."""
+    attributes, number = state
+    if states.get(id(value), 0) != number or not vars(value):
+        vars(value).update(attributes)
+    if id(value) not in states:
+        weakref.finalize(value, states.pop, id(value))
+    states[id(value)] = number
+
+
+class Limited(io.BytesIO):
+    """A file that takes no more than what is `SMALL`."""
+
+    def write(self, data) -> int:
+        if self.tell() + memoryview(data).nbytes > SMALL:
+            raise OverflowError
+        return super().write(pickle.PickleBuffer(data).raw())
+
+
+class Results(cloudpickle.Pickler):
+    """Pickles results."""
+
+    def __init__(self, file, protocol=None, buffer_callback=None, first=None):
+        """`first` may reduce a value in another way; it also gets the types that this reduces itself. With it, all code travels whole."""
+        if protocol == 5 and "filch_worker" in sys.modules and sys.modules["filch_worker"].has_frames():
+            from filch._frames import reducers
+
+            self.dispatch_table = cloudpickle.Pickler.dispatch_table.new_child(reducers())
+        super().__init__(file, protocol, buffer_callback)
+        self.first, self.unfinished = first, Unfinished()
+
+    def reducer_override(self, obj):
+        if reduced := self.of_instance(obj) or self.first and self.first(obj, self.dispatch_table):
+            return reduced
+        reduced = filch_main.of_enumeration(obj) or super().reducer_override(obj)
+        settle = reduced[-1] if isinstance(reduced, tuple) else None
+        if settle is cloudpickle._class_setstate:
+            return self.of_class(obj, reduced)
+        return self.of_function(obj, reduced) if settle is cloudpickle._function_setstate else reduced
+
+    def _function_getnewargs(self, func):
+        return filch_main.sharing(self, func, super()._function_getnewargs(func))
+
+    def of_instance(self, value) -> "tuple | None":
+        """Reduces a value, unless pickle can do that."""
+        return filch_main.writable(value) if filch_main.is_read_only(value) else self.unfinished.after_draft(value)
+
+    def of_class(self, cls: type, reduced: tuple) -> tuple:
+        """Reduces a class that travels by value, from what cloudpickle makes of it."""
+        if where := not self.first and filch_main.address(cls):
+            return defined, (where, reduced[1][-2], alone(cls, is_draft=False))
+        whole = filch_main.begun, filch_main.beginning(cls, reduced), filch_main.attributes(cls, reduced), None, None, filch_main.settle_returned
+        return self.unfinished.begin(cls, whole)
+
+    def of_function(self, function, reduced: tuple) -> tuple:
+        """The same for a function."""
+        if where := not self.first and filch_main.address(function):
+            return filch_main.returned_function, (where, reduced[0], *reduced[1]), reduced[2], None, None, filch_main.settle_returned_function
+        return reduced
+
+
+class Alone(Results):
+    """Pickles a definition or a draft."""
+
+    is_draft = False
+
+    def of_instance(self, value):
+        return filch_main.of_wrapper(value) or (None if self.is_draft else super().of_instance(value)) or filch_main.of_finalized(value)
+
+    def of_class(self, cls, reduced):
+        begin, (found, *others) = filch_main.beginning(cls, reduced), filch_main.attributes(cls, reduced)
+        where = not self.is_draft and filch_main.address(cls)
+        begin = (filch_main.returned_class, (where, *begin)) if where else (filch_main.begun, begin)
+        reduced = self.unfinished.begin(cls, (*begin, (found, *others), None, None, settle_draft if self.is_draft else filch_main.settle_returned))
+        self.thin_out(found)
+        return reduced
+
+    def of_function(self, function, reduced):
+        self.thin_out(reduced[2][1]["__globals__"])
+        return reduced if self.is_draft else super().of_function(function, reduced)
+
+    def thin_out(self, values: dict) -> None:
+        """Removes what is large or cannot be pickled, and from a draft the instances for which it is. A register of these stays, empty."""
+        for name, value in list(values.items()):
+            if name.endswith("__") or issubclass(type(value), (type, types.FunctionType, types.ModuleType, int, float)):
+                continue
+            try:
+                code = filch_main.freeze(value, Limited(), is_argument=True)
+                stays = not self.is_draft or not any(isinstance(one, type) and self.unfinished.bases_of(one) for one in code)
+            except Exception:
+                del values[name]
+                continue
+            if not stays:
+                values[name] = type(value)() if type(value) in (list, dict, set) else None
+
+
+def alone(cls: type, is_draft: bool) -> bytes:
+    """Returns the definition or the draft of a class; nothing if it cannot be pickled."""
+    pickler = Alone(file := io.BytesIO(), 5)
+    pickler.is_draft = is_draft
+    try:
+        pickler.dump(cls)
+    except Exception:
+        return b""
+    return file.getvalue()
