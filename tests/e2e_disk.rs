@@ -467,6 +467,7 @@ fn results_that_reached_nobody_are_not_fetched() {
     n.shell(&format!("filch wait {file} > /dev/full")).run().tells(&["No space left"]);
     n.shell(&format!("filch logs {long} | head -n 1")).run().ok();
     n.shell(&format!("filch logs {file} > /dev/full")).run().tells(&["No space left"]);
+    n.filch(["wait", "--json", &long]).run().ok();
     n.shell("filch run echo lost > /dev/full").run().expect(125);
     n.filch(["prune", "--yes"]).run().ok();
     assert_eq!(n.jobs().unwrap().len(), 3);
@@ -719,4 +720,16 @@ fn results_that_do_not_fit_are_not_taken_for_cancelled() {
     c.nodes[0].over(&id, LONG);
     c.filch(["retry", &id]).env("FILCH_RECONNECT", "1s").run().expect(4).tells(&["all results"]);
     c.down();
+}
+
+#[test]
+fn others_answer_with_an_output_that_is_larger_than_the_disk() {
+    if !possible("others_answer_with_an_output_that_is_larger_than_the_disk") {
+        return;
+    }
+    let c = Cluster::of(&[NodeOptions::default(), NodeOptions { slots: Some(0), ..small(24) }]);
+    let id = job_id(&c.filch(["submit", "--copies", "1", "head -c 30M /dev/urandom"]).run().ok());
+    for ask in [&["wait", &id][..], &["logs", &id, "0"]] {
+        assert_eq!(c.nodes[1].filch(ask).run().ok().out.len(), 30 << 20, "{ask:?}");
+    }
 }

@@ -157,6 +157,11 @@ pub async fn not_here_yet(app: &App, view: &JobView, what: &str) -> Fail {
 
 /// Returns the problem of data that could not be fetched. Nodes that did not answer may have them.
 pub async fn not_fetched(app: &App, what: impl std::fmt::Display, why: &TransferError) -> Fail {
+    if why.kind == crate::transfer::Kind::Full {
+        let hint = "free some space on this machine, or run the command on another one";
+        return fail(Code::DiskFull, why.to_string().trim_start_matches("the disk is full: "))
+            .hint(hint);
+    }
     let problem = fail(Code::NoSuchBlob, format_args!("{what}: {why}"));
     if why.away.is_empty() {
         return problem;

@@ -11,7 +11,7 @@ use std::time::Duration;
 use axum::Json;
 use axum::body::Body;
 use axum::extract::{Extension, Request, State};
-use axum::http::{Uri, header};
+use axum::http::{StatusCode, Uri, header};
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
 use filch_api::{Code, JobDetail, JobSummary, NodeRef, routes};
@@ -36,13 +36,13 @@ const PAUSE: Duration = Duration::from_secs(3600);
 #[derive(Clone, Copy)]
 pub struct Relayed;
 
-/// Returns those of the `keepers` that can answer for a job if this node cannot know enough, the owner first.
+/// Returns those of the `keepers` that can answer for a job in place of this node, the owner first.
 async fn others(app: &App, view: &JobView, keepers: &[NodeId]) -> Vec<NodeId> {
     let (owner, lacks_final) = (view.owner, view.lacks_final);
     // Other keepers may lack it, too.
     let mut keepers = if lacks_final { vec![owner] } else { keepers.to_vec() };
     let read = move |n: &Node| {
-        if owner == n.id() || !(lacks_final || full::here(n)) {
+        if owner == n.id() {
             return Vec::new();
         }
         let peers = n.peers();
@@ -55,6 +55,9 @@ async fn others(app: &App, view: &JobView, keepers: &[NodeId]) -> Vec<NodeId> {
 
 /// Returns why this node cannot get the results of a job, and who has them.
 pub async fn hindrance(app: &App, view: &JobView) -> Option<(Fail, NodeRef)> {
+    if !view.lacks_final && !app.driver.read(full::here).await.ok()? {
+        return None;
+    }
     let node = app.names.one(*others(app, view, &view.replicas).await.first()?).await;
     let (job, dir) = (view.job.short(), app.config.data_dir.display());
     if view.lacks_final {
@@ -77,29 +80,41 @@ fn job(uri: &Uri) -> Option<&str> {
 
 /// Passes a request on to another node if that can answer better.
 pub async fn relay(State(app): State<SharedApp>, request: Request, next: Next) -> Response {
-    if let Some(job) = job(request.uri())
-        && let Some(Wanted { first, last, .. }) = Wanted::beginning(job)
+    let uri = request.uri().clone();
+    if let Some(Wanted { first, last, .. }) = job(&uri).and_then(Wanted::beginning)
         && let Ok(true) =
             app.driver.read(move |n| full::here(n) || n.lacks_final(first, last)).await
-        && let mut events = app.events.watch()
-        && let Ok(view) = input::watched_job(&app, job).await
-        && let Ok((view, manifest)) = input::with_manifest(&app, view, &mut events).await
+        && let Some(answer) = pass_on(&app, &uri).await
     {
-        let is_detail = request.uri().path() == format!("{}/{job}", routes::JOBS);
-        for node in others(&app, &view, &manifest.replicas).await {
-            match ask(&app, node, request.uri()).await {
-                Ok(answer) if is_detail && answer.status().is_success() => {
-                    if let Ok(told) = input::json(answer.into_body()).await {
-                        let own = jobs::detail_here(&app, &view, &manifest.spec).await;
-                        return Json(with_progress(own, told)).into_response();
-                    }
+        return answer;
+    }
+    let own = next.run(request).await;
+    // A disk that is not full may still be too small for a result.
+    match own.status() {
+        StatusCode::INSUFFICIENT_STORAGE => pass_on(&app, &uri).await.unwrap_or(own),
+        _ => own,
+    }
+}
+
+/// Returns the answer of the first keeper that gives one.
+async fn pass_on(app: &SharedApp, uri: &Uri) -> Option<Response> {
+    let (job, mut events) = (job(uri)?, app.events.watch());
+    let view = input::watched_job(app, job).await.ok()?;
+    let (view, manifest) = input::with_manifest(app, view, &mut events).await.ok()?;
+    let is_detail = uri.path() == format!("{}/{job}", routes::JOBS);
+    for node in others(app, &view, &manifest.replicas).await {
+        match ask(app, node, uri).await {
+            Ok(answer) if is_detail && answer.status().is_success() => {
+                if let Ok(told) = input::json(answer.into_body()).await {
+                    let own = jobs::detail_here(app, &view, &manifest.spec).await;
+                    return Some(Json(with_progress(own, told)).into_response());
                 }
-                Ok(answer) => return answer,
-                Err(error) => tracing::debug!(?node, %error, "a node did not answer for a job"),
             }
+            Ok(answer) => return Some(answer),
+            Err(error) => tracing::debug!(?node, %error, "a node did not answer for a job"),
         }
     }
-    next.run(request).await
+    None
 }
 
 /// Returns this node's details of a job with the progress that another node has `told`. What the job is, whose it is and where its files
