@@ -242,6 +242,11 @@ fn a_directory_that_only_one_of_client_and_node_sees_is_refused() {
             assert!(refused.err.contains("the node does not see your `"), "{refused:?}");
         }
         assert!(!n.work().join("g").exists());
+        for command in ["run cat f", "data put f"] {
+            let line =
+                format!("touch mine; unshare --mount sh -c 'mount --bind mine f; filch {command}'");
+            n.shell(&line).run().tells(&["the node does not see your `"]);
+        }
     }
     c.down();
 }
