@@ -470,3 +470,37 @@ fn inputs_that_a_node_has_lost_before_the_job_was_accepted_are_given_again() {
     assert_eq!(map.wait().ok().text(), "second\n");
     c.down();
 }
+
+#[test]
+fn a_large_input_whose_file_was_removed_survives_the_loss_of_the_other_node() {
+    let idle = NodeOptions { slots: Some(0), ..NodeOptions::default() };
+    let mut c = Cluster::of(&[idle.clone(), idle]);
+    let line = "head -c 6M /dev/urandom > big; filch submit wc -c big && rm big";
+    let id = job_id(&c.nodes[0].shell(line).run().ok());
+    c.nodes[0].down();
+    c.nodes[1].kill();
+    c.nodes[0].options.slots = Some(1);
+    c.nodes[0].restart();
+    assert_eq!(c.filch(["wait", &id]).run().ok().text(), "6291456 big\n");
+}
+
+#[test]
+fn a_node_that_gets_no_more_threads_still_writes_outputs() {
+    if !crate::harness::root("a_node_that_gets_no_more_threads_still_writes_outputs") {
+        return;
+    }
+    // The limit counts the processes of a real user, and does not hold for root.
+    let user = (50_000 + std::process::id() % 10_000).to_string();
+    let wrap =
+        format!("prlimit --nproc=64 setpriv --ruid {user} --bounding-set -sys_admin,-sys_resource");
+    let wrap = wrap.split(' ').map(Into::into).collect();
+    let limited = NodeOptions { wrap, slots: Some(0), ..NodeOptions::default() };
+    let c = Cluster::of(&[limited, NodeOptions::default()]);
+    // The task outlasts idle threads.
+    let id = job_id(&c.filch(["submit", "-o", "out", "sleep 8; echo x > out"]).run().ok());
+    let other =
+        |_| crate::harness::Cmd::new("setpriv").args(["--ruid", &user, "sleep", "600"]).start();
+    let _others: Vec<_> = (0..64).map(other).collect();
+    c.filch(["wait", &id]).run().ok();
+    assert!(c.nodes[0].work().join("out").exists());
+}

@@ -12,6 +12,7 @@ use std::time::{Duration, Instant};
 
 use filch_disk::{Guarded, remove};
 use filch_types::{BlobId, BlobRef, JobId};
+use rustix::fs::{Mode, OFlags};
 
 use crate::MAX_BLOB;
 use crate::error::{PutError, SyncError};
@@ -98,21 +99,28 @@ impl BlobStore {
 
     /// Makes those blobs of a job durable here that were put with [`Take::Lend`]. One for which there is no room stays lent.
     pub fn own(&self, job: JobId) -> Result<(), PutError> {
+        self.own_from(job, |_| true)
+    }
+
+    /// Does the same for those whose files are no longer at their paths.
+    pub fn own_removed(&self, job: JobId) -> Result<(), PutError> {
+        self.own_from(job, |file| {
+            file.path.metadata().ok().map(|m| (m.dev(), m.ino())) != Some(file.id)
+        })
+    }
+
+    fn own_from(&self, job: JobId, is_meant: impl Fn(&Source) -> bool) -> Result<(), PutError> {
+        let mut lent = self.inner.state().lent.clone();
+        lent.retain(|_, lent| lent.take == Take::Lend && is_meant(&lent.source));
         // Nobody needs the copies of a node that keeps nothing.
-        if !self.has_lent() || filch_disk::is_brief() {
+        if lent.is_empty() || filch_disk::is_brief() {
             return Ok(());
         }
         let held = self.inner.index.held(job).map_err(|e| self.inner.index_error(&e))?;
-        let lent = {
-            let state = self.inner.state();
-            let mut held: HashSet<BlobId> = held.into_iter().map(|(id, _)| id).collect();
-            held.extend(pending_holds(&state, |other| other == job));
-            let lent = |id: &BlobId| state.lent.get(id).is_some_and(|l| l.take == Take::Lend);
-            held.retain(lent);
-            held
-        };
+        let mut held: HashSet<BlobId> = held.into_iter().map(|(id, _)| id).collect();
+        held.extend(pending_holds(&self.inner.state(), |other| other == job));
         // They are copied before the sync, which is for all blobs and must not fail because of one.
-        for id in lent {
+        for id in lent.into_keys().filter(|id| held.contains(id)) {
             self.with_room(|| self.inner.copy_if_room(id))?;
         }
         let target = self.inner.state().seq;
@@ -371,7 +379,7 @@ impl Inner {
         id: BlobId,
         (at, len): (u64, u64),
     ) -> io::Result<bool> {
-        let (file, then) = (File::open(note)?, note.symlink_metadata()?);
+        let (file, then) = (open_regular(note)?, note.symlink_metadata()?);
         let meta = file.metadata()?;
         let unchanged = (meta.ctime(), meta.ctime_nsec()) < (then.mtime(), then.mtime_nsec());
         if !unchanged || self.locate(id).is_some() {
@@ -398,7 +406,7 @@ impl Inner {
     }
 
     fn copy_lent(&self, note: &Path, id: BlobId, (at, len): (u64, u64)) -> io::Result<()> {
-        let (file, path) = (File::open(note)?, self.layout.file(id));
+        let (file, path) = (open_regular(note)?, self.layout.file(id));
         if self.locate(id).is_some() {
             return Ok(());
         }
@@ -413,6 +421,17 @@ impl Inner {
         let stored = minute();
         state.add(id, Entry { len, stored, place: Place::File });
         Ok(())
+    }
+}
+
+/// Opens a file of somebody else. Does not wait if a named pipe has taken its place.
+fn open_regular(path: &Path) -> io::Result<File> {
+    let file =
+        File::from(rustix::fs::open(path, OFlags::NONBLOCK | OFlags::CLOEXEC, Mode::empty())?);
+    if file.metadata()?.is_file() {
+        Ok(file)
+    } else {
+        Err(io::Error::other("it is no file any more"))
     }
 }
 

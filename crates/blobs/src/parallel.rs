@@ -100,7 +100,9 @@ fn hash_round(
         }
     };
     let done: Vec<io::Result<Vec<(u64, Subtree)>>> = std::thread::scope(|scope| {
-        let others: Vec<_> = (1..threads).map(|_| scope.spawn(work)).collect();
+        // If the system gives no threads, this one does all.
+        let start = |_| std::thread::Builder::new().spawn_scoped(scope, work).ok();
+        let others: Vec<_> = (1..threads).filter_map(start).collect();
         let mut done = vec![work()];
         let panicked = |_| Err(io::Error::other("a thread that hashes a file panicked"));
         done.extend(others.into_iter().map(|thread| thread.join().unwrap_or_else(panicked)));

@@ -6,7 +6,7 @@
 use std::fs::File;
 use std::io;
 use std::ops::Range;
-use std::os::unix::fs::FileExt;
+use std::os::unix::fs::{FileExt, MetadataExt};
 use std::sync::Arc;
 
 use filch_disk::{is_full, open_rw};
@@ -126,7 +126,9 @@ impl Inner {
         id: BlobId,
         bytes: &[u8],
     ) -> Result<Place, PutError> {
-        if state.current.as_ref().is_none_or(|p| p.end >= SEGMENT_BYTES) {
+        // A cleaner of old files may have removed it.
+        let is_gone = |file: &File| file.metadata().is_ok_and(|meta| meta.nlink() == 0);
+        if state.current.as_ref().is_none_or(|p| p.end >= SEGMENT_BYTES || is_gone(&p.file)) {
             state.current = Some(self.new_segment(state)?);
         }
         let Some(segment) = &mut state.current else {

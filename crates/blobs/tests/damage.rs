@@ -231,3 +231,13 @@ fn write_later(path: &Path, at: usize) {
         file.set_modified(time()).expect("touch");
     }
 }
+
+#[test]
+fn new_blobs_do_not_go_into_a_segment_that_was_removed() {
+    let f = Fixture::new();
+    f.store.put_bytes(&bytes(1, 5000)).unwrap();
+    std::fs::remove_dir_all(f.root().join("packs")).unwrap();
+    let new = f.store.put_bytes(&bytes(2, 5000)).unwrap();
+    f.store.sync(&[new.id]).unwrap();
+    assert!(f.reopen().store.read(new.id, u64::MAX).unwrap() == bytes(2, 5000));
+}

@@ -220,3 +220,13 @@ fn an_input_that_no_job_wants_is_let_go() {
     it.store.sweep(0).unwrap();
     assert!(!it.store.has(blob.id) && !it.store.has_lent());
 }
+
+#[test]
+fn a_named_pipe_in_the_place_of_an_input_holds_up_no_start() {
+    let it = Fixture::new();
+    let (path, blob) = input(&it);
+    std::fs::remove_file(&path).unwrap();
+    assert!(std::process::Command::new("mkfifo").arg(&path).status().unwrap().success());
+    let it = it.reopen();
+    assert!(!it.store.has(blob.id) && it.store.has_lost());
+}

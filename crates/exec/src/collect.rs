@@ -92,9 +92,11 @@ impl<'a> Collector<'a> {
     }
 
     /// Returns true if there is a directory of this path.
-    pub(crate) fn is_directory(&self, path: &str) -> bool {
-        open_anyhow(self.fd, path)
-            .is_ok_and(|(_, stat, _)| FileType::from_raw_mode(stat.st_mode) == FileType::Directory)
+    pub(crate) fn is_directory(&self, path: &str) -> Result<bool, Fault> {
+        let found = if_there(path, open_anyhow(self.fd, path))?;
+        Ok(found.is_some_and(|(_, stat, _)| {
+            FileType::from_raw_mode(stat.st_mode) == FileType::Directory
+        }))
     }
 
     /// Returns the regular file at `from` as the output `path`, or `None` if there is none.
@@ -104,10 +106,12 @@ impl<'a> Collector<'a> {
         from: &str,
         take: Take,
     ) -> Result<Option<OutFile>, Fault> {
-        let Ok((mut file, len, mode)) = open(self.fd, from) else { return Ok(None) };
+        let Some((mut file, len, mode)) = if_there(from, open(self.fd, from))? else {
+            return Ok(None);
+        };
         let content = if len <= self.inline_max() as u64 {
             let mut bytes = vec![0; len as usize];
-            let Ok(()) = file.read_exact(&mut bytes) else { return Ok(None) };
+            let Some(()) = if_there(from, file.read_exact(&mut bytes))? else { return Ok(None) };
             Content::Inline(bytes)
         } else {
             let at = if take == Take::Copy {
@@ -203,6 +207,17 @@ impl<'a> Collector<'a> {
     fn output(&mut self, path: String, mode: Mode, content: Content) -> OutFile {
         self.room = self.room.saturating_sub(inline_len(&content));
         OutFile { path, mode, content }
+    }
+}
+
+/// Returns `None` for an error that the task has caused. One of the node does not tell that an output is missing.
+fn if_there<T>(path: &str, read: io::Result<T>) -> Result<Option<T>, Fault> {
+    let of_node = [Errno::MFILE, Errno::NFILE, Errno::NOMEM, Errno::IO, Errno::STALE].map(Some);
+    match read {
+        Err(e) if of_node.contains(&Errno::from_io_error(&e)) => {
+            Err(Fault::once(format!("output `{path}`: {e}")))
+        }
+        read => Ok(read.ok()),
     }
 }
 
@@ -307,6 +322,13 @@ mod tests {
     use std::os::unix::fs::PermissionsExt;
 
     use super::*;
+
+    #[test]
+    fn an_output_that_the_node_cannot_open_is_not_missing() {
+        let after = |errno: Errno| if_there::<()>("out", Err(errno.into()));
+        assert!(matches!(after(Errno::NOENT), Ok(None)));
+        assert!(after(Errno::MFILE).is_err() && after(Errno::IO).is_err());
+    }
 
     #[test]
     fn links_are_refused_and_rights_are_not_in_the_way() {

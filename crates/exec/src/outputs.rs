@@ -114,7 +114,7 @@ fn collect(
     let outputs = task.step.outputs.iter().zip(&paths.outputs).zip(sources).enumerate();
     let (files, packed): (Vec<_>, Vec<_>) = outputs.partition(|(_, ((wanted, _), source))| {
         wanted.kind == OutputKind::Path
-            && source.as_ref().is_ok_and(|from| !collector.is_directory(from))
+            && source.as_ref().is_ok_and(|from| matches!(collector.is_directory(from), Ok(false)))
     });
     let singles: Vec<PathBuf> =
         files.iter().map(|(_, ((_, path), _))| text::to_path(path).into_owned()).collect();
@@ -156,7 +156,7 @@ fn named(
         return Ok(Some(OutFile { path: format!("{path}{end}"), ..same.clone() }));
     }
     let found = match kind {
-        _ if collector.is_directory(from) => collector.directory(path, from)?,
+        _ if collector.is_directory(from)? => collector.directory(path, from)?,
         OutputKind::Path => collector.file(path, from, Take::Move)?,
         _ => None,
     };

@@ -66,3 +66,14 @@ pub fn places(parts: u64) -> usize {
     let files = getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX);
     usize::try_from(files / parts).unwrap_or(MOST).min(MOST)
 }
+
+/// Warns if this process may open too few files for its slots.
+pub fn check_files(slots: u16) {
+    const PER_SLOT: u64 = 16;
+    let wanted = u64::from(slots) * PER_SLOT;
+    if let Some(files) = getrlimit(Resource::Nofile).current.filter(|files| *files < wanted) {
+        tracing::warn!(
+            "{slots} slots may need {wanted} open files, and this node gets {files} (ulimit -Hn); tasks can fail for that, unless you give fewer --slots"
+        );
+    }
+}

@@ -1,4 +1,5 @@
-//! Inputs that stay in the files of those who submitted them, because another node has a copy. Where no other has one any more, this node makes its own.
+//! Inputs that stay in the files of those who submitted them, because another node has a copy. Where no other has one any more, or
+//! the file is removed, this node makes its own.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -18,6 +19,7 @@ pub async fn watch(tools: Arc<Tools>) {
         if !tools.store.has_lent() {
             continue;
         }
+        own_removed(&tools).await;
         let me = tools.net.id();
         let alone = move |n: &filch_core::Node| -> Vec<JobId> {
             // Nothing was promised yet to a client that waits.
@@ -37,4 +39,20 @@ pub async fn watch(tools: Arc<Tools>) {
 pub async fn own(tools: &Tools, job: JobId) -> Result<(), TransferError> {
     let store = tools.store.clone();
     blocking(move || Ok(store.own(job)?)).await
+}
+
+/// Copies the inputs of active jobs whose files were removed or renamed: the next process would not find them.
+pub async fn own_removed(tools: &Tools) {
+    if !tools.store.has_lent() {
+        return;
+    }
+    let active = |n: &filch_core::Node| -> Vec<JobId> {
+        n.jobs().into_iter().filter(|job| !job.state.is_over()).map(|job| job.job).collect()
+    };
+    for job in tools.driver.read(active).await.unwrap_or_default() {
+        let store = tools.store.clone();
+        if let Err(error) = blocking(move || Ok(store.own_removed(job)?)).await {
+            tracing::warn!(%error, ?job, "the file of an input was removed, and this node loses its copy when it ends");
+        }
+    }
 }

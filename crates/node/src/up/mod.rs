@@ -22,6 +22,7 @@ use crate::http::socket::SocketFiles;
 use crate::process::fatal;
 use crate::process::shutdown::Down;
 use crate::store::data_dir::DataDir;
+use crate::store::lent_inputs;
 use crate::tools::Tools;
 
 /// Time limit for killed tasks to be handed back after the grace period.
@@ -32,6 +33,10 @@ const EXECUTOR: Duration = Duration::from_secs(15);
 const FAREWELL: Duration = Duration::from_secs(1);
 /// Time that connections of clients get to end by themselves.
 const CLIENTS: Duration = Duration::from_millis(500);
+/// Time after which a thread for blocking work ends if it has none.
+const IDLE_THREAD: Duration = Duration::from_secs(5);
+/// Time limit for inputs to be copied whose files were removed.
+const RESCUE: Duration = Duration::from_secs(15);
 
 /// Description of a node that is ready.
 #[derive(Clone, Debug)]
@@ -66,12 +71,13 @@ pub fn up(config: Config, ready: impl FnOnce(&Ready)) -> Result<(), UpError> {
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .worker_threads(2)
         .max_blocking_threads(64)
-        .thread_keep_alive(Duration::from_secs(5))
+        .thread_keep_alive(IDLE_THREAD)
         .thread_name("filch")
         .enable_all()
         .build()
         .map_err(UpError::thread)?;
     let result = runtime.block_on(async {
+        tokio::spawn(keep_a_thread());
         let node = RunningNode::start_with(config, signals).await?;
         tokio::spawn(fatal::without(node.dir.lock_file()));
         ready(&node.ready);
@@ -80,6 +86,15 @@ pub fn up(config: Config, ready: impl FnOnce(&Ready)) -> Result<(), UpError> {
     });
     runtime.shutdown_timeout(Duration::from_millis(200));
     result
+}
+
+/// Keeps a thread for blocking work alive. While tasks use up the limit of processes, such work then waits; without one, tokio panics.
+async fn keep_a_thread() {
+    loop {
+        // In a task of its own, so that this loop outlasts such a panic.
+        tokio::spawn(async { drop(tokio::task::spawn_blocking(|| ())) });
+        tokio::time::sleep(IDLE_THREAD / 3).await;
+    }
 }
 
 /// Shuts the node down at SIGTERM, SIGINT, and SIGHUP, which comes when the terminal closes, unless one of its tasks has sent the signal.
@@ -146,6 +161,9 @@ impl RunningNode {
             tracing::warn!(
                 "not all tasks could be handed over; this will happen after the next start"
             );
+        }
+        if tokio::time::timeout(RESCUE, lent_inputs::own_removed(&self.tools)).await.is_err() {
+            tracing::warn!("inputs whose files were removed are now only on other nodes");
         }
         // Who does not hear that this node goes on purpose reports it as missing.
         let told = async {
