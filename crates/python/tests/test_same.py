@@ -216,7 +216,9 @@ PROGRAMS = {
         def prepare(): config.model = "ready"; load()
         def read(): return config.model, one.model
         with Pool(initializer=prepare) as pool: print(pool.submit(read).result())
-        for config.model in 1, 2, 1: one.model = config.model; print(call(read))
+        for config.model in 1, str, float, 1: one.model = config.model; print(call(read))
+        config.model = 2; call(vars, config)
+        config.model = 1; print(call(read))
     """,
     "what a program does to the classes and objects of its modules by using them": """
         import units

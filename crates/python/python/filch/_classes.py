@@ -1,7 +1,7 @@
-"""Pickles a class of the program by itself, with only the small variables that its methods name. It travels beside the worker.
+"""Pickles results, and classes of the program by themselves. It travels beside the worker.
 
-A result has such a *definition* of its classes, which is read only by a process that lacks them. And where a class leads to its own instances, as when a
-method names a set of them, a *draft* without these comes first: pickle needs `__hash__` and `__setstate__` to make them.
+A result has the *definitions* of its classes in pickles of their own, which are read only by a process that lacks them. And where a class leads to its own
+instances, as when a method names a set of them, a *draft* without these comes first: pickle needs `__hash__` and `__setstate__` to make them.
 """
 
 import io
@@ -18,8 +18,6 @@ from cloudpickle import cloudpickle
 sys.modules[__name__] = sys.modules.setdefault("filch_classes", sys.modules[__name__])
 __name__ = "filch_classes"
 
-#: Most bytes of a variable or an attribute in such a pickle.
-SMALL = 64 << 10
 #: Methods with which a class says how pickle calls it, and all those that decide how pickle makes its instances.
 CALLS = ("__reduce__", "__reduce_ex__", "__getnewargs__", "__getnewargs_ex__")
 HOOKS = (*CALLS, "__hash__", "__setstate__")
@@ -51,7 +49,7 @@ class Unfinished:
             return None
         for base in bases:
             del self.classes[id(base)]
-        return Nth(1, Draft(alone(type(value), is_draft=True)), value).__reduce__()
+        return Nth(1, Draft(b"".join(Alone(is_draft=True).add(type(value)))), value).__reduce__()
 
 
 class Nth:
@@ -91,35 +89,31 @@ def settle_draft(cls: type, state: tuple) -> None:
         filch_main.fill(cls, ({key: value for key, value in found.items() if key not in unasked}, *others))
 
 
-def defined(where: tuple, tracked: str, definition: bytes) -> type:
-    """Returns a class of a result: the one that is here, else a copy."""
+def defined(where: tuple, tracked: str, definitions: tuple) -> type:
+    """Returns a class of a result: the one that is here, else a copy from the last of the definitions."""
     found = filch_main.known_class(where, tracked)
-    if found is None and not definition:
+    if found is not None:
+        return found
+    if not definitions:
         raise pickle.UnpicklingError("this process lacks the class %s of %s, which cannot be pickled" % where[::-1])
-    return pickle.loads(definition) if found is None else found
+    reader = pickle.Unpickler(io.BytesIO(b"".join(definitions)))
+    return [reader.load() for _ in definitions][-1]
 
 
-#: The state that each object with a `__new__` of its own has got last, as a number, by its `id`.
-states: dict = {}
+#: The version of the attributes that each object with a `__new__` of its own has got last, by its `id`.
+versions: dict = {}
 
 
 def settle_singleton(value, state: tuple) -> None:
-    """Sets the attributes of an object that its `__new__` may have found here, unless it has had these. 0 is the number of those of an import."""
-    attributes, number = state
-    if states.get(id(value), 0) != number or not vars(value):
+    """Sets the attributes of an object that its `__new__` may have found here, unless it has had them in this version. `home`: the module and the
+    variable that have it so from their import."""
+    attributes, version, home = state
+    if id(value) not in versions:
+        weakref.finalize(value, versions.pop, id(value))
+        versions[id(value)] = version if home and getattr(sys.modules.get(home[0]), home[1], None) is value else None
+    if version is None or versions[id(value)] != version:
         vars(value).update(attributes)
-    if id(value) not in states:
-        weakref.finalize(value, states.pop, id(value))
-    states[id(value)] = number
-
-
-class Limited(io.BytesIO):
-    """A file that takes no more than what is `SMALL`."""
-
-    def write(self, data) -> int:
-        if self.tell() + memoryview(data).nbytes > SMALL:
-            raise OverflowError
-        return super().write(pickle.PickleBuffer(data).raw())
+    versions[id(value)] = version
 
 
 class Results(cloudpickle.Pickler):
@@ -132,7 +126,7 @@ class Results(cloudpickle.Pickler):
 
             self.dispatch_table = cloudpickle.Pickler.dispatch_table.new_child(reducers())
         super().__init__(file, protocol, buffer_callback)
-        self.first, self.unfinished = first, Unfinished()
+        self.first, self.unfinished, self.definitions = first, Unfinished(), None
 
     def reducer_override(self, obj):
         if reduced := self.of_instance(obj) or self.first and self.first(obj, self.dispatch_table):
@@ -153,23 +147,46 @@ class Results(cloudpickle.Pickler):
     def of_class(self, cls: type, reduced: tuple) -> tuple:
         """Reduces a class that travels by value, from what cloudpickle makes of it."""
         if where := not self.first and filch_main.address(cls):
-            return defined, (where, reduced[1][-2], alone(cls, is_draft=False))
+            return defined, (where, reduced[1][-2], self.define(cls))
         whole = filch_main.begun, filch_main.beginning(cls, reduced), filch_main.attributes(cls, reduced), None, None, filch_main.settle_returned
         return self.unfinished.begin(cls, whole)
 
+    def define(self, cls: type) -> tuple:
+        """Returns the definition of a class, behind those to which it may refer."""
+        self.definitions = self.definitions or Alone()
+        if found := self.definitions.add(cls):
+            return found
+        self.definitions = None
+        return Alone(is_partial=True).add(cls)
+
     def of_function(self, function, reduced: tuple) -> tuple:
-        """The same for a function."""
+        """Reduces a function that travels by value, from what cloudpickle makes of it."""
         if where := not self.first and filch_main.address(function):
             return filch_main.returned_function, (where, reduced[0], *reduced[1]), reduced[2], None, None, filch_main.settle_returned_function
         return reduced
 
 
 class Alone(Results):
-    """Pickles a definition or a draft."""
+    """Pickles definitions or drafts."""
 
-    is_draft = False
+    def __init__(self, is_draft: bool = False, is_partial: bool = False):
+        """`is_partial`: whether variables and attributes that cannot be pickled are left out, as they are in a draft."""
+        self.file, self.pickles, self.is_draft, self.is_partial = io.BytesIO(), [], is_draft, is_partial or is_draft
+        super().__init__(self.file, 5)
+
+    def add(self, cls: type) -> tuple:
+        """Pickles a class, and returns all pickles so far. If that fails it returns none, and is of no further use."""
+        try:
+            self.dump(cls)
+        except Exception:
+            return ()
+        self.pickles.append(self.file.getvalue())
+        self.file.truncate(self.file.seek(0))
+        return tuple(self.pickles)
 
     def of_instance(self, value):
+        if make := self.is_partial and filch_main.local().get(type(value)):
+            return make, ()
         return filch_main.of_wrapper(value) or (None if self.is_draft else super().of_instance(value)) or filch_main.of_finalized(value)
 
     def of_class(self, cls, reduced):
@@ -185,26 +202,14 @@ class Alone(Results):
         return reduced if self.is_draft else super().of_function(function, reduced)
 
     def thin_out(self, values: dict) -> None:
-        """Removes what is large or cannot be pickled, and from a draft the instances for which it is. A register of these stays, empty."""
-        for name, value in list(values.items()):
-            if name.endswith("__") or issubclass(type(value), (type, types.FunctionType, types.ModuleType, int, float)):
+        """Removes what is left out, and from a draft the instances for which it is. A register of these stays, empty."""
+        for name, value in list(values.items()) * self.is_partial:
+            if name.endswith("__") or issubclass(type(value), (type, types.FunctionType, types.ModuleType, *filch_main.local())):
                 continue
             try:
-                code = filch_main.freeze(value, Limited(), is_argument=True)
-                stays = not self.is_draft or not any(isinstance(one, type) and self.unfinished.bases_of(one) for one in code)
+                code = filch_main.freeze(value, types.SimpleNamespace(write=lambda _: None), is_argument=True)
             except Exception:
                 del values[name]
                 continue
-            if not stays:
+            if self.is_draft and any(isinstance(one, type) and self.unfinished.bases_of(one) for one in code):
                 values[name] = type(value)() if type(value) in (list, dict, set) else None
-
-
-def alone(cls: type, is_draft: bool) -> bytes:
-    """Returns the definition or the draft of a class; nothing if it cannot be pickled."""
-    pickler = Alone(file := io.BytesIO(), 5)
-    pickler.is_draft = is_draft
-    try:
-        pickler.dump(cls)
-    except Exception:
-        return b""
-    return file.getvalue()

@@ -149,7 +149,7 @@ class Executor(futures.Executor):
         for name, size in (("chunksize", chunksize), ("buffersize", buffersize)):
             if size is not None and size < 1:
                 raise ValueError(f"{name} must be >= 1.")
-        if type(self).submit is not Executor.submit:  # That of a subclass sees each call, as in the standard library.
+        if chunksize is None and type(self).submit is not Executor.submit:  # That of a subclass sees each call, as in the standard library.
             return super().map(fn, *iterables, timeout=timeout, **({"buffersize": buffersize} if buffersize else {}))
         until = None if timeout is None else time.monotonic() + timeout
         known, own = self._known_as(fn)

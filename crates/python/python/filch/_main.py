@@ -557,12 +557,25 @@ def begun(make, *args):
     for one, _ in hooks:
         one.__init_subclass__ = classmethod(lambda cls, **_: None)
     try:
-        made = make(*args)
+        made = skeleton(*args) if make is cloudpickle._make_skeleton_class else make(*args)
         unsettled.add(made)
         return made
     finally:
         for one, hook in hooks:
             one.__init_subclass__ = hook
+
+
+def skeleton(kind, name: str, bases: tuple, body: dict, tracked: str, constants: "dict | None") -> type:
+    """Makes a class without its attributes, except for the `constants` by which a module may register it."""
+    from cloudpickle import cloudpickle
+
+    if constants:
+        try:
+            return cloudpickle._make_skeleton_class(kind, name, bases, {**body, **constants}, tracked, None)
+        except Exception as error:
+            text = "the class %s could not register on a worker as it did here (%r); if functions need that, move it into a module"
+            sys.modules["filch_worker"].notes.append(text % (name, error))
+    return cloudpickle._make_skeleton_class(kind, name, bases, body, tracked, None)
 
 
 def of_enumeration(value) -> tuple | None:

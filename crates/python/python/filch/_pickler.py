@@ -27,7 +27,7 @@ from cloudpickle import cloudpickle
 from . import _frames, _imports, _main, _names, _sharing, _worker
 from ._classes import CALLS, Unfinished, settle_singleton
 from ._imports import is_own
-from ._inside import LOCAL, Inside, attribute_version, contents, is_loose, module_of, module_with, running
+from ._inside import LOCAL, Inside, attribute_version, content_version, contents, is_loose, module_of, module_with, running
 from ._main import is_random
 from ._names import Names
 
@@ -640,8 +640,8 @@ def _is_registered(cls: type) -> bool:
     return _imports.defines(type(cls)) or any(_imports.defines(base) and "__init_subclass__" in vars(base) for base in cls.__mro__[1:])
 
 
-def _of_singleton(value: Any) -> tuple | None:
-    """Reduces an object whose `__new__` may return one that a worker has already, so that each pickle does not set that back."""
+def _of_singleton(value: Any, is_variable: bool) -> tuple | None:
+    """Reduces an object whose `__new__` may return one that a worker has already, so that a variable does not set that back with each pickle."""
     kind = type(value)
     if type(kind.__new__) is not types.FunctionType or not kind.__weakrefoffset__ or not (module_of(kind) == "__main__" or _imports.defines(kind)):
         return None
@@ -650,9 +650,9 @@ def _of_singleton(value: Any) -> tuple | None:
     make, args, state, *items = value.__reduce_ex__(4)
     if type(state) is not dict:
         return None
-    home = _imports.made_by(value)
-    number = 0 if home and not _imports.version(*home) else _main.digest(state)
-    return make, args, (state, number), *items, settle_singleton
+    home = is_variable and _imports.made_by(value)
+    unchanged = home and not _imports.version(*home) and (home[0].__name__, home[1])
+    return make, args, (state, content_version(state) if is_variable else None, unchanged), *items, settle_singleton
 
 
 def _is_constant(value: Any) -> bool:
@@ -744,7 +744,8 @@ class Pickler(cloudpickle.Pickler):
         if kind is _Versions:
             self.open_functions -= 1
             return dict, (obj.versions,)
-        if (self.open_functions or self.uses.function or self.uses.prepares) and (reduced := _main.of_finalized(obj) or _of_singleton(obj)):
+        is_variable = bool(self.open_functions or self.uses.function or self.uses.prepares)
+        if reduced := is_variable and _main.of_finalized(obj) or _of_singleton(obj, is_variable):
             return reduced
         if kind.__module__ == "dataclasses" and (home := _main.only_one(obj)):
             return getattr, home
@@ -773,7 +774,7 @@ class Pickler(cloudpickle.Pickler):
         self.shared.update(id(value) for value in attributes[0].values() if type(value) in LOCAL)
         versions = {key: None if key.startswith("__") else attribute_version(cls, key, value) for key, value in attributes[0].items()}
         if begin[0] is cloudpickle._make_skeleton_class and _is_registered(cls):
-            begin[4].update({key: value for key, value in attributes[0].items() if _is_constant(value) and not key.startswith("__")})
+            begin = *begin[:-1], {key: value for key, value in attributes[0].items() if _is_constant(value) and not key.startswith("__")}
         space = _space_of(cls)
         name = space and space.name_of(cls)
         if not space or not name or self._is_imported(space):
