@@ -41,12 +41,6 @@ FILES = {
         class Plugin:
             name, all = "plain", {}
             def __init_subclass__(cls): Plugin.all[cls.name] = cls
-        class One:
-            only = None
-            def __new__(cls): One.only = One.only or super().__new__(cls); return One.only
-        one = One()
-        one.model = None
-        def load(): one.model = "loaded"
     """,
     "far.py": "F = 1\ndef far(): return F",
     "ways.py": """
@@ -205,20 +199,6 @@ PROGRAMS = {
         for change in "pass", "hidden.set_up()", "hidden.rate(a=2)", "LIMIT = 2":
             exec(change)
             print(call(read))
-    """,
-    "singletons stay as an initializer has made them": """
-        from hidden import load, one
-        class Config:
-            only = None
-            def __new__(cls): Config.only = Config.only or super().__new__(cls); return Config.only
-        config = Config()
-        config.model = None
-        def prepare(): config.model = "ready"; load()
-        def read(): return config.model, one.model
-        with Pool(initializer=prepare) as pool: print(pool.submit(read).result())
-        for config.model in 1, str, float, 1: one.model = config.model; print(call(read))
-        config.model = 2; call(vars, config)
-        config.model = 1; print(call(read))
     """,
     "what a program does to the classes and objects of its modules by using them": """
         import units
@@ -1002,6 +982,18 @@ class Same(unittest.TestCase):
             inside.wait()
         """
         self.prints(text, "0 0\n")
+
+    def test_a_program_hears_that_a_singleton_does_not_stay_prepared(self):
+        text = """
+            class Config:
+                only = None
+                def __new__(cls): Config.only = Config.only or super().__new__(cls); return Config.only
+            sys.stderr, config = sys.stdout, Config()
+            config.model = None
+            def prepare(): config.model = "ready"
+            with Pool(initializer=prepare) as pool: pool.submit(lambda: config.model).result()
+        """
+        self.assertIn("the initializer has changed config. If that is a singleton", self.run_program(text, "filch"))
 
     def test_what_c_code_prints_arrives(self):
         text = """

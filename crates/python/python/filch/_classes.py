@@ -9,7 +9,7 @@ import operator
 import pickle
 import sys
 import types
-import weakref
+from collections.abc import MutableMapping, MutableSequence, MutableSet
 
 import filch_main
 from cloudpickle import cloudpickle
@@ -29,13 +29,16 @@ class Unfinished:
     def __init__(self) -> None:
         #: By their `id`, those that have `HOOKS` and no draft yet.
         self.classes: dict = {}
+        #: The `id` of each class that has been one of them, or is in a draft.
+        self.seen: set = set()
 
     def begin(self, cls: type, reduced: tuple) -> tuple:
         """Notes that a class is reduced to this. Returns what is pickled for it."""
         own = [base for base in cls.__mro__ if base.__module__ not in ("builtins", "enum")]
-        if not any(vars(base).get(name) for base in own for name in HOOKS):
+        if id(cls) in self.seen or not any(vars(base).get(name) for base in own for name in HOOKS):
             return reduced
         self.classes[id(cls)] = cls
+        self.seen.add(id(cls))
         return *reduced[:2], Nth(0, reduced[2], End(self.classes, id(cls))), *reduced[3:]
 
     def bases_of(self, kind: type) -> list:
@@ -47,9 +50,12 @@ class Unfinished:
         bases = self.classes and self.bases_of(type(value))
         if not bases:
             return None
-        for base in bases:
-            del self.classes[id(base)]
-        return Nth(1, Draft(b"".join(Alone(is_draft=True).add(type(value)))), value).__reduce__()
+        pickler = Alone(is_draft=True)
+        draft = Draft(b"".join(pickler.add(type(value))))
+        for key in {*map(id, bases), *(pickler.unfinished.seen if draft else ())}:
+            self.classes.pop(key, None)
+            self.seen.add(key)
+        return Nth(1, draft, value).__reduce__()
 
 
 class Nth:
@@ -98,22 +104,6 @@ def defined(where: tuple, tracked: str, definitions: tuple) -> type:
         raise pickle.UnpicklingError("this process lacks the class %s of %s, which cannot be pickled" % where[::-1])
     reader = pickle.Unpickler(io.BytesIO(b"".join(definitions)))
     return [reader.load() for _ in definitions][-1]
-
-
-#: The version of the attributes that each object with a `__new__` of its own has got last, by its `id`.
-versions: dict = {}
-
-
-def settle_singleton(value, state: tuple) -> None:
-    """Sets the attributes of an object that its `__new__` may have found here, unless it has had them in this version. `home`: the module and the
-    variable that have it so from their import."""
-    attributes, version, home = state
-    if id(value) not in versions:
-        weakref.finalize(value, versions.pop, id(value))
-        versions[id(value)] = version if home and getattr(sys.modules.get(home[0]), home[1], None) is value else None
-    if version is None or versions[id(value)] != version:
-        vars(value).update(attributes)
-    versions[id(value)] = version
 
 
 class Results(cloudpickle.Pickler):
@@ -212,4 +202,11 @@ class Alone(Results):
                 del values[name]
                 continue
             if self.is_draft and any(isinstance(one, type) and self.unfinished.bases_of(one) for one in code):
-                values[name] = type(value)() if type(value) in (list, dict, set) else None
+                values[name] = emptied(value)
+
+
+def emptied(value):
+    """Returns an empty copy of a container of the standard library, else `None`."""
+    if type(value).__module__ not in sys.stdlib_module_names or not isinstance(value, (MutableMapping, MutableSequence, MutableSet)):
+        return None
+    return type(value)(value.default_factory) if hasattr(value, "default_factory") else type(value)()

@@ -323,25 +323,18 @@ def attribute_version(cls: type, key: str, value: Any) -> bytes | None:
     has something whose changes no hash shows."""
     if type(value) is types.FunctionType:
         return None
-    found, numbers = content_version(value), []
-    if found is None:
+    apart: list[Any] = []
+    found = digest(value, apart)
+    try:
+        numbers = [*map(_number, apart)]
+    except TypeError:
         return None
     if type(value) not in _FIXED:
         last = _last.setdefault((module_of(cls), cls.__qualname__, key), deque(maxlen=2))
         numbers.append(next((number for one, number in list(last) if one is value), None) or next(_next_number))
         if all(one is not value for one, _ in list(last)):
             last.append((value, numbers[-1]))
-    return hashlib.sha1(found + repr(numbers).encode(), usedforsecurity=False).digest()
-
-
-def content_version(value: Any) -> bytes | None:
-    """Returns bytes that are others if a value has changed inside; `None` if it has something whose changes no hash shows."""
-    apart: list[Any] = []
-    found = digest(value, apart)
-    try:
-        return found + repr([*map(_number, apart)]).encode() if found else None
-    except TypeError:
-        return None
+    return hashlib.sha1(found + repr(numbers).encode(), usedforsecurity=False).digest() if found else None
 
 
 #: What `_number` has returned. An `id` would be that of another object later.

@@ -159,6 +159,14 @@ def tell_of_copies(before: list) -> None:
     copies.clear()
 
 
+def tell_of_singletons() -> None:
+    """Says which variables the initializer has changed that the next pickle may set back, because their `__new__` returns the object that is here."""
+    text = "the initializer has changed %s. If that is a singleton, each function that names it sets it back: let the initializer set a plain variable"
+    for (_, name), (value, before) in given.items():
+        if type(type(value).__new__) is types.FunctionType and digest(value) != before:
+            sys.modules["filch_worker"].notes.append(text % name)
+
+
 def as_prepared(function):
     """Returns a function of the program, or what the initializer has put in its place."""
     variables, name = getattr(function, "__globals__", {}), getattr(function, "__qualname__", None)

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import copyreg
 import functools
 import hashlib
 import io
@@ -25,9 +24,9 @@ from typing import Any, NamedTuple
 from cloudpickle import cloudpickle
 
 from . import _frames, _imports, _main, _names, _sharing, _worker
-from ._classes import CALLS, Unfinished, settle_singleton
+from ._classes import Unfinished
 from ._imports import is_own
-from ._inside import LOCAL, Inside, attribute_version, content_version, contents, is_loose, module_of, module_with, running
+from ._inside import LOCAL, Inside, attribute_version, contents, is_loose, module_of, module_with, running
 from ._main import is_random
 from ._names import Names
 
@@ -640,21 +639,6 @@ def _is_registered(cls: type) -> bool:
     return _imports.defines(type(cls)) or any(_imports.defines(base) and "__init_subclass__" in vars(base) for base in cls.__mro__[1:])
 
 
-def _of_singleton(value: Any, is_variable: bool) -> tuple | None:
-    """Reduces an object whose `__new__` may return one that a worker has already, so that a variable does not set that back with each pickle."""
-    kind = type(value)
-    if type(kind.__new__) is not types.FunctionType or not kind.__weakrefoffset__ or not (module_of(kind) == "__main__" or _imports.defines(kind)):
-        return None
-    if isinstance(value, type) or kind in copyreg.dispatch_table or any({*CALLS, "__setstate__"} & vars(base).keys() for base in kind.__mro__[:-1]):
-        return None
-    make, args, state, *items = value.__reduce_ex__(4)
-    if type(state) is not dict:
-        return None
-    home = is_variable and _imports.made_by(value)
-    unchanged = home and not _imports.version(*home) and (home[0].__name__, home[1])
-    return make, args, (state, content_version(state) if is_variable else None, unchanged), *items, settle_singleton
-
-
 def _is_constant(value: Any) -> bool:
     return all(map(_is_constant, value)) if type(value) in (tuple, frozenset) else type(value) in _worker.PLAIN
 
@@ -744,8 +728,7 @@ class Pickler(cloudpickle.Pickler):
         if kind is _Versions:
             self.open_functions -= 1
             return dict, (obj.versions,)
-        is_variable = bool(self.open_functions or self.uses.function or self.uses.prepares)
-        if reduced := is_variable and _main.of_finalized(obj) or _of_singleton(obj, is_variable):
+        if (self.open_functions or self.uses.function or self.uses.prepares) and (reduced := _main.of_finalized(obj)):
             return reduced
         if kind.__module__ == "dataclasses" and (home := _main.only_one(obj)):
             return getattr, home
