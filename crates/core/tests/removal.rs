@@ -98,3 +98,45 @@ fn what_a_removed_owner_has_not_finished_is_cancelled() {
         assert!(w.launched.is_empty());
     }
 }
+
+/// Removes the owner of a finished job. Returns its keepers that are left, and the node that has just begun to keep it.
+fn replaced_owner() -> (World, JobId, Vec<NodeId>, NodeId) {
+    let mut w = World::new(5, 2);
+    let job = w.submit(1, spec(6));
+    while w.finish_one(1000, left_a_file()) {
+        w.pass_ms(300);
+    }
+    w.pass_ms(10_000);
+    w.starved = w.nodes.keys().copied().collect();
+    w.kill(1);
+    tell(&mut w, &[id(1)]);
+    let old = counted(&w, job);
+    let new = (0..60_000).find_map(|_| {
+        w.pass_ms(1);
+        w.nodes[&old[0]].job(job)?.replicas.get(3).copied()
+    });
+    assert_eq!(counted(&w, job), old, "it lacks the results");
+    w.starved.retain(|n| Some(*n) == new);
+    (w, job, old, new.unwrap())
+}
+
+#[test]
+fn a_new_keeper_without_room_for_the_results_is_replaced() {
+    let (mut w, job, _, new) = replaced_owner();
+    for _ in 0..80 {
+        w.input(new, Input::DiskFull { tasks_fit: true });
+        w.pass_ms(5000);
+    }
+    let copies =
+        w.nodes.values().skip(1).filter(|n| n.job(job).is_some_and(|v| v.counts.finals == 6));
+    assert_eq!(copies.count(), 3);
+}
+
+#[test]
+fn a_new_keeper_that_is_left_alone_runs_nothing_of_a_removed_owner() {
+    let (mut w, _, old, _) = replaced_owner();
+    old.iter().for_each(|n| w.kill(n.0[0]));
+    let before = w.launches;
+    w.pass_ms(60_000);
+    assert_eq!(w.launches, before);
+}

@@ -50,7 +50,9 @@ pub(crate) async fn run(args: LogsArgs, cx: &mut Context) -> Result<u8, Error> {
     let (job, number) = args.task.map_or(split_call(&args.job), |task| (&args.job, Some(task)));
     if let Some(task) = number {
         let job = find(cx, job).await?;
-        return of_task(cx, job, task, &args).await.map(|()| 0);
+        of_task(cx, job, task, &args).await?;
+        super::warn_not_final(cx, job).await;
+        return Ok(0);
     }
     for job in find_all(&cx.client, job).await? {
         if args.follow || args.stderr {
@@ -62,6 +64,7 @@ pub(crate) async fn run(args: LogsArgs, cx: &mut Context) -> Result<u8, Error> {
             }
             printed?;
         }
+        super::warn_not_final(cx, job).await;
     }
     Ok(0)
 }

@@ -331,7 +331,7 @@ impl Job {
     }
 
     /// Compares the facts here with those of the members that may have more, and leaves them time to answer.
-    fn ask_whether_over(&mut self, cx: &mut Cx) {
+    pub(super) fn ask_whether_over(&mut self, cx: &mut Cx) {
         self.compare_with_those_ahead(cx);
         cx.timers.set(Timer::Orphan(self.id), cx.now + cx.cfg.timing.resend);
     }

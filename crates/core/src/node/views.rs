@@ -126,17 +126,6 @@ impl Job {
         there.filter(|(n, _)| !self.is_filling(n, cx)).map(|(n, store)| (*n, *store)).collect()
     }
 
-    /// Returns whether a node has joined R later, and may not have the results yet.
-    fn is_filling(&self, node: &NodeId, cx: &Cx) -> bool {
-        if self.manifest.replicas.contains(node) || self.replication.is_awaited() {
-            return false;
-        }
-        match *node == cx.me {
-            true => self.members_ahead(cx).next().is_some(),
-            false => self.state.is_over() && !self.sync.was_settled(node),
-        }
-    }
-
     fn view(&self, cx: &Cx) -> JobView {
         JobView {
             job: self.id,

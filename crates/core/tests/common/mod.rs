@@ -145,6 +145,8 @@ pub struct World {
     pub asleep: BTreeMap<NodeId, Vec<(NodeId, Launch)>>,
     /// Nodes whose disk is full.
     pub full: BTreeSet<NodeId>,
+    /// Nodes to which no files of results come.
+    pub starved: BTreeSet<NodeId>,
     /// Launches so far.
     pub launches: u64,
     /// Nodes whose results have files that no job declares.
@@ -403,6 +405,7 @@ impl World {
                 Output::FetchClosure { job, .. } => {
                     self.inbox.push_back((n, Input::ClosureHeld(job)))
                 }
+                Output::FetchBlobs { .. } if self.starved.contains(&n) => {}
                 Output::FetchBlobs { fetch, results, .. } => {
                     let fetched = self.fetched(fetch, results.into_iter().flat_map(|r| r.1));
                     self.inbox.push_back((n, fetched))

@@ -42,6 +42,9 @@ impl Job {
         if !self.manifest.replicas.contains(&me) {
             self.sync.may_be_ahead(&self.replication.replicas);
         }
+        if self.manifest.owner != me && cx.removed.contains(&self.manifest.owner) {
+            self.ask_whether_over(cx);
+        }
         self.replication.holders.insert(me, store);
         self.outbox.kept_here(me, store);
         let tell: Vec<NodeId> =

@@ -21,7 +21,8 @@ impl Job {
         if self.replication.role != Role::Replica {
             return;
         }
-        let alive = self.replication.holders.keys().filter(|h| cx.alive(**h)).count();
+        let counts = |h: &&NodeId| **h == cx.me || cx.alive(**h) && !self.is_filling(h, cx);
+        let alive = self.replication.holders.keys().filter(counts).count();
         let under_replicated = alive < usize::from(self.manifest.k);
         self.replication.under_replicated_since = if under_replicated {
             self.replication.under_replicated_since.or(Some(now))
@@ -43,6 +44,25 @@ impl Job {
         self.replication.role == Role::Replica && left < members.len().min(self.manifest.k.into())
     }
 
+    /// Returns whether a node has joined R later, and may not have the results yet.
+    pub fn is_filling(&self, node: &NodeId, cx: &Cx) -> bool {
+        if self.manifest.replicas.contains(node) || self.replication.is_awaited() {
+            return false;
+        }
+        match *node == cx.me {
+            true => self.members_ahead(cx).next().is_some(),
+            false => self.state.is_over() && !self.sync.was_settled(node),
+        }
+    }
+
+    /// Returns whether a node lives and holds the job, and has its results or room for them.
+    fn is_a_keeper(&self, node: &NodeId, cx: &Cx) -> bool {
+        let is_full = cx.peers.get(node).is_some_and(Peer::disk_full);
+        cx.alive(*node)
+            && self.replication.holders.contains_key(node)
+            && !(is_full && self.is_filling(node, cx))
+    }
+
     /// Adds a peer to R that keeps the job although no fact names it as a member: the one that did
     /// is lost. Nobody would tell the peer anything, and it could not carry the job on alone.
     pub fn name_keeper(&mut self, p: NodeId, cx: &mut Cx) {
@@ -60,7 +80,7 @@ impl Job {
 
     /// Returns whether this node is the first of R that lives and holds the job.
     pub fn first_holder(&self, cx: &Cx) -> bool {
-        let holds = |r: &&NodeId| cx.alive(**r) && self.replication.holders.contains_key(r);
+        let holds = |r: &&NodeId| self.is_a_keeper(r, cx);
         self.replication.held() && self.replication.replicas.iter().find(holds) == Some(&cx.me)
     }
 
@@ -113,7 +133,7 @@ impl Job {
                 cx.alive(**r) && !self.replication.holders.contains_key(r) && has_room(cx, r)
             })
             .count();
-        let alive = self.replication.holders.keys().filter(|h| cx.alive(**h)).count();
+        let alive = self.replication.holders.keys().filter(|h| self.is_a_keeper(h, cx)).count();
         let members = self.replication.replicas.clone();
         if alive + coming >= usize::from(self.manifest.k) {
             return if mine { self.resend_replication(cx) } else { self.ask_who_holds(cx) };
