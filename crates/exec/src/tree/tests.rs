@@ -136,3 +136,17 @@ fn an_archive_that_would_write_elsewhere_is_refused() {
     fs::create_dir(tmp.path().join("in")).unwrap();
     unpack(&*archive("d/x", Some("../y")), &tmp.path().join("in"), &mut HashSet::new()).unwrap();
 }
+
+#[test]
+fn a_file_that_an_archive_has_only_in_part_cannot_be_read() {
+    let (dir, mut archive, mut is_read) = (tempfile::tempdir().unwrap(), Vec::new(), None);
+    fs::write(dir.path().join("a"), "whole").unwrap();
+    pack(dir.path(), Outside::Follow, &|_| Pick::Take, &mut archive).unwrap();
+    let _ = each(&archive[..514], &mut |_, _, node| {
+        if let Node::File(bytes, _) = node {
+            is_read = Some(bytes.read_to_end(&mut Vec::new()).is_ok());
+        }
+        Ok(())
+    });
+    assert_eq!(is_read, Some(false));
+}

@@ -11,7 +11,7 @@ use std::path::{Component, Path, PathBuf};
 use filch_types::limits;
 use tar::{Archive, EntryType};
 
-use super::{Sparse, is_too_deep, leads_to};
+use super::{Exactly, Sparse, is_too_deep, leads_to};
 
 /// Entry of an archived directory.
 pub enum Node<'a> {
@@ -64,7 +64,7 @@ fn walk<R: Read>(entries: tar::Entries<'_, R>, take: Take<'_>) -> io::Result<()>
             EntryType::Directory => take(&path, mode, Node::Directory)?,
             EntryType::Regular => {
                 let len = entry.size();
-                take(&path, mode, Node::File(&mut entry, len))?;
+                take(&path, mode, Node::File(&mut Exactly { left: len, from: &mut entry }, len))?;
             }
             EntryType::Symlink => {
                 let target =

@@ -72,6 +72,13 @@ pub async fn fetch(
 
 /// Returns an error if the results cannot come here.
 async fn check_reach(app: &App, view: &JobView) -> Result<(), Fail> {
+    // A keeper has results only with their files (P4).
+    if view.role == filch_core::view::Role::Replica
+        && view.counts.finals == view.counts.total
+        && !view.lacks_final
+    {
+        return Ok(());
+    }
     relay::hindrance(app, view).await.map_or(Ok(()), |(fail, _)| Err(fail))
 }
 

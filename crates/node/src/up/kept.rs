@@ -182,6 +182,7 @@ fn start_exec(
     exec.socket.clone_from(&config.socket);
     exec.spawner = spawner(config);
     exec.limits = rlimits::raise().to_vec();
+    rlimits::check_files(config.slots);
     exec.gpus = hardware.gpus.clone();
     let functions = allowed(config.registry.clone(), config.functions.as_deref())?;
     let report = Box::new(move |report| {

@@ -116,7 +116,6 @@ impl RunningNode {
     ) -> Result<Self, UpError> {
         let started = Instant::now();
         rlimits::raise();
-        rlimits::check_files(config.slots);
         let mut dir = DataDir::open(&config.data_dir)?;
         let (key, members) = cluster(&config, &dir)?;
         let machine = config.machine.map_or_else(|| dir.machine(), Ok)?;
