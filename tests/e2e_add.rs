@@ -363,13 +363,23 @@ fn a_job_that_only_a_removed_machine_keeps_saves_none_of_its_others() {
     });
     let out = w.filch(&["remove", "desktop"]).ok();
     assert!(out.text() == "desktop  out\n" && out.err.contains("jobs of it cancelled"), "{out:?}");
-    let last = out.err.lines().find(|line| line.contains("last copy"));
-    match last {
-        Some(line) => assert!(line.ends_with(&format!(": job {}", &jobs[1][..10])), "{line}"),
-        None => assert!(out.err.contains("have said in time"), "{out:?}"),
-    }
     // Nobody is told to wait for it.
     w.filch(&["wait", &jobs[1]]).tells(&["has been removed"]);
+}
+
+#[test]
+fn the_last_copy_goes_only_by_force() {
+    let Some(w) = World::new("the_last_copy_goes_only_by_force") else { return };
+    join(&w, 1);
+    let file = w.at("ssh").display().to_string();
+    w.at_machine(1, &["data", "put", &file, "--copies", "1"]).run().ok();
+    until("laptop sees the data", LONG, || {
+        let all = w.filch(&["data", "ls"]).text();
+        check(all.contains("1/1"), all)
+    });
+    w.filch(&["remove", "desktop"]).expect(4).tells(&["still a member", "data ssh@1", "--force"]);
+    assert!(w.filch(&["members"]).ok().text().contains("desktop"));
+    assert_eq!(w.filch(&["remove", "--force", "desktop"]).ok().text(), "desktop  out\n");
 }
 
 #[test]
@@ -385,7 +395,7 @@ fn a_keeper_that_was_away_cancels_the_job_of_a_removed_machine() {
         w.at_machine(n, &["down", "--grace", "0s"]).run().ok();
     }
     w.filch(&["up", "--detach"]).ok();
-    w.filch(&["remove", "desktop"]).ok();
+    w.filch(&["remove", "desktop"]).ok().tells(&["could not be asked"]);
     w.at_machine(2, &["up", "--detach"]).run().ok();
     w.at_machine(2, &["wait", &job]).run().tells(&["cancelled"]);
 }

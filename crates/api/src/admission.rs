@@ -4,7 +4,7 @@ use filch_types::NodeId;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-use crate::{JobSummary, NodeRef};
+use crate::NodeRef;
 
 /// The answer to `GET /v1/members`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
@@ -53,6 +53,17 @@ pub struct AdmitRequest {
     pub anew: Option<NodeId>,
 }
 
+/// The body of `POST /v1/members/remove`.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct ExpelRequest {
+    /// Name of a member, or the first 4 or more digits of its id.
+    pub node: String,
+    /// True if it may have the last copy of named data, or of a job that has ended.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub force: bool,
+}
+
 /// The answer to `POST /v1/members/remove`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct Expelled {
@@ -60,9 +71,9 @@ pub struct Expelled {
     pub nodes: Vec<NodeRef>,
     /// Members that these, or their guests, have let in. They stay.
     pub let_in: Vec<NodeRef>,
-    /// Named data and jobs of which no other member that is there has a copy: the newest 100 of each. Absent if that was not known in time.
+    /// True if they have not said in time what they keep, so that last copies may have gone with them.
     #[serde(default)]
-    pub last_copies: Option<Vec<JobSummary>>,
+    pub unasked: bool,
 }
 
 /// The answer to `POST /v1/members`.

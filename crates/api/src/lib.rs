@@ -23,7 +23,7 @@ pub mod result;
 pub mod routes;
 pub mod usage;
 
-pub use admission::{Admissions, AdmitAnswer, AdmitRequest, Admitted, Expelled};
+pub use admission::{Admissions, AdmitAnswer, AdmitRequest, Admitted, ExpelRequest, Expelled};
 pub use event::{Event, EventKind};
 pub use explain::{Explanation, Wait, WaitsFor};
 pub use filch_types::activity::{SlotTask, Stretch};

@@ -245,7 +245,7 @@ fn members() {}
 fn admit() {}
 
 /// Puts the nodes with this name, or whose id begins so, out of the cluster. Members that are away do so once they hear of it.
-#[utoipa::path(post, path = "/v1/members/remove", tag = "node", request_body = ForgetRequest,
+#[utoipa::path(post, path = "/v1/members/remove", tag = "node", request_body = ExpelRequest,
     responses((status = 200, body = Expelled), (status = 503, body = Problem, content_type = "application/problem+json")))]
 fn expel() {}
 

@@ -11,9 +11,9 @@ use filch_api::files::{
 };
 use filch_api::job::*;
 use filch_api::{
-    Admissions, AdmitAnswer, AdmitRequest, Data, Event, Expelled, Explanation, ForgetRequest,
-    Forgotten, JobState, MemberList, NodeInfo, NodeRef, Overview, PauseAnswer, PauseRequest,
-    WebAnswer, WebRequest, routes,
+    Admissions, AdmitAnswer, AdmitRequest, Data, Event, ExpelRequest, Expelled, Explanation,
+    ForgetRequest, Forgotten, JobState, MemberList, NodeInfo, NodeRef, Overview, PauseAnswer,
+    PauseRequest, WebAnswer, WebRequest, routes,
 };
 use filch_types::{BlobId, JobId};
 use http_body_util::BodyExt;
@@ -201,7 +201,7 @@ impl Client {
     async fn take(&self, path: String, later: bool) -> Result<IngestedFile, ClientError> {
         only(Ingest { take: true, later, ..self.ingest(&[path]) }).await
     }
-    /// Checks that the node sees the same directories as this process, which is not so if one of
+    /// Checks that the node sees the same directories or files as this process, which is not so if one of
     /// them runs in a container. Looks at a few of them. Paths must be absolute.
     pub async fn check_directories<'a>(
         &self,
@@ -213,12 +213,21 @@ impl Client {
                 distinct.push(path);
             }
         }
-        let directories: Vec<_> = distinct.into_iter().filter_map(SeenDirectory::at).collect();
-        if directories.is_empty() {
+        use rustix::fs::{Mode, OFlags};
+        // As long as they are open, what replaces one of them meanwhile gets another inode.
+        let _open: Vec<_> = distinct
+            .iter()
+            .map(|path| rustix::fs::open(*path, OFlags::PATH | OFlags::CLOEXEC, Mode::empty()))
+            .collect();
+        let seen = || distinct.iter().copied().filter_map(SeenDirectory::at).collect::<Vec<_>>();
+        let request = DirectoriesRequest { directories: seen() };
+        if request.directories.is_empty() {
             return Ok(());
         }
-        let body = Body::json(&DirectoriesRequest { directories })?;
-        self.send(Method::POST, routes::DIRECTORIES, body).await.map(drop)
+        match self.send(Method::POST, routes::DIRECTORIES, Body::json(&request)?).await {
+            Err(ClientError::Problem(_)) if seen() != request.directories => Ok(()),
+            answer => answer.map(drop),
+        }
     }
     /// Stores bytes in the node's store and checks the id in the answer.
     pub async fn put_blob(&self, bytes: impl Into<Bytes>) -> Result<StoredBlob, ClientError> {
@@ -484,8 +493,8 @@ impl Client {
         self.json(Method::POST, routes::MEMBERS, Body::json(request)?).await
     }
     /// Puts the nodes with this name, or whose id begins so, out of the cluster. Returns their number.
-    pub async fn expel(&self, node: &str) -> Result<Expelled, ClientError> {
-        let request = Body::json(&ForgetRequest { node: node.to_owned() })?;
+    pub async fn expel(&self, node: &str, force: bool) -> Result<Expelled, ClientError> {
+        let request = Body::json(&ExpelRequest { node: node.to_owned(), force })?;
         self.json(Method::POST, routes::EXPEL, request).await
     }
     /// Shuts the node down.

@@ -8,13 +8,14 @@ use axum::body::Body;
 use axum::extract::State;
 use data_encoding::HEXLOWER;
 use filch_api::{
-    Admissions, AdmitAnswer, AdmitRequest, Admitted, Code, Expelled, ForgetRequest, JobSummary,
+    Admissions, AdmitAnswer, AdmitRequest, Admitted, Code, ExpelRequest, Expelled, JobSummary,
     NodeRef, routes,
 };
 use filch_core::Input;
 use filch_net::{Certificate, Command, Refused, Rights, Standing};
 use filch_types::NodeId;
-use filch_types::jobs::{Kept, Wanted};
+use filch_types::jobs::{Kept, MAX_LISTED, Wanted};
+use filch_types::manifest::NamedData;
 
 use super::problem::{Fail, fail};
 use super::{App, SharedApp, input, jobs};
@@ -23,9 +24,9 @@ use crate::store::data_dir;
 
 /// Time between two attempts to write the certificates.
 const AGAIN: Duration = Duration::from_secs(5);
-/// Time for which a removal waits to hear what only that machine keeps, and the most that it names of each kind.
-const ASKING: Duration = Duration::from_secs(3);
-const LAST_COPIES: usize = 100;
+/// Time for which a removal waits to hear what only that machine keeps, and the most that it names of that.
+const ASKING: Duration = Duration::from_secs(10);
+const NAMED: usize = 10;
 
 /// Writes the certificates into the data directory. Says so in the log if that fails.
 fn keep(app: &App) -> bool {
@@ -139,7 +140,7 @@ pub async fn admit(State(app): State<SharedApp>, body: Body) -> Result<Json<Admi
 
 /// `POST /v1/members/remove`.
 pub async fn remove(State(app): State<SharedApp>, body: Body) -> Result<Json<Expelled>, Fail> {
-    let request: ForgetRequest = input::json(body).await?;
+    let request: ExpelRequest = input::json(body).await?;
     let members = app.net.members();
     let all = members.all().ok_or_else(|| refused(Refused::Open))?;
     let by_id = request.node.len() >= routes::MIN_PREFIX;
@@ -178,9 +179,14 @@ pub async fn remove(State(app): State<SharedApp>, body: Body) -> Result<Json<Exp
         let why = format_args!("`{}` is this machine", request.node);
         return Err(fail(Code::Refused, why).hint("remove it on another member"));
     }
-    let going = Vec::from_iter(meant.iter().map(|c| c.node));
-    let last_copies = tokio::time::timeout(ASKING, last_copies(&app, &going)).await.ok().flatten();
-    let mut done = Expelled { nodes: Vec::new(), let_in: Vec::new(), last_copies };
+    let mut done = Expelled { nodes: Vec::new(), let_in: Vec::new(), unasked: false };
+    if let Some(going) = meant.iter().find(|c| !request.force && is_member(&app, c.node)) {
+        match tokio::time::timeout(ASKING, last_copies(&app, going.node)).await {
+            Ok(Some(jobs)) if jobs.is_empty() => {}
+            Ok(Some(jobs)) => return Err(would_lose(&jobs)),
+            _ => done.unasked = true,
+        }
+    }
     for member in meant {
         // Also if it is out already: some may not know that, or not believe the other member who has removed it.
         let news = members.decide(member.node, &member.name, Rights::NONE, Clock.wall_ms());
@@ -193,15 +199,37 @@ pub async fn remove(State(app): State<SharedApp>, body: Body) -> Result<Json<Exp
     Ok(Json(done))
 }
 
-/// Returns named data and jobs that only these nodes have, of those that are there.
-async fn last_copies(app: &App, nodes: &[NodeId]) -> Option<Vec<JobSummary>> {
-    let is_theirs = |job: &Kept| matches!(&job.holders[..], [(only, _)] if nodes.contains(only));
+/// Returns named data and finished jobs that a node has, and no other member that is there. `None` if it is not there itself.
+async fn last_copies(app: &App, node: NodeId) -> Option<Vec<JobSummary>> {
+    let is_there = move |n: &filch_core::Node| n.peers().iter().any(|p| p.id == node && p.alive);
+    app.driver.read(is_there).await.ok().filter(|there| *there)?;
+    let is_last = |job: &Kept| {
+        let holders = job.holders.iter().map(|(holder, _)| *holder).filter(|h| is_member(app, *h));
+        (job.data.is_some() || job.summary.state.is_over()) && holders.eq([node])
+    };
     let mut all = Vec::new();
     for data in [true, false] {
         let wanted = Wanted { data, ..Wanted::list(None, None, 0) };
-        all.extend(jobs::selected(app, wanted, LAST_COPIES, Some(&is_theirs)).await.ok()?.jobs);
+        let list = jobs::selected(app, wanted, MAX_LISTED, Some(&is_last)).await.ok();
+        all.extend(list.filter(|list| list.away.iter().all(|away| away.id != node))?.jobs);
     }
     Some(all)
+}
+
+/// Returns the refusal of a removal that would take these last copies along.
+fn would_lose(jobs: &[JobSummary]) -> Fail {
+    let name =
+        |job: &JobSummary| match job.data.as_ref().filter(|data| NamedData::is_name(&data.name)) {
+            Some(data) => format!("data {}@{}", data.name, data.version),
+            None => format!("job {}", job.job.short()),
+        };
+    let names = Vec::from_iter(jobs.iter().take(NAMED).map(name)).join(", ");
+    let more = if jobs.len() > NAMED { ", and more" } else { "" };
+    fail(
+        Code::Refused,
+        format_args!("it is still a member, for no other one that is there has {names}{more}"),
+    )
+    .hint("wait for copies that are being made, or fetch what you need; --force puts it out now")
 }
 
 /// Tells the others of a decision, and keeps it.

@@ -1,6 +1,6 @@
 //! Requests to the node of this machine that change who is a member.
 
-use filch_api::{Admissions, AdmitRequest, Code, Expelled, JobState, JobSummary, routes};
+use filch_api::{Admissions, AdmitRequest, Code, Expelled, JobState, routes};
 use filch_client::{Client, ClientError};
 use tokio::runtime::Runtime;
 
@@ -9,9 +9,6 @@ use crate::args::Global;
 use crate::context::{Context, say};
 use crate::error::Error;
 use crate::render::words;
-
-/// Maximum number of last copies that are named.
-const NAMED: usize = 10;
 
 /// The node of this machine, which lets others in and puts them out.
 pub(super) struct Door {
@@ -48,12 +45,16 @@ impl Door {
         Ok(self.runtime.block_on(self.client.members())?)
     }
     /// Puts a member out, cancels its jobs, and names whom it had let in.
-    pub(super) fn expel(&self, node: &str) -> Result<Expelled, Error> {
+    pub(super) fn expel(&self, node: &str, force: bool) -> Result<Expelled, Error> {
         // Afterwards, those who keep them cancel them by themselves.
         let active = self.client.jobs(Some(routes::MAX_PAGE), Some(JobState::Active), true);
         let jobs = self.runtime.block_on(active).map(|list| list.jobs).unwrap_or_default();
-        let out = self.runtime.block_on(self.client.expel(node))?;
-        name_last_copies(&out);
+        let out = self.runtime.block_on(self.client.expel(node, force))?;
+        if out.unasked {
+            say(
+                "it could not be asked what only it keeps: `filch ls` and `filch data ls` show what is left",
+            );
+        }
         for guest in &out.let_in {
             let (name, id) = (words::node(guest), guest.id.short());
             say(format_args!(
@@ -77,26 +78,5 @@ impl Door {
             say(format_args!("{} of it cancelled", words::count(cancelled, "job")));
         }
         Ok(out)
-    }
-}
-
-/// Says which data and jobs have gone with a removed machine.
-fn name_last_copies(out: &Expelled) {
-    let Some(all) = &out.last_copies else {
-        return say(
-            "not all members have said in time what they keep: `filch ls` and `filch data ls` show what is left",
-        );
-    };
-    let name = |job: &JobSummary| match &job.data {
-        Some(data) => format!("data {}@{}", words::tame(&data.name, 200), data.version),
-        None => format!("job {}", job.job.short()),
-    };
-    let mut names: Vec<String> = all.iter().take(NAMED).map(name).collect();
-    names.extend((all.len() > NAMED).then(|| "and more".to_owned()));
-    if !names.is_empty() {
-        say(format_args!(
-            "it had the last copy, among the members that are there, of: {}",
-            names.join(", ")
-        ));
     }
 }

@@ -71,7 +71,7 @@ pub(crate) struct AddArgs {
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:
-  filch remove laptop-of-eve            a name of `filch members`; needs nothing from that machine
+  filch remove --force laptop-of-eve    a name of `filch members`; needs nothing from that machine
   filch remove --uninstall attic        also end the node there and remove the program, by ssh")]
 pub(crate) struct RemoveArgs {
     /// Members; with --uninstall, machines as ssh knows them
@@ -80,6 +80,9 @@ pub(crate) struct RemoveArgs {
     /// Also end the node there and remove the program and the key, by ssh. Its data stays
     #[arg(long)]
     uninstall: bool,
+    /// Also if it has the last copy of named data, or of a job that has ended
+    #[arg(long)]
+    force: bool,
     #[command(flatten)]
     by: By,
 }
@@ -134,7 +137,7 @@ pub(crate) fn remove(args: &RemoveArgs, global: &Global) -> Result<u8, Error> {
     let (ssh, door) = (Ssh::new(&args.by.ssh)?, Door::new(true, global)?);
     each(&args.hosts, global, |host| {
         if !args.uninstall {
-            let out = door.expel(host)?;
+            let out = door.expel(host, args.force)?;
             if out.nodes.is_empty() {
                 return Err(Error::usage("no such member", "`filch members` lists them"));
             }
@@ -146,7 +149,7 @@ pub(crate) fn remove(args: &RemoveArgs, global: &Global) -> Result<u8, Error> {
         // In an open cluster, the key that is deleted is all that made it a member.
         let state = match member(&members, host, &guest)? {
             Some(member) => {
-                door.expel(&member.id.to_string())?;
+                door.expel(&member.id.to_string(), args.force)?;
                 format!("member {} is out", words::tame(&member.name, 200))
             }
             None if members.open => "removed".to_owned(),
