@@ -192,10 +192,9 @@ PROGRAMS = {
         import hidden, os
         os.umask(0o077)
         LIMIT = 1
-        class Fast(hidden.Plugin): name = "fast"
         def read():
             class Settings: limit = LIMIT
-            return Settings.limit, hidden.rate(), hidden.late(), hidden.Plugin.all == {"fast": Fast}, os.umask(0o077)
+            return Settings.limit, hidden.rate(), hidden.late(), os.umask(0o077)
         for change in "pass", "hidden.set_up()", "hidden.rate(a=2)", "LIMIT = 2":
             exec(change)
             print(call(read))
@@ -994,6 +993,15 @@ class Same(unittest.TestCase):
             with Pool(initializer=prepare) as pool: pool.submit(lambda: config.model).result()
         """
         self.assertIn("the initializer has changed config. If that is a singleton", self.run_program(text, "filch"))
+
+    def test_a_program_hears_that_a_class_registers_under_the_name_of_its_base(self):
+        text = """
+            import hidden
+            sys.stderr = sys.stdout
+            class Fast(hidden.Plugin): name = "fast"
+            call(lambda: Fast.name)
+        """
+        self.assertIn("finds 'plain' as Fast.name", self.run_program(text, "filch"))
 
     def test_what_c_code_prints_arrives(self):
         text = """

@@ -94,25 +94,22 @@ pub async fn list(
     let Some(call) = options.with else { return newest(&app, wanted, limit).await.map(Json) };
     let found = find(&app, Wanted::one(call)).await?;
     match found.jobs.first().and_then(|job| job.summary.program) {
-        Some(program) => {
-            let is_its = |job: &Kept| job.summary.program == Some(program);
-            selected(&app, wanted, limit, Some(&is_its)).await.map(Json)
-        }
+        Some(program) => of_program(&app, wanted, limit, Some(program)).await.map(Json),
         None => Ok(Json(JobList::default())),
     }
 }
 
 /// Returns the newest jobs of the whole cluster that are `wanted`.
 pub async fn newest(app: &App, wanted: Wanted, limit: usize) -> Result<JobList, Fail> {
-    selected(app, wanted, limit, None).await
+    of_program(app, wanted, limit, None).await
 }
 
-/// Returns the same, or `only` those that somebody keeps and for which this holds.
-pub async fn selected(
+/// Returns the same, or only the calls of one run of a program.
+async fn of_program(
     app: &App,
     wanted: Wanted,
     limit: usize,
-    only: Option<&(dyn Fn(&Kept) -> bool + Sync)>,
+    program: Option<u64>,
 ) -> Result<JobList, Fail> {
     let (mut views, mut next, mut programs) = (Vec::new(), None, HashSet::new());
     let away = loop {
@@ -120,8 +117,8 @@ pub async fn selected(
         let mut found = find(app, Wanted { after: next, most, ..wanted }).await?;
         let mut is_new = |job: &Kept| job.summary.program.is_none_or(|p| programs.insert(p));
         found.jobs.retain(|job| !wanted.by_program || is_new(job));
-        if let Some(only) = only {
-            found.jobs.retain(only);
+        if program.is_some() {
+            found.jobs.retain(|job| job.summary.program == program);
             found.unconfirmed.clear();
         }
         let page = here(app, found.jobs, found.unconfirmed).await?;

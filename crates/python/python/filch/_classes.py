@@ -92,7 +92,24 @@ def settle_draft(cls: type, state: tuple) -> None:
         found, *others = state
         # A forked process would call neither of these, and they may not be meant for pickle.
         unasked = ["__getattr__"] + ["__new__"] * found.keys().isdisjoint(CALLS)
-        filch_main.fill(cls, ({key: value for key, value in found.items() if key not in unasked}, *others))
+        found = {key: value for key, value in found.items() if key not in unasked}
+        if getattr(found.get("__setstate__"), "__module__", None) == cls.__module__:
+            found["__setstate__"] = postponing(cls, found["__setstate__"])
+        filch_main.fill(cls, (found, *others))
+
+
+def postponing(cls: type, of_draft):
+    """Returns a `__setstate__` that sets plain attributes, and leaves the rest to the real one: that of a draft has only copies of the variables."""
+
+    def set_state(one, state) -> None:
+        if type(state) is not dict or not hasattr(one, "__dict__"):
+            return of_draft(one, state)
+        vars(one).update(state)
+        # Else these are all that it has, as in a forked process.
+        if any(name in vars(base) for base in type(one).__mro__[:-1] for name in ("__getstate__", *CALLS)):
+            filch_main.postponed.setdefault(cls, []).append((one, state))
+
+    return set_state
 
 
 def defined(where: tuple, tracked: str, definitions: tuple) -> type:

@@ -565,25 +565,12 @@ def begun(make, *args):
     for one, _ in hooks:
         one.__init_subclass__ = classmethod(lambda cls, **_: None)
     try:
-        made = skeleton(*args) if make is cloudpickle._make_skeleton_class else make(*args)
+        made = make(*args)
         unsettled.add(made)
         return made
     finally:
         for one, hook in hooks:
             one.__init_subclass__ = hook
-
-
-def skeleton(kind, name: str, bases: tuple, body: dict, tracked: str, constants: "dict | None") -> type:
-    """Makes a class without its attributes, except for the `constants` by which a module may register it."""
-    from cloudpickle import cloudpickle
-
-    if constants:
-        try:
-            return cloudpickle._make_skeleton_class(kind, name, bases, {**body, **constants}, tracked, None)
-        except Exception as error:
-            text = "the class %s could not register on a worker as it did here (%r); if functions need that, move it into a module"
-            sys.modules["filch_worker"].notes.append(text % (name, error))
-    return cloudpickle._make_skeleton_class(kind, name, bases, body, tracked, None)
 
 
 def of_enumeration(value) -> tuple | None:
@@ -663,6 +650,10 @@ def attributes(cls: type, reduced: tuple) -> tuple:
     return found, own, [(value, one._name_) for value, one in values if one._name_ in members and value is not one._value_]
 
 
+#: By their class: objects that were made before it had its `__setstate__`, each with its state.
+postponed: weakref.WeakKeyDictionary = weakref.WeakKeyDictionary()
+
+
 def fill(cls: type, state: tuple) -> None:
     """Sets the attributes of a class, and those of the members of an enumeration."""
     from cloudpickle import cloudpickle
@@ -673,6 +664,10 @@ def fill(cls: type, state: tuple) -> None:
         vars(cls._member_map_[name]).update(own)
     for value, name in values:
         cls._value2member_map_[value] = cls._member_map_[name]
+    for one, own in postponed.pop(cls, ()):
+        for key in own:
+            vars(one).pop(key, None)
+        cls.__setstate__(one, own)
 
 
 #: Values of which nothing matters but that they are the same, such as `MISSING = object()`, by program and number.

@@ -634,13 +634,13 @@ def _space_of(cls: type) -> _Space | None:
     return next((space for space in others if space and space.name_of(cls)), None)
 
 
-def _is_registered(cls: type) -> bool:
-    """Whether code of the user's modules sees a class when a worker makes it: its metaclass, or the `__init_subclass__` of a base."""
-    return _imports.defines(type(cls)) or any(_imports.defines(base) and "__init_subclass__" in vars(base) for base in cls.__mro__[1:])
-
-
-def _is_constant(value: Any) -> bool:
-    return all(map(_is_constant, value)) if type(value) in (tuple, frozenset) else type(value) in _worker.PLAIN
+def _tell_if_misread(cls: type) -> None:
+    """Warns if the `__init_subclass__` of a module finds the text of a base on workers, where the class has its own: it may register under that."""
+    hooks = [vars(base).get("__init_subclass__") for base in cls.__mro__[1:] if _imports.defines(base)]
+    for name in _names.in_values(*hooks)[0].plain & vars(cls).keys() if any(hooks) else ():
+        inherited = next((vars(base)[name] for base in cls.__mro__[1:] if name in vars(base)), None)
+        if type(inherited) is str and inherited and not _imports.is_special(name):
+            _worker.tell(f"on workers, __init_subclass__ finds {inherited!r} as {cls.__name__}.{name}; if functions use what it registers, move the class into a module")
 
 
 def offered(method: Any) -> types.ModuleType | None:
@@ -734,6 +734,8 @@ class Pickler(cloudpickle.Pickler):
             return getattr, home
         if isinstance(obj, type) and (obj.__module__ == "__main__" or _imports.defines(obj)):
             self.uses.pickled[obj] = None
+            if obj.__module__ == "__main__" and (obj.__module__, obj.__qualname__) not in sent_classes:
+                _tell_if_misread(obj)
             sent_classes[obj.__module__, obj.__qualname__] = obj
         if is_loose(obj):
             self.globals_ref.setdefault(id(vars(obj)), _VariablesOf(obj))
@@ -756,8 +758,6 @@ class Pickler(cloudpickle.Pickler):
         attributes, begin = _main.attributes(cls, reduced), _main.beginning(cls, reduced)
         self.shared.update(id(value) for value in attributes[0].values() if type(value) in LOCAL)
         versions = {key: None if key.startswith("__") else attribute_version(cls, key, value) for key, value in attributes[0].items()}
-        if begin[0] is cloudpickle._make_skeleton_class and _is_registered(cls):
-            begin = *begin[:-1], {key: value for key, value in attributes[0].items() if _is_constant(value) and not key.startswith("__")}
         space = _space_of(cls)
         name = space and space.name_of(cls)
         if not space or not name or self._is_imported(space):
