@@ -728,8 +728,13 @@ fn others_answer_with_an_output_that_is_larger_than_the_disk() {
         return;
     }
     let c = Cluster::of(&[NodeOptions::default(), NodeOptions { slots: Some(0), ..small(24) }]);
-    let id = job_id(&c.filch(["submit", "--copies", "1", "head -c 30M /dev/urandom"]).run().ok());
+    let id = job_id(
+        &c.filch(["submit", "--copies", "1", "-o", "o", "head -c 30M /dev/urandom | tee o"])
+            .run()
+            .ok(),
+    );
     for ask in [&["wait", &id][..], &["logs", &id, "0"]] {
         assert_eq!(c.nodes[1].filch(ask).run().ok().out.len(), 30 << 20, "{ask:?}");
     }
+    c.nodes[1].filch(["fetch", &id]).run().expect(4).tells(&["the disk is full"]);
 }

@@ -394,6 +394,8 @@ pub enum Reply {
 pub struct Found {
     /// Jobs kept by members that answered, newest first.
     pub jobs: Vec<Kept>,
+    /// Finished jobs and named data among them of which only one member that answered has everything, with that member.
+    pub only_at: Vec<(JobId, NodeId)>,
     /// Jobs known from earlier summaries whose keepers did not all answer.
     pub unconfirmed: Vec<JobId>,
     /// Selected jobs that were deleted. Empty for a list.

@@ -1,7 +1,9 @@
 //! Nodes that keep a job are removed from the cluster (P12).
 
-use filch_core::Input;
+use filch_core::io::ClientId;
 use filch_core::view::Role;
+use filch_core::{Input, Reply};
+use filch_types::jobs::Wanted;
 use filch_types::wire::JobState;
 use filch_types::{JobId, NodeId};
 
@@ -24,8 +26,10 @@ fn counted(w: &World, job: JobId) -> Vec<NodeId> {
     all
 }
 
-/// Removes the oldest keeper of a finished job again and again, each time as soon as it has three copies. `check` sees each moment.
-fn remove_in_turn(times: u8, check: impl Fn(&World, JobId)) {
+/// Removes the oldest keeper of a finished job again and again, each time as soon as it has three copies.
+#[test]
+fn removed_keepers_use_up_no_places() {
+    let times = 20;
     let mut w = World::new(times + 3, 2);
     let job = w.submit(1, spec(6));
     w.run_all(1000);
@@ -36,7 +40,6 @@ fn remove_in_turn(times: u8, check: impl Fn(&World, JobId)) {
         tell(&mut w, &keepers[..=n]);
         let new = (0..1200).find_map(|_| {
             w.pass_ms(100);
-            check(&w, job);
             counted(&w, job).into_iter().find(|node| !keepers.contains(node))
         });
         keepers.push(new.unwrap_or_else(|| panic!("keeper {n} is not replaced")));
@@ -50,20 +53,6 @@ fn remove_in_turn(times: u8, check: impl Fn(&World, JobId)) {
     let last = counted(&w, job);
     assert_eq!(last.len(), 3);
     assert!(last.iter().all(|n| w.nodes[n].job(job).unwrap().state == JobState::Succeeded));
-}
-
-#[test]
-fn a_new_copy_counts_only_with_its_results() {
-    remove_in_turn(3, |w, job| {
-        for node in counted(w, job) {
-            assert_eq!(w.nodes[&node].job(job).unwrap().counts.succeeded, 6, "{node:?}");
-        }
-    });
-}
-
-#[test]
-fn removed_keepers_use_up_no_places() {
-    remove_in_turn(20, |_, _| {});
 }
 
 #[test]
@@ -126,6 +115,7 @@ fn a_new_keeper_without_room_for_the_results_is_replaced() {
     for _ in 0..80 {
         w.input(new, Input::DiskFull { tasks_fit: true });
         w.pass_ms(5000);
+        assert!(!counted(&w, job).contains(&new));
     }
     let copies =
         w.nodes.values().skip(1).filter(|n| n.job(job).is_some_and(|v| v.counts.finals == 6));
@@ -139,4 +129,18 @@ fn a_new_keeper_that_is_left_alone_runs_nothing_of_a_removed_owner() {
     let before = w.launches;
     w.pass_ms(60_000);
     assert_eq!(w.launches, before);
+}
+
+#[test]
+fn a_keeper_without_the_results_is_no_second_copy() {
+    for lags in [false, true] {
+        let mut w = World::new(2, 2);
+        w.starved.extend(lags.then_some(id(2)));
+        let job = w.submit(1, spec(1));
+        w.finish_one(1000, left_a_file());
+        w.pass_ms(2000);
+        w.input(id(2), Input::Find { client: ClientId(99), wanted: Wanted::list(None, None, 9) });
+        let Some((_, Reply::Found(found))) = w.replies.last() else { panic!("no answer") };
+        assert_eq!(found.only_at, Vec::from_iter(lags.then_some((job, id(1)))));
+    }
 }

@@ -4,7 +4,7 @@
 //! requests have timed out. Nothing is gossiped or repeated. A job that was found can then be watched
 //! like any job that other nodes keep.
 
-use std::cmp::Reverse;
+use std::cmp::{Ordering, Reverse};
 use std::collections::{BTreeMap, BTreeSet};
 
 use filch_types::fact::FactBody;
@@ -56,6 +56,8 @@ struct Search {
     /// Members that have answered, this node among them.
     heard: BTreeSet<NodeId>,
     found: BTreeMap<JobId, Kept>,
+    /// For each of these: the most results that a copy has, and its node if there is only one, and the job has ended there.
+    fullest: BTreeMap<JobId, (u64, Option<NodeId>)>,
     deleted: BTreeSet<JobId>,
     /// The answers are complete up to this position: a member has more jobs after it.
     until: Option<Place>,
@@ -74,6 +76,7 @@ impl Search {
             self.until = self.until.max(Some(last));
         }
         for kept in jobs.into_iter().take(MAX_LISTED).filter(|kept| kept.counts.can_be()) {
+            self.count_copy(from, &kept);
             let known = self.found.get(&kept.summary.job);
             let fits = self.wanted.fits(kept.place(), kept.summary.state);
             if fits && known.is_none_or(|known| later(&kept, known)) && self.is_best(&kept) {
@@ -81,6 +84,27 @@ impl Search {
             }
         }
         self.cut();
+        self.fullest.retain(|job, _| self.found.contains_key(job));
+    }
+
+    /// Notes what a member says of its own copy. Named data are whole without a result.
+    fn count_copy(&mut self, from: NodeId, kept: &Kept) {
+        if kept.holders.iter().all(|(holder, _)| *holder != from) {
+            return;
+        }
+        let own = match kept.data {
+            Some(_) => (0, Some(from)),
+            None => (
+                kept.counts.succeeded + kept.counts.failed,
+                kept.summary.state.is_over().then_some(from),
+            ),
+        };
+        let merge = |most: &mut (u64, Option<NodeId>)| match own.0.cmp(&most.0) {
+            Ordering::Greater => *most = own,
+            Ordering::Equal => most.1 = None,
+            Ordering::Less => {}
+        };
+        self.fullest.entry(kept.summary.job).and_modify(merge).or_insert(own);
     }
 
     /// Returns whether nobody has told of more calls of the same program. What others told of fewer is dropped.
@@ -153,12 +177,14 @@ impl Node {
             next: Vec::new(),
             heard: BTreeSet::new(),
             found: BTreeMap::new(),
+            fullest: BTreeMap::new(),
             deleted: tombstones.map(|(id, _)| *id).collect(),
             until: None,
         };
         let (jobs, more) = self.kept(&wanted);
         search.hear(self.cx.me, jobs, more);
         let there = self.cx.peers.iter().filter(|(_, p)| p.alive() && p.is_connected());
+        let there = there.filter(|(id, _)| !self.cx.removed.contains(id));
         let mut members: Vec<NodeId> = there.map(|(id, _)| *id).collect();
         if let Some(keepers) = self.members_heard_of(wanted.first).filter(|_| wanted.is_one()) {
             // The members of R usually suffice; others are asked only if those know nothing.
@@ -242,7 +268,9 @@ impl Node {
         };
         let away = self.cx.peers.iter().filter(silent).map(|(id, _)| *id).collect();
         let deleted = search.deleted.into_iter().take(MAX_TOMBSTONES).collect();
-        let found = Found { jobs, unconfirmed, deleted, away, next: search.until };
+        let only_at =
+            search.fullest.into_iter().filter_map(|(job, (_, node))| Some((job, node?))).collect();
+        let found = Found { jobs, only_at, unconfirmed, deleted, away, next: search.until };
         match seeker {
             Seeker::Client(client) => self.cx.emit(Output::Reply(client, Reply::Found(found))),
             Seeker::Job { waits, other } => self.other_found(waits, other, &found),

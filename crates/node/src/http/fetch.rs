@@ -22,6 +22,7 @@ use super::{App, SharedApp, input, relay};
 use crate::delivery::collect::{self, Left};
 use crate::delivery::{Destination, Note, write_somehow};
 use crate::events::Happening;
+use crate::transfer::{Kind, TransferError};
 
 /// Time between two lines.
 const PACE: Duration = Duration::from_millis(100);
@@ -139,7 +140,8 @@ async fn write(
         let beat = Duration::from_millis(routes::HEARTBEAT_MS);
         let mut write = std::pin::pin!(async {
             let brought = app.fetcher.fetch(&blobs, &from, &|_| ()).await;
-            missing = brought.err().filter(|e| !e.away.is_empty()).or(missing.take());
+            let may_pass = |e: &TransferError| !e.away.is_empty() || e.kind == Kind::Full;
+            missing = brought.err().filter(may_pass).or(missing.take());
             write_somehow(&app.tools, manifest, &to, &makers, files, &from).await
         });
         let written = loop {
@@ -155,7 +157,7 @@ async fn write(
         }
     }
     app.deliveries.note_files();
-    if let Some(why) = missing {
+    if let Some(why) = missing.filter(|e| e.kind != Kind::Full || done.view().failed > 0) {
         // All others are written. The same request goes on here once those nodes are back.
         return Err(input::not_fetched(app, "output files", &why).await.into());
     }

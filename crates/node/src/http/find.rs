@@ -182,7 +182,8 @@ mod tests {
     fn a_prefix_names_a_job_only_if_it_can_mean_no_other() {
         let (job, other) = (JobId([1; 32]), JobId([2; 32]));
         let (jobs, deleted, away) = Default::default();
-        let one = Found { jobs, unconfirmed: vec![job], deleted, away, next: None };
+        let one =
+            Found { only_at: Vec::new(), jobs, unconfirmed: vec![job], deleted, away, next: None };
         assert_eq!(rivals(&one), None);
         assert!(rivals(&Found { next: Some((9, job)), ..one.clone() }).is_some());
         assert!(rivals(&Found { deleted: vec![other], ..one.clone() }).is_some());

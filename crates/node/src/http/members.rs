@@ -8,8 +8,7 @@ use axum::body::Body;
 use axum::extract::State;
 use data_encoding::HEXLOWER;
 use filch_api::{
-    Admissions, AdmitAnswer, AdmitRequest, Admitted, Code, ExpelRequest, Expelled, JobSummary,
-    NodeRef, routes,
+    Admissions, AdmitAnswer, AdmitRequest, Admitted, Code, ExpelRequest, Expelled, NodeRef, routes,
 };
 use filch_core::Input;
 use filch_net::{Certificate, Command, Refused, Rights, Standing};
@@ -17,8 +16,9 @@ use filch_types::NodeId;
 use filch_types::jobs::{Kept, MAX_LISTED, Wanted};
 use filch_types::manifest::NamedData;
 
+use super::find::find;
 use super::problem::{Fail, fail};
-use super::{App, SharedApp, input, jobs};
+use super::{App, SharedApp, input};
 use crate::clock::Clock;
 use crate::store::data_dir;
 
@@ -179,6 +179,9 @@ pub async fn remove(State(app): State<SharedApp>, body: Body) -> Result<Json<Exp
         let why = format_args!("`{}` is this machine", request.node);
         return Err(fail(Code::Refused, why).hint("remove it on another member"));
     }
+    // Two removals must not count on each other's copies.
+    static ONE: tokio::sync::Mutex<()> = tokio::sync::Mutex::const_new(());
+    let _turn = ONE.lock().await;
     let mut done = Expelled { nodes: Vec::new(), let_in: Vec::new(), unasked: false };
     if let Some(going) = meant.iter().find(|c| !request.force && is_member(&app, c.node)) {
         match tokio::time::timeout(ASKING, last_copies(&app, going.node)).await {
@@ -200,29 +203,35 @@ pub async fn remove(State(app): State<SharedApp>, body: Body) -> Result<Json<Exp
 }
 
 /// Returns named data and finished jobs that a node has, and no other member that is there. `None` if it is not there itself.
-async fn last_copies(app: &App, node: NodeId) -> Option<Vec<JobSummary>> {
+async fn last_copies(app: &App, node: NodeId) -> Option<Vec<Kept>> {
     let is_there = move |n: &filch_core::Node| n.peers().iter().any(|p| p.id == node && p.alive);
     app.driver.read(is_there).await.ok().filter(|there| *there)?;
-    let is_last = |job: &Kept| {
-        let holders = job.holders.iter().map(|(holder, _)| *holder).filter(|h| is_member(app, *h));
-        (job.data.is_some() || job.summary.state.is_over()) && holders.eq([node])
-    };
     let mut all = Vec::new();
     for data in [true, false] {
-        let wanted = Wanted { data, ..Wanted::list(None, None, 0) };
-        let list = jobs::selected(app, wanted, MAX_LISTED, Some(&is_last)).await.ok();
-        all.extend(list.filter(|list| list.away.iter().all(|away| away.id != node))?.jobs);
+        let mut wanted = Wanted { data, ..Wanted::list(None, None, MAX_LISTED as u16) };
+        while all.len() <= NAMED {
+            let found = find(app, wanted).await.ok().filter(|found| !found.away.contains(&node))?;
+            all.extend(
+                found
+                    .jobs
+                    .into_iter()
+                    .filter(|job| found.only_at.contains(&(job.summary.job, node))),
+            );
+            wanted.after = found.next;
+            if found.next.is_none() {
+                break;
+            }
+        }
     }
     Some(all)
 }
 
 /// Returns the refusal of a removal that would take these last copies along.
-fn would_lose(jobs: &[JobSummary]) -> Fail {
-    let name =
-        |job: &JobSummary| match job.data.as_ref().filter(|data| NamedData::is_name(&data.name)) {
-            Some(data) => format!("data {}@{}", data.name, data.version),
-            None => format!("job {}", job.job.short()),
-        };
+fn would_lose(jobs: &[Kept]) -> Fail {
+    let name = |job: &Kept| match job.data.as_ref().filter(|data| NamedData::is_name(&data.name)) {
+        Some(data) => format!("data {}@{}", data.name, data.version),
+        None => format!("job {}", job.summary.job.short()),
+    };
     let names = Vec::from_iter(jobs.iter().take(NAMED).map(name)).join(", ");
     let more = if jobs.len() > NAMED { ", and more" } else { "" };
     fail(
@@ -235,6 +244,7 @@ fn would_lose(jobs: &[JobSummary]) -> Fail {
 /// Tells the others of a decision, and keeps it.
 async fn decided(app: &SharedApp, news: Vec<Certificate>) -> Result<(), Fail> {
     let told = app.net.command(Command::Certified(news));
+    tell_core(app);
     let keeper = app.clone();
     if !tokio::task::spawn_blocking(move || keep(&keeper)).await.unwrap_or(false) {
         tokio::spawn(keep_at_last(app.clone()));

@@ -50,7 +50,10 @@ impl Job {
             return false;
         }
         match *node == cx.me {
-            true => self.members_ahead(cx).next().is_some(),
+            true => {
+                self.counts().finals < self.counts().total
+                    && self.unheard_members(cx).next().is_some()
+            }
             false => self.state.is_over() && !self.sync.was_settled(node),
         }
     }

@@ -138,8 +138,12 @@ impl Job {
             && self.replication.held()
             && !fold.complete()
             && (self.state.is_over() || !cx.disk_is_full());
-        let is_ahead = move |p: &NodeId| self.sync.ahead.contains(p) && !self.sync.lacks(p);
-        self.living_members(cx).filter(move |p| lacks && is_ahead(p))
+        self.unheard_members(cx).filter(move |_| lacks)
+    }
+
+    /// Returns the living members of R that may have any facts which never came here.
+    pub fn unheard_members(&self, cx: &Cx) -> impl Iterator<Item = NodeId> {
+        self.living_members(cx).filter(|p| self.sync.ahead.contains(p) && !self.sync.lacks(p))
     }
 
     /// Compares the facts here with those of another node, if they may differ.
