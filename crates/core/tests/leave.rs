@@ -178,3 +178,18 @@ fn a_job_goes_on_where_it_is_and_alone_nobody_leaves() {
     assert!(!leaves(&mut w, 1, job), "nobody else is there");
     assert_eq!(keepers(&w, job), [id(1)]);
 }
+
+#[test]
+fn a_lost_copy_goes_to_no_node_that_is_too_small_for_the_results() {
+    let mut w = World::new(4, 2);
+    let job = w.submit(1, spec(1));
+    w.finish_one(1000, printed(filch_types::BlobId([7; 32]), 600 << 20));
+    w.pass_ms(10_000);
+    let spare = (1..=4).find(|n| !keepers(&w, job).contains(&id(*n))).unwrap();
+    w.kill(1);
+    for (free, copies) in [(500, 2), (900, 3)] {
+        has_free(&mut w, spare, free);
+        w.pass_ms(400_000);
+        assert_eq!(keepers(&w, job).len(), copies, "{free} MB");
+    }
+}

@@ -89,6 +89,11 @@ impl Peer {
             |load: &Load| load.disk_free.saturating_sub(bytes) >= 2 * Load::kept_free(load.disk);
         self.load.as_deref().is_none_or(spare)
     }
+    /// Returns whether so many bytes would leave the peer short of room, and take more than half of what it has.
+    pub fn is_filled_by(&self, bytes: u64) -> bool {
+        !self.can_spare(bytes)
+            && self.load.as_deref().is_some_and(|load| bytes > load.disk_free / 2)
+    }
     /// Returns when the peer was last heard from.
     pub fn last_heard(&self) -> Timestamp {
         self.last_heard

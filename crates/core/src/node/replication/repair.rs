@@ -146,6 +146,8 @@ impl Job {
         }
         let mut others = cx.usable_peers();
         others.retain(|p| !members.contains(p) && !self.replication.has_left(p) && has_room(cx, p));
+        let results = self.facts.fold().bytes();
+        others.retain(|p| cx.peers.get(p).is_some_and(|peer| !peer.is_filled_by(results)));
         if let Some(new) = cx.one_heard_of_late(others) {
             tracing::info!(job = ?self.id, peer = ?new, "copies are missing for long: another node is to keep the job");
             self.make_fact(FactBody::AddReplica(new), FactOrigin::Here, cx);

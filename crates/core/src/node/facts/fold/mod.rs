@@ -96,6 +96,8 @@ pub(crate) struct Fold {
     tree: Tree,
     /// Usage of all attempts whose results are here.
     used: Usage,
+    /// Length of the blobs that the facts name, each as often as it is named.
+    bytes: u64,
 }
 
 /// Changes that a fact brought.
@@ -142,6 +144,7 @@ impl Fold {
             awaited: Awaited::new(&spec.after),
             tree: Tree::new(spec),
             used: Usage::default(),
+            bytes: 0,
         };
         fold.recompute_ready();
         fold
@@ -162,6 +165,7 @@ impl Fold {
             // It was hidden, and what it says still counts.
             return change;
         }
+        self.bytes = fact.closure().fold(self.bytes, |sum, blob| sum.saturating_add(blob.len));
         match &fact.body {
             FactBody::ResultBatch(runs) => {
                 let mut info =

@@ -20,6 +20,10 @@ impl Fold {
     pub fn used(&self) -> Usage {
         self.used
     }
+    /// Returns the most bytes that the blobs of the results take.
+    pub fn bytes(&self) -> u64 {
+        self.bytes
+    }
     /// Whether the fact is in.
     pub fn has(&self, id: &FactId) -> bool {
         self.ids.contains(id)
