@@ -988,6 +988,8 @@ fn an_input_that_is_moved_to_where_nothing_comes_back_stays() {
         ("test ! -e ../packed && mkdir .cache && touch .cache/x && rm $1", None),
         ("mv $1 $TMPDIR", None),
         ("mv $1 $TMPDIR; exit 1", Some("exit")),
+        ("mkdir -p ../../done/a; mv $1 ../../done/a", Some("`../../done")),
+        ("mv $1 ../../done/a/again", Some("`../../done")),
     ];
     for (script, why) in moves {
         std::fs::write(n.work().join("a.csv"), "only copy").unwrap();
@@ -1439,4 +1441,44 @@ fn a_command_says_that_it_may_not_write_so_long_a_file() {
     let c = Cluster::start(1);
     let done = c.nodes[0].shell("ulimit -f 100; seq 1000000 | filch run --stdin wc -l").run();
     done.expect(125).tells(&["too large", "ulimit -f"]);
+}
+
+#[test]
+fn a_pattern_goes_through_links_as_in_a_shell() {
+    let c = Cluster::start(1);
+    let task =
+        "'mkdir -p w res/a; echo 1 >res/a/r; echo 2 >w/r; ln -s ../w res/b; ln -s /etc res/c'";
+    let run = |outputs| format!("rm -rf res; filch run -q {outputs} {task}; cat res/*/*");
+    let (one, any) = (run("-o 'res/*/r' -o '?res/*/passwd'"), run("-o 'res/**/r'"));
+    transcript(&c.nodes[0], &[(&one, "1\n2\n"), (&any, "1\n")]);
+    c.down();
+}
+
+#[test]
+fn writers_in_the_background_are_found_whatever_their_name_and_descent() {
+    let c = Cluster::start(1);
+    let n = &c.nodes[0];
+    let script = "printf '#!/bin/sh\\nsleep .5; echo late' > обработка.sh; chmod +x *.sh";
+    let nested = "filch map -q --array 1-40 -o 'n{}' '( ( (sleep .05; echo) & ) & ) >{out} &'";
+    transcript(
+        n,
+        &[
+            (
+                &format!("{script}; filch run -q -o o './обработка.sh >o & sleep .1'; cat o"),
+                "late\n",
+            ),
+            (&format!("{nested}; cat n* | wc -l"), "40\n"),
+        ],
+    );
+    let cut = n.filch(["run", "--here", "exec >log 2>&1; sleep 600 &"]).run();
+    cut.ok().tells(&["log` open for writing: it is ended"]);
+    c.down();
+}
+
+#[test]
+fn what_a_task_does_to_its_stdout_does_not_reach_the_next_one() {
+    let c = Cluster::of(&[NodeOptions { slots: Some(1), ..NodeOptions::default() }]);
+    let line = "filch run -q 'flock -n /dev/stdout stat -Lc %a /dev/stdout; chmod 400 /dev/stdout; flock 1'";
+    transcript(&c.nodes[0], &[(line, "600\n"), (line, "600\n")]);
+    c.down();
 }

@@ -15,8 +15,6 @@ const MOST: usize = 1000;
 /// Age at which a change has another time than the next one: on every file system, and on those whose times have parts of a second.
 const SETTLED: Duration = Duration::from_secs(3);
 const SETTLED_FINE: Duration = Duration::from_millis(500);
-/// Type of the file system in memory. There, a write through a memory map changes no time.
-const TMPFS: rustix::fs::FsWord = 0x0102_1994;
 
 /// What every write to a file changes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -43,9 +41,8 @@ impl Version {
         let (Ok(seconds), Ok(nanos @ 0..1_000_000_000)) = (seconds, nanos) else { return false };
         let age = now.saturating_sub(Duration::new(seconds, nanos));
         let is_settled = age > if nanos == 0 { SETTLED } else { SETTLED_FINE };
-        let in_memory = rustix::fs::fstatfs(file).map_or(true, |fs| fs.f_type == TMPFS);
         // Of several writes through a memory map, only the first one after a sync changes the time.
-        is_settled && !in_memory && file.sync_data().is_ok()
+        is_settled && !filch_disk::is_in_memory(file) && file.sync_data().is_ok()
     }
 }
 

@@ -219,7 +219,8 @@ fn is_shared(stdin: (u64, u64)) -> bool {
 }
 
 fn parent_of(pid: &str) -> Option<String> {
-    let status = std::fs::read_to_string(format!("/proc/{pid}/status")).ok()?;
+    let status = std::fs::read(format!("/proc/{pid}/status")).ok()?;
+    let status = String::from_utf8_lossy(&status);
     let line = status.lines().find_map(|l| l.strip_prefix("PPid:"))?;
     Some(line.trim().to_owned()).filter(|parent| parent != "0")
 }

@@ -31,6 +31,12 @@ pub struct Space {
     pub total: u64,
 }
 
+/// Returns whether a file or directory may be on tmpfs. There, a write through a memory map changes no time.
+pub fn is_in_memory(file: &File) -> bool {
+    const TMPFS: rustix::fs::FsWord = 0x0102_1994;
+    rustix::fs::fstatfs(file).map_or(true, |fs| fs.f_type == TMPFS)
+}
+
 /// Makes a directory that only this user may enter, unless it is there.
 ///
 /// # Errors

@@ -1,15 +1,15 @@
 //! Compares the directory of a task with what was in it before: to bring back what the task has
 //! made or changed, or to tell its user what does not come back.
 
-use std::cell::LazyCell;
+use std::cell::{LazyCell, RefCell};
 use std::collections::{BTreeMap, HashMap, VecDeque};
-use std::fs::{self, Metadata};
+use std::fs::{self, File, Metadata};
 use std::io;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use filch_types::{Change, Unclaimed, limits, text};
+use filch_types::{BlobId, Change, Unclaimed, limits, text};
 use rustix::fs::{AtFlags, CWD, Timespec, Timestamps, UTIME_OMIT, utimensat};
 
 use crate::declared::is_hidden;
@@ -46,7 +46,22 @@ impl Stamp {
 
 /// Entries of the directory of a task before it starts.
 #[derive(Debug, Default)]
-pub(crate) struct Before(HashMap<PathBuf, Stamp>);
+pub(crate) struct Before {
+    stamps: HashMap<PathBuf, Stamp>,
+    /// Contents of the files whose times do not show every change, until they have been compared.
+    contents: RefCell<Vec<(PathBuf, BlobId)>>,
+}
+
+/// Returns whether the times of a file, or of those in a directory, may stay the same when it is written.
+pub(crate) fn hides_writes(path: &Path) -> bool {
+    File::open(path).is_ok_and(|file| filch_disk::is_in_memory(&file))
+}
+
+/// Returns the hash of a regular file.
+pub(crate) fn content(path: &Path) -> Option<BlobId> {
+    let hash = blake3::Hasher::new().update_reader(File::open(path).ok()?).ok()?.finalize();
+    Some(BlobId(*hash.as_bytes()))
+}
 
 impl Before {
     /// Notes what is in the directory. Files get an earlier time, because a clock may stand still
@@ -63,6 +78,7 @@ impl Before {
             },
         };
         let (mut before, mut of_length) = (HashMap::new(), HashMap::new());
+        let (mut contents, hides_writes) = (Vec::new(), hides_writes(dir));
         let mut directories = vec![PathBuf::new()];
         while let Some(inner) = directories.pop() {
             for entry in fs::read_dir(dir.join(&inner))? {
@@ -81,19 +97,34 @@ impl Before {
                     )?;
                     meta = fs::symlink_metadata(&at)?;
                 }
+                if hides_writes && meta.is_file() {
+                    contents.extend(content(&at).map(|hash| (name.clone(), hash)));
+                }
                 before.insert(name, Stamp::of(&meta));
             }
         }
-        Ok(Self(before))
+        Ok(Self { stamps: before, contents: contents.into() })
+    }
+
+    /// Gives a new time to the files that have changed without getting one.
+    fn show_writes(&self, dir: &Path) {
+        for (name, hash) in self.contents.take() {
+            let path = dir.join(&name);
+            let is_still = |meta| self.stamps.get(&name).is_some_and(|old| old.is_still(&meta));
+            if fs::symlink_metadata(&path).is_ok_and(is_still) && content(&path) != Some(hash) {
+                let _ = File::open(path).and_then(|file| file.set_modified(SystemTime::now()));
+            }
+        }
     }
 
     /// Returns whether an entry of the directory is new or changed. New hidden directories are not collected, nor new hidden
     /// files at the top: the directory is the home of the task's programs. One that went along, such as `.git`, is like any other.
     pub(crate) fn pick(&self, dir: &Path, path: &Path) -> Pick {
+        self.show_writes(dir);
         let Ok(meta) = fs::symlink_metadata(dir.join(path)) else { return Pick::Skip };
         let own = if meta.is_dir() { path.file_name().map_or(path, Path::new) } else { path };
         let is_kept_out = own.parent() == Some(Path::new("")) && is_hidden(own);
-        match self.0.get(path) {
+        match self.stamps.get(path) {
             Some(old) if old.file.is_none() && meta.is_dir() => Pick::Enter,
             Some(old) if old.is_still(&meta) => Pick::Skip,
             None if is_kept_out => Pick::Skip,
@@ -106,7 +137,11 @@ impl Before {
 
     /// Returns the first input that is there, but not as it was.
     pub(crate) fn changed_input(&self, dir: &Path) -> Option<&Path> {
-        self.0.keys().map(PathBuf::as_path).filter(|path| self.pick(dir, path) == Pick::Take).min()
+        self.stamps
+            .keys()
+            .map(PathBuf::as_path)
+            .filter(|path| self.pick(dir, path) == Pick::Take)
+            .min()
     }
 
     /// Returns the entries that are not there any more, sorted.
@@ -117,7 +152,7 @@ impl Before {
                 matches!(e.kind(), io::ErrorKind::NotFound | io::ErrorKind::NotADirectory)
             })
         };
-        let mut all: Vec<PathBuf> = self.0.keys().filter(gone).cloned().collect();
+        let mut all: Vec<PathBuf> = self.stamps.keys().filter(gone).cloned().collect();
         all.sort_unstable();
         all
     }
@@ -133,7 +168,7 @@ impl Before {
     ) -> Option<(PathBuf, PathBuf)> {
         let mut lost = BTreeMap::new();
         let by_file = LazyCell::new(|| {
-            HashMap::<_, _>::from_iter(self.0.iter().map(|(path, stamp)| (stamp.file, path)))
+            HashMap::<_, _>::from_iter(self.stamps.iter().map(|(path, stamp)| (stamp.file, path)))
         });
         let mut directories = vec![PathBuf::new()];
         while let Some(inner) = directories.pop() {
@@ -142,7 +177,7 @@ impl Before {
                 let Ok(kind) = entry.file_type() else { continue };
                 if kind.is_dir() {
                     directories.extend(Some(path).filter(|path| path != Path::new(".cache")));
-                } else if kind.is_file() && !self.0.contains_key(&path) && !is_output(&path) {
+                } else if kind.is_file() && !self.stamps.contains_key(&path) && !is_output(&path) {
                     let moved = entry
                         .metadata()
                         .ok()
@@ -159,6 +194,7 @@ impl Before {
 
     /// Returns an example of each kind of change.
     pub(crate) fn examples(&self, dir: &Path) -> Vec<Unclaimed> {
+        self.show_writes(dir);
         let mut found: Vec<Unclaimed> = Vec::new();
         let mut add = |change, path: &Path, end: &str| {
             let path = format!("{}{end}", text::from_path(path));
@@ -173,7 +209,7 @@ impl Before {
                 looked_at += 1;
                 let path = inner.join(entry.file_name());
                 let Ok(meta) = entry.metadata() else { continue };
-                let old = self.0.get(&path);
+                let old = self.stamps.get(&path);
                 // Nor is what Python keeps of modules anybody's result.
                 if looked_at > MAX_LOOKED_AT
                     || old.is_none() && (is_hidden(&path) || path.ends_with("__pycache__"))

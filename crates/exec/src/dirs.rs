@@ -58,6 +58,8 @@ pub struct Workspace {
     ahead: (Option<Fresh>, bool),
     /// Files before the task starts, if its changes matter.
     before: Before,
+    /// Time at which these were noted, by the clock of files.
+    noted: (i64, i64),
     pub(crate) inputs: LargeInputs,
 }
 
@@ -74,6 +76,7 @@ impl Workspace {
             temp: None,
             ahead: (None, false),
             before,
+            noted: (0, 0),
             inputs,
         }
     }
@@ -168,6 +171,8 @@ impl Workspace {
         if wanted {
             self.remove_strays();
             self.before = Before::of(self.work()?)?;
+            let now = rustix::time::clock_gettime(rustix::time::ClockId::RealtimeCoarse);
+            self.noted = (now.tv_sec, now.tv_nsec);
         }
         self.inputs.note();
         Ok(())
@@ -209,6 +214,28 @@ impl Workspace {
         let entries = fs::read_dir(&self.root).into_iter().flatten().flatten();
         let strays = entries.filter(|entry| !is_of_slot(&entry.file_name().to_string_lossy()));
         strays.inspect(|entry| remove(&entry.path())).map(|entry| entry.file_name().into()).min()
+    }
+
+    /// Returns what a task has made or changed beside the directories of the slots while this one ran, as seen from one of them.
+    /// It stays: it may be that of another slot.
+    pub(crate) fn stray_above(&self) -> Option<PathBuf> {
+        let list = |dir: &Path| fs::read_dir(dir).into_iter().flatten().flatten();
+        let is_own = |name: &str| {
+            name == LOCK || name.strip_prefix('s').is_some_and(|n| n.parse::<u64>().is_ok())
+        };
+        let top = self.root.parent()?;
+        let mut left =
+            Vec::from_iter(list(top).filter(|e| !is_own(&e.file_name().to_string_lossy())));
+        while let Some(entry) = left.pop() {
+            let Ok(meta) = entry.metadata() else { continue };
+            if (meta.ctime(), meta.ctime_nsec()) >= self.noted {
+                return Some(Path::new("..").join(entry.path().strip_prefix(top).ok()?));
+            }
+            if meta.is_dir() {
+                left.extend(list(&entry.path()));
+            }
+        }
+        None
     }
 
     /// Returns examples of what the task has changed in its working directory.

@@ -115,7 +115,7 @@ fn count_memory(base: &Path) -> io::Result<()> {
 /// Returns the directory of the group of this process.
 fn own() -> io::Result<PathBuf> {
     let (groups, mounts) =
-        (fs::read_to_string("/proc/self/cgroup")?, fs::read_to_string("/proc/self/mountinfo")?);
+        (fs::read_to_string("/proc/self/cgroup")?, crate::procs::read("/proc/self/mountinfo")?);
     place(&groups, &mounts).ok_or_else(|| io::Error::other("no control groups of version 2"))
 }
 

@@ -129,7 +129,8 @@ fn collect(
                 let pattern = Pattern::new(&task.pattern(wanted, paths), path);
                 let pick = &|path: &Path| pattern.pick(path);
                 let may_lead = &|to: &Path| pattern.has(to);
-                collector.selected(Selection { pick, may_lead, ..Selection::ALL })?
+                let passes = &|link: &Path| pattern.passes(link);
+                collector.selected(Selection { pick, may_lead, passes, ..Selection::ALL })?
             }
             kind => named(path, &source?, kind, &mut stored, &mut collector)?,
         };
@@ -192,7 +193,8 @@ fn changes(
         }
         pick => pick,
     };
-    let above = workspace.remove_strays();
+    let above =
+        workspace.remove_strays().or_else(|| removed.first().and_then(|_| workspace.stray_above()));
     let is_taken = |path: &Path| path == Path::new("") || changed(path) != Pick::Skip;
     let comes_back = |path: &Path| declared.names(path) || path.ancestors().all(is_taken);
     let hidden = (ended == Ended::Well).then(|| workspace.left_behind(&removed, &comes_back));
@@ -214,6 +216,7 @@ fn changes(
         may_lead: &|to| declared.has_freely(to),
         skips_odd: ended == Ended::Failed,
         removed: &removed,
+        ..Selection::ALL
     })?;
     let Some(path) = stray.get().filter(|_| ended == Ended::Well) else { return Ok(found) };
     let up = "../".repeat(task.step.launch.below().split('/').count());

@@ -16,6 +16,12 @@ pub(crate) struct Proc {
     pub zombie: bool,
 }
 
+/// Reads a file of `/proc`. Names in it need not be UTF-8: Linux cuts those of processes after 15 bytes.
+pub(crate) fn read(path: impl AsRef<std::path::Path>) -> std::io::Result<String> {
+    let lossy = |e: std::string::FromUtf8Error| String::from_utf8_lossy(e.as_bytes()).into_owned();
+    Ok(String::from_utf8(fs::read(path)?).unwrap_or_else(lossy))
+}
+
 /// Returns all visible processes.
 pub(crate) fn all() -> Vec<Proc> {
     let entries = fs::read_dir("/proc").into_iter().flatten().flatten();
@@ -24,7 +30,7 @@ pub(crate) fn all() -> Vec<Proc> {
 
 /// Returns the process with this id.
 pub(crate) fn one(pid: i32) -> Option<Proc> {
-    parse(pid, &fs::read_to_string(format!("/proc/{pid}/stat")).ok()?)
+    parse(pid, &read(format!("/proc/{pid}/stat")).ok()?)
 }
 
 /// Parses a line of `/proc/PID/stat`. The process name may contain anything, so the fields are
@@ -70,7 +76,7 @@ pub(crate) fn memory_of(root: u32) -> u64 {
 /// Returns the memory in bytes of all processes that this process has started, with what several of them share counted once. Takes longer.
 pub(crate) fn own_memory_of_children() -> u64 {
     let pss = |pid: &i32| {
-        let sizes = fs::read_to_string(format!("/proc/{pid}/smaps_rollup")).ok()?;
+        let sizes = read(format!("/proc/{pid}/smaps_rollup")).ok()?;
         let line = sizes.lines().find_map(|line| line.strip_prefix("Pss:"))?;
         line.split_ascii_whitespace().next()?.parse::<u64>().ok()
     };
@@ -88,7 +94,7 @@ pub(crate) fn lower_io(pid: Pid) {
 
 /// Returns a size from `/proc/PID/status`.
 pub(crate) fn memory_kib(pid: i32, name: &str) -> Option<u64> {
-    let status = fs::read_to_string(format!("/proc/{pid}/status")).ok()?;
+    let status = read(format!("/proc/{pid}/status")).ok()?;
     let line = status.lines().find_map(|line| line.strip_prefix(name))?;
     line.split_ascii_whitespace().next()?.parse().ok()
 }
@@ -101,7 +107,7 @@ pub(crate) fn family(root: u32) -> Vec<i32> {
     }
     let children = |pid: i32| {
         let threads = fs::read_dir(format!("/proc/{pid}/task")).into_iter().flatten().flatten();
-        let lists = threads.filter_map(|t| fs::read_to_string(t.path().join("children")).ok());
+        let lists = threads.filter_map(|t| read(t.path().join("children")).ok());
         lists.flat_map(|l| l.split(' ').filter_map(|id| id.parse().ok()).collect::<Vec<i32>>())
     };
     let mut found: Vec<i32> = children(i32::try_from(root).unwrap_or(-1)).collect();
@@ -123,7 +129,7 @@ pub(crate) fn threads(pid: i32) -> impl Iterator<Item = Pid> {
 
 /// Returns true if the process has this file open for writing.
 pub(crate) fn writes(pid: i32, fd: i32) -> bool {
-    let info = fs::read_to_string(format!("/proc/{pid}/fdinfo/{fd}")).unwrap_or_default();
+    let info = read(format!("/proc/{pid}/fdinfo/{fd}")).unwrap_or_default();
     let flags = info.lines().find_map(|l| l.strip_prefix("flags:"));
     let flags = flags.and_then(|octal| i32::from_str_radix(octal.trim(), 8).ok());
     flags.is_some_and(|flags| flags & libc::O_ACCMODE != libc::O_RDONLY)
@@ -131,7 +137,7 @@ pub(crate) fn writes(pid: i32, fd: i32) -> bool {
 
 /// Returns the name of a process; empty if the process is gone.
 pub(crate) fn name(pid: i32) -> String {
-    let name = fs::read_to_string(format!("/proc/{pid}/comm")).unwrap_or_default();
+    let name = read(format!("/proc/{pid}/comm")).unwrap_or_default();
     name.trim_end().escape_debug().to_string()
 }
 

@@ -10,6 +10,7 @@ use filch_types::manifest::InFile;
 use filch_types::{BlobId, Mode};
 
 use super::trash::remove;
+use crate::changed::{content, hides_writes};
 
 /// Minimum length of such a file in bytes, and maximum number of them.
 const FROM: u64 = 1 << 20;
@@ -72,7 +73,12 @@ impl LargeInputs {
         let of = (file.blob, file.mode);
         let spare =
             self.spare.iter().position(|copy| copy.of == of).map(|at| self.spare.swap_remove(at));
-        if spare.as_ref().and_then(|copy| copy.move_to(to.to_owned())).is_none() {
+        let moved = spare.as_ref().and_then(|copy| copy.move_to(to.to_owned()));
+        let is_written = moved.is_some() && hides_writes(to) && content(to) != Some(file.blob);
+        if is_written {
+            remove(to);
+        }
+        if moved.is_none() || is_written {
             spare.inspect(|copy| remove(&copy.path));
             make()?;
         }

@@ -10,7 +10,7 @@ use std::os::fd::{AsFd, BorrowedFd};
 use std::time::{Duration, Instant};
 
 use rustix::buffer::spare_capacity;
-use rustix::fs::OFlags;
+use rustix::fs::{FlockOperation, Mode, OFlags};
 use rustix::io::Errno;
 
 use super::proto::Written;
@@ -102,8 +102,10 @@ impl<'a> Log<'a> {
     pub(super) fn new(file: File, pipe: Option<&'a mut Pipe>) -> io::Result<Self> {
         let from = u64::try_from(rustix::fs::fstat(&file)?.st_size).unwrap_or(0);
         if let Some(pipe) = &pipe {
-            // Earlier tasks shared this flag of the pipe, and some programs change it.
+            // Earlier tasks shared the flags, rights and lock of the pipe, and some programs change them.
             rustix::fs::fcntl_setfl(&pipe.writer, OFlags::empty())?;
+            let _ = rustix::fs::fchmod(&pipe.writer, Mode::RUSR | Mode::WUSR);
+            let _ = rustix::fs::flock(&pipe.writer, FlockOperation::Unlock);
         }
         Ok(Self { file, from, pipe })
     }

@@ -129,7 +129,7 @@ fn bytes() -> Option<(u64, u64)> {
 }
 
 fn counters(path: &str) -> Option<(u64, u64)> {
-    let text = std::fs::read_to_string(path).ok()?;
+    let text = crate::procs::read(path).ok()?;
     let field = |name: &str| {
         let line = text.lines().find_map(|line| line.strip_prefix(name))?;
         line.trim().parse().ok()

@@ -44,7 +44,7 @@ pub(super) fn since_boot() -> u64 {
 
 impl Recorder {
     pub(super) fn create(dir: &Path) -> io::Result<Self> {
-        Ok(Self { file: File::create(dir.join(FILE))?, boot: boot_id() })
+        Ok(Self { file: crate::dirs::new_file(&dir.join(FILE))?, boot: boot_id() })
     }
     /// Writes the record. An error is ignored: without the record, the task still runs.
     pub(super) fn write(&mut self, pid: i32, born: (u64, u64)) {

@@ -303,6 +303,15 @@ impl Supervised<'_> {
         let all = ended_well && self.run.outputs.is_some();
         let writer = if !all && waited >= LAST_WORDS { None } else { self.writer() };
         let Some(writer) = writer else {
+            // In the user's directory any file may be a result, or the log of a server that never ends.
+            if all
+                && self.run.launch.is_in_place()
+                && let Some(writer) = KeptFiles::any().writer()
+            {
+                self.logs.say(&format!(
+                    "the program has ended, but {writer}: it is ended, too (add `wait` if that file matters)"
+                ));
+            }
             self.phase = Phase::Killing;
             return;
         };

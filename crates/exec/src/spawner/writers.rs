@@ -10,7 +10,7 @@
 use std::fmt;
 use std::fs;
 use std::os::fd::BorrowedFd;
-use std::os::unix::fs::MetadataExt;
+use std::os::unix::fs::{FileTypeExt, MetadataExt};
 use std::path::{Path, PathBuf};
 
 use filch_types::text;
@@ -20,6 +20,8 @@ use crate::procs::{self, Proc};
 /// Maximum number of file descriptors that are checked for one process. Beyond it, a writer may be
 /// missed.
 const MAX_FILES: usize = 4096;
+/// Maximum number of searches in a row among processes that come and go.
+const MAX_SEARCHES: usize = 16;
 
 /// Files that are kept of a task.
 pub(super) struct KeptFiles {
@@ -52,13 +54,28 @@ impl KeptFiles {
         Self { logs: logs.map(file), dir: dir.to_owned(), outputs }
     }
 
+    /// Creates the search for writers of any file.
+    pub(super) fn any() -> Self {
+        Self { logs: Default::default(), dir: PathBuf::new(), outputs: vec![PathBuf::new()] }
+    }
+
     /// Returns a descendant of this process that may still write to the outputs.
     pub(super) fn writer(&self) -> Option<Writer> {
-        let all = procs::all();
-        let me = std::process::id();
-        let session = all.iter().find(|p| u32::try_from(p.pid) == Ok(me)).map_or(0, |p| p.session);
-        let left = procs::descendants(&all, me).into_iter().filter(|p| !p.zombie);
-        left.into_iter().find_map(|p| self.held_by(p, p.session != session))
+        let (me, mut before) = (std::process::id(), None);
+        // One may fork and end during a search, so it takes two that find the same processes.
+        for _ in 0..MAX_SEARCHES {
+            let all = procs::all();
+            let own = all.iter().find(|p| u32::try_from(p.pid) == Ok(me)).map_or(0, |p| p.session);
+            let left = procs::descendants(&all, me);
+            let mut alive = left.iter().filter(|p| !p.zombie);
+            let found = alive.find_map(|p| self.held_by(p, p.session != own));
+            let now = Some(Vec::from_iter(left.iter().map(|p| (p.pid, p.zombie))));
+            if found.is_some() || now == before {
+                return found;
+            }
+            before = now;
+        }
+        None
     }
 
     fn held_by(&self, p: &Proc, daemon: bool) -> Option<Writer> {
@@ -74,6 +91,8 @@ impl KeptFiles {
             let output = || {
                 let path = fs::read_link(fd.path()).ok()?;
                 self.outputs.iter().find(|o| path.starts_with(o))?;
+                let kind = fs::metadata(fd.path()).ok()?.file_type();
+                (path.is_absolute() && !kind.is_char_device()).then_some(())?;
                 Some(format!("`{}`", path.strip_prefix(&self.dir).ok()?.display()))
             };
             let file = log().or_else(output)?;

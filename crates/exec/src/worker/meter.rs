@@ -120,7 +120,7 @@ impl Meter {
 
     /// Returns the processor time of ended children in microseconds.
     fn children(&self) -> Option<u64> {
-        let stat = std::fs::read_to_string(format!("/proc/{}/stat", self.pid)).ok()?;
+        let stat = crate::procs::read(format!("/proc/{}/stat", self.pid)).ok()?;
         // The name of the program is in parentheses and may contain anything.
         let fields = stat.rsplit_once(')')?.1.split_ascii_whitespace();
         let ticks = fields.skip(13).take(2).filter_map(|ticks| ticks.parse::<u64>().ok());
