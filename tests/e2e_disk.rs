@@ -738,3 +738,44 @@ fn others_answer_with_an_output_that_is_larger_than_the_disk() {
     }
     c.nodes[1].filch(["fetch", &id]).run().expect(4).tells(&["the disk is full"]);
 }
+
+#[test]
+fn keepers_that_are_too_small_for_the_results_drop_their_part_and_work_again() {
+    if !possible("keepers_that_are_too_small_for_the_results_drop_their_part_and_work_again") {
+        return;
+    }
+    let c = Cluster::of(&[NodeOptions::default(), small(48), small(48)]);
+    let task = "head -c 3M /dev/urandom";
+    let submit = ["submit", "--on", &c.nodes[0].name, "--array", "1-20", task];
+    let id = job_id(&c.filch(submit).run().ok());
+    let printed = || c.nodes[1].filch(["wait", &id]).run().ok().out.len();
+    assert_eq!(printed(), 60 << 20);
+    until("they count as copies no longer", LONG, || {
+        let copies = c.nodes[0].job(&id)?.summary.copies;
+        check(copies == 1, copies)
+    });
+    for n in &c.nodes[1..] {
+        c.filch(["run", "--on", &n.name, "head -c 20M /dev/urandom > scratch"]).run().ok();
+    }
+    assert_eq!(printed(), 60 << 20);
+    c.down();
+}
+
+#[test]
+fn a_write_through_a_memory_map_counts_on_a_disk_in_memory() {
+    let Some(c) = with_disk("a_write_through_a_memory_map_counts_on_a_disk_in_memory", 2000) else {
+        return;
+    };
+    let n = &c.nodes[0];
+    if n.shell("command -v python3").run().code() != 0 {
+        return crate::harness::skip("a_write_through_a_memory_map", "python3 is missing");
+    }
+    std::fs::write(n.work().join("big"), vec![1; 2 << 20]).unwrap();
+    let add =
+        "import mmap; f = open('big', 'r+b'); m = mmap.mmap(f.fileno(), 0); m[0] += 1; print(m[0])";
+    let map = ["map", "-i", "big", "-o", "?none{}", "--", "python3", "-c", add, ":::", "a", "b"];
+    assert_eq!(n.filch(map).run().ok().text(), "2\n2\n");
+    n.filch(["run", "--collect", "-i", "big", "--", "python3", "-c", add]).run().ok();
+    assert_eq!(std::fs::read(n.work().join("big")).unwrap()[0], 2);
+    c.down();
+}

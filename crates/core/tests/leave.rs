@@ -193,3 +193,20 @@ fn a_lost_copy_goes_to_no_node_that_is_too_small_for_the_results() {
         assert_eq!(keepers(&w, job).len(), copies, "{free} MB");
     }
 }
+
+#[test]
+fn keepers_without_room_for_the_results_leave_once_these_are_final_elsewhere() {
+    for small in [&[3][..], &[2, 3]] {
+        let mut w = World::new(3, 2);
+        w.small.extend(small.iter().copied().map(id));
+        let job = w.submit(1, spec(2));
+        assert!(w.finish_one(1000, left_a_file()));
+        w.pass_ms(120_000);
+        assert_eq!(keepers(&w, job).len(), 3, "it still runs");
+        assert!(w.finish_one(1000, left_a_file()));
+        w.pass_ms(120_000);
+        assert_eq!(keepers(&w, job), [id(1), id(2)][..3 - small.len()]);
+        let view = w.node(1).job(job).unwrap();
+        assert_eq!((view.counts.finals, view.holders.len()), (2, 3 - small.len()));
+    }
+}

@@ -70,7 +70,7 @@ pub struct History {
     pub revoked: BTreeMap<JobId, (bool, u64)>,
     /// Revocations that were requested, done or not.
     pub revoke_asked: BTreeMap<JobId, bool>,
-    /// Nodes that were asked to give up their copies of ended jobs.
+    /// Nodes that were asked to give up their copies of ended jobs, or had no room for their results.
     pub leave_asked: BTreeSet<(usize, JobId)>,
     /// For each job, the time and state when a node first saw it end.
     pub ended: BTreeMap<JobId, (u64, JobState)>,

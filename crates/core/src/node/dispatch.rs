@@ -136,7 +136,8 @@ impl Node {
             }
             RequestKind::Manifest(job) => self.cx.read_through_next(p.peer, job),
             RequestKind::Jobs(seeker) => self.on_jobs_answer(seeker, p.peer, None),
-            RequestKind::Leave(_, client) => {
+            RequestKind::Leave(_, None) => {}
+            RequestKind::Leave(_, Some(client)) => {
                 self.cx.refuse_client(client, crate::ClientError::Unreachable);
             }
             RequestKind::Replicate(_) | RequestKind::Digest(_) | RequestKind::GetFacts(_) => {}

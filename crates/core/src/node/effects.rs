@@ -32,8 +32,8 @@ pub(super) enum RequestKind {
     },
     /// A search for jobs.
     Jobs(Seeker),
-    /// A copy that this node wants to give up for a client.
-    Leave(JobId, ClientId),
+    /// A copy that this node wants to give up, for a client or by itself.
+    Leave(JobId, Option<ClientId>),
 }
 
 /// A request that is not answered yet.

@@ -13,7 +13,7 @@ impl Job {
     /// Removes a peer from the holders of everything that it acked with an earlier store.
     fn store_changed(&mut self, p: NodeId, store: StoreId) {
         self.replication.store_changed(p, store);
-        self.sync.differs(&p);
+        self.sync.store_changed(&p);
         self.earlier.agrees(p);
         self.pins.store_changed(p, store);
         self.outbox.store_changed(p, store);

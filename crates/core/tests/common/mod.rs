@@ -147,6 +147,8 @@ pub struct World {
     pub full: BTreeSet<NodeId>,
     /// Nodes to which no files of results come.
     pub starved: BTreeSet<NodeId>,
+    /// Nodes that have no room for them.
+    pub small: BTreeSet<NodeId>,
     /// Launches so far.
     pub launches: u64,
     /// Nodes whose results have files that no job declares.
@@ -406,6 +408,10 @@ impl World {
                     self.inbox.push_back((n, Input::ClosureHeld(job)))
                 }
                 Output::FetchBlobs { .. } if self.starved.contains(&n) => {}
+                Output::FetchBlobs { fetch, .. } if self.small.contains(&n) => self.inbox.extend([
+                    (n, Input::DiskFull { tasks_fit: false }),
+                    (n, Input::FetchFailed(fetch, "no room".into())),
+                ]),
                 Output::FetchBlobs { fetch, results, .. } => {
                     let fetched = self.fetched(fetch, results.into_iter().flat_map(|r| r.1));
                     self.inbox.push_back((n, fetched))

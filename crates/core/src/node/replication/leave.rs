@@ -1,6 +1,8 @@
 //! A node that needs room gives up its copy of a job that has ended. Others go on keeping theirs, and it is no member of R any more (P12). The
 //! first of R decides who may leave, so that two members never do in favour of each other: it stays itself if another one goes.
 //!
+//! A member that has no room for the results asks by itself: the part that it has is of use to nobody, and keeps other work away.
+//!
 //! That it left is soft state. A member that has not heard of it asks it to keep the job again, and is told.
 
 use filch_types::ranges::Range;
@@ -24,7 +26,7 @@ impl Node {
         let first =
             job.replication.replicas().first().copied().filter(|first| *first != self.cx.me);
         if let Some(first) = first.filter(|first| job.is_settled_here() && self.cx.alive(*first)) {
-            return self.cx.ask(first, Request::Leave(id), RequestKind::Leave(id, client));
+            return self.cx.ask(first, Request::Leave(id), RequestKind::Leave(id, Some(client)));
         }
         let others = job.others_with_everything(&self.cx);
         let next = others.first().copied().filter(|_| first.is_none() && job.is_settled_here());
@@ -32,7 +34,7 @@ impl Node {
             job.greet_others(&mut self.cx);
             return self.cx.refuse_client(client, ClientError::Unreachable);
         };
-        self.give_up(client, id, next);
+        self.give_up(Some(client), id, next);
     }
 
     /// Handles the word of the first of R.
@@ -40,25 +42,30 @@ impl Node {
         &mut self,
         first: NodeId,
         id: JobId,
-        client: ClientId,
+        client: Option<ClientId>,
         r: &Response,
     ) {
-        let job = self.jobs.get(&id);
+        let can_go = |job: &Job| match client {
+            Some(_) => job.is_settled_here(),
+            None => job.is_at_rest() && !job.outbox.owes(&first),
+        };
         match r {
-            Response::Done if job.is_some_and(|job| job.is_settled_here()) => {
+            Response::Done if self.jobs.get(&id).is_some_and(|job| can_go(job)) => {
                 return self.give_up(client, id, first);
             }
             // It has left itself, and nobody said so; or it never had a copy.
-            Response::Refused(Refusal::UnknownJob) => {
+            Response::Refused(Refusal::UnknownJob) if client.is_some() => {
                 self.at(id, |job, cx| job.goes_on_without(first, cx));
             }
             _ => {}
         }
-        self.cx.refuse_client(client, ClientError::Unreachable);
+        if let Some(client) = client {
+            self.cx.refuse_client(client, ClientError::Unreachable);
+        }
     }
 
     /// Gives up this node's copy of a job. `next` goes on keeping it.
-    fn give_up(&mut self, client: ClientId, id: JobId, next: NodeId) {
+    fn give_up(&mut self, client: Option<ClientId>, id: JobId, next: NodeId) {
         let Some(job) = self.jobs.get_mut(&id) else { return };
         tracing::debug!(job = ?id, "the copy here is given up: others keep the job");
         job.leaves(self.cx.me, &self.cx);
@@ -72,7 +79,8 @@ impl Node {
         self.jobs.remove(&id);
         self.cx.agenda.remove(&id);
         self.cx.timers.drop_job(id);
-        let then = AfterCommit::Forgotten { askers: vec![Asker::Client(client)], job: id };
+        let askers = Vec::from_iter(client.map(Asker::Client));
+        let then = AfterCommit::Forgotten { askers, job: id };
         self.cx.commit(Vec::new(), vec![Record::Drop(id)], then);
     }
 }
@@ -80,33 +88,66 @@ impl Node {
 impl Job {
     /// Returns whether nothing is left to be done for the job here.
     pub(super) fn is_settled_here(&self) -> bool {
+        self.is_final_here() && self.outbox.is_empty()
+    }
+
+    /// Returns the same, but for results that other members have not taken.
+    fn is_final_here(&self) -> bool {
         let fold = self.facts.fold();
         let mut done = fold.done().overlapping(Range::new(0, fold.total()));
         matches!(self.state, JobState::Succeeded | JobState::Failed | JobState::Cancelled)
             && done.all(|r| fold.pins().gaps(r).is_empty())
-            && self.outbox.is_empty()
-            && self.work.is_idle()
-            && self.facts.none_coming()
-            && !self.replication.is_awaited()
+            && self.is_at_rest()
+    }
+
+    /// Returns whether nothing of the job runs or arrives here.
+    fn is_at_rest(&self) -> bool {
+        self.work.is_idle() && self.facts.none_coming() && !self.replication.is_awaited()
+    }
+
+    /// Returns the first of R that has not been removed from the cluster.
+    fn first_member(&self, cx: &Cx) -> Option<NodeId> {
+        self.replication.replicas().iter().copied().find(|n| !cx.removed.contains(n))
+    }
+
+    /// Asks to give up the copy here if results have not fit since the last time. The first of R refuses while the job runs.
+    pub(in crate::node) fn leave_if_too_small(&mut self, cx: &mut Cx) {
+        let first = self.first_member(cx).filter(|first| *first != cx.me && cx.alive(*first));
+        if std::mem::take(&mut self.replication.too_small)
+            && self.is_at_rest()
+            && let Some(first) = first
+        {
+            cx.ask(first, Request::Leave(self.id), RequestKind::Leave(self.id, None));
+        }
     }
 
     /// Returns the other members of R that have the same facts, and so the results (P4), if that is enough for these to survive. Only those count
     /// that were heard a moment ago: a machine that has nothing to say is not missed for a while.
     fn others_with_everything(&self, cx: &Cx) -> Vec<NodeId> {
-        let members = self.replication.replicas();
-        let lately = Span(2 * cx.cfg.timing.beat.0);
-        let there = |n: &NodeId| cx.alive(*n) && cx.heard_within(n, lately);
-        let has = |n: &NodeId| self.sync.is_settled(n) && there(n);
-        let others: Vec<NodeId> =
-            members.iter().copied().filter(|n| *n != cx.me && has(n)).collect();
+        let lately = |n: &NodeId| cx.heard_within(n, Span(2 * cx.cfg.timing.beat.0));
+        let others: Vec<NodeId> = self.members_in_agreement(cx).filter(lately).collect();
         let enough = others.len() >= self.r().min(self.keepers_without(cx.me, cx));
         others.into_iter().filter(|_| enough).collect()
+    }
+
+    /// Returns the other living members of R that have the same facts.
+    fn members_in_agreement(&self, cx: &Cx) -> impl Iterator<Item = NodeId> {
+        self.living_members(cx).filter(|n| self.sync.is_settled(n))
+    }
+
+    /// Returns whether another member lacks facts, and the room for them.
+    fn is_stuck(&self, n: &NodeId, cx: &Cx) -> bool {
+        *n != cx.me && cx.is_full(*n) && !self.sync.is_settled(n)
     }
 
     /// Returns the number of members besides one that keep the job or will. If those without room counted, nodes that are all short of it
     /// would wait for each other.
     fn keepers_without(&self, member: NodeId, cx: &Cx) -> usize {
-        let keeps = |n: &&NodeId| self.replication.holders.contains_key(n) || self.may_get(n, cx);
+        let keeps = |n: &&NodeId| {
+            (self.replication.holders.contains_key(n) || self.may_get(n, cx))
+                && !cx.removed.contains(n)
+                && !self.is_stuck(n, cx)
+        };
         self.replication.replicas().iter().filter(|n| **n != member).filter(keeps).count()
     }
 
@@ -133,14 +174,17 @@ impl Job {
 
     /// Answers a member that wants to give up its copy. It may if this node is the first of R, and enough others have everything.
     pub(in crate::node) fn on_leave_request(&mut self, from: NodeId, token: Token, cx: &mut Cx) {
-        let members = self.replication.replicas();
         if self.replication.in_name_only() || !self.replication.kept() {
             return cx.refuse(token, Refusal::UnknownJob);
         }
         let without = self.keepers_without(from, cx);
-        let others = self.others_with_everything(cx).into_iter().filter(|n| *n != from).count();
+        let others = match self.is_stuck(&from, cx) {
+            // No whole copy goes, so it matters less whether they are there this very moment.
+            true => self.members_in_agreement(cx).count(),
+            false => self.others_with_everything(cx).into_iter().filter(|n| *n != from).count(),
+        };
         let enough = others + 1 >= self.r().min(without);
-        if members.first() != Some(&cx.me) || !self.is_settled_here() || !enough {
+        if self.first_member(cx) != Some(cx.me) || !self.is_final_here() || !enough {
             self.greet_others(cx);
             return cx.refuse(token, Refusal::Invalid("others lack it".to_owned()));
         }

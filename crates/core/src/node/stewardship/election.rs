@@ -11,7 +11,7 @@ use filch_types::fact::FactBody;
 use filch_types::ranges::Range;
 use filch_types::record::Record;
 use filch_types::wire::{JobBeatAck, JobState};
-use filch_types::{Epoch, NodeId, limits};
+use filch_types::{Epoch, NodeId};
 
 use super::Steward;
 use super::job_limits::RateLimit;
@@ -93,9 +93,7 @@ impl Job {
         if !self.replication.held() || self.replication.role() != Role::Replica {
             return;
         }
-        if self.replication.replicas().len() < limits::MAX_REPLICAS
-            && !self.replication.replicas().contains(&me)
-        {
+        if self.replication.has_room(&cx.removed) && !self.replication.replicas().contains(&me) {
             self.make_fact(FactBody::AddReplica(me), FactOrigin::Here, cx);
         }
     }
@@ -337,7 +335,7 @@ impl Job {
 }
 
 impl Cx {
-    fn is_full(&self, n: NodeId) -> bool {
+    pub(in crate::node) fn is_full(&self, n: NodeId) -> bool {
         if n == self.me {
             self.disk_is_full()
         } else {

@@ -158,6 +158,7 @@ impl Job {
             cx.timers.set(Timer::AntiEntropy(self.id), cx.now + cx.cfg.timing.anti_entropy);
             return self.decline(cx);
         }
+        self.leave_if_too_small(cx);
         let active = self.state == JobState::Active;
         let observer = self.replication.role() == Role::Observer;
         let settled = self.living_members(cx).all(|r| self.sync.settled.contains(&r));
@@ -183,7 +184,7 @@ impl Job {
     }
 
     /// Returns the other members of R that are believed alive.
-    fn living_members(&self, cx: &Cx) -> impl Iterator<Item = NodeId> {
+    pub fn living_members(&self, cx: &Cx) -> impl Iterator<Item = NodeId> {
         self.replication.replicas().iter().copied().filter(|r| *r != cx.me && cx.alive(*r))
     }
 

@@ -47,6 +47,11 @@ impl Sync {
     pub fn differs(&mut self, p: &NodeId) {
         self.settled.remove(p);
     }
+    /// Forgets what a replica held in an earlier store.
+    pub fn store_changed(&mut self, p: &NodeId) {
+        self.settled.remove(p);
+        self.once_settled.remove(p);
+    }
     /// Notes that the facts here have changed: they are to be compared with everybody.
     pub fn facts_changed(&mut self) {
         self.settled.clear();
