@@ -125,6 +125,9 @@ impl Book {
         let entry = self.entries.entry(peer).or_insert_with(|| BookEntry::new(now + head_start));
         entry.used = self.tick;
         entry.hearsay &= source == LearntBy::Lan;
+        if source == LearntBy::Own {
+            entry.addrs.truncate(limits::MAX_ADDRS);
+        }
         let fresh: Vec<Multiaddr> =
             addrs.iter().filter(|a| !entry.addrs.contains(a)).cloned().collect();
         if fresh.is_empty() {
@@ -140,7 +143,7 @@ impl Book {
             // Addresses from other members never displace those that the node itself announced.
             LearntBy::Lan | LearntBy::Member => entry.addrs.splice(entry.addrs.len().., fresh),
         };
-        entry.addrs.truncate(limits::MAX_ADDRS);
+        entry.trim();
         if !entry.dials.refused {
             entry.dials.failures = 0;
             entry.dials.next = entry.dials.next.min(now + head_start);
@@ -221,7 +224,7 @@ impl Book {
         {
             entry.doubted.retain(|addr| !entry.addrs.contains(addr));
             entry.addrs.append(&mut entry.doubted);
-            entry.addrs.truncate(limits::MAX_ADDRS);
+            entry.trim();
         }
         let random = self.next_random();
         if let Some(dials) = self.dials(target) {
@@ -333,11 +336,11 @@ impl Book {
 
     /// Returns the connected nodes with their addresses.
     pub fn members(&self) -> impl Iterator<Item = (&PeerId, &[Multiaddr])> {
-        self.entries.iter().filter(|(_, e)| e.connected).map(|(p, e)| (p, e.addrs.as_slice()))
+        self.entries.iter().filter(|(_, e)| e.connected).map(|(p, e)| (p, e.known()))
     }
 
     pub fn addresses(&self, peer: &PeerId) -> &[Multiaddr] {
-        self.entries.get(peer).map_or(&[], |e| &e.addrs)
+        self.entries.get(peer).map_or(&[], BookEntry::known)
     }
 
     /// Assigns seeds to nodes that are connected or being dialled at the same address, so that they
@@ -395,6 +398,18 @@ impl BookEntry {
             dials: Dials::new(next),
             used: 0,
         }
+    }
+
+    /// Returns the addresses that are remembered and passed on.
+    fn known(&self) -> &[Multiaddr] {
+        &self.addrs[..self.addrs.len().min(limits::MAX_ADDRS)]
+    }
+
+    /// Keeps those, and as many of the latest others: all known ones may be old, or made up.
+    fn trim(&mut self) {
+        let beyond = self.addrs.len().saturating_sub(2 * limits::MAX_ADDRS);
+        let known = self.known().len();
+        self.addrs.drain(known..known + beyond);
     }
 
     fn is_idle(&self) -> bool {

@@ -175,3 +175,19 @@ fn a_flood_on_the_lan_displaces_no_member_and_delays_nobody_who_comes_after_it()
     let first: Vec<Target> = book.due(t + second(9)).into_iter().map(|(to, _)| to).collect();
     assert_eq!(first[..2], [Target::Peer(others[0]), Target::Peer(others[1])]);
 }
+
+#[test]
+fn a_new_address_is_tried_however_many_old_ones_there_are_and_displaces_none() {
+    let (own, others) = ids();
+    let (t, mut book) = (Instant::now(), book(own));
+    let old: Vec<Multiaddr> = (1..).take(limits::MAX_ADDRS).map(addr).collect();
+    book.learn(others[0], &old, LearntBy::Own, t);
+    for n in 100..=200 {
+        book.learn(others[0], &[addr(n)], LearntBy::Lan, t);
+    }
+    let (_, tried) = book.due(t + second(9)).remove(0);
+    assert!(tried.contains(&addr(200)) && tried.len() == 2 * old.len());
+    assert_eq!(book.addresses(&others[0]), old);
+    book.connected(others[0], Some(&addr(200)), t);
+    assert_eq!(book.addresses(&others[0])[0], addr(200));
+}
