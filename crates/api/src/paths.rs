@@ -143,6 +143,21 @@ pub fn is_planted(path: &Path, owner: u32, me: u32) -> bool {
     ![0, me].contains(&owner) && way(path).iter().rev().skip(1).any(is_open)
 }
 
+/// Returns an error if a file, or a link in its place, [is planted](is_planted).
+///
+/// # Errors
+/// Only that: the file may be missing.
+pub fn refuse_planted(path: &Path, me: u32) -> std::io::Result<()> {
+    use std::os::unix::fs::MetadataExt;
+    let mut both = [path.symlink_metadata(), path.metadata()].into_iter().flatten();
+    match both.any(|meta| is_planted(path, meta.uid(), me)) {
+        true => {
+            Err(std::io::Error::other("it belongs to another user, and anybody can write there"))
+        }
+        false => Ok(()),
+    }
+}
+
 /// Returns the directories and links that the system passes to open a path, and last what it arrives at.
 pub fn way(path: &Path) -> Vec<PathBuf> {
     let names = |path: PathBuf| path.iter().rev().map(OsString::from).collect::<Vec<_>>();

@@ -39,7 +39,9 @@ impl ClusterKey {
             return Err(malformed());
         }
         let mode = meta.permissions().mode() & 0o777;
-        let own = meta.uid() == rustix::process::geteuid().as_raw();
+        let me = rustix::process::geteuid().as_raw();
+        filch_api::paths::refuse_planted(path, me).map_err(failed)?;
+        let own = meta.uid() == me;
         if mode & (if own { 0o077 } else { 0o007 }) != 0 {
             let path = path.display();
             let message = format!("other users can read the cluster key {path} (mode {mode:03o})");
@@ -84,5 +86,14 @@ mod tests {
         write("abc\n", 0o600);
         assert!(refused(&path).contains("64 hex digits"));
         assert!(refused(&tmp.path().join("no")).starts_with("cannot read"));
+        write(&key.to_text(), 0o640);
+        std::fs::set_permissions(&tmp, std::fs::Permissions::from_mode(0o1777)).unwrap();
+        // Only root can give a file away.
+        if std::os::unix::fs::chown(&path, Some(54321), None).is_ok() {
+            assert!(refused(&path).contains("belongs to another user"));
+            let refusal = crate::store::data_dir::check_ours;
+            std::fs::rename(&path, tmp.path().join("cluster.key")).unwrap();
+            assert!(refusal(tmp.path()).unwrap_err().to_string().contains("another user"));
+        }
     }
 }

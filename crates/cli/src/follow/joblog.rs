@@ -4,12 +4,13 @@ use std::collections::{BTreeMap, HashMap};
 use std::fs::{File, OpenOptions};
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use std::io::{self, BufRead, BufReader, Write};
-use std::os::unix::fs::FileExt;
+use std::os::unix::fs::{FileExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use filch_api::{TaskCause, TaskResult, TaskState};
 use filch_types::{JobId, limits, text};
+use rustix::fs::OFlags;
 
 use super::keep::unwritten;
 use crate::error::Error;
@@ -73,9 +74,27 @@ fn mark(log: &Path) -> PathBuf {
     beside(log).with_extension("filch-files")
 }
 
-/// Opens a file to add lines to it, and cuts off an incomplete last line.
+/// Opens a file beside a log to add to it. Nobody has named it, so a link in its place is not followed.
+fn open_beside(path: &Path) -> io::Result<File> {
+    let flags = (OFlags::NOFOLLOW | OFlags::NONBLOCK).bits().cast_signed();
+    let to = OpenOptions::new().create(true).append(true).custom_flags(flags).open(path)?;
+    with_whole_lines(to, path)
+}
+
+/// Replaces the content of such a file.
+fn write_beside(path: &Path, text: &str) -> io::Result<()> {
+    let mut to = open_beside(path)?;
+    to.set_len(0)?;
+    to.write_all(text.as_bytes())
+}
+
+/// Opens a log to add lines to it.
 fn open_at_end(path: &Path) -> io::Result<File> {
-    let to = OpenOptions::new().create(true).append(true).open(path)?;
+    with_whole_lines(OpenOptions::new().create(true).append(true).open(path)?, path)
+}
+
+/// Cuts off an incomplete last line.
+fn with_whole_lines(to: File, path: &Path) -> io::Result<File> {
     let meta = to.metadata()?;
     if meta.is_file() && meta.len() > 0 {
         let (from, mut whole, mut last) = (File::open(path)?, meta.len(), [0; 4096]);
@@ -99,7 +118,7 @@ fn open_at_end(path: &Path) -> io::Result<File> {
 /// Checks that the jobs of a log can be noted beside it, and leaves that file as it is.
 fn check_room(log: &Path) -> io::Result<()> {
     let path = beside(log);
-    let mut file = open_at_end(&path)?;
+    let mut file = open_beside(&path)?;
     let before = file.metadata()?.len();
     // A disk gives room by whole blocks.
     let written = file.write_all(&[b'\n'; 4096]);
@@ -238,7 +257,7 @@ impl Joblog {
             return Ok(());
         }
         let path = beside(&self.path);
-        open_at_end(&path)
+        open_beside(&path)
             .and_then(|mut file| writeln!(file, "{job} {}", self.command))
             .map_err(|e| unwritten(&path, &e))
     }
@@ -250,7 +269,7 @@ impl Joblog {
         // No option serves the tasks of two commands that need different ones.
         let option =
             if Self::marked(&self.path).is_some_and(|old| old != option) { "" } else { option };
-        let made = self.has_jobs.then(|| std::fs::write(&path, option));
+        let made = self.has_jobs.then(|| write_beside(&path, option));
         made.transpose().map(drop).map_err(|e| unwritten(&path, &e))
     }
 
@@ -274,7 +293,7 @@ impl Joblog {
         let kept: String = kept.map(|(job, command)| format!("{job} {command}\n")).collect();
         // A job that stays in the file is looked at once more, which does no harm.
         let _ =
-            if kept.is_empty() { std::fs::remove_file(path) } else { std::fs::write(path, kept) };
+            if kept.is_empty() { std::fs::remove_file(path) } else { write_beside(&path, &kept) };
     }
 
     /// Returns true if so many lines were added that they should be flushed.
@@ -421,6 +440,20 @@ mod tests {
         // A device has no jobs beside it.
         Joblog::open(Path::new("/dev/null"), false, "").unwrap().note(JobId::default()).unwrap();
         assert!(!Path::new("/dev/null.filch-jobs").exists());
+    }
+
+    #[test]
+    fn links_beside_a_log_are_not_followed() {
+        let dir = tempfile::tempdir().unwrap();
+        let [path, private] = ["log", "private"].map(|name| dir.path().join(name));
+        std::fs::write(&private, "mine").unwrap();
+        let log = Joblog::open(&path, false, "").unwrap();
+        for link in [beside(&path), mark(&path)] {
+            std::os::unix::fs::symlink(&private, link).unwrap();
+        }
+        assert!(log.note(JobId::default()).is_err() && log.mark_incomplete("").is_err());
+        assert!(Joblog::open(&path, true, "").is_err());
+        assert_eq!(std::fs::read_to_string(private).unwrap(), "mine");
     }
 
     #[test]

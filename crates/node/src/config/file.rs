@@ -113,6 +113,8 @@ impl Settings {
                 "give the path of an existing file to --config, or leave it out",
             )
         };
+        filch_api::paths::refuse_planted(path, rustix::process::geteuid().as_raw())
+            .map_err(failed)?;
         let len = std::fs::metadata(path).map_err(failed)?.len();
         if len > LONGEST {
             return Err(failed(std::io::Error::other("the file is longer than 1 MiB")));

@@ -271,12 +271,21 @@ pub fn check_ours(path: &Path) -> Result<(), UpError> {
         Err(e) if e.kind() == io::ErrorKind::NotFound => return Ok(()),
         Err(e) => return Err(io_at(path)(e)),
     };
-    if path.join("format").exists() {
-        return Ok(());
-    }
+    let is_open = fs::metadata(path).is_ok_and(|meta| meta.mode() & 0o002 != 0);
+    let is_made = path.join("format").exists();
     for entry in entries {
         let name = entry.map_err(io_at(path))?.file_name();
-        if !EARLY.iter().any(|early| name == *early) {
+        let is_used = is_made || EARLY.iter().any(|early| name == *early);
+        if is_open && is_used {
+            let file = path.join(&name);
+            filch_api::paths::refuse_planted(&file, me).map_err(|e| {
+                UpError::usage(
+                    format!("{}: {e}", file.display()),
+                    "give --data-dir a new directory",
+                )
+            })?;
+        }
+        if !is_used {
             let found: String =
                 name.to_string_lossy().chars().filter(|c| !c.is_control()).take(80).collect();
             let what = "is not empty and not a data directory of filch";
