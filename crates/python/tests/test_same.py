@@ -42,6 +42,22 @@ FILES = {
             name, all = "plain", {}
             def __init_subclass__(cls): Plugin.all[cls.name] = cls
     """,
+    "proxies.py": """
+        import weakref, wrapt
+        RATE = 100
+        @wrapt.decorator
+        def cents(function, _, args, kwargs): return function(*args, **kwargs) * RATE
+        @cents
+        def price(x): return x
+        class Shop: pass
+        SHOP = weakref.proxy(Shop)
+    """,
+    "deep.py": """
+        import sys
+        sys.setrecursionlimit(10**6)
+        chain = None
+        for _ in range(100_000): chain = [chain]
+    """,
     "far.py": "F = 1\ndef far(): return F",
     "ways.py": """
         import functools
@@ -743,6 +759,39 @@ PROGRAMS = {
         def same(x): return x
         print(call(look, Unit.KM), call(look, Unit.KM)[1] is Unit.M, [call(same, x) is x for x in (Code.OK, Level.WARN, Mode.RW, Mode.NONE)])
     """,
+    "an enumeration of values whose class names it": """
+        import dataclasses, enum
+        @dataclasses.dataclass(frozen=True)
+        class Point:
+            x: int
+            def around(self): return [Point(self.x + way.value.x) for way in Way]
+        class Way(enum.Enum): LEFT, RIGHT, BACK = Point(-1), Point(1), Point(-1)
+        def look(): return Point(0).around(), Way(Point(-1)), Way.BACK is Way.LEFT
+        print(call(look))
+    """,
+    "proxies in a module": """
+        import proxies
+        from proxies import price
+        def total(x): return price(x)
+        print(call(total, 1))
+        proxies.RATE = 10
+        print(call(total, 1))
+    """,
+    "a generator that its library seeds": """
+        from faker import Faker
+        fake = Faker()
+        def name(seed): Faker.seed(seed); return fake.name()
+        print([call(name, seed) for seed in (1, 2, 1)])
+    """,
+    "a module with a long chain, under a high recursion limit": """
+        import deep
+        def length(): return len(deep.chain), sys.getrecursionlimit()
+        print(call(length))
+    """,
+    "a process whose name is no UTF-8": """
+        with open("/proc/self/comm", "wb") as file: file.write("обработка.py".encode())
+        print(call(abs, -1))
+    """,
     "enumerations of dates, and with members that are called as attributes are": """
         import datetime, enum
         class Column(enum.Enum): name, value = "n", "v"
@@ -925,6 +974,16 @@ class Same(unittest.TestCase):
     def prints(self, text, expected):
         for env in {}, {"FILCH_SOCKET": str(self.node.socket)}:
             self.assertEqual(self.run_program(text, "filch", **env), expected)
+
+    def test_a_program_hears_what_to_do_about_what_does_not_travel(self):
+        cases = {
+            "would lose its decorator": "import proxies\n@proxies.cents\ndef price(): return 1\ncall(lambda: price())",
+            "cannot be unpickled. Make that": "class Page:\n def __new__(cls, text): return object.__new__(cls)\nPAGE = Page('')\ncall(lambda: PAGE)",
+            "force=True": "import logging\nsys.stderr = sys.stdout\ndef set_up(): logging.basicConfig(filename='/dev/null')\nset_up(), call(set_up)",
+            "LD_LIBRARY_PATH": "import ctypes\ncall(lambda: ctypes.CDLL('libnone.so'))",
+        }
+        for advice, text in cases.items():
+            self.assertIn(advice, self.run_program(text, "filch"))
 
     def test_a_program_hears_of_an_import_that_finds_another_value(self):
         text = """

@@ -28,6 +28,8 @@ from ._main import fingerprint, is_random, root_of
 MOST = 1 << 20
 #: Of still larger ones, a program hears that they are not compared.
 LARGEST = 1 << 30
+#: Levels of pickle for which a stack of 8 MiB has room.
+_DEEPEST = 20_000
 #: Flag of the code of a function: `inspect.CO_OPTIMIZED`.
 _FUNCTION = 1
 
@@ -362,10 +364,26 @@ def _remember(module: types.ModuleType, is_new: bool = True) -> None:
     changed = changed if is_new else _set_before(module)
     _code[module.__name__] = {name: value for name, value in vars(module).items() if type(value) is types.FunctionType or issubclass(type(value), type)}
     _classes[module.__name__] = list(_classes_in(vars(module), module.__name__))
-    _known[module.__name__] = {
-        name: _variable(next(_versions) if name in changed else 0, value)
-        for name, value in vars(module).items() if not is_special(name) and not isinstance(value, types.ModuleType)
-    }
+    with _shallow():
+        _known[module.__name__] = {
+            name: _variable(next(_versions) if name in changed else 0, value)
+            for name, value in list(vars(module).items()) if not is_special(name) and not isinstance(value, types.ModuleType)
+        }
+
+
+@contextlib.contextmanager
+def _shallow() -> Iterator[None]:
+    """Keeps pickle from overflowing the stack under a high recursion limit. That is of the whole process, so it stays if there are other threads."""
+    limit = sys.getrecursionlimit()
+    if limit <= _DEEPEST or len(sys._current_frames()) > 1:
+        yield
+        return
+    try:
+        with contextlib.suppress(RecursionError):
+            sys.setrecursionlimit(_DEEPEST)
+        yield
+    finally:
+        sys.setrecursionlimit(limit)
 
 
 def _remember_text(file: str) -> None:

@@ -147,7 +147,7 @@ class Inside:
             self.attributes.append((value, tuple(attributes), tuple(attributes.values())))
             return [part for key, part in attributes.items() if not key.endswith("__")]
         if _is_apart(value):
-            if not isinstance(value, (type, types.FunctionType)):
+            if not issubclass(type(value), (type, types.FunctionType)):
                 return [value.__wrapped__] if isinstance(value, functools._lru_cache_wrapper) else []
             if isinstance(value, type) and not value.__flags__ & _MADE_AT_RUN_TIME or cloudpickle._should_pickle_by_reference(value):
                 return []
@@ -195,6 +195,10 @@ class Inside:
     def can_travel(self) -> bool:
         """Whether the data can be pickled."""
         return all(found is not None for _, found, *_ in self.data)
+
+    def has_streams(self) -> bool:
+        """Whether there is an open file in the value, as in the logger of a library."""
+        return any(issubclass(type(one), io.IOBase) and _is_apart(one) for one in self._seen.values())
 
     def add(self, other: Inside) -> None:
         """Adds what is inside of another value."""

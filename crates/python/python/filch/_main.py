@@ -411,8 +411,11 @@ next_call = int.from_bytes(os.urandom(7), "little")
 SPREAD = 0x9E3779B97F4A7C15
 
 
-def generator(number: int, sent):
-    """Returns a generator of random numbers of the program: the one that is here, else the one that was sent."""
+def generator(number: int, sent, homes=()):
+    """Returns a generator of random numbers of the program: the one that is here, else the one that was sent. `homes`: the modules of libraries that
+    have it, with its names there. Their functions may seed it, as `Faker.seed` does."""
+    theirs = [getattr(sys.modules.get(place), name, None) for place, name in homes]
+    sent = next((one for one in theirs if type(one) is type(sent)), sent)
     found = generators[number] = generators.pop(number, sent)
     if len(generators) > GENERATORS:
         del generators[next(iter(generators))]
@@ -662,6 +665,11 @@ def fill(cls: type, state: tuple) -> None:
     cloudpickle._class_setstate(cls, (found, {}))
     for name, own in members.items():
         vars(cls._member_map_[name]).update(own)
+    if members and not issubclass(cls, enum.Flag):
+        try:  # The class of the values may have got its `__hash__` since.
+            cls._value2member_map_ = dict(list(cls._value2member_map_.items()))
+        except Exception:
+            pass
     for value, name in values:
         cls._value2member_map_[value] = cls._member_map_[name]
     for one, own in postponed.pop(cls, ()):

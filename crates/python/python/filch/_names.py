@@ -112,7 +112,7 @@ def _parts(value: Any) -> Iterable[Any]:
     if _imports.defines(kind):
         return kind, *parts, *inside
     if callable(value) and _imports.defines(value):  # A library's wrapper, which has taken the names of a function of the user.
-        parts += [getattr(value, name, None) for name in ("__wrapped__", "func")]
+        parts += [getattr(value, name, None) for name in ("__wrapped__", "func", "_self_wrapper")]
     # Objects of libraries may hold a function of the user, as `np.vectorize` does.
     return *parts, *(one for one in inside if type(one) is types.FunctionType and _imports.defines(one))
 

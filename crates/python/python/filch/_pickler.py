@@ -191,7 +191,7 @@ class _Space:
         has_moved = known and origin and (vars(origin).get(name) is value) != (known.home is not None)
         if known is None or self.own and (known.value is not value or has_moved or not known.inside.same()):
             home, inside = _imports.home(self.module, name, value), Inside(value)
-            can_travel = home is None or inside.can_travel()
+            can_travel = home is None or inside.can_travel() and (_imports.has(home.__name__) or not inside.has_streams())
             inside = inside if can_travel else Inside(None)
             known = self.known[name] = _Known(next(_versions), value, inside, home, can_travel, name_cells(inside), home or origin)
         return known
@@ -580,6 +580,14 @@ def seed(generator: Any) -> int:
     return _seeds[id(generator)][1]
 
 
+@functools.lru_cache(maxsize=8)
+def _of_libraries(kind: type, count: int) -> list[tuple[Any, str, str]]:
+    """Returns the variables of installed packages that have this type: value, module and name. `count` is that of all modules."""
+    modules = [(place, vars(one)) for place, one in list(sys.modules.items()) if type(one) is types.ModuleType]
+    found = [(one, place, name, variables.get("__file__")) for place, variables in modules for name, one in list(variables.items()) if type(one) is kind]
+    return [(one, place, name) for one, place, name, file in found if file and not place.endswith("main__") and not is_own(file)]
+
+
 #: Values that are nothing but an `object()`, with their numbers, by `id`.
 _marks: dict[int, tuple[int, object]] = {}
 
@@ -724,7 +732,8 @@ class Pickler(cloudpickle.Pickler):
             if home := _main.only_one(obj):  # That of a module, which a function may seed. The distributions of SciPy have it.
                 self.uses.note_modules(home[0].__name__)
                 return getattr, home
-            return _main.generator, (seed(obj), _main.Frozen(obj))
+            homes = [(place, name) for one, place, name in _of_libraries(kind, len(sys.modules)) if one is obj]
+            return _main.generator, (seed(obj), _main.Frozen(obj), homes)
         if kind is _Versions:
             self.open_functions -= 1
             return dict, (obj.versions,)
@@ -751,6 +760,10 @@ class Pickler(cloudpickle.Pickler):
                 _imports.need(place)
         if isinstance(reduced, tuple) and len(reduced) == 6 and reduced[5] is cloudpickle._class_setstate:
             return self.unfinished.begin(obj, self._of_class(obj, reduced))
+        if kind is not types.FunctionType and isinstance(obj, types.FunctionType):  # cloudpickle would send only the function behind the proxy.
+            if reduced is not NotImplemented:
+                raise TypeError(f"{obj.__qualname__}() would lose its decorator, which is a proxy as those of wrapt: move it into a module, and call it from a plain function")
+            return obj.__qualname__
         return reduced
 
     def _of_class(self, cls: type, reduced: tuple) -> tuple:

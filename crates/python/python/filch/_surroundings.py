@@ -111,7 +111,7 @@ def path() -> str:
 def umask() -> int:
     """Returns the bits that new files do not get."""
     try:
-        with open("/proc/self/status") as file:
-            return next(int(line.split()[1], 8) for line in file if line.startswith("Umask"))
+        with open("/proc/self/status", "rb") as file:
+            return next(int(line.split()[1], 8) for line in file if line.startswith(b"Umask"))
     except (OSError, StopIteration):
         return 0o022

@@ -58,6 +58,6 @@ def _reasons(session: Session, own: set[str], is_still: bool) -> Iterator[tuple[
                 yield job, f"{name} does not begin: {session.ask('explain', job).rstrip()}"
             elif kind == "job" and details["job"] not in asked and len(asked) < 4 * _JOBS:
                 asked.append(details["job"])
-            elif kind == "slot" and is_shut_out:
+            elif kind in ("slot", "room") and is_shut_out:
                 names = ", ".join([*busy.values()][:_JOBS] + ["…"] * (len(busy) > _JOBS))
                 yield "slots", f"calls of this program wait; the slots are busy with {names}. `filch cancel JOB` ends a job"

@@ -227,6 +227,25 @@ def set_logger(name: str, level: int, writes: bool) -> None:
         logger.addHandler(logging.StreamHandler())
 
 
+def log_to_stderr(level: int) -> None:
+    """Sets logging up, as the program has. So a further `basicConfig` does nothing, as in a forked process; but that would have the program's files."""
+    import logging
+
+    configure = logging.basicConfig
+    configure(level=level)
+    own = [*logging.root.handlers]
+
+    @functools.wraps(configure)
+    def basicConfig(**options) -> None:
+        configure(**options)
+        files = [options.get("filename"), *(getattr(one, "baseFilename", None) for one in options.get("handlers") or ())]
+        if own and logging.root.handlers == own and any(files):
+            own.clear()
+            notes.append("functions log to stderr, not into files: for that an initializer must give logging.basicConfig an absolute path, and force=True")
+
+    logging.basicConfig = basicConfig
+
+
 def found(module: str) -> bool:
     """Imports a module that a function names. If the node lacks it, the function will see."""
     if module in sys.modules:
@@ -333,6 +352,13 @@ class Functions:
         lasting = self.home
         try:
             return pickle.load(file)
+        except Exception as error:
+            if not isinstance(error, ImportError) and hasattr(error, "add_note"):
+                error.add_note(
+                    "the function has not begun: a global variable, class or decorator that it uses cannot be unpickled. Make that in the function, "
+                    "or move it into a module of its own and write `module.name`"
+                )
+            raise
         finally:
             lasting = None
 
@@ -347,7 +373,10 @@ class Functions:
     def compare(self) -> None:
         """Notes which packages that a function has used have another version here."""
         for name, version in self.versions.items():
-            found = getattr(sys.modules.get(name), "__version__", version)
+            try:
+                found = sys.modules[name].__version__
+            except Exception:  # Some look it up in files that have not travelled.
+                continue
             if found != version:
                 text = "%s has %s %s, this program %s: `Filch(environment=\"same\")` brings your versions along"
                 notes.append(text % (os.environ.get("FILCH_NODE"), name, found, version))
@@ -451,6 +480,8 @@ def hinted(error: BaseException) -> BaseException:
         )
     if isinstance(error, NameError) and getattr(error, "name", None) == "display" and hasattr(error, "add_note"):
         error.add_note("only notebooks know this name by themselves: write `from IPython.display import display`")
+    if isinstance(error, (OSError, ImportError)) and "cannot open shared object" in text_of(error) and hasattr(error, "add_note"):
+        error.add_note('a node that somebody has started looks where its system does: env={"LD_LIBRARY_PATH": …} names further directories')
     for text in notes[-4:] * hasattr(error, "add_note"):  # One of them may be the reason.
         error.add_note(text)
     for text in sought.paths and sought.missed(), sought.unset and sought.withheld():
@@ -1084,9 +1115,7 @@ def main() -> None:
     global functions, sought
     sought = filch_sought
     if setup["log"] is not None:
-        import logging
-
-        logging.basicConfig(level=setup["log"])
+        log_to_stderr(setup["log"])
     answers.write(b'{"worker":1,"ahead":true}\n')
     answers.flush()
     functions = Functions(home)
