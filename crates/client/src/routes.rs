@@ -203,7 +203,7 @@ impl Client {
     }
     /// Checks that the node sees the same directories or files as this process, which is not so if one of
     /// them runs in a container. Looks at a few of them. Paths must be absolute.
-    pub async fn check_directories<'a>(
+    pub async fn check_paths<'a>(
         &self,
         paths: impl IntoIterator<Item = &'a Path>,
     ) -> Result<(), ClientError> {
@@ -220,14 +220,20 @@ impl Client {
             .map(|path| rustix::fs::open(*path, OFlags::PATH | OFlags::CLOEXEC, Mode::empty()))
             .collect();
         let seen = || distinct.iter().copied().filter_map(SeenDirectory::at).collect::<Vec<_>>();
-        let request = DirectoriesRequest { directories: seen() };
-        if request.directories.is_empty() {
-            return Ok(());
+        let mut request = DirectoriesRequest { directories: seen() };
+        while !request.directories.is_empty() {
+            let answer = self.send(Method::POST, routes::DIRECTORIES, Body::json(&request)?).await;
+            let asked = request.directories.len();
+            if let Err(ClientError::Problem(_)) = answer {
+                // What was replaced meanwhile proves nothing.
+                let now = seen();
+                request.directories.retain(|one| now.contains(one));
+            }
+            if request.directories.len() == asked {
+                return answer.map(drop);
+            }
         }
-        match self.send(Method::POST, routes::DIRECTORIES, Body::json(&request)?).await {
-            Err(ClientError::Problem(_)) if seen() != request.directories => Ok(()),
-            answer => answer.map(drop),
-        }
+        Ok(())
     }
     /// Stores bytes in the node's store and checks the id in the answer.
     pub async fn put_blob(&self, bytes: impl Into<Bytes>) -> Result<StoredBlob, ClientError> {
@@ -447,7 +453,7 @@ impl Client {
         all: bool,
         force: bool,
     ) -> Result<Lines<FetchLine>, ClientError> {
-        self.check_directories([dir]).await?;
+        self.check_paths([dir]).await?;
         let dir = crate::job::utf8(dir)?;
         let (dir, umask) = (dir.to_owned(), crate::umask());
         let body = Body::json(&FetchRequest { dir, umask, now, all, force })?;
@@ -492,7 +498,8 @@ impl Client {
     pub async fn admit(&self, request: &AdmitRequest) -> Result<AdmitAnswer, ClientError> {
         self.json(Method::POST, routes::MEMBERS, Body::json(request)?).await
     }
-    /// Puts the nodes with this name, or whose id begins so, out of the cluster. Returns their number.
+    /// Puts the nodes with this name, or whose id begins so, out of the cluster. Without `force`, one
+    /// that has the last copy of named data or of a finished job is refused.
     pub async fn expel(&self, node: &str, force: bool) -> Result<Expelled, ClientError> {
         let request = Body::json(&ExpelRequest { node: node.to_owned(), force })?;
         self.json(Method::POST, routes::EXPEL, request).await

@@ -367,7 +367,7 @@ async fn withdraw(job: impl Future<Output = Option<JobId>>, cx: &Context) {
 
 /// Reads a file or directory into the store of the node.
 async fn read(cx: &Context, path: String) -> Result<IngestedFile, Error> {
-    cx.client.check_directories([Path::new(&path)]).await?;
+    cx.client.check_paths([Path::new(&path)]).await?;
     let mut progress = Progress::files(cx, 1);
     let paths = [path];
     let file = cx.client.ingest(&paths).next().await;

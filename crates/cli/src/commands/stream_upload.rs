@@ -54,7 +54,7 @@ impl Spool {
         let open = Arc::new(AtomicBool::new(true));
         let Ok(node) = client.node().await else { return Self { dir: None, brief, open } };
         let dir = Path::new(&node.data_dir).join("incoming");
-        let usable = client.check_directories([dir.as_path()]).await.is_ok() && {
+        let usable = client.check_paths([dir.as_path()]).await.is_ok() && {
             let tried = free(&dir)
                 .and_then(|path| name(&tempfile::tempfile_in(&dir)?, &path).map(|()| path));
             tried.and_then(std::fs::remove_file).is_ok()

@@ -143,9 +143,7 @@ pub(crate) async fn follow(
     progress.in_order = match &values {
         Some(values) => values.has_order(),
         None if progress.is_silent() => false,
-        None => cx
-            .client
-            .job(&job.to_string())
+        None => explain_missing_job(cx.client.job(&job.to_string()).await, pending.as_mut())
             .await?
             .spec
             .is_some_and(|spec| spec.steps.iter().any(|step| !step.needs.is_empty())),

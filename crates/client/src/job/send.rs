@@ -65,7 +65,7 @@ impl StepsPlan {
             let dirs = paths.iter().filter_map(|path| Path::new(path).parent());
             // A single file may be mounted, too.
             let inputs = dirs.chain(paths.iter().map(Path::new));
-            client.check_directories(deliver_to.iter().map(Path::new).chain(inputs)).await?;
+            client.check_paths(deliver_to.iter().map(Path::new).chain(inputs)).await?;
             let mut files = Vec::with_capacity(paths.len());
             let mut stream = client.ingest(&paths).without(&without);
             while let Some(file) = stream.next().await? {

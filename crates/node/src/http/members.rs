@@ -179,15 +179,17 @@ pub async fn remove(State(app): State<SharedApp>, body: Body) -> Result<Json<Exp
         let why = format_args!("`{}` is this machine", request.node);
         return Err(fail(Code::Refused, why).hint("remove it on another member"));
     }
-    // Two removals must not count on each other's copies.
-    static ONE: tokio::sync::Mutex<()> = tokio::sync::Mutex::const_new(());
-    let _turn = ONE.lock().await;
+    let _turn = app.removing.lock().await;
     let mut done = Expelled { nodes: Vec::new(), let_in: Vec::new(), unasked: false };
     if let Some(going) = meant.iter().find(|c| !request.force && is_member(&app, c.node)) {
         match tokio::time::timeout(ASKING, last_copies(&app, going.node)).await {
             Ok(Some(jobs)) if jobs.is_empty() => {}
             Ok(Some(jobs)) => return Err(would_lose(&jobs)),
-            _ => done.unasked = true,
+            Ok(None) => done.unasked = true,
+            Err(_) => {
+                let why = "it is still a member, for it is not known yet what only it keeps";
+                return Err(fail(Code::Refused, why).hint("try again; --force puts it out now"));
+            }
         }
     }
     for member in meant {
@@ -210,7 +212,8 @@ async fn last_copies(app: &App, node: NodeId) -> Option<Vec<Kept>> {
     for data in [true, false] {
         let mut wanted = Wanted { data, ..Wanted::list(None, None, MAX_LISTED as u16) };
         while all.len() <= NAMED {
-            let found = find(app, wanted).await.ok().filter(|found| !found.away.contains(&node))?;
+            let found = find(app, wanted).await.ok().filter(|found| !found.away.contains(&node));
+            let Some(found) = found else { return Some(all).filter(|all| !all.is_empty()) };
             all.extend(
                 found
                     .jobs

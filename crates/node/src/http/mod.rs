@@ -85,6 +85,8 @@ pub struct App {
     pub missing: Arc<Missing>,
     /// Held by the one task that tries again to write who belongs to the cluster.
     pub keeping_members: tokio::sync::Mutex<()>,
+    /// Held during a removal: two of them must not count on each other's copies.
+    pub removing: tokio::sync::Mutex<()>,
     /// Nodes with another cluster key.
     pub strangers: Strangers,
     /// Activity that members report of themselves.

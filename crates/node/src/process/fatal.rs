@@ -6,6 +6,8 @@ use std::os::unix::fs::MetadataExt;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use futures::FutureExt;
+
 /// Time between two checks whether the data directory is still there.
 const LOOK: Duration = Duration::from_secs(1);
 /// Exit code of such a process.
@@ -49,4 +51,14 @@ pub fn vital(
         }
     };
     std::thread::Builder::new().name(name.into()).spawn(run)
+}
+
+/// Starts a task that the node cannot work without. A panic in it ends the process.
+pub fn vital_task(body: impl Future<Output = ()> + Send + 'static) -> tokio::task::JoinHandle<()> {
+    tokio::spawn(async {
+        if std::panic::AssertUnwindSafe(body).catch_unwind().await.is_err() {
+            tracing::error!("a vital task panicked; this process ends");
+            std::process::exit(EXIT);
+        }
+    })
 }

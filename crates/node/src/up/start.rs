@@ -130,8 +130,7 @@ impl RunningNode {
         let passed = Passed::new(kept.reader.meta(elapsed::KEY)?);
         passed.note(&kept.disk);
         let gone = kept.reader.meta(absent::KEY)?;
-        let missing = Missing::new(kept.disk.clone(), passed.clone(), gone);
-        let missing = Arc::new(missing);
+        let missing = Arc::new(Missing::new(kept.disk.clone(), passed.clone(), gone));
         let last = kept.reader.meta(port::KEY)?;
         let paused = kept.reader.meta(owner::KEY)?;
         let (net, net_events) =
@@ -150,7 +149,7 @@ impl RunningNode {
         let core = start_core(node, &kept, &tools, &deliveries, &keeper, drained.clone())?;
         deliveries.resume(take(&mut kept.restored.notes), take(&mut kept.restored.jobs));
         start_upkeep(&config, &tools)?;
-        tokio::spawn(missing.clone().watch(tools.clone()));
+        fatal::vital_task(missing.clone().watch(tools.clone()));
         let owner = Owner::default();
         owner.restore(&tools, paused);
         if config.when_idle {
@@ -173,6 +172,7 @@ impl RunningNode {
             remembered,
             missing,
             keeping_members: Default::default(),
+            removing: Default::default(),
             strangers: Default::default(),
             identities: Default::default(),
             copying: Default::default(),
@@ -181,7 +181,7 @@ impl RunningNode {
             attending: Default::default(),
         });
         let server = Server::new(kept.store, tools.stats.clone(), kept.lost);
-        let pump = tokio::spawn(Pump { app: app.clone(), server }.run(net_events));
+        let pump = fatal::vital_task(Pump { app: app.clone(), server }.run(net_events));
         let ready = ready(&app);
         let server = serve(app, listener, metrics);
         tracing::info!(id = %ready.id, took = ?ready.took, "ready");
@@ -225,7 +225,7 @@ fn start_keeper(
     tools.store.on_full(Box::new(move |want| {
         maker.upgrade().is_some_and(|keeper| runtime.block_on(keeper.needs(want)))
     }));
-    tokio::spawn(keeper.clone().run());
+    fatal::vital_task(keeper.clone().run());
     Ok(keeper)
 }
 
@@ -233,10 +233,10 @@ fn start_keeper(
 fn start_upkeep(config: &Config, tools: &Arc<Tools>) -> Result<(), UpError> {
     if let Some(period) = config.scrub {
         let note = tools.reader.meta(scrub::KEY)?;
-        tokio::spawn(Scrub { tools: tools.clone(), period }.run(note));
+        fatal::vital_task(Scrub { tools: tools.clone(), period }.run(note));
     }
-    tokio::spawn(sweep::watch(tools.clone()));
-    tokio::spawn(lent_inputs::watch(tools.clone()));
+    fatal::vital_task(sweep::watch(tools.clone()));
+    fatal::vital_task(lent_inputs::watch(tools.clone()));
     Ok(())
 }
 
@@ -289,5 +289,5 @@ fn serve(
         metrics::serve::serve(app.clone(), listener);
     }
     let ending = app.ending.clone();
-    tokio::spawn(serve::serve(listener, rlimits::places(4), http::router(app), ending))
+    fatal::vital_task(serve::serve(listener, rlimits::places(4), http::router(app), ending))
 }
