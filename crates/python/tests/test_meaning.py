@@ -1660,7 +1660,7 @@ class Meaning(unittest.TestCase):
             r"""
             b'5 \\u20ac \x89PNG'
             ENOSPC
-            None
+            [Errno 32] Broken pipe
             """,
         )
 

@@ -52,12 +52,7 @@ FILES = {
         class Shop: pass
         SHOP = weakref.proxy(Shop)
     """,
-    "deep.py": """
-        import sys
-        sys.setrecursionlimit(10**6)
-        chain = None
-        for _ in range(100_000): chain = [chain]
-    """,
+    "kit.py": "import random\nrng = random.Random(1)\ndef set_seed(n): rng.seed(n)",
     "far.py": "F = 1\ndef far(): return F",
     "ways.py": """
         import functools
@@ -777,16 +772,26 @@ PROGRAMS = {
         proxies.RATE = 10
         print(call(total, 1))
     """,
+    "proxies in the script": """
+        import proxies
+        @proxies.cents
+        def price(n): return price(n - 1) if n else BASE
+        class Cart:
+            @proxies.cents
+            def total(self): return BASE
+            @proxies.cents
+            @classmethod
+            def least(cls): return 1
+        def look(): return price(1), Cart().total(), Cart.least()
+        for BASE, proxies.RATE in (1, 100), (2, 100), (2, 10): print(call(look), call(Cart).total())
+    """,
     "a generator that its library seeds": """
         from faker import Faker
         fake = Faker()
         def name(seed): Faker.seed(seed); return fake.name()
         print([call(name, seed) for seed in (1, 2, 1)])
-    """,
-    "a module with a long chain, under a high recursion limit": """
-        import deep
-        def length(): return len(deep.chain), sys.getrecursionlimit()
-        print(call(length))
+        def next_name(): return fake.name()
+        with Pool(1, initializer=Faker.seed, initargs=(7,)) as pool: print(pool.submit(next_name).result())
     """,
     "a process whose name is no UTF-8": """
         with open("/proc/self/comm", "wb") as file: file.write("обработка.py".encode())
@@ -977,9 +982,11 @@ class Same(unittest.TestCase):
 
     def test_a_program_hears_what_to_do_about_what_does_not_travel(self):
         cases = {
-            "would lose its decorator": "import proxies\n@proxies.cents\ndef price(): return 1\ncall(lambda: price())",
+            "would lose its decorator": "import wrapt\n@wrapt.CallableObjectProxy\ndef price(): return 1\ncall(lambda: price())",
             "cannot be unpickled. Make that": "class Page:\n def __new__(cls, text): return object.__new__(cls)\nPAGE = Page('')\ncall(lambda: PAGE)",
             "force=True": "import logging\nsys.stderr = sys.stdout\ndef set_up(): logging.basicConfig(filename='/dev/null')\nset_up(), call(set_up)",
+            "write kit.rng": "from kit import rng, set_seed\nsys.stderr = sys.stdout\ncall(lambda: set_seed(1) or rng.random())",
+            "cannot be pickled any more": "import far\nsys.stderr = sys.stdout\nfor far.F in [2], [(n for n in [])]: call(far.far)",
             "LD_LIBRARY_PATH": "import ctypes\ncall(lambda: ctypes.CDLL('libnone.so'))",
         }
         for advice, text in cases.items():

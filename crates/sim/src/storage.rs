@@ -295,7 +295,7 @@ impl World {
             }
             FetchFor::Blobs(id) => {
                 if !fetch.all.iter().all(|b| self.hosts[h].blob_store.sync(*b)) {
-                    return self.fetch_failed(h, fetch, "a blob went away");
+                    return self.feed(h, Input::FetchFailed(id, "a blob went away".into()));
                 }
                 self.feed(h, Input::Fetched(id));
             }
@@ -309,12 +309,7 @@ impl World {
             FetchFor::Closure(job) => {
                 self.feed(h, Input::ClosureFailed { job, why: why.into(), full: false })
             }
-            FetchFor::Blobs(id) => {
-                if self.hosts[h].node.as_ref().is_some_and(|node| node.disk_is_full()) {
-                    self.history.leave_asked.insert((h, fetch.job));
-                }
-                self.feed(h, Input::FetchFailed(id, why.into()))
-            }
+            FetchFor::Blobs(id) => self.feed(h, Input::FetchFailed(id, why.into())),
             FetchFor::Launch(slot, launch) => self.staged(h, slot, launch, false),
             FetchFor::Ahead(tasks) => {
                 self.feed(h, Input::FetchedAhead { job: fetch.job, tasks, here: false })

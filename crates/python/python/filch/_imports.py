@@ -22,14 +22,12 @@ from typing import Any, NamedTuple
 
 from ._inside import Inside, digest, has_identity, module_of
 from ._install import plain
-from ._main import fingerprint, is_random, root_of
+from ._main import fingerprint, is_of_wrapt, is_random, root_of
 
 #: Values up to this size are compared part by part, larger ones as a whole.
 MOST = 1 << 20
 #: Of still larger ones, a program hears that they are not compared.
 LARGEST = 1 << 30
-#: Levels of pickle for which a stack of 8 MiB has room.
-_DEEPEST = 20_000
 #: Flag of the code of a function: `inspect.CO_OPTIMIZED`.
 _FUNCTION = 1
 
@@ -225,7 +223,7 @@ def defines(code: Any) -> bool:
 
 def was_wrapped(place: str, name: str, value: Any) -> bool:
     """Whether the program has replaced a function of one of them with another one of the same name. Its pickle would be only that name."""
-    return _is_named(place, name, value) and _code[place].get(name, value) is not value
+    return _is_named(place, name, value.__wrapped__ if is_of_wrapt(type(value)) else value) and _code[place].get(name, value) is not value
 
 
 def was_code(place: str, name: str) -> bool:
@@ -364,26 +362,10 @@ def _remember(module: types.ModuleType, is_new: bool = True) -> None:
     changed = changed if is_new else _set_before(module)
     _code[module.__name__] = {name: value for name, value in vars(module).items() if type(value) is types.FunctionType or issubclass(type(value), type)}
     _classes[module.__name__] = list(_classes_in(vars(module), module.__name__))
-    with _shallow():
-        _known[module.__name__] = {
-            name: _variable(next(_versions) if name in changed else 0, value)
-            for name, value in list(vars(module).items()) if not is_special(name) and not isinstance(value, types.ModuleType)
-        }
-
-
-@contextlib.contextmanager
-def _shallow() -> Iterator[None]:
-    """Keeps pickle from overflowing the stack under a high recursion limit. That is of the whole process, so it stays if there are other threads."""
-    limit = sys.getrecursionlimit()
-    if limit <= _DEEPEST or len(sys._current_frames()) > 1:
-        yield
-        return
-    try:
-        with contextlib.suppress(RecursionError):
-            sys.setrecursionlimit(_DEEPEST)
-        yield
-    finally:
-        sys.setrecursionlimit(limit)
+    _known[module.__name__] = {
+        name: _variable(next(_versions) if name in changed else 0, value)
+        for name, value in list(vars(module).items()) if not is_special(name) and not isinstance(value, types.ModuleType)
+    }
 
 
 def _remember_text(file: str) -> None:

@@ -19,7 +19,7 @@ from cloudpickle import cloudpickle
 
 from ._files import File, states
 from ._habits import OfTasks
-from ._main import STATE, is_random, local
+from ._main import STATE, is_of_wrapt, is_random, local, parts_of_wrapt
 
 #: Types whose values cannot change inside, or are modules: see `is_loose`.
 _FIXED = frozenset([int, float, complex, str, bytes, bool, type(None), type(...), range, types.ModuleType])
@@ -142,6 +142,8 @@ class Inside:
             self.files.append((value, states(value)))
         if isinstance(value, OfTasks):
             return [value.run]  # type: ignore[attr-defined]
+        if is_of_wrapt(type(value)):
+            return parts_of_wrapt(value) if cloudpickle._lookup_module_and_qualname(value) is None else ()
         if is_loose(value):
             attributes = _attributes(value)
             self.attributes.append((value, tuple(attributes), tuple(attributes.values())))
@@ -196,9 +198,9 @@ class Inside:
         """Whether the data can be pickled."""
         return all(found is not None for _, found, *_ in self.data)
 
-    def has_streams(self) -> bool:
-        """Whether there is an open file in the value, as in the logger of a library."""
-        return any(issubclass(type(one), io.IOBase) and _is_apart(one) for one in self._seen.values())
+    def streams(self) -> list[Any]:
+        """Returns the open files in the value, as in the logger of a library."""
+        return [one for one in self._seen.values() if issubclass(type(one), io.IOBase) and _is_apart(one)]
 
     def add(self, other: Inside) -> None:
         """Adds what is inside of another value."""

@@ -463,9 +463,17 @@ def state(one):
     return one.getstate() if hasattr(one, "getstate") and type(one).__module__ != "random" else one
 
 
-def states() -> dict:
-    """Returns all generators with their pickled states, by their `id`."""
-    return {id(one): (one, pickle.dumps(state(one))) for one in (*generators.values(), *filter(None, map(sys.modules.get, RANDOM)))}
+def of_libraries() -> list:
+    """Returns the generators of the module `random` that installed packages have in their variables."""
+    kind, own = getattr(sys.modules.get("random"), "Random", None), sys.modules["filch_worker"].sought.MODULES
+    modules = [vars(module) for module in list(sys.modules.values()) if type(module) is types.ModuleType]
+    installed = [variables for variables in modules if STATE not in variables and not str(variables.get("__file__")).startswith(own)]
+    return [one for variables in installed for one in list(variables.values()) if type(one) is kind]
+
+
+def states(further: list) -> dict:
+    """Returns all generators that have come, and further ones, with their pickled states, by their `id`."""
+    return {id(one): (one, pickle.dumps(state(one))) for one in (*generators.values(), *further, *filter(None, map(sys.modules.get, RANDOM)))}
 
 
 def draw(call: int) -> None:
@@ -840,18 +848,38 @@ _DISPATCH = functools.singledispatch(len).__code__
 
 
 def of_wrapper(value) -> tuple | None:
-    """Reduces a function of the program that has a cache or is dispatched. cloudpickle would look for the former by its name, and fail at the latter."""
+    """Reduces a function of the program that has a cache, is dispatched, or has a decorator of wrapt. cloudpickle would look for the first by its name,
+    fail at the second, and drop that decorator."""
     kind = type(value)
-    if kind is not functools._lru_cache_wrapper and not (kind is types.FunctionType and value.__code__ is _DISPATCH):
+    if kind is not functools._lru_cache_wrapper and not is_of_wrapt(kind) and not (kind is types.FunctionType and value.__code__ is _DISPATCH):
         return None
     from cloudpickle import cloudpickle
 
     if cloudpickle._lookup_module_and_qualname(value) is not None:
         return None
+    if is_of_wrapt(kind):
+        return with_wrapt, parts_of_wrapt(value)
     if kind is types.FunctionType:
         return dispatching, (), (value.__wrapped__, dict(value.registry)), None, None, settle_dispatching
     options = value.cache_parameters()
     return cached, (options["maxsize"], options["typed"]), value.__wrapped__, None, None, settle_cached
+
+
+def is_of_wrapt(kind: type) -> bool:
+    """Whether a type is that of the proxies which the decorators of wrapt make."""
+    return kind.__name__ == "FunctionWrapper" and kind is getattr(sys.modules.get("wrapt"), "FunctionWrapper", None)
+
+
+def parts_of_wrapt(proxy) -> tuple:
+    """Returns what such a proxy is made of."""
+    return proxy.__wrapped__, proxy._self_wrapper, proxy._self_enabled
+
+
+def with_wrapt(*parts):
+    """Returns a proxy of these parts."""
+    import wrapt
+
+    return wrapt.FunctionWrapper(*parts)
 
 
 def dumps(value, protocol=None, buffer_callback=None, first=None) -> bytes:

@@ -30,7 +30,7 @@ def show(text: str, to: TextIO | None) -> None:
 def show_bytes(data: bytes, to: Any) -> None:
     """Prints what a function has written; what is no text as it is, if the stream takes bytes."""
     text = data.decode(errors="replace")
-    with contextlib.suppress(BrokenPipeError, ValueError):  # Nobody reads it.
+    with contextlib.suppress(ValueError):  # The program has closed it.
         if text.encode() == data or not hasattr(to, "buffer"):
             _write(text, to)
         else:

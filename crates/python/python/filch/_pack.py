@@ -57,7 +57,7 @@ def dumps(value: Any, what: str, uses: _pickler.Uses | None = None) -> bytes:
         elif name == "get_ipython":
             hint = ". It has a line with `%` or `!`, which only the notebook can run: use Python, such as `subprocess.run`"
         elif name:
-            hint = f". It is in the global variable {name!r}: set that in a function that runs on the worker, such as an initializer"
+            hint = f". It is in the global variable {name!r}: set that in a function that runs on the worker, such as an initializer, and leave it None here. Or import it from a module"
         raise TypeError(f"{what} cannot be sent to a worker: {error}{hint}") from error
 
 

@@ -72,6 +72,12 @@ class _Attribute:
         return _main.attribute, (*key, version, self.value)
 
 
+def _is_of_library(home: types.ModuleType, name: str, value: Any) -> bool:
+    """Whether an imported variable is that of a library, also if a module of the user has imported it, too."""
+    places = home.__name__, module_of(type(value)).partition(".")[0]
+    return any(not _imports.has(place) and not place.endswith("main__") and getattr(sys.modules.get(place), "__dict__", {}).get(name) is value for place in places)
+
+
 class _Variables:
     """Stands for all variables of a module that workers import."""
 
@@ -191,7 +197,10 @@ class _Space:
         has_moved = known and origin and (vars(origin).get(name) is value) != (known.home is not None)
         if known is None or self.own and (known.value is not value or has_moved or not known.inside.same()):
             home, inside = _imports.home(self.module, name, value), Inside(value)
-            can_travel = home is None or inside.can_travel() and (_imports.has(home.__name__) or not inside.has_streams())
+            streams = inside.streams() if home and _is_of_library(home, name, value) else ()
+            if files := [one.name for one in streams if type(getattr(one, "name", 0)) is str and os.path.isfile(one.name)]:
+                _worker.tell(f"each worker has a {name} of its own, without {files[0]!r}: set that up in an initializer")
+            can_travel = home is None or inside.can_travel() and not streams
             inside = inside if can_travel else Inside(None)
             known = self.known[name] = _Known(next(_versions), value, inside, home, can_travel, name_cells(inside), home or origin)
         return known
@@ -210,6 +219,8 @@ _USUAL: dict[str, Callable[[Any], bool]] = {
 _unusual: set[str] = set()
 #: Attributes of classes that the program has set, and has heard of.
 _told: set[str] = set()
+#: Variables of modules whose changes have travelled.
+_sent_changes: set[tuple[str, str]] = set()
 #: The variables of the environment, in the form that is compared most quickly.
 _ENVIRONMENT = getattr(os.environ, "_data", os.environ)
 
@@ -465,11 +476,14 @@ class Uses:
                     try:
                         packed = dumps(_Attribute(home, name, value) if home else value, uses=self, shared=filter(is_random, known.inside.parts()))
                         found.setdefault(place, {})[name] = known.version, packed
+                        _sent_changes.add((place, name))
                         if not known.inside.large:
                             self.pickled[_changed(place, name)] = None
                     except Exception as error:
                         if _imports.was_code(place, name):
                             warnings.warn(f"{place}.{name} was replaced, and workers have it as its file says: {error}", stacklevel=7)
+                        elif (place, name) in _sent_changes:
+                            warnings.warn(f"{place}.{name} cannot be pickled any more, so workers may lack what this program has set in it: {error}", stacklevel=7)
                         elif isinstance(error, _sharing.Refused) and _sharing.is_temporary_file(value):
                             warnings.warn(f"workers have {place}.{name} as its file says: {error}", stacklevel=7)
                 else:  # A worker may have had a later call before.
@@ -488,6 +502,9 @@ class Uses:
         if not generators:
             return None if known.inside.large else _main.fingerprint(module, name)
         self.draws = True
+        seeding = [one for one in self.names & vars(module).keys() if "seed" in one and callable(vars(module)[one])]
+        if seeding and is_random(value) and vars(sys.modules["__main__"]).get(name) is value:
+            _worker.tell(f"on workers, the {name} of this program is a copy, which {min(seeding)}() may not reach: write {module.__name__}.{name} in functions")
         return seed(generators[0]) ^ zlib.crc32(f"{module.__name__}.{name}".encode()) << 64  # It may be in other variables, too.
 
     def _near(self) -> list[types.ModuleType]:
@@ -762,7 +779,7 @@ class Pickler(cloudpickle.Pickler):
             return self.unfinished.begin(obj, self._of_class(obj, reduced))
         if kind is not types.FunctionType and isinstance(obj, types.FunctionType):  # cloudpickle would send only the function behind the proxy.
             if reduced is not NotImplemented:
-                raise TypeError(f"{obj.__qualname__}() would lose its decorator, which is a proxy as those of wrapt: move it into a module, and call it from a plain function")
+                raise TypeError(f"{obj.__qualname__}() would lose its decorator, which is a proxy: let a plain function call it as `module.name`")
             return obj.__qualname__
         return reduced
 

@@ -410,7 +410,8 @@ class Functions:
                 first, args = self.load(file)
                 filch_main.restore(imported)  # Now its modules are there, for the variables that the program has not changed.
             before = {name: read(sys.modules[name]) for name, (read, _) in SETTINGS.items() if name in sys.modules}
-            states = filch_main.states() if may_seed else None
+            further = filch_main.of_libraries() if may_seed else []
+            states = filch_main.states(further) if may_seed else None
             directory, self.first = os.getcwd(), first  # Its cells last as long as it does.
             caches, variables = {cache: cache.cache_info()[:2] for cache in filch_main.caches()}, dict(os.environ)
             filch_main.note_given()
@@ -423,7 +424,7 @@ class Functions:
             choose(directory)
             filch_main.prepared = [cache for cache in filch_main.caches() if cache.cache_info()[:2] != caches.get(cache, (0, 0))]
             if may_seed:
-                filch_main.seeded = {key: now for key, now in filch_main.states().items() if states.get(key) != now}
+                filch_main.seeded = {key: now for key, now in filch_main.states(further).items() if states.get(key) != now}
             self.fixed = {name for name, value in before.items() if SETTINGS[name][0](sys.modules[name]) != value}
             self.initializer = None
 

@@ -113,9 +113,6 @@ impl Job {
     /// Handles facts whose blobs could not be had from the node that sent them. If they are `absent` everywhere, the attempts have failed.
     pub fn on_fetch_failed(&mut self, mut f: Fetch, absent: bool, cx: &mut Cx) {
         let wanted = !cx.disk_is_full();
-        if !wanted && !absent {
-            self.replication.results_did_not_fit();
-        }
         if wanted && f.facts.len() > 1 && (absent || cx.now.since(f.since) < SOON) {
             // A blob that nobody has must not keep the others away.
             let rest = f.facts.split_off(f.facts.len() / 2);

@@ -51,8 +51,6 @@ pub(crate) struct Replication {
     fetching: bool,
     /// How often in a row the closure could not be had.
     starved: u32,
-    /// Results have found the disk here full.
-    too_small: bool,
     /// Nodes that hold the job, and their stores (P3).
     holders: BTreeMap<NodeId, StoreId>,
     /// Nodes that must be told `Held` once it is true.
@@ -81,7 +79,6 @@ impl Replication {
             copy: OwnCopy::None,
             fetching: false,
             starved: 0,
-            too_small: false,
             holders: BTreeMap::new(),
             tell_held: BTreeSet::new(),
             invited: Timestamp::default(),
@@ -170,10 +167,6 @@ impl Replication {
             self.copy = OwnCopy::Damaged;
         }
         self.holders.remove(me);
-    }
-    /// Notes that results have found the disk here full.
-    pub fn results_did_not_fit(&mut self) {
-        self.too_small = true;
     }
     /// Forgets what a node held in an earlier store.
     pub fn store_changed(&mut self, p: NodeId, store: StoreId) {
