@@ -227,8 +227,14 @@ impl Book {
             entry.trim();
         }
         let random = self.next_random();
+        let is_known =
+            matches!(target, Target::Peer(p) if self.entries.get(p).is_some_and(|e| !e.hearsay));
         if let Some(dials) = self.dials(target) {
             dials.failed(failure, now, random);
+            if is_known {
+                // Who has refused may be a stranger at one of the member's addresses.
+                dials.next = dials.next.min(now + RETRY_MAX);
+            }
         }
     }
 
@@ -437,7 +443,11 @@ impl Dials {
     /// Doubles the wait, with jitter over its second half.
     fn failed(&mut self, failure: Failure, now: Instant, random: u64) {
         self.busy = false;
-        self.refused = matches!(failure, Failure::Refused | Failure::Self_);
+        let refused = matches!(failure, Failure::Refused | Failure::Self_);
+        if refused && !self.refused {
+            self.failures = 0;
+        }
+        self.refused = refused;
         let (min, max) =
             if self.refused { (REFUSED_MIN, REFUSED_MAX) } else { (RETRY_MIN, RETRY_MAX) };
         let wait = min.saturating_mul(1 << self.failures.min(16)).min(max);

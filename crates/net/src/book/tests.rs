@@ -191,3 +191,14 @@ fn a_new_address_is_tried_however_many_old_ones_there_are_and_displaces_none() {
     book.connected(others[0], Some(&addr(200)), t);
     assert_eq!(book.addresses(&others[0])[0], addr(200));
 }
+
+#[test]
+fn refusals_keep_a_member_away_for_a_minute_at_most() {
+    let (own, others) = ids();
+    let (t, mut book) = (Instant::now(), book(own));
+    book.learn(others[0], &[addr(1)], LearntBy::Own, t);
+    for failure in [[Failure::Unreachable; 9], [Failure::Refused; 9]].concat() {
+        book.failed(&Target::Peer(others[0]), failure, t);
+        assert!(book.deadline().unwrap() <= t + RETRY_MAX);
+    }
+}
