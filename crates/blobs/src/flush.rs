@@ -1,7 +1,6 @@
 //! Sync: makes all blobs durable that were stored before it.
 
 use std::collections::BTreeSet;
-use std::fs::File;
 use std::io;
 use std::path::PathBuf;
 use std::sync::{Arc, MutexGuard, PoisonError};
@@ -190,7 +189,7 @@ impl Inner {
                 continue;
             }
             let path = self.layout.file(*id);
-            match File::open(&path) {
+            match self.layout.open(*id) {
                 Ok(file) => self.fsync.file(&path, &file)?,
                 Err(e) if e.kind() == io::ErrorKind::NotFound => {
                     vanished.push((*id, *entry));

@@ -2,7 +2,7 @@
 
 use std::fs::{File, OpenOptions};
 use std::io;
-use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
+use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
@@ -16,6 +16,18 @@ pub(crate) struct Layout {
 }
 
 impl Layout {
+    /// Opens the file of a large blob. A task that had it as its stdin may have taken its rights away.
+    pub(crate) fn open(&self, id: BlobId) -> io::Result<File> {
+        let path = self.file(id);
+        match File::open(&path) {
+            Err(e) if e.kind() == io::ErrorKind::PermissionDenied => {
+                std::fs::set_permissions(&path, PermissionsExt::from_mode(0o600)).map_err(|_| e)?;
+                File::open(path)
+            }
+            opened => opened,
+        }
+    }
+
     /// Creates the missing directories.
     pub(crate) fn create(root: &Path) -> io::Result<Self> {
         for dir in ["packs", "files", "lent", "partial", "tmp"] {

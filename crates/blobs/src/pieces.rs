@@ -295,7 +295,7 @@ impl Inner {
     /// Opens the file of a large blob. One that is in somebody's file is copied.
     pub(crate) fn open_file(&self, id: BlobId, entry: &Entry) -> Result<File, ReadError> {
         let path = self.layout.file(id);
-        match self.bring_in(id, entry).and_then(|()| File::open(&path)) {
+        match self.bring_in(id, entry).and_then(|()| self.layout.open(id)) {
             Ok(file) => Ok(file),
             Err(e) if e.kind() == io::ErrorKind::NotFound => Err(self.damaged(id, entry)),
             Err(e) => Err(ReadError::io(&path, e)),

@@ -72,7 +72,7 @@ impl Inner {
     /// Adds a large blob without a row if its bytes match its name. Its hashes may be missing, as the disk may be full: who
     /// needs them makes them again. `left` is how many bytes may still be read.
     fn take_over(&self, id: BlobId, left: &mut u64) -> io::Result<bool> {
-        let file = match File::open(self.layout.file(id)) {
+        let file = match self.layout.open(id) {
             Err(e) if e.kind() == io::ErrorKind::NotFound => return Ok(false),
             file => file?,
         };
