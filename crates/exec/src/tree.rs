@@ -271,8 +271,10 @@ impl<W: Write> Packer<'_, W> {
     /// Returns what is behind a link, if the search goes through it.
     fn behind(&self, at: &Path, inner: &Path) -> Option<Metadata> {
         let Outside::Within(root) = self.outside else { return None };
-        let passes = (self.selection.passes)(inner) && at.canonicalize().ok()?.starts_with(root);
-        at.metadata().ok().filter(|to| passes && !self.above.contains(&(to.dev(), to.ino())))
+        let (passes, real) = (self.selection.passes, at.canonicalize().ok()?);
+        // What `runs/latest` leads to is found under its own name.
+        let is_new = passes(inner) && !passes(real.strip_prefix(root).ok()?);
+        at.metadata().ok().filter(|to| is_new && !self.above.contains(&(to.dev(), to.ino())))
     }
 
     /// Returns true if the link `at`, which is `inner` in the archive, is packed as a link.
