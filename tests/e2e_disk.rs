@@ -744,21 +744,36 @@ fn keepers_that_are_too_small_for_the_results_drop_their_part_and_work_again() {
     if !possible("keepers_that_are_too_small_for_the_results_drop_their_part_and_work_again") {
         return;
     }
-    let c = Cluster::of(&[NodeOptions::default(), small(48), small(48)]);
-    let task = "head -c 3M /dev/urandom";
-    let submit = ["submit", "--on", &c.nodes[0].name, "--array", "1-20", task];
-    let id = job_id(&c.filch(submit).run().ok());
-    let printed = || c.nodes[1].filch(["wait", &id]).run().ok().out.len();
-    assert_eq!(printed(), 60 << 20);
-    until("they count as copies no longer", LONG, || {
-        let copies = c.nodes[0].job(&id)?.summary.copies;
-        check(copies == 1, copies)
+    each([("1-20", 0), ("1-21", 3)], |(tasks, code)| {
+        let config = "[timing]\nlonely_pin = \"1s\"\n".to_owned();
+        let large = NodeOptions { slots: Some(2), config, ..NodeOptions::default() };
+        let c = Cluster::of(&[large, small(48), small(48)]);
+        let task = "test {} -le 20 || sleep 3600; head -c 3M /dev/urandom";
+        let id = job_id(
+            &c.filch(["submit", "--on", &c.nodes[0].name, "--array", tasks, task]).run().ok(),
+        );
+        until("twenty have ended", LONG, || {
+            let counts = c.nodes[0].job(&id)?.summary.counts;
+            check(counts.succeeded == 20, counts)
+        });
+        if code != 0 {
+            c.filch(["cancel", &id]).run().ok();
+        }
+        until("they count as copies no longer", LONG, || {
+            let copies = c.nodes[0].job(&id)?.summary.copies;
+            check(copies == 1, copies)
+        });
+        for n in &c.nodes[1..] {
+            until("the room is free", LONG, || {
+                let free =
+                    rustix::fs::statvfs(n.data()).map(|fs| fs.f_bavail * fs.f_frsize).unwrap();
+                check(free > 30 << 20, free)
+            });
+            c.filch(["run", "--on", &n.name, "true"]).run().ok();
+        }
+        assert_eq!(c.nodes[1].filch(["wait", &id]).run().expect(code).out.len(), 60 << 20);
+        c.down();
     });
-    for n in &c.nodes[1..] {
-        c.filch(["run", "--on", &n.name, "head -c 20M /dev/urandom > scratch"]).run().ok();
-    }
-    assert_eq!(printed(), 60 << 20);
-    c.down();
 }
 
 #[test]

@@ -179,7 +179,13 @@ impl World {
             (!has.is_empty()).then_some((p, has))
         });
         let Some((peer, blobs)) = source.filter(|_| fetch.steps < MAX_STEPS) else {
-            return self.fetch_failed(h, fetch, if full { "no room" } else { "no provider" });
+            let (job, of_results) = (fetch.job, matches!(fetch.what, FetchFor::Blobs(_)));
+            self.fetch_failed(h, fetch, if full { "no room" } else { "no provider" });
+            if full && of_results {
+                self.history.leave_asked.insert((h, job));
+                self.feed(h, Input::TooLarge(job));
+            }
+            return;
         };
         let here =
             |b: &BlobRef| self.hosts[h].blob_store.partial(b.id).map_or(0, |p| p.len.min(b.len));

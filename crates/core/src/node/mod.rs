@@ -100,6 +100,7 @@ impl Node {
             Input::Fetched(f) => self.on_fetched(f, Vec::new()),
             Input::Refused(f, results) => self.on_fetched(f, results),
             Input::FetchFailed(f, _why) => self.on_fetch_failed(f, false),
+            Input::TooLarge(job) => self.at(job, Job::on_too_large),
             Input::Absent(f) => self.on_fetch_failed(f, true),
             Input::FetchedAhead { job, tasks, here } => {
                 self.at(job, |job, cx| job.on_fetched_ahead(tasks, here, cx));

@@ -368,10 +368,30 @@ impl World {
     }
 
     /// Returns the end of a fetch. Results of liars have a file that their job does not declare.
-    fn fetched(&self, fetch: FetchId, results: impl Iterator<Item = (FactId, Arc<Fact>)>) -> Input {
+    fn fetched(
+        &self,
+        n: NodeId,
+        job: JobId,
+        fetch: FetchId,
+        results: impl Iterator<Item = (FactId, Arc<Fact>)>,
+    ) -> Vec<Input> {
+        if self.starved.contains(&n) {
+            return Vec::new();
+        }
+        if self.small.contains(&n) {
+            return vec![
+                Input::DiskFull { tasks_fit: false },
+                Input::FetchFailed(fetch, "no room".into()),
+                Input::TooLarge(job),
+            ];
+        }
         let lies = results.filter(|(_, fact)| self.liars.contains(&fact.by));
         let refused: Vec<_> = lies.map(|(id, _)| (id, "left `x`".to_owned())).collect();
-        if refused.is_empty() { Input::Fetched(fetch) } else { Input::Refused(fetch, refused) }
+        vec![if refused.is_empty() {
+            Input::Fetched(fetch)
+        } else {
+            Input::Refused(fetch, refused)
+        }]
     }
 
     fn drain(&mut self, n: NodeId) {
@@ -407,14 +427,10 @@ impl World {
                 Output::FetchClosure { job, .. } => {
                     self.inbox.push_back((n, Input::ClosureHeld(job)))
                 }
-                Output::FetchBlobs { .. } if self.starved.contains(&n) => {}
-                Output::FetchBlobs { fetch, .. } if self.small.contains(&n) => self.inbox.extend([
-                    (n, Input::DiskFull { tasks_fit: false }),
-                    (n, Input::FetchFailed(fetch, "no room".into())),
-                ]),
-                Output::FetchBlobs { fetch, results, .. } => {
-                    let fetched = self.fetched(fetch, results.into_iter().flat_map(|r| r.1));
-                    self.inbox.push_back((n, fetched))
+                Output::FetchBlobs { fetch, job, results, .. } => {
+                    let answers =
+                        self.fetched(n, job, fetch, results.into_iter().flat_map(|r| r.1));
+                    self.inbox.extend(answers.into_iter().map(|answer| (n, answer)))
                 }
                 Output::Launch(l) => {
                     self.launches += 1;

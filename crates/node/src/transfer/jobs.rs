@@ -9,7 +9,7 @@ use filch_core::io::Providers;
 use filch_core::{FetchId, Input};
 use filch_exec::{CheckError, Checker, Host};
 use filch_types::fact::{Fact, FactBody};
-use filch_types::{BlobRef, FactId, JobId, Manifest};
+use filch_types::{BlobRef, FactId, JobId, Load, Manifest};
 use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 use tokio::task::AbortHandle;
@@ -132,7 +132,9 @@ impl Jobs {
                 let host = me.tools.host.clone();
                 blocking(move || refused(&manifest, &results, &*host)).await
             };
-            let answer = match taken.await {
+            let taken = taken.await;
+            let is_full = taken.as_ref().is_err_and(|e| e.kind == Kind::Full);
+            let answer = match taken {
                 Ok(refused) if refused.is_empty() => Input::Fetched(fetch),
                 Ok(refused) => Input::Refused(fetch, refused),
                 Err(e) => {
@@ -145,7 +147,18 @@ impl Jobs {
                 }
             };
             me.tools.inbox.push(answer);
+            if is_full && me.takes_much(job).await {
+                me.tools.inbox.push(Input::TooLarge(job));
+            }
         });
+    }
+
+    /// Returns whether the disk would have enough room without a job. If something else has filled it, the copy is worth keeping.
+    async fn takes_much(&self, job: JobId) -> bool {
+        let store = self.holder.store.clone();
+        let Some(space) = store.space() else { return false };
+        let sizes = blocking(move || Ok(store.sizes(&[job])?)).await;
+        sizes.is_ok_and(|sizes| sizes.iter().any(|bytes| *bytes >= Load::kept_free(space.total)))
     }
 
     fn full(&self, e: &TransferError) {

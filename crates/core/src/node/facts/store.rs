@@ -264,7 +264,8 @@ impl Job {
             *author_waits |= from == fact.by;
             return Verdict::Not;
         }
-        if !kept || self.facts.coming.len() >= MAX_IN_FLIGHT {
+        let rests = self.replication.rests(now) && fact.has_files();
+        if !kept || rests || self.facts.coming.len() >= MAX_IN_FLIGHT {
             return Verdict::Not;
         }
         let may = match &fact.body {

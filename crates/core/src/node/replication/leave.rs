@@ -110,13 +110,13 @@ impl Job {
         self.replication.replicas().iter().copied().find(|n| !cx.removed.contains(n))
     }
 
-    /// Asks to give up the copy here if results have not fit since the last time. The first of R refuses while the job runs.
-    pub(in crate::node) fn leave_if_too_small(&mut self, cx: &mut Cx) {
+    /// Asks to give up the copy here because its results fill the disk. The first of R refuses while the job runs.
+    pub(in crate::node) fn on_too_large(&mut self, cx: &mut Cx) {
         let first = self.first_member(cx).filter(|first| *first != cx.me && cx.alive(*first));
-        if std::mem::take(&mut self.replication.too_small)
-            && self.is_at_rest()
-            && let Some(first) = first
-        {
+        let Some(first) = first.filter(|_| self.replication.kept()) else { return };
+        // Else one fetch would begin before the other has failed, for ever.
+        self.replication.rests_until = cx.now + cx.cfg.timing.resend;
+        if self.is_at_rest() {
             cx.ask(first, Request::Leave(self.id), RequestKind::Leave(self.id, None));
         }
     }

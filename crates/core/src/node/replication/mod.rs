@@ -57,6 +57,8 @@ pub(crate) struct Replication {
     tell_held: BTreeSet<NodeId>,
     /// When this node was last asked to keep it.
     invited: Timestamp,
+    /// Time before which no files of results are fetched, because they fill the disk.
+    rests_until: Timestamp,
     submission: Option<Submission>,
     /// Tasks that were cancelled while the job was new.
     cancelled: RangeSet,
@@ -82,6 +84,7 @@ impl Replication {
             holders: BTreeMap::new(),
             tell_held: BTreeSet::new(),
             invited: Timestamp::default(),
+            rests_until: Timestamp::default(),
             submission: None,
             cancelled: RangeSet::default(),
             under_replicated_since: None,
@@ -113,6 +116,10 @@ impl Replication {
     /// should wait for such a member.
     pub fn in_name_only(&self) -> bool {
         self.role == Role::Replica && !self.kept() && self.starved >= GAVE_UP
+    }
+    /// Returns whether no files of results are fetched now.
+    pub fn rests(&self, now: Timestamp) -> bool {
+        now < self.rests_until
     }
     /// Returns whether a client waits for the job to be accepted.
     pub fn is_awaited(&self) -> bool {

@@ -158,7 +158,6 @@ impl Job {
             cx.timers.set(Timer::AntiEntropy(self.id), cx.now + cx.cfg.timing.anti_entropy);
             return self.decline(cx);
         }
-        self.leave_if_too_small(cx);
         let active = self.state == JobState::Active;
         let observer = self.replication.role() == Role::Observer;
         let settled = self.living_members(cx).all(|r| self.sync.settled.contains(&r));
