@@ -1444,16 +1444,6 @@ fn a_command_says_that_it_may_not_write_so_long_a_file() {
 }
 
 #[test]
-fn a_pattern_goes_through_links_as_in_a_shell() {
-    let c = Cluster::start(1);
-    let task = "'mkdir -p w res/a; echo 1 >res/a/r; echo 2 >w/r; ln -s ../w res/b; ln -s /etc res/c; ln -s a res/d'";
-    let run = |outputs| format!("rm -rf res; filch run -q {outputs} {task}; cat res/*/*");
-    let (one, any) = (run("-o 'res/*/r' -o '?res/*/passwd'"), run("-o 'res/**/r'"));
-    transcript(&c.nodes[0], &[(&one, "1\n2\n"), (&any, "1\n")]);
-    c.down();
-}
-
-#[test]
 fn writers_in_the_background_are_found_whatever_their_name_and_descent() {
     let c = Cluster::start(1);
     let n = &c.nodes[0];

@@ -129,8 +129,7 @@ fn collect(
                 let pattern = Pattern::new(&task.pattern(wanted, paths), path);
                 let pick = &|path: &Path| pattern.pick(path);
                 let may_lead = &|to: &Path| pattern.has(to);
-                let passes = &|link: &Path| pattern.passes(link);
-                collector.selected(Selection { pick, may_lead, passes, ..Selection::ALL })?
+                collector.selected(Selection { pick, may_lead, ..Selection::ALL })?
             }
             kind => named(path, &source?, kind, &mut stored, &mut collector)?,
         };
@@ -216,7 +215,6 @@ fn changes(
         may_lead: &|to| declared.has_freely(to),
         skips_odd: ended == Ended::Failed,
         removed: &removed,
-        ..Selection::ALL
     })?;
     let Some(path) = stray.get().filter(|_| ended == Ended::Well) else { return Ok(found) };
     let up = "../".repeat(task.step.launch.below().split('/').count());

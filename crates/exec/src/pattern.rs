@@ -56,16 +56,6 @@ impl Pattern {
         by_name.max(look(&self.parts, &names))
     }
 
-    /// Returns whether the search goes through a link at this path. As in a shell, `**` goes through none.
-    pub(crate) fn passes(&self, link: &Path) -> bool {
-        let link = text::from_path(link);
-        let names: Vec<&str> = link.split('/').collect();
-        let mut beginnings = (1..self.parts.len()).map(|end| &self.parts[..end]);
-        beginnings.any(|parts| {
-            matches!(parts.last(), Some(Component::Name(_))) && look(parts, &names) == Pick::Take
-        })
-    }
-
     /// Returns whether a path is taken, or a directory that contains it.
     pub(crate) fn has(&self, path: &Path) -> bool {
         let is_looked_at = |above: &&Path| !above.as_os_str().is_empty() && !is_too_deep(above);

@@ -104,8 +104,6 @@ pub(crate) struct Selection<'a> {
     pub(crate) may_have: &'a dyn Fn(&Path) -> bool,
     /// Returns whether links may be at a path inside the directory, and lead to it. Others are followed.
     pub(crate) may_lead: &'a dyn Fn(&Path) -> bool,
-    /// Returns whether a link to a directory is entered, too.
-    pub(crate) passes: &'a dyn Fn(&Path) -> bool,
     /// True if what cannot be packed is left out, such as a link that leads out of the task's directory.
     pub(crate) skips_odd: bool,
     /// Paths of entries that were removed.
@@ -118,7 +116,6 @@ impl Selection<'_> {
         pick: &|_| Pick::Take,
         may_have: &|_| true,
         may_lead: &|_| true,
-        passes: &|_| false,
         skips_odd: false,
         removed: &[],
     };
@@ -217,9 +214,6 @@ impl<W: Write> Packer<'_, W> {
             return Ok(());
         }
         let mut meta = fs::symlink_metadata(at).map_err(failed)?;
-        if pick == Pick::Enter && meta.is_symlink() {
-            meta = self.behind(at, inner).unwrap_or(meta);
-        }
         match pick {
             Pick::Take | Pick::Open => {}
             Pick::Enter if meta.is_dir() => {
@@ -266,15 +260,6 @@ impl<W: Write> Packer<'_, W> {
             return self.directory(at, inner, pick == Pick::Take);
         }
         self.file(at, inner, &meta)
-    }
-
-    /// Returns what is behind a link, if the search goes through it.
-    fn behind(&self, at: &Path, inner: &Path) -> Option<Metadata> {
-        let Outside::Within(root) = self.outside else { return None };
-        let (passes, real) = (self.selection.passes, at.canonicalize().ok()?);
-        // What `runs/latest` leads to is found under its own name.
-        let is_new = passes(inner) && !passes(real.strip_prefix(root).ok()?);
-        at.metadata().ok().filter(|to| is_new && !self.above.contains(&(to.dev(), to.ino())))
     }
 
     /// Returns true if the link `at`, which is `inner` in the archive, is packed as a link.
