@@ -143,19 +143,19 @@ pub fn is_planted(path: &Path, owner: u32, me: u32) -> bool {
     ![0, me].contains(&owner) && way(path).iter().rev().skip(1).any(is_open)
 }
 
-/// Returns an error if a file, or a link in its place, [is planted](is_planted).
+/// Returns an error if a file, or a link in its place, [is planted](is_planted). `file` should be of the open file: its path may lead to another one by now.
 ///
 /// # Errors
-/// Only that: the file may be missing.
-pub fn refuse_planted(path: &Path, me: u32) -> std::io::Result<()> {
+/// That, or it is gone.
+pub fn refuse_planted(path: &Path, file: &std::fs::Metadata, me: u32) -> std::io::Result<()> {
     use std::os::unix::fs::MetadataExt;
-    let mut both = [path.symlink_metadata(), path.metadata()].into_iter().flatten();
-    match both.any(|meta| is_planted(path, meta.uid(), me)) {
-        true => {
-            Err(std::io::Error::other("it belongs to another user, and anybody can write there"))
-        }
-        false => Ok(()),
+    let owners = [path.symlink_metadata()?.uid(), file.uid()];
+    if owners.into_iter().any(|owner| is_planted(path, owner, me)) {
+        return Err(std::io::Error::other(
+            "it belongs to another user, and anybody can write there",
+        ));
     }
+    Ok(())
 }
 
 /// Returns the directories and links that the system passes to open a path, and last what it arrives at.

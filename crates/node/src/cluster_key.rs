@@ -5,6 +5,8 @@ use std::io;
 use std::os::unix::fs::{MetadataExt, PermissionsExt};
 use std::path::Path;
 
+use rustix::fs::{Mode, OFlags};
+
 use crate::error::UpError;
 
 /// Secret key of 32 bytes.
@@ -25,11 +27,15 @@ impl ClusterKey {
     /// Reads a key file as `to_text` writes it. Fails if other users may read the file. The group may
     /// read a file that belongs to somebody else: so containers get their secrets.
     pub fn read(path: &Path) -> Result<Self, UpError> {
-        let failed = |e| {
+        let failed = |e: io::Error| {
             let message = format!("cannot read the cluster key {}: {e}", path.display());
             UpError::usage(message, "make one with `filch keygen FILE` and copy it to every member")
         };
-        let meta = std::fs::metadata(path).map_err(failed)?;
+        // A pipe would wait for its writer.
+        let flags = OFlags::RDONLY | OFlags::NONBLOCK | OFlags::CLOEXEC;
+        let file = rustix::fs::open(path, flags, Mode::empty()).map_err(|e| failed(e.into()))?;
+        let file = std::fs::File::from(file);
+        let meta = file.metadata().map_err(failed)?;
         let malformed = || {
             let what = "is not a cluster key: expected one line of 64 hex digits";
             let hint = "copy the file again from a member, or make a new one with `filch keygen`";
@@ -40,14 +46,14 @@ impl ClusterKey {
         }
         let mode = meta.permissions().mode() & 0o777;
         let me = rustix::process::geteuid().as_raw();
-        filch_api::paths::refuse_planted(path, me).map_err(failed)?;
+        filch_api::paths::refuse_planted(path, &meta, me).map_err(failed)?;
         let own = meta.uid() == me;
         if mode & (if own { 0o077 } else { 0o007 }) != 0 {
             let path = path.display();
             let message = format!("other users can read the cluster key {path} (mode {mode:03o})");
             return Err(UpError::usage(message, format!("run `chmod 600 {path}`")));
         }
-        let text = std::fs::read_to_string(path).map_err(failed)?;
+        let text = io::read_to_string(file).map_err(failed)?;
         Self::parse(&text).ok_or_else(malformed)
     }
     /// Reads the text of a key file.

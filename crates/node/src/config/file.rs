@@ -113,13 +113,13 @@ impl Settings {
                 "give the path of an existing file to --config, or leave it out",
             )
         };
-        filch_api::paths::refuse_planted(path, rustix::process::geteuid().as_raw())
-            .map_err(failed)?;
-        let len = std::fs::metadata(path).map_err(failed)?.len();
-        if len > LONGEST {
+        let file = std::fs::File::open(path).map_err(failed)?;
+        let (meta, me) = (file.metadata().map_err(failed)?, rustix::process::geteuid().as_raw());
+        filch_api::paths::refuse_planted(path, &meta, me).map_err(failed)?;
+        if meta.len() > LONGEST {
             return Err(failed(std::io::Error::other("the file is longer than 1 MiB")));
         }
-        let text = std::fs::read_to_string(path).map_err(failed)?;
+        let text = std::io::read_to_string(file).map_err(failed)?;
         let mut settings = Self::parse(path, &text)?;
         // Relative paths in a file start at the directory of the file, not where the node was
         // started.

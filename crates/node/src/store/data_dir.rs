@@ -278,7 +278,8 @@ pub fn check_ours(path: &Path) -> Result<(), UpError> {
         let is_used = is_made || EARLY.iter().any(|early| name == *early);
         if is_open && is_used {
             let file = path.join(&name);
-            filch_api::paths::refuse_planted(&file, me).map_err(|e| {
+            let check = |meta| filch_api::paths::refuse_planted(&file, &meta, me);
+            file.symlink_metadata().and_then(check).map_err(|e| {
                 UpError::usage(
                     format!("{}: {e}", file.display()),
                     "give --data-dir a new directory",
