@@ -110,7 +110,7 @@ pub enum Input {
     FetchFailed(FetchId, String),
     /// The same: all nodes that were asked have answered, and none of them has a certain blob.
     Absent(FetchId),
-    /// Results of a job have not fit, and what it has here already takes more than the disk should have free.
+    /// Results of a job have not fit, and those that are here already take more than the disk should have free.
     TooLarge(JobId),
 
     /// A launch waits for inputs that are on their way: nothing of it executes before `Staged`. Not said of launches that can

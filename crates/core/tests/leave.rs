@@ -210,3 +210,24 @@ fn keepers_without_room_for_the_results_leave_once_these_are_final_elsewhere() {
         assert_eq!((view.counts.finals, view.holders.len()), (2, 3 - small.len()));
     }
 }
+
+#[test]
+fn a_steward_without_room_for_the_results_makes_way_and_the_job_goes_on() {
+    let mut w = World::new(3, 2);
+    let mut one_by_one = spec(4);
+    one_by_one.limits.get_or_insert_default().at_once = Some(1);
+    let job = w.submit(1, one_by_one);
+    w.kill(1);
+    w.pass_ms(20_000);
+    w.restart(1, 2);
+    w.pass_ms(20_000);
+    assert_ne!(w.node(1).job(job).unwrap().steward, id(1));
+    w.small.extend([id(2), id(3)]);
+    for _ in 0..100 {
+        (2..=3).for_each(|n| w.input(id(n), Input::DiskFull { tasks_fit: false }));
+        w.finish_one(1000, left_a_file());
+        w.pass_ms(3000);
+    }
+    assert_eq!(w.node(1).job(job).unwrap().counts.finals, 4);
+    assert_eq!(keepers(&w, job), [id(1)]);
+}

@@ -126,6 +126,7 @@ impl Jobs {
         let me = self.clone();
         self.tools.runtime.spawn(async move {
             let Ok(_permit) = me.sets.acquire().await else { return };
+            let inputs = results.as_ref().map(|(manifest, _)| manifest.spec.closure_bytes);
             let taken = async {
                 me.holder.hold(job, blobs, &from, &|_| ()).await?;
                 let Some((manifest, results)) = results else { return Ok(Vec::new()) };
@@ -147,18 +148,22 @@ impl Jobs {
                 }
             };
             me.tools.inbox.push(answer);
-            if is_full && me.takes_much(job).await {
+            if let Some(inputs) = inputs.filter(|_| is_full)
+                && me.takes_much(job, inputs).await
+            {
                 me.tools.inbox.push(Input::TooLarge(job));
             }
         });
     }
 
-    /// Returns whether the disk would have enough room without a job. If something else has filled it, the copy is worth keeping.
-    async fn takes_much(&self, job: JobId) -> bool {
+    /// Returns whether the disk would have enough room without the results of a job, which has so many bytes of inputs.
+    /// If something else has filled it, the copy is worth keeping.
+    async fn takes_much(&self, job: JobId, inputs: u64) -> bool {
         let store = self.holder.store.clone();
         let Some(space) = store.space() else { return false };
         let sizes = blocking(move || Ok(store.sizes(&[job])?)).await;
-        sizes.is_ok_and(|sizes| sizes.iter().any(|bytes| *bytes >= Load::kept_free(space.total)))
+        let much = Load::kept_free(space.total).saturating_add(inputs);
+        sizes.is_ok_and(|sizes| sizes.iter().any(|bytes| *bytes >= much))
     }
 
     fn full(&self, e: &TransferError) {

@@ -119,6 +119,9 @@ impl Job {
             self.fetch_for_facts(f.from, f.facts, cx);
             return self.fetch_for_facts(f.from, rest, cx);
         }
+        if !wanted && self.state == JobState::Active {
+            self.yield_stewardship(cx);
+        }
         // The sender, or anti-entropy, comes again.
         for (id, _, fact) in f.facts {
             self.facts.coming.remove(&id);

@@ -88,7 +88,7 @@ impl Node {
 impl Job {
     /// Returns whether nothing is left to be done for the job here.
     pub(super) fn is_settled_here(&self) -> bool {
-        self.is_final_here() && self.outbox.is_empty()
+        self.is_final_here() && self.outbox.is_empty() && self.work.is_idle()
     }
 
     /// Returns the same, but for results that other members have not taken.
@@ -102,7 +102,7 @@ impl Job {
 
     /// Returns whether nothing of the job runs or arrives here.
     fn is_at_rest(&self) -> bool {
-        self.work.is_idle() && self.facts.none_coming() && !self.replication.is_awaited()
+        self.work.has_reported_all() && self.facts.none_coming() && !self.replication.is_awaited()
     }
 
     /// Returns the first of R that has not been removed from the cluster.

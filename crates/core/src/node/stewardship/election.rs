@@ -52,8 +52,27 @@ impl Job {
     pub fn leave_stewardship(&mut self, cx: &mut Cx) {
         debug_assert!(cx.is_draining(), "only a node that goes down leaves an stewardship");
         let next = self.candidate(cx).filter(|n| *n != cx.me && self.stewardship.steward.is_some());
-        let Some(next) = next else { return };
-        self.hand_to(next, cx);
+        if let Some(next) = next {
+            self.hand_to(next, cx);
+            self.pass_stewardship(next, cx);
+        }
+    }
+
+    /// Hands over the stewardship because results do not fit here: it would never count them, nor grant what waits for them. The owner keeps
+    /// it, for nothing becomes final without room there.
+    pub fn yield_stewardship(&mut self, cx: &mut Cx) {
+        let is_fit = |n: &NodeId| {
+            !cx.is_full(*n) && !cx.drains(*n) && self.replication.holders().contains_key(n)
+        };
+        if self.stewardship.is_steward()
+            && self.manifest.owner != cx.me
+            && let Some(next) = self.candidate(cx).filter(is_fit)
+        {
+            self.pass_stewardship(next, cx);
+        }
+    }
+
+    fn pass_stewardship(&mut self, next: NodeId, cx: &mut Cx) {
         self.step_down(cx);
         self.believe(next, true, cx);
         cx.beat_soon(next);

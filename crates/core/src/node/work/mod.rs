@@ -142,6 +142,10 @@ impl Work {
     pub fn is_idle(&self) -> bool {
         !self.holds_any() && self.result_batch.is_empty() && self.launches.is_empty()
     }
+    /// Returns whether all tasks that came here have their results in facts, acked or not.
+    pub fn has_reported_all(&self) -> bool {
+        self.is_dry() && self.result_batch.is_empty() && self.launches.is_empty()
+    }
     /// Returns whether no task is queued or runs.
     pub fn is_dry(&self) -> bool {
         self.queue.is_empty() && self.running.is_empty()
