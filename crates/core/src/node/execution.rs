@@ -245,7 +245,7 @@ impl Node {
         }
         let peers: Vec<NodeId> = self.cx.peers.connected().collect();
         peers.into_iter().for_each(|p| self.cx.say_hello(p));
-        self.jobs.values_mut().for_each(|job| job.leave_stewardship(&mut self.cx));
+        self.jobs.values_mut().for_each(|job| job.hand_over_at_shutdown(&mut self.cx));
         self.jobs.values_mut().for_each(|job| job.drain(&mut self.cx));
     }
 

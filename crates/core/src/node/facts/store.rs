@@ -120,7 +120,7 @@ impl Job {
             return self.fetch_for_facts(f.from, rest, cx);
         }
         if !wanted && self.state == JobState::Active {
-            self.yield_stewardship(cx);
+            self.hand_over_for_lack_of_room(cx);
         }
         // The sender, or anti-entropy, comes again.
         for (id, _, fact) in f.facts {

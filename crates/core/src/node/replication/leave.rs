@@ -47,7 +47,7 @@ impl Node {
     ) {
         let can_go = |job: &Job| match client {
             Some(_) => job.is_settled_here(),
-            None => job.is_at_rest() && !job.outbox.owes(&first),
+            None => job.nothing_runs_or_arrives() && !job.outbox.owes(&first),
         };
         match r {
             Response::Done if self.jobs.get(&id).is_some_and(|job| can_go(job)) => {
@@ -88,20 +88,20 @@ impl Node {
 impl Job {
     /// Returns whether nothing is left to be done for the job here.
     pub(super) fn is_settled_here(&self) -> bool {
-        self.is_final_here() && self.outbox.is_empty() && self.work.is_idle()
+        self.has_all_final_results() && self.outbox.is_empty() && self.work.is_idle()
     }
 
     /// Returns the same, but for results that other members have not taken.
-    fn is_final_here(&self) -> bool {
+    fn has_all_final_results(&self) -> bool {
         let fold = self.facts.fold();
         let mut done = fold.done().overlapping(Range::new(0, fold.total()));
         matches!(self.state, JobState::Succeeded | JobState::Failed | JobState::Cancelled)
             && done.all(|r| fold.pins().gaps(r).is_empty())
-            && self.is_at_rest()
+            && self.nothing_runs_or_arrives()
     }
 
     /// Returns whether nothing of the job runs or arrives here.
-    fn is_at_rest(&self) -> bool {
+    fn nothing_runs_or_arrives(&self) -> bool {
         self.work.has_reported_all() && self.facts.none_coming() && !self.replication.is_awaited()
     }
 
@@ -116,7 +116,7 @@ impl Job {
         let Some(first) = first.filter(|_| self.replication.kept()) else { return };
         // Else one fetch would begin before the other has failed, for ever.
         self.replication.rests_until = cx.now + cx.cfg.timing.resend;
-        if self.is_at_rest() {
+        if self.nothing_runs_or_arrives() {
             cx.ask(first, Request::Leave(self.id), RequestKind::Leave(self.id, None));
         }
     }
@@ -184,7 +184,7 @@ impl Job {
             false => self.others_with_everything(cx).into_iter().filter(|n| *n != from).count(),
         };
         let enough = others + 1 >= self.r().min(without);
-        if self.first_member(cx) != Some(cx.me) || !self.is_final_here() || !enough {
+        if self.first_member(cx) != Some(cx.me) || !self.has_all_final_results() || !enough {
             self.greet_others(cx);
             return cx.refuse(token, Refusal::Invalid("others lack it".to_owned()));
         }

@@ -49,8 +49,8 @@ impl Job {
 
     /// Hands over the stewardship of this node because it goes down. The next steward takes it at
     /// once, and listens while the tasks that run here end.
-    pub fn leave_stewardship(&mut self, cx: &mut Cx) {
-        debug_assert!(cx.is_draining(), "only a node that goes down leaves an stewardship");
+    pub fn hand_over_at_shutdown(&mut self, cx: &mut Cx) {
+        debug_assert!(cx.is_draining(), "only a node that goes down hands over for that reason");
         let next = self.candidate(cx).filter(|n| *n != cx.me && self.stewardship.steward.is_some());
         if let Some(next) = next {
             self.hand_to(next, cx);
@@ -60,7 +60,7 @@ impl Job {
 
     /// Hands over the stewardship because results do not fit here: it would never count them, nor grant what waits for them. The owner keeps
     /// it, for nothing becomes final without room there.
-    pub fn yield_stewardship(&mut self, cx: &mut Cx) {
+    pub fn hand_over_for_lack_of_room(&mut self, cx: &mut Cx) {
         let is_fit = |n: &NodeId| {
             !cx.is_full(*n) && !cx.drains(*n) && self.replication.holders().contains_key(n)
         };
