@@ -165,8 +165,12 @@ impl Fetcher {
         from: &[NodeId],
         progress: &(dyn Fn(u64) + Send + Sync),
     ) -> Result<(Want, Refusals), TransferError> {
+        if let Some(made_up) = mine.iter().find(|blob| blob.len > filch_blobs::MAX_BLOB) {
+            let why = format_args!("no node can have a blob of {} bytes", made_up.len);
+            return Err(TransferError::new(Kind::Absent, why));
+        }
         let idle: Mutex<Vec<(NodeId, Stream)>> = Mutex::default();
-        let heavy = from.len() > 1 && mine.iter().map(|b| b.len).sum::<u64>() >= HEAVY;
+        let heavy = from.len() > 1 && mine.iter().map(|b| b.len.min(HEAVY)).sum::<u64>() >= HEAVY;
         let round_trips = if heavy { self.peers.round_trips().await } else { HashMap::new() };
         let providers = Providers::new(from, &round_trips);
         let tries = chunks(mine).into_iter().enumerate();

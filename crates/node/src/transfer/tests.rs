@@ -257,6 +257,15 @@ async fn a_provider_that_only_points_to_others_lacks_the_blob() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn nobody_has_a_blob_that_is_longer_than_any_store_allows() {
+    let (b, here) = (bench(), vec![bytes(1000, 1)]);
+    b.set(A, Peer::Serves(b.peer("a", &here)));
+    let made_up = BlobRef { len: u64::MAX, ..want(&here)[0] };
+    let both = [made_up, BlobRef { id: BlobId([1; 32]), ..made_up }];
+    assert_eq!(b.fetcher.fetch(&both, &[A, B], &|_| ()).await.unwrap_err().kind, Kind::Absent);
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn what_nobody_has_is_named_and_the_rest_arrives() {
     let b = bench();
     let (here, nowhere) = (vec![bytes(1000, 1)], vec![bytes(1000, 2)]);
