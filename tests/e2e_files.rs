@@ -988,7 +988,8 @@ fn an_input_that_is_moved_to_where_nothing_comes_back_stays() {
         ("test ! -e ../packed && mkdir .cache && touch .cache/x && rm $1", None),
         ("mv $1 $TMPDIR", None),
         ("mv $1 $TMPDIR; exit 1", Some("exit")),
-        ("mkdir -p ../../done/a; mv $1 ../../done/a", Some("`../../done")),
+        ("mkdir ../../s3; mv $1 ../../s3", Some("`../../s3")),
+        ("rm -r ../../s3; mkdir -p ../../done/a; mv $1 ../../done/a", Some("`../../done")),
         ("mv $1 ../../done/a/again", Some("`../../done")),
     ];
     for (script, why) in moves {

@@ -12,6 +12,7 @@ use std::os::fd::{AsFd, BorrowedFd};
 use std::os::unix::fs::{MetadataExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 
+use filch_types::limits::MAX_TREE;
 use filch_types::{JobId, Unclaimed};
 use fresh::Fresh;
 pub(crate) use fresh::{FileId, changes_show};
@@ -217,18 +218,19 @@ impl Workspace {
     }
 
     /// Returns what a task has made or changed beside the directories of the slots while this one ran, as seen from one of them.
-    /// It stays: it may be that of another slot.
+    /// It stays: it may be that of another slot. If there is too much to look at, something counts as changed.
     pub(crate) fn stray_above(&self) -> Option<PathBuf> {
         let list = |dir: &Path| fs::read_dir(dir).into_iter().flatten().flatten();
         let is_own = |name: &str| {
-            name == LOCK || name.strip_prefix('s').is_some_and(|n| n.parse::<u64>().is_ok())
+            name == LOCK || name.strip_prefix(SLOT_PREFIX).is_some_and(|n| n.parse::<u64>().is_ok())
         };
         let top = self.root.parent()?;
         let mut left =
             Vec::from_iter(list(top).filter(|e| !is_own(&e.file_name().to_string_lossy())));
-        while let Some(entry) = left.pop() {
+        for seen in 0.. {
+            let entry = left.pop()?;
             let Ok(meta) = entry.metadata() else { continue };
-            if (meta.ctime(), meta.ctime_nsec()) >= self.noted {
+            if (meta.ctime(), meta.ctime_nsec()) >= self.noted || seen >= MAX_TREE {
                 return Some(Path::new("..").join(entry.path().strip_prefix(top).ok()?));
             }
             if meta.is_dir() {
@@ -283,6 +285,9 @@ fn is_of_slot(name: &str) -> bool {
 const NEARLY_FULL: u64 = 64 << 20;
 /// Bytes for which a disk that is not full has room.
 const PROBE: u64 = 1 << 20;
+
+/// First character in the name of the directory of a slot; its number follows. It is no letter, for scripts write to places like `../../s3`.
+pub(crate) const SLOT_PREFIX: char = '_';
 
 /// File in the work directory that its process has locked. See [`crate::journal`] for its content.
 const LOCK: &str = "lock";

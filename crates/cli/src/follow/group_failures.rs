@@ -79,7 +79,7 @@ impl Alike {
     }
 }
 
-/// Returns a text without the directory of the task that wrote it (`…/s3/w17/`), which differs
+/// Returns a text without the directory of the task that wrote it (`…/_3/w17/`), which differs
 /// between slots.
 fn without_directory(text: &str) -> String {
     let mut out = String::with_capacity(text.len());
@@ -87,7 +87,7 @@ fn without_directory(text: &str) -> String {
     for word in text.split_inclusive(|c| !is_path(c)) {
         let inner = |at: usize| {
             let mut parts = word[..at].rsplit('/');
-            numbered(parts.next(), 'w') && numbered(parts.next(), 's')
+            numbered(parts.next(), 'w') && numbered(parts.next(), '_')
         };
         let end = word.match_indices('/').map(|(at, _)| at).find(|at| inner(*at));
         out.push_str(match end {
@@ -110,8 +110,8 @@ mod tests {
     #[test]
     fn the_directory_of_a_task_is_left_out() {
         for (text, want) in [
-            ("can't open file '/d/run/s3/w17/sim.py': no", "can't open file 'sim.py': no"),
-            ("/d/s0/w1/a/b.c:7: error", "a/b.c:7: error"),
+            ("can't open file '/d/run/_3/w17/sim.py': no", "can't open file 'sim.py': no"),
+            ("/d/_0/w1/a/b.c:7: error", "a/b.c:7: error"),
             ("/usr/w3c/x w17/ /w/x", "/usr/w3c/x w17/ /w/x"),
         ] {
             assert_eq!(without_directory(text), want);

@@ -35,7 +35,8 @@ pub(super) struct SlotThread {
 
 impl SlotThread {
     pub(super) fn new(shared: Arc<Shared>, slot: Arc<Slot>, trash: Trash) -> Self {
-        let dir = shared.config.work_dir.join(format!("s{}", slot.number));
+        let dir =
+            shared.config.work_dir.join(format!("{}{}", crate::dirs::SLOT_PREFIX, slot.number));
         let info = SlotInfo {
             slot: slot.number,
             dir: dir.clone(),

@@ -126,7 +126,7 @@ fn fork_storms_end() {
         let all = fs::read_dir("/proc").unwrap().flatten();
         let work = w.dir.path().canonicalize().unwrap();
         let dirs = all.filter_map(|e| fs::read_link(e.path().join("cwd")).ok());
-        dirs.filter(|d| d.starts_with(work.join("work/s0")) && !d.ends_with("s0")).count()
+        dirs.filter(|d| d.starts_with(work.join("work/_0")) && !d.ends_with("_0")).count()
     };
     // The spawner itself stays in the directory of the last task until the next one.
     assert!(left() <= 1, "{}", left());
@@ -175,7 +175,7 @@ const SENT: &str = "sent";
 fn a_stop_that_comes_with_its_task_is_heard() {
     let mut w = World::with(|c| c.spawner[1] = "__late_spawner".into());
     let launch = w.start(&command(&["sleep", "1000"]).job(), Range::new(0, 1));
-    let slot = w.dir.path().join("work/s0");
+    let slot = w.dir.path().join("work/_0");
     eventually("the task is sent", || slot.join(SENT).exists());
     w.exec.stop(launch);
     assert!(matches!(w.report(), Report::Bounced { why, .. } if why == "stopped"));

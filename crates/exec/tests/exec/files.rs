@@ -72,7 +72,7 @@ fn every_attempt_has_a_fresh_private_directory() {
 fn directories_do_not_pile_up() {
     let mut w = World::new();
     w.run(&shell("mkdir -p a/b; echo x >a/b/c; chmod 0 a/b a").array(0, 1, 20).job());
-    let slot = w.dir.path().join("work/s0");
+    let slot = w.dir.path().join("work/_0");
     eventually("all are removed", || {
         let left = fs::read_dir(&slot)
             .unwrap()

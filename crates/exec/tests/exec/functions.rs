@@ -35,7 +35,7 @@ fn many_no_ops_are_few_runs() {
     }
     // At most one report every 10 ms, and a few more on a busy machine.
     assert!(runs < 1000, "{runs} runs");
-    assert!(!w.dir.path().join("work/s0").exists(), "no directories");
+    assert!(!w.dir.path().join("work/_0").exists(), "no directories");
 }
 
 fn a_panic_fails_the_task_only() {

@@ -25,7 +25,7 @@ pub fn victim() -> ! {
     let script =
         "setsid sleep 1000 & echo $$ $PPID $! >pids.new; mv pids.new pids; exec env -i sleep 1000";
     exec.start(batch(1, &shell(script).job(), Range::new(0, 1)));
-    let slot = Path::new(&dir).join("work/s0");
+    let slot = Path::new(&dir).join("work/_0");
     eventually("its ids", || {
         fs::read_dir(&slot).into_iter().flatten().flatten().any(|e| {
             let ids = fs::read_to_string(e.path().join("pids"));
@@ -89,11 +89,11 @@ fn leftovers_of_a_killed_node_and_spawner_are_killed() {
 
 fn the_work_directory_is_emptied() {
     let dir = tempfile::tempdir().unwrap();
-    let old = dir.path().join("work/s0/w3/deep");
+    let old = dir.path().join("work/_0/w3/deep");
     fs::create_dir_all(&old).unwrap();
     fs::write(old.join("f"), "").unwrap();
     let (exec, ..) = open(dir.path(), |_| {}).unwrap();
-    assert!(!dir.path().join("work/s0").exists());
+    assert!(!dir.path().join("work/_0").exists());
     drop(exec);
 }
 
