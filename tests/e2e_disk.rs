@@ -794,3 +794,22 @@ fn a_write_through_a_memory_map_counts_on_a_disk_in_memory() {
     assert_eq!(std::fs::read(n.work().join("big")).unwrap()[0], 2);
     c.down();
 }
+
+#[test]
+fn what_clients_have_read_of_other_nodes_makes_room() {
+    if !possible("what_clients_have_read_of_other_nodes_makes_room") {
+        return;
+    }
+    let c = Cluster::of(&[NodeOptions::default(), small(48)]);
+    let (large, n) = (&c.nodes[0].name, &c.nodes[1]);
+    for ask in ["logs", "fetch", "wait", "fetch"] {
+        let task = "head -c 25M /dev/urandom | tee o";
+        let submit = ["submit", "--copies", "1", "--on", large, "-o", "o", task];
+        let id = job_id(&c.filch(submit).run().ok());
+        c.filch(["wait", &id]).run().ok();
+        let _ = std::fs::remove_file(n.work().join("o"));
+        n.filch([ask, &id]).run().ok();
+    }
+    assert_eq!(std::fs::metadata(n.work().join("o")).unwrap().len(), 25 << 20);
+    c.down();
+}

@@ -74,6 +74,17 @@ impl BlobStore {
         Ok(freed)
     }
 
+    /// Removes those of these blobs that no job holds, except those that were put for a job that has not come yet. Returns their total size.
+    pub fn discard(&self, ids: Vec<BlobId>) -> Result<u64, PutError> {
+        let round = self.inner.commit_lock();
+        self.inner.flush_if_room()?;
+        let ids = self.inner.index.without_holder(ids).map_err(|e| self.inner.index_error(&e))?;
+        let freed = self.inner.free(ids, None)?;
+        drop(round);
+        self.inner.tidy()?;
+        Ok(freed)
+    }
+
     /// Removes blobs without holds that were last stored so many minutes ago, give or take one, and partial
     /// transfers without progress since then. Younger ones may be on their way into a job. Reads the whole
     /// index. Returns the total size of the blobs.

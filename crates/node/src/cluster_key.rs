@@ -97,7 +97,7 @@ mod tests {
         // Only root can give a file away.
         if std::os::unix::fs::chown(&path, Some(54321), None).is_ok() {
             assert!(refused(&path).contains("belongs to another user"));
-            let refusal = crate::store::data_dir::check_ours;
+            let refusal = crate::check_ours;
             std::fs::rename(&path, tmp.path().join("cluster.key")).unwrap();
             assert!(refusal(tmp.path()).unwrap_err().to_string().contains("another user"));
         }

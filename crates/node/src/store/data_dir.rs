@@ -3,7 +3,7 @@
 
 use std::fs::{self, File, OpenOptions, TryLockError};
 use std::io::{self, Read, Seek, Write};
-use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt, PermissionsExt};
+use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 
 use filch_net::Members;
@@ -11,6 +11,7 @@ use filch_types::sign::{Ed25519, Keyring};
 use filch_types::{MachineId, NodeId, StoreId};
 
 use super::checksum::{self, forget_checksum};
+use super::rights::check_ours;
 use crate::cluster_key::ClusterKey;
 use crate::error::UpError;
 
@@ -237,65 +238,6 @@ pub fn random<const N: usize>() -> Result<[u8; N], io::Error> {
     let mut bytes = [0; N];
     getrandom::fill(&mut bytes).map_err(io::Error::other)?;
     Ok(bytes)
-}
-
-/// Names that a data directory may contain before its first start is complete: files that this
-/// start makes first, files that a user may put there, and `lost+found` of a new file system.
-const EARLY: [&str; 6] =
-    ["lock", "format.new", "filch.log", "filch.sock", "cluster.key", "lost+found"];
-
-/// Returns an error if the directory has files of something else, because a start would close it to
-/// other users and fill it, or if this user may not write there. Changes nothing.
-///
-/// # Errors
-/// The directory has such files, or cannot be read and written.
-pub fn check_ours(path: &Path) -> Result<(), UpError> {
-    crate::store::rights::check(path)?;
-    let me = rustix::process::geteuid().as_raw();
-    // The owner of a directory above can put another one in its place. That of a working group is not open to all.
-    let way = filch_api::paths::way(path);
-    let is_planted = |dir: &&PathBuf| {
-        fs::symlink_metadata(dir).is_ok_and(|meta| {
-            // All may write to a link, by its mode. Root writes anywhere, also where it was never invited.
-            let is_open = meta.mode() & 0o002 != 0 || me == 0;
-            (Some(*dir) == way.last() || is_open)
-                && filch_api::paths::is_planted(dir, meta.uid(), me)
-        })
-    };
-    if let Some(dir) = way.iter().rev().find(is_planted) {
-        let message = format!("{} belongs to another user, who could read the keys", dir.display());
-        return Err(UpError::usage(message, "give --data-dir a new directory, or one of your own"));
-    }
-    let entries = match fs::read_dir(path) {
-        Ok(entries) => entries,
-        Err(e) if e.kind() == io::ErrorKind::NotFound => return Ok(()),
-        Err(e) => return Err(io_at(path)(e)),
-    };
-    let is_open = fs::metadata(path).is_ok_and(|meta| meta.mode() & 0o002 != 0);
-    let is_made = path.join("format").exists();
-    for entry in entries {
-        let name = entry.map_err(io_at(path))?.file_name();
-        let is_used = is_made || EARLY.iter().any(|early| name == *early);
-        if is_open && is_used {
-            let file = path.join(&name);
-            let check = |meta| filch_api::paths::refuse_planted(&file, &meta, me);
-            file.symlink_metadata().and_then(check).map_err(|e| {
-                UpError::usage(
-                    format!("{}: {e}", file.display()),
-                    "give --data-dir a new directory",
-                )
-            })?;
-        }
-        if !is_used {
-            let found: String =
-                name.to_string_lossy().chars().filter(|c| !c.is_control()).take(80).collect();
-            let what = "is not empty and not a data directory of filch";
-            let message =
-                format!("{} {what}: it has `{found}` but no file `format`", path.display());
-            return Err(UpError::usage(message, "give --data-dir a new or empty directory"));
-        }
-    }
-    Ok(())
 }
 
 /// Makes the directory and its parents, and sets its mode to 0700.

@@ -2,6 +2,7 @@
 
 pub mod brief_ledger;
 pub mod checksum;
+mod client_copies;
 pub mod damage;
 pub mod data_dir;
 mod ended;

@@ -3,7 +3,7 @@
 //! whose node is gone or keeps them no longer: the fact that deletes a job removes it from all other
 //! nodes, too.
 //!
-//! When the disk is full, the copies of finished jobs go whose results were fetched or delivered, then those of other nodes' jobs. Others go
+//! When the disk is full, what came only for a client goes first. Then the copies of finished jobs go whose results were fetched or delivered, then those of other nodes' jobs. Others go
 //! on keeping theirs; only a job that no other node keeps is removed.
 
 use std::cmp::Reverse;
@@ -18,11 +18,12 @@ use filch_core::io::{ClientId, Reply};
 use filch_core::view::{JobView, Role};
 use filch_disk::Size;
 use filch_ledger::LedgerError;
-use filch_types::{JobId, Load, NodeId};
+use filch_types::{BlobRef, JobId, Load, NodeId};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
+use super::client_copies::{ClientCopies, InUse};
 use super::ended::{self, Ended, READING};
 use super::sweep::{MINUTES_IN_NEED, sweep};
 use crate::clock::Clock;
@@ -77,6 +78,7 @@ pub struct Keeper {
     keep: Option<Duration>,
     ended: Mutex<Ended>,
     removed: Mutex<Removed>,
+    copies: ClientCopies,
     /// Notified when a job has ended that is not noted yet.
     news: Notify,
     /// Notified when there is less room than there should be.
@@ -111,6 +113,7 @@ impl Keeper {
             keep,
             ended: Mutex::new(ended),
             removed: Mutex::new(removed.unwrap_or_default()),
+            copies: ClientCopies::default(),
             news: Notify::new(),
             short: Notify::new(),
             making: tokio::sync::Mutex::default(),
@@ -144,6 +147,22 @@ impl Keeper {
     /// Takes note that a client reads something that the results of a job name.
     pub fn is_read(&self, job: JobId) {
         self.ended.lock().is_read(job);
+    }
+
+    /// Takes note that a client reads blobs, before they are fetched for it.
+    pub async fn reads(&self, blobs: &[BlobRef]) -> InUse<'_> {
+        let missing = self.tools.fetcher.missing(blobs).await;
+        self.copies.begin(blobs.iter().map(|b| b.id), missing.iter().map(|b| b.id))
+    }
+
+    /// Removes the blobs that came here only for clients which have read them.
+    async fn remove_client_copies(&self) {
+        let Some(due) = self.copies.due() else { return };
+        tokio::time::sleep_until(due).await;
+        let (store, ids) = (self.tools.store.clone(), self.copies.take(due));
+        if let Ok(Err(error)) = tokio::task::spawn_blocking(move || store.discard(ids)).await {
+            tracing::warn!(%error, "blobs that clients have read cannot be removed");
+        }
     }
 
     /// Returns the finished jobs that were submitted here, the oldest first, without their sizes.
@@ -301,6 +320,8 @@ impl Keeper {
                 () = ending.cancelled() => return,
                 () = tokio::time::sleep_until(next) => {
                     self.remove_old(keep).await;
+                    // Older ones are left to the sweep.
+                    Instant::now().checked_sub(PACE).map(|then| self.copies.take(then));
                     next = Instant::now() + pace;
                 }
                 () = self.short.notified() => {
@@ -308,6 +329,7 @@ impl Keeper {
                         self.make_room(wanted).await;
                     }
                 }
+                () = self.copies.unused.notified() => self.short.notify_one(),
                 () = self.news.notified() => {
                     // Other jobs may end at the same moment.
                     let _ = tokio::time::timeout(SETTLE, ending.cancelled()).await;
@@ -368,9 +390,7 @@ impl Keeper {
         self.make_room(want).await
     }
 
-    /// Gives up copies of finished jobs whose results were fetched until `want` bytes are free on the disk: first those that nobody
-    /// has used for the longest time, those that can be retried last, and small ones only if the others are not enough. Gives up none if
-    /// that cannot be reached.
+    /// Makes `want` bytes free on the disk, for one caller at a time. Returns whether they are.
     async fn make_room(&self, want: u64) -> bool {
         let free = || self.tools.store.usage().free;
         let _one = loop {
@@ -381,11 +401,19 @@ impl Keeper {
                 Err(_) => {}
             }
         };
-        let now = free();
-        if now >= want {
-            // Another request has made the room in the meantime.
-            return true;
+        // Another request may have made the room in the meantime.
+        if free() < want {
+            self.remove_client_copies().await;
         }
+        free() >= want || self.give_up_jobs(want).await
+    }
+
+    /// Gives up copies of finished jobs whose results were fetched until `want` bytes are free on the disk: first those that nobody
+    /// has used for the longest time, those that can be retried last, and small ones only if the others are not enough. Gives up none if
+    /// that cannot be reached.
+    async fn give_up_jobs(&self, want: u64) -> bool {
+        let free = || self.tools.store.usage().free;
+        let now = free();
         let mut found = self.all_finished().await;
         found.retain(|f| (f.own || f.passed_on) && f.job.fetched);
         // What somebody still reads goes in a moment; after a restart it stays for longer.
@@ -401,7 +429,7 @@ impl Keeper {
             elsewhere.into_iter().chain(of_others.iter().map(|job| job.job)).collect();
         jobs.extend(of_others);
         let mut jobs = self.with_sizes(jobs).await;
-        jobs.sort_by_key(|job| job.bytes < (want - now) / MANY);
+        jobs.sort_by_key(|job| job.bytes < want.saturating_sub(now) / MANY);
         let all: u64 = jobs.iter().map(|job| job.bytes).sum();
         if now.saturating_add(all) < want {
             return false;

@@ -1,19 +1,80 @@
 //! Checks whether this user may use a data directory, and says whose it is if not.
 
 use std::os::unix::fs::MetadataExt;
-use std::path::Path;
+use std::path::{Path, PathBuf};
+use std::{fs, io};
 
 use rustix::fs::Access;
 use rustix::io::Errno;
 
+use super::data_dir::io_at;
 use crate::error::UpError;
 
 /// Files of the data directory that every start reads and writes.
 const USED: [&str; 7] = ["lock", "format", "boot", "identity", "store", "ledger.redb", "filch.log"];
 
+/// Names that a data directory may contain before its first start is complete: files that this
+/// start makes first, files that a user may put there, and `lost+found` of a new file system.
+const EARLY: [&str; 6] =
+    ["lock", "format.new", "filch.log", "filch.sock", "cluster.key", "lost+found"];
+
+/// Returns an error if the directory has files of something else, because a start would close it to
+/// other users and fill it, or if this user may not write there. Changes nothing.
+///
+/// # Errors
+/// The directory has such files, or cannot be read and written.
+pub fn check_ours(path: &Path) -> Result<(), UpError> {
+    check_access(path)?;
+    let me = rustix::process::geteuid().as_raw();
+    // The owner of a directory above can put another one in its place. That of a working group is not open to all.
+    let way = filch_api::paths::way(path);
+    let is_planted = |dir: &&PathBuf| {
+        fs::symlink_metadata(dir).is_ok_and(|meta| {
+            // All may write to a link, by its mode. Root writes anywhere, also where it was never invited.
+            let is_open = meta.mode() & 0o002 != 0 || me == 0;
+            (Some(*dir) == way.last() || is_open)
+                && filch_api::paths::is_planted(dir, meta.uid(), me)
+        })
+    };
+    if let Some(dir) = way.iter().rev().find(is_planted) {
+        let message = format!("{} belongs to another user, who could read the keys", dir.display());
+        return Err(UpError::usage(message, "give --data-dir a new directory, or one of your own"));
+    }
+    let entries = match fs::read_dir(path) {
+        Ok(entries) => entries,
+        Err(e) if e.kind() == io::ErrorKind::NotFound => return Ok(()),
+        Err(e) => return Err(io_at(path)(e)),
+    };
+    let is_open = fs::metadata(path).is_ok_and(|meta| meta.mode() & 0o002 != 0);
+    let is_made = path.join("format").exists();
+    for entry in entries {
+        let name = entry.map_err(io_at(path))?.file_name();
+        let is_used = is_made || EARLY.iter().any(|early| name == *early);
+        if is_open && is_used {
+            let file = path.join(&name);
+            let check = |meta| filch_api::paths::refuse_planted(&file, &meta, me);
+            file.symlink_metadata().and_then(check).map_err(|e| {
+                UpError::usage(
+                    format!("{}: {e}", file.display()),
+                    "give --data-dir a new directory",
+                )
+            })?;
+        }
+        if !is_used {
+            let found: String =
+                name.to_string_lossy().chars().filter(|c| !c.is_control()).take(80).collect();
+            let what = "is not empty and not a data directory of filch";
+            let message =
+                format!("{} {what}: it has `{found}` but no file `format`", path.display());
+            return Err(UpError::usage(message, "give --data-dir a new or empty directory"));
+        }
+    }
+    Ok(())
+}
+
 /// Returns an error if the directory, or a file that a start needs, exists and cannot be read and
 /// written.
-pub(crate) fn check(dir: &Path) -> Result<(), UpError> {
+fn check_access(dir: &Path) -> Result<(), UpError> {
     let both = Access::READ_OK | Access::WRITE_OK;
     one(dir, dir, both | Access::EXEC_OK)?;
     USED.iter().try_for_each(|name| one(dir, &dir.join(name), both))
@@ -25,7 +86,7 @@ fn one(dir: &Path, path: &Path, need: Access) -> Result<(), UpError> {
         Err(why) => why,
     };
     let (place, me) = (dir.display(), rustix::process::getuid().as_raw());
-    match std::fs::metadata(path).map(|meta| meta.uid()) {
+    match fs::metadata(path).map(|meta| meta.uid()) {
         Ok(owner) if owner != me && why == Errno::ACCESS => {
             let (owner, me) = (user(owner), user(me));
             Err(UpError::failed(
@@ -36,7 +97,7 @@ fn one(dir: &Path, path: &Path, need: Access) -> Result<(), UpError> {
             ))
         }
         _ => Err(UpError::failed(
-            format!("{} cannot be written: {}", path.display(), std::io::Error::from(why)),
+            format!("{} cannot be written: {}", path.display(), io::Error::from(why)),
             format!("make {place} writable for this user, or choose another --data-dir"),
         )),
     }
@@ -44,7 +105,7 @@ fn one(dir: &Path, path: &Path, need: Access) -> Result<(), UpError> {
 
 /// Returns the name of a user, or the number if this machine has no name for it.
 fn user(id: u32) -> String {
-    let all = std::fs::read_to_string("/etc/passwd").unwrap_or_default();
+    let all = fs::read_to_string("/etc/passwd").unwrap_or_default();
     named(&all, id).map_or_else(|| id.to_string(), str::to_owned)
 }
 
