@@ -934,6 +934,37 @@ PROGRAMS = {
         if __name__ == "__main__":
             print(call(start))
     """,
+    "new types, and properties of a subclass": """
+        import dataclasses, typing
+        UserId = typing.NewType("UserId", int)
+        class classproperty(property):
+            def __get__(self, _, cls): return self.fget(cls)
+        @dataclasses.dataclass
+        class User:
+            id: UserId
+            friends: list[UserId]
+            @classproperty
+            def table(cls): return User.__name__.lower()
+        P = typing.ParamSpec("P")
+        def after(n: UserId, *_: P.args) -> User: return User(UserId(n + 1), [User.table, repr(UserId)])
+        print(call(after, 1))
+    """,
+    "a compiled module of the user": """
+        import importlib.util, shutil
+        if spec := importlib.util.find_spec("wrapt._wrappers"):
+            shutil.copy(spec.origin, ".")
+            import _wrappers
+            def look(): return _wrappers.ObjectProxy(1) + 1
+            print(call(look))
+    """,
+    "packages in a further site-packages": """
+        import pathlib
+        place = pathlib.Path("lib/site-packages").absolute()
+        place.mkdir(parents=True), (place / "loaded.py").write_text("N = 3"), sys.path.append(str(place))
+        import loaded
+        def look(): return loaded.N
+        print(call(look))
+    """,
     "files in memory, the arguments of the program, and generators that a generator makes": """
         import io, numpy
         text, data, generator = io.StringIO("a"), io.BytesIO(b"a"), numpy.random.default_rng(1)
@@ -987,6 +1018,9 @@ class Same(unittest.TestCase):
             "force=True": "import logging\nsys.stderr = sys.stdout\ndef set_up(): logging.basicConfig(filename='/dev/null')\nset_up(), call(set_up)",
             "write kit.rng": "from kit import rng, set_seed\nsys.stderr = sys.stdout\ncall(lambda: set_seed(1) or rng.random())",
             "cannot be pickled any more": "import far\nsys.stderr = sys.stdout\nfor far.F in [2], [(n for n in [])]: call(far.far)",
+            "chunksize=1": "sys.stderr = sys.stdout\ndef slow(n): sys.modules['filch_worker'].TOO_LONG = -1\ncall(lambda: slow(0)), [*Pool().map(slow, range(200_000))]",
+            "signals do not travel": "import signal\nsignal.signal(signal.SIGALRM, print)\ncall(signal.raise_signal, signal.SIGALRM)",
+            "pass each call its seed": "import random\nsys.stderr = sys.stdout\nfor rng in random.Random(1), random.Random(1): call(lambda: rng.random())",
             "LD_LIBRARY_PATH": "import ctypes\ncall(lambda: ctypes.CDLL('libnone.so'))",
         }
         for advice, text in cases.items():
@@ -1565,6 +1599,29 @@ class Same(unittest.TestCase):
             print(step > 10, future.result())
         """
         self.prints(text, "True 1\n")
+
+    def test_a_new_closure_or_object_gets_nothing_of_an_equal_one(self):
+        text = """
+            import filch
+            class Job:
+                def __init__(self): self.rows = []
+                @filch.Filch().task
+                def add(self): return self.rows.append(1) or len(self.rows)
+            def fit(pool):
+                rows = []
+                return pool.submit(lambda: rows.append(1) or len(rows)).result()
+            with Pool() as pool: print({fit(pool) for _ in range(6)}, {Job().add.delay().get() for _ in range(6)})
+        """
+        self.prints(text, "{1} {1}\n")
+
+    def test_packages_of_the_user_that_the_program_ignores_stay_away(self):
+        text = """
+            import importlib.util, pathlib, site
+            site.USER_SITE, site.ENABLE_USER_SITE = str(pathlib.Path("local").absolute()), False
+            pathlib.Path("local").mkdir(), pathlib.Path("local/old.py").touch()
+            print(call(importlib.util.find_spec, "old"))
+        """
+        self.prints(text, "None\n")
 
     def test_functions_may_use_joblib(self):
         text = """

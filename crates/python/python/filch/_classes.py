@@ -194,7 +194,7 @@ class Alone(Results):
     def of_instance(self, value):
         if make := self.is_partial and filch_main.local().get(type(value)):
             return make, ()
-        return filch_main.of_wrapper(value) or (None if self.is_draft else super().of_instance(value)) or filch_main.of_finalized(value)
+        return filch_main.of_wrapper(value) or filch_main.of_declaration(value) or (None if self.is_draft else super().of_instance(value)) or filch_main.of_finalized(value)
 
     def of_class(self, cls, reduced):
         begin, (found, *others) = filch_main.beginning(cls, reduced), filch_main.attributes(cls, reduced)

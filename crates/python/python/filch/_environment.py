@@ -9,6 +9,7 @@ import pathlib
 import shutil
 import site
 import subprocess
+import sys
 import sysconfig
 from typing import Any, NamedTuple
 
@@ -103,5 +104,7 @@ def here() -> dict[str, Any]:
         boot = pathlib.Path("/proc/sys/kernel/random/boot_id").read_text()
     except OSError:
         boot = ""
-    paths = {sysconfig.get_path("purelib"), sysconfig.get_path("platlib"), site.getusersitepackages()}
-    return {"boot": boot, "places": [[path, os.stat(path).st_ino] for path in sorted(paths) if os.path.isdir(path)]}
+    paths = {sysconfig.get_path("purelib"), sysconfig.get_path("platlib"), *[site.getusersitepackages()] * bool(site.ENABLE_USER_SITE)}
+    # Those of `PYTHONPATH`, too, as after `module load`; in the order of the program.
+    used = [os.path.abspath(path) for path in map(str, sys.path) if path in paths or pathlib.PurePath(path).name == "site-packages"]
+    return {"boot": boot, "places": [[path, os.stat(path).st_ino] for path in dict.fromkeys(used + sorted(paths)) if os.path.isdir(path)]}

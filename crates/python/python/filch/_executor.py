@@ -452,8 +452,8 @@ def _send_measured(sent: collections.deque, send: Callable[..., futures.Future],
 
 
 def _shrinking(calls: list[tuple], each: float, slots: float) -> Iterator[list[tuple]]:
-    """Cuts calls that take `each` seconds into chunks."""
-    most, at = min(_CHUNK, -(-len(calls) // 12), _TOGETHER / each), 0
+    """Cuts calls that take `each` seconds into chunks. Every slot gets some: later calls may take much longer."""
+    most, at = min(_CHUNK, -(-len(calls) // max(12, 2 * slots)), _TOGETHER / each), 0
     while at < len(calls):
         size = max(1, int(min(most, max(_LEAST / each, (len(calls) - at) / (1.5 * slots)))))
         yield calls[at : at + size]

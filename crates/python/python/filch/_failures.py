@@ -69,7 +69,9 @@ def _crash(cause: str) -> str:
     if cause == "signal 9":
         return "its worker was killed (signal 9), perhaps because the machine ran out of memory"
     if kind == "signal" and number.isdigit():
-        return f"its worker crashed ({cause}: {signal.strsignal(int(number))})"
+        is_handled = callable(handler := signal.getsignal(int(number))) and handler is not signal.default_int_handler
+        hint = "; handlers of signals do not travel: call signal.signal() in the function" * is_handled
+        return f"its worker crashed ({cause}: {signal.strsignal(int(number))}){hint}"
     if kind == "exit" and number.isdigit():
         return f"the function ended its worker, with exit code {number}"
     return cause

@@ -865,6 +865,29 @@ def of_wrapper(value) -> tuple | None:
     return cached, (options["maxsize"], options["typed"]), value.__wrapped__, None, None, settle_cached
 
 
+def of_declaration(value) -> tuple | None:
+    """Reduces what the program has named with `typing`, such as a `NewType`, which pickle would look for by its name, or a property of a subclass, which it refuses."""
+    kind = type(value)
+    if kind.__module__ in ("typing", "typing_extensions") and kind.__name__ in ("NewType", "ParamSpec", "TypeVarTuple", "TypeAliasType"):
+        from cloudpickle import cloudpickle
+
+        if cloudpickle._lookup_module_and_qualname(value):
+            return None
+        if kind.__name__ == "TypeAliasType":
+            return functools.partial(kind, type_params=value.__type_params__), (value.__name__, value.__value__)
+        return (copyreg.__newobj__, (kind,), vars(value)) if kind.__name__ == "NewType" else (kind, (value.__name__,))
+    if issubclass(kind, property) and kind.__dictoffset__ and kind.__reduce__ is object.__reduce__:
+        return new_property, (kind, value.fget, value.fset, value.fdel), vars(value)
+    return None
+
+
+def new_property(kind: type, *functions) -> property:
+    """Returns a property of a subclass without calling that."""
+    one = property.__new__(kind)
+    property.__init__(one, *functions)
+    return one
+
+
 def is_of_wrapt(kind: type) -> bool:
     """Whether a type is that of the proxies which the decorators of wrapt make."""
     return kind.__name__ == "FunctionWrapper" and kind is getattr(sys.modules.get("wrapt"), "FunctionWrapper", None)

@@ -18,6 +18,7 @@ import threading
 import time
 import types
 import warnings
+import weakref
 import zipfile
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from concurrent.futures import Future
@@ -200,6 +201,8 @@ def _sources() -> dict[str, pathlib.Path]:
         for path in [pathlib.Path(file)] if file else [pathlib.Path(place, "__init__.py") for place in getattr(module, "__path__", ())]:
             if path.suffix == ".py" and (path.is_file() or not file) and is_own(path):
                 add(path)
+            elif path.suffix == ".so" and path.is_file() and is_own(path) and path.stat().st_size <= MAX_DATA:
+                add(path, with_data=False)
     program = sys.modules.get("__main__")
     main = pathlib.Path(getattr(program, "__file__", None) or "").resolve()
     if not main.is_file() or not is_own(main):
@@ -408,9 +411,28 @@ def function(call: Callable[..., Any], name: str, head: Callable[[_pickler.Uses]
     own = {"name": name, "imported": imported, "modules": [*uses.modules, *below], "sources": uses.sources(), "seeds": uses.seeds()}
     if isinstance(head, dict):  # Only the program knows what its modules need.
         own.update(imported=head["imported"], seeds={**own["seeds"], **head["seeds"]})
+    else:
+        own["state"] = _state_of(call)
     uses.close((call, *classes) if classes else call)
     # With the classes of warnings that the program defines.
     return dumps({**(head if isinstance(head, dict) else head(uses)), **own}, "the settings of this program") + packed, uses
+
+
+#: Objects whose methods were sent, by their `id`, each with a name that no later one gets.
+_objects: dict[int, tuple[weakref.ref, bytes]] = {}
+
+
+def _state_of(call: Callable[..., Any]) -> list:
+    """Names the closure of a function, or the object of a method. Workers keep both for the next call with the same bytes, and a new one that begins
+    as an earlier one did must not get what calls have made of that."""
+    if type(call) is types.FunctionType:
+        return [*map(id, call.__closure__ or ())]
+    owner = call.args[0] if type(call) is functools.partial and call.args else getattr(call, "__self__", None)
+    if not type(owner).__weakrefoffset__:
+        return []
+    if id(owner) not in _objects:
+        _objects[id(owner)] = weakref.ref(owner, functools.partial(_objects.pop, id(owner))), os.urandom(8)
+    return [_objects[id(owner)][1]]
 
 
 def head(private: bool, env: Mapping[str, str], words: frozenset[str]) -> Callable[[_pickler.Uses], dict]:

@@ -584,6 +584,8 @@ class Uses:
 
 #: Generators of random numbers, and what their numbers on workers follow from.
 _seeds: dict[int, tuple[Any, int]] = {}
+#: How many calls had drawn when a generator came first in a state, by the hash of that.
+_states: dict[int, int] = {}
 #: What makes the numbers of a process others than those of the one from which it was forked.
 _salt = b""
 
@@ -592,6 +594,10 @@ def seed(generator: Any) -> int:
     """Returns a long number for a generator of random numbers, or a module that has one. It follows from the state in which the program has
     brought it before the first call, so that a program with fixed seeds gets the same numbers each time."""
     if id(generator) not in _seeds:
+        from ._pack import _numbered  # That imports this module.
+
+        if _states.setdefault(hash(pickle.dumps(_main.state(generator), 5)), _numbered) < _numbered:
+            _worker.tell("a generator has the seed of an earlier one, but calls draw new numbers from it: to repeat them in one process, pass each call its seed")
         text = pickle.dumps((_main.state(generator), len(_seeds), _salt), 5)
         _seeds[id(generator)] = generator, int.from_bytes(hashlib.blake2b(text, digest_size=16).digest(), "little")
     return _seeds[id(generator)][1]
@@ -631,6 +637,7 @@ def _after_fork() -> None:
     _latest.clear()
     _histories.clear()
     _seeds.clear()
+    _states.clear()
     _salt = os.urandom(8)
 
 
@@ -725,7 +732,7 @@ class Pickler(cloudpickle.Pickler):
             return NotImplemented
         if kind is _Optional:
             return _main.optional, (dumps(obj.cls, uses=self.uses),)
-        if reduced := _main.of_wrapper(obj) or self.unfinished.after_draft(obj):
+        if reduced := _main.of_wrapper(obj) or _main.of_declaration(obj) or self.unfinished.after_draft(obj):
             return reduced
         if kind is object:  # It means that it is the same wherever it is.
             home = _imports.made_by(obj)

@@ -99,7 +99,7 @@ def of_program(value, known) -> tuple | None:
             value.__reduce_ex__(4)
         except Exception:  # Such as a connection that a function has opened. The process opens its own.
             return type(None), ()
-    return filch_main.of_wrapper(value) or filch_main.of_finalized(value)
+    return filch_main.of_wrapper(value) or filch_main.of_declaration(value) or filch_main.of_finalized(value)
 
 
 def dumps(value) -> bytes:

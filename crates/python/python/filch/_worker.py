@@ -77,6 +77,8 @@ lasting = None
 chosen = None
 #: How calls that travel together are made: each with copies of its arguments; an exception ends all, so that they are retried.
 COPIES, RAISES = 1, 2
+#: Seconds from which on calls should not have travelled together.
+TOO_LONG = 10
 #: Seconds in which a call cannot have written a file.
 INSTANT = 3e-6
 #: Time of a directory in which no call has made anything, in nanoseconds since 1970.
@@ -862,6 +864,8 @@ def call_each(function, given: list, directory: str, dumps, draw) -> tuple:
                 notes.append(removed(function, names))
         if not failure:
             results.append(value)
+    if how & COPIES and last and spent > TOO_LONG:
+        notes.append("map() has sent long calls together, because its first ones were short: with chunksize=1 all slots share them")
     return results, *(failure or (None, None)), spent if len(sys.modules) == modules and not failure else None
 
 
