@@ -5,8 +5,8 @@
 //! (`while read f; do filch run …`) or a CI runner has a stdin of its own, which its commands
 //! share: reading it would take the loop's next lines, or wait for ever. And a pipe may stay open
 //! and silent, as under `ssh host filch run …`. In both cases the task starts with a stdin that
-//! cannot be read, not with an empty one: a program that needs it fails with an error instead of a
-//! wrong result.
+//! cannot be read, not with an empty one: most programs that need it fail with an error instead of a
+//! wrong result. `/dev/stdin` would open it anew, as an empty one, so a command with that word gets a warning.
 
 use std::fs::{File, Metadata};
 use std::io::{self, ErrorKind, IsTerminal, Read, Seek};
@@ -42,7 +42,7 @@ const MOST: u64 = 1024 * 1024 * 1024;
 /// Maximum number of nested programs that only start another one.
 const WRAPPERS: usize = 16;
 
-/// Message for a program that failed because stdin was not passed on.
+/// Message for a program that may have needed the stdin that was not passed on.
 pub(crate) const NOT_PASSED_ON: &str = "filch: stdin was not passed on; `filch run --stdin` does that, also where a script shares it or nothing comes from it yet";
 
 /// Options that decide if stdin is passed on.
@@ -56,7 +56,7 @@ pub(crate) struct StdinArgs {
     stdin: bool,
 }
 
-/// Returns stdin, unless it is closed, a terminal or `/dev/null`.
+/// Returns stdin, unless it is closed, a terminal or a device such as `/dev/null`.
 fn given() -> Option<(File, Metadata)> {
     let input = File::from(io::stdin().as_fd().try_clone_to_owned().ok()?);
     let meta = input.metadata().ok()?;
@@ -71,20 +71,21 @@ fn is_own(mut input: &File, meta: &Metadata) -> bool {
 }
 
 /// Fails if `filch submit` of a single task was given something on stdin: that may be values or
-/// data, and the task would get neither. Warns of a pipe that is open and silent.
-pub(crate) async fn refuse(cx: &Context) -> Result<(), Error> {
+/// data, and the task would get neither. Warns of a pipe that is open and silent. Returns the stdin for the task.
+pub(crate) async fn refuse(cx: &Context) -> Result<Stdin, Error> {
     const WHY: &str = "without values, `filch submit` makes one task and does not read stdin";
     const HOW: &str = "`-a -` makes a task of each line, and --pipe gives tasks parts of it; `< /dev/null` says that it is not meant";
-    let Some((input, _)) = given().filter(|(input, meta)| is_own(input, meta)) else {
-        return Ok(());
-    };
+    let Some((input, meta)) = given() else { return Ok(Stdin::Empty) };
+    if !is_own(&input, &meta) {
+        return Ok(Stdin::Unreadable);
+    }
     let (begun, _bytes) = read(input, MOST, Arc::default())?;
     match timeout(GLANCE, begun).await {
         Ok(Ok(Begun::Bytes)) => return Err(Error::usage(WHY, HOW)),
         Ok(_) => {}
         Err(_) => cx.warn(format_args!("filch: {WHY}: {HOW}")),
     }
-    Ok(())
+    Ok(Stdin::Empty)
 }
 
 /// Reads the stdin of this command into the store of the node, if the task needs it.
@@ -112,7 +113,10 @@ pub(crate) async fn pass_on(cx: &Context, args: StdinArgs) -> Result<Stdin, Erro
             put => Ok(Stdin::Blob(put?)),
         },
         Some(Begun::End) => Ok(Stdin::Empty),
-        None => Ok(Stdin::Unreadable),
+        None => {
+            cx.warn("nothing comes from stdin: the task runs without it; --stdin waits for it");
+            Ok(Stdin::Unreadable)
+        }
     }
 }
 
@@ -129,13 +133,7 @@ async fn first(
         say("waiting for stdin; -n runs the task without it");
         first = timeout(silent, begun).await;
     }
-    match first {
-        Ok(begun) => Some(begun.unwrap_or(Begun::End)),
-        Err(_) => {
-            say("nothing comes from stdin: the task runs without it; --stdin waits for it");
-            None
-        }
-    }
+    first.ok().map(|begun| begun.unwrap_or(Begun::End))
 }
 
 /// First event on stdin: bytes, or its end.

@@ -26,7 +26,7 @@ use crate::submit::{Pending, Submitted, explain_missing_job, submit};
 /// are replaced if -i or -o is given; other words are taken as they are.
 ///
 /// A piped or redirected stdin is read to its end first and becomes the stdin of the command. A
-/// stdin that is shared with a surrounding script or loop is not read (--stdin).
+/// stdin that is shared with a surrounding script or loop is not read (--stdin), nor is a device; to some programs it looks empty then.
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:
@@ -74,6 +74,9 @@ async fn plan(
     task.check(cx, &plan, true).await?;
     let stdin =
         if task.options.is_command() { stdin::pass_on(cx, *stdin).await? } else { Stdin::Empty };
+    if stdin == Stdin::Unreadable && words.iter().any(|word| word.contains("/dev/stdin")) {
+        cx.warn(format_args!("{}; -n says that it is not meant", stdin::NOT_PASSED_ON));
+    }
     plan.stdin(stdin);
     Ok((plan, stdin))
 }
@@ -257,14 +260,14 @@ async fn explain(cx: &Context, r: &TaskResult, stdin: Stdin) {
         None => {}
     }
     if stdin == Stdin::Unreadable && reads_stdin(r) {
-        cx.say(stdin::NOT_PASSED_ON);
+        cx.warn(stdin::NOT_PASSED_ON);
     }
 }
 
-/// Returns true if the program failed because it could not read from standard input.
+/// Returns true if a program says that it could not read from standard input. A pipeline succeeds all the same.
 fn reads_stdin(r: &TaskResult) -> bool {
     let text = r.stderr.kept.inline().and_then(Result::ok).unwrap_or_default();
-    r.state == TaskState::Failed && String::from_utf8_lossy(&text).contains("Bad file descriptor")
+    String::from_utf8_lossy(&text).contains("Bad file descriptor")
 }
 
 fn exit_code(r: &TaskResult) -> u8 {

@@ -80,15 +80,16 @@ async fn file(mut args: JobArgs, cx: &mut Context) -> Result<u8, Error> {
 /// Submits and waits for the copies only.
 pub(crate) async fn detached(args: JobArgs, once: bool, cx: &mut Context) -> Result<u8, Error> {
     let mut planner = Planner::new(args, false, once)?.start(cx).await?;
-    if planner.is_single() {
-        stdin::refuse(cx).await?;
-    }
-    let Some((plan, _)) = planner.next().await? else {
+    let stdin = if planner.is_single() { Some(stdin::refuse(cx).await?) } else { None };
+    let Some((mut plan, _)) = planner.next().await? else {
         cx.say(planner.why_nothing());
         return Ok(0);
     };
     if planner.args.dry_run {
         return dry_run(cx, &plan.into(), false);
+    }
+    if let Some(stdin) = stdin.filter(|_| planner.args.task.options.is_command()) {
+        plan.stdin(stdin);
     }
     let after = planner.args.after(cx).await?;
     planner.args.task.check(cx, &plan, false).await?;
