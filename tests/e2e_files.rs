@@ -1472,3 +1472,55 @@ fn what_a_task_does_to_its_stdout_does_not_reach_the_next_one() {
     transcript(&c.nodes[0], &[(line, "600\n"), (line, "600\n")]);
     c.down();
 }
+
+#[test]
+fn files_go_where_a_link_led_at_the_submit_and_only_once() {
+    let mut c = Cluster::start(1);
+    let script = format!(
+        "set -e; mkdir r1 r2; ln -s r1 latest
+        job=$(filch submit -j1 --output-dir latest -o 'o{{}}' 'until test -e {0}; do sleep 0.05; done; echo > {{out}}' ::: 1 2 3)
+        ln -sfn r2 latest; touch {0}; filch wait $job; mv r1 monday; echo */*",
+        c.path("go").display()
+    );
+    assert_eq!(c.nodes[0].shell(&script).run().ok().text(), "monday/o1 monday/o2 monday/o3\n");
+    c.nodes[0].down();
+    std::fs::create_dir(c.nodes[0].work().join("r1")).unwrap();
+    c.nodes[0].restart();
+    let job = c.nodes[0].jobs().unwrap()[0].job.to_string();
+    c.filch(["wait", &job]).run().ok();
+    assert_eq!(std::fs::read_dir(c.nodes[0].work().join("r1")).unwrap().count(), 0);
+    c.down();
+}
+
+#[test]
+fn a_command_that_needs_a_shared_stdin_hears_that_it_lacks_it() {
+    let c = Cluster::start(1);
+    for command in ["wc -l /dev/stdin", "'cat | wc -l'"] {
+        let line = format!("seq 3 | (filch run -q {command}; true)");
+        c.nodes[0].shell(&line).run().tells(&["stdin was not passed on"]);
+    }
+    c.nodes[0].shell("filch wait $(seq 3 | (filch submit cat; true))").run().expect(1);
+    c.down();
+}
+
+#[test]
+fn a_link_of_another_user_leads_only_to_what_that_user_owns() {
+    let c = Cluster::start(1);
+    let n = &c.nodes[0];
+    let links = "mkdir mine theirs; ln -s mine bad; ln -s theirs good; ln -s bad own; chown -h 54321 bad good theirs";
+    if n.shell(links).run().code() != 0 {
+        let test = "a_link_of_another_user_leads_only_to_what_that_user_owns";
+        return crate::harness::skip(test, "it needs root");
+    }
+    let job =
+        job_id(&n.filch(["submit", "--output-dir", "good", "-o", "f", "echo > f"]).run().ok());
+    n.filch(["wait", &job]).run().ok();
+    let fetch = format!("fetch {job} own");
+    for line in
+        [&fetch, "run --output-dir bad -o f 'echo > f'", "map --results 'bad/{}' echo ::: f"]
+    {
+        n.shell(&format!("filch {line}")).run().tells(&["link of another user"]);
+    }
+    assert_eq!(n.shell("find mine theirs -type f").run().text(), "theirs/f\n");
+    c.down();
+}

@@ -57,6 +57,14 @@ impl Keep {
     }
 }
 
+/// Returns a directory without symbolic links, unless another user has made one to choose where this one writes.
+fn real(dir: &Path) -> std::io::Result<PathBuf> {
+    filch_api::paths::real_for_writing(
+        &Path::new(".").join(dir),
+        rustix::process::geteuid().as_raw(),
+    )
+}
+
 pub(super) fn unwritten(path: &Path, e: &std::io::Error) -> Error {
     Error::failed(
         format!("cannot write {}: {e}", path.display()),
@@ -113,7 +121,7 @@ impl ResultsDir {
             _ => "",
         };
         let top = text::to_path(begin).into_owned();
-        std::fs::create_dir_all(&top).map_err(|e| unwritten(&top, &e))?;
+        real(&top).and_then(std::fs::create_dir_all).map_err(|e| unwritten(&top, &e))?;
         Ok(Self { path, named, top, names: names.columns.clone(), written })
     }
 
@@ -186,8 +194,9 @@ impl ResultsDir {
         let (dir, all) = (OFlags::PATH | OFlags::DIRECTORY | OFlags::CLOEXEC, Mode::from(0o777));
         let mut below = path.strip_prefix(&self.top).unwrap_or(path).iter();
         let name = below.next_back().unwrap_or_default();
+        let top = real(&self.top)?;
         let mut opened = || {
-            let mut at = open(Path::new(".").join(&self.top), dir, all)?;
+            let mut at = open(&top, dir, all)?;
             for part in below.by_ref() {
                 mkdirat(&at, part, all)
                     .or_else(|e| if e == Errno::EXIST { Ok(()) } else { Err(e) })?;

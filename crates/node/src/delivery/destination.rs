@@ -2,18 +2,23 @@
 
 use std::collections::BTreeSet;
 use std::io;
+use std::os::fd::OwnedFd;
 use std::os::unix::fs::MetadataExt;
 use std::path::PathBuf;
 
 use filch_types::Mode;
+use rustix::fs::{CWD, Mode as Bits, ResolveFlags, open, openat2, syncfs};
+use rustix::io::Errno;
 use serde::{Deserialize, Serialize};
 
 use super::DeliverError;
+use super::target::DIR;
 use crate::process::elapsed::Passed;
 
 /// Directory for output files, and the umask for them.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Destination {
+    /// Path of the directory. Symbolic links in it were resolved when it was named.
     pub dir: PathBuf,
     pub umask: Mode,
     /// Time at which the job read its input files, in milliseconds since 1970. What changed here
@@ -47,25 +52,53 @@ impl Destination {
     /// Returns the users who own the directory and all on the way to it. If it is removed below `/tmp`, anybody can put another one there, or a link.
     pub fn owners(&self) -> io::Result<Vec<u32>> {
         let real = self.dir.canonicalize()?;
-        let way = self.dir.ancestors().chain(real.ancestors());
-        let all = way.map(|dir| dir.symlink_metadata().map(|meta| meta.uid()));
+        let all = self
+            .dir
+            .ancestors()
+            .chain(real.ancestors())
+            .map(|dir| dir.symlink_metadata().map(|meta| meta.uid()));
         Ok(all.collect::<io::Result<BTreeSet<u32>>>()?.into_iter().collect())
     }
 
-    /// Fails if a user has come to own a part of the way since, other than root and this node's, or if a part is missing.
-    pub fn check_owners(&self) -> Result<(), DeliverError> {
-        if self.owners.is_empty() {
-            return Ok(());
-        }
+    /// Returns the path without symbolic links. Fails for one by which another user would choose where this one writes.
+    pub fn real(&self) -> io::Result<PathBuf> {
+        filch_api::paths::real_for_writing(&self.dir, rustix::process::geteuid().as_raw())
+    }
+
+    /// Fails if the directory cannot be [opened](Self::open) any more.
+    pub async fn check(&self) -> Result<(), DeliverError> {
+        let to = self.clone();
+        let opened = tokio::task::spawn_blocking(move || to.open().map(drop)).await;
+        opened.map_err(|e| DeliverError::Failed(e.to_string()))?
+    }
+
+    /// Opens the [real](Self::real) directory. Fails if a user has come to own a part of the way since, other than root and this node's. Blocks.
+    pub fn open(&self) -> Result<OwnedFd, DeliverError> {
         let failed = |why: String| DeliverError::Failed(format!("{}: {why}", self.dir.display()));
+        let real = self.real().map_err(|e| failed(e.to_string()))?;
+        let dir = match openat2(CWD, &real, DIR, Bits::empty(), ResolveFlags::NO_SYMLINKS) {
+            // Older kernels and sandboxes lack that call.
+            Err(Errno::NOSYS | Errno::PERM) => open(&real, DIR, Bits::empty()),
+            dir => dir,
+        };
+        let dir = dir.map_err(|e| failed(e.to_string()))?;
+        if self.owners.is_empty() {
+            return Ok(dir);
+        }
         let me = rustix::process::geteuid().as_raw();
         let is_new = |user: &u32| ![0, me].contains(user) && !self.owners.contains(user);
         let now = self.owners().map_err(|e| failed(e.to_string()))?;
-        now.into_iter().find(is_new).map_or(Ok(()), |user| {
+        now.into_iter().find(is_new).map_or(Ok(dir), |user| {
             Err(failed(format!(
                 "another user ({user}) has come to own this directory or one above it; fetch the files into another one"
             )))
         })
+    }
+
+    /// Makes what was written durable, also if the directory has been moved or removed since. Blocks.
+    pub fn sync(&self) -> io::Result<()> {
+        let nearest = self.dir.ancestors().find_map(|dir| open(dir, DIR, Bits::empty()).ok());
+        Ok(nearest.map_or(Ok(()), syncfs)?)
     }
 
     /// Returns `read_ms` by the clock as it is now, if that was set back since.

@@ -46,7 +46,9 @@ pub use target::{DeliverError, Target};
 pub use write::{Outcome, write_somehow};
 
 /// Maximum number of jobs whose files are written at the same time.
-const AT_WORK: u32 = 2;
+const AT_WORK: u32 = 32;
+/// Usual number of such jobs, and the time after which another one joins them: their directories may be on a server that is gone.
+const TURNS: (usize, Duration) = (2, Duration::from_secs(2));
 /// Maximum number of result batches whose files are in memory at the same time.
 const RESULT_BATCHES: usize = 8;
 /// Time between two notes about a job. Before each, everything that was written is synced.
@@ -59,6 +61,7 @@ pub struct Deliveries {
     tools: Arc<Tools>,
     jobs: Mutex<HashMap<JobId, Arc<JobDelivery>>>,
     at_work: Semaphore,
+    turns: Semaphore,
     shared: Shared,
 }
 
@@ -103,7 +106,13 @@ impl Deliveries {
         let at_work = Semaphore::new(AT_WORK as usize);
         let stamps = Arc::new(Stamps::load(&tools.reader.metas(stamps::PREFIX)?));
         let shared = Shared { stamps, places: Arc::new(Places::new(tools.net.id())) };
-        Ok(Arc::new(Self { tools, jobs: Mutex::default(), at_work, shared }))
+        Ok(Arc::new(Self {
+            tools,
+            jobs: Mutex::default(),
+            at_work,
+            turns: Semaphore::new(TURNS.0),
+            shared,
+        }))
     }
 
     /// Notes which job wrote which file, for the next start.
@@ -270,6 +279,7 @@ impl Deliveries {
 
     /// Delivers what is final. Returns true if some files have to be tried again.
     async fn work_on(self: &Arc<Self>, id: JobId, job: &Arc<JobDelivery>) -> bool {
+        let _turn = tokio::time::timeout(TURNS.1, self.turns.acquire()).await;
         let Ok(_permit) = self.at_work.acquire().await else { return false };
         loop {
             let Some(span) = job.progress.lock().next(collect::SPAN) else { return false };
@@ -367,10 +377,13 @@ impl Deliveries {
         let mut noted = job.noted.lock().await;
         let Some(kept) = job.progress.lock().note() else { return };
         *noted = Some(Instant::now());
-        let (to, store, shared) = (kept.to.clone(), self.tools.store.clone(), self.shared.clone());
+        let (to, has_failed) = (kept.to.clone(), kept.view().failed > 0);
         let synced = tokio::task::spawn_blocking(move || {
-            let target = Target::open(&to, store, shared).map_err(|e| e.to_string())?;
-            target.sync().map_err(|e| e.to_string())
+            // Without a note the next start tries again: the disk of the directory may be back then.
+            if has_failed {
+                to.open().map_err(|e| e.to_string())?;
+            }
+            to.sync().map_err(|e| e.to_string())
         });
         self.note_files();
         if let Err(why) = synced.await.map_err(|e| e.to_string()).and_then(|r| r) {

@@ -44,13 +44,14 @@ pub async fn fetch(
         // Whoever submitted it elsewhere has chosen the names: nothing of this machine gives way.
         None => 0,
     };
-    let mut to = destination(&app, request.dir, request.umask, Some(read_ms)).await?;
+    let mut to = destination(&app, request.dir.clone(), request.umask, Some(read_ms)).await?;
     to.clock = own.as_ref().and_then(|own| own.clock);
     // The paths of a job with files from above its working directory begin there.
     let below = manifest.spec.steps.first().map_or("", |step| step.launch.below());
-    if let Some(own) = own.as_ref().filter(|own| own.dir.join(below) == to.dir) {
+    let named = [to.dir.clone(), request.dir.into()];
+    if let Some(own) = own.as_ref().filter(|own| named.contains(&own.dir.join(below))) {
         to.dir.clone_from(&own.dir);
-        own.check_owners().map_err(|e| fail(Code::DirectoryUnusable, e))?;
+        own.check().await.map_err(|e| fail(Code::DirectoryUnusable, e))?;
         to.owners.clone_from(&own.owners);
     }
     // Elsewhere are other files than those that the tasks got and removed.

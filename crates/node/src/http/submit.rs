@@ -194,6 +194,10 @@ pub async fn destination(
     }
     let deliveries = app.deliveries.clone();
     let check = move || {
+        // The ledger keeps only paths that are UTF-8.
+        if let Some(real) = to.real().ok().filter(|real| real.to_str().is_some()) {
+            to.dir = real;
+        }
         to.owners = to.owners().unwrap_or_default();
         to.was_empty = std::fs::read_dir(&to.dir).is_ok_and(|mut dir| dir.next().is_none());
         deliveries.check(&to).map(|()| to)

@@ -15,7 +15,7 @@ use filch_blobs::{BlobStore, ReadError, SMALL_MAX};
 use filch_types::result::OutFile;
 use filch_types::{BlobId, Content, Mode, paths, text};
 use rustix::fs::{
-    AtFlags, CWD, FileType, Mode as Bits, OFlags, fstat, linkat, open, openat, readlinkat, statat,
+    AtFlags, CWD, FileType, Mode as Bits, OFlags, fstat, linkat, openat, readlinkat, statat,
     symlinkat, unlinkat,
 };
 use rustix::io::Errno;
@@ -86,14 +86,12 @@ const NEW: OFlags = OFlags::WRONLY
     .union(OFlags::EXCL)
     .union(OFlags::NOFOLLOW)
     .union(OFlags::CLOEXEC);
-const DIR: OFlags = OFlags::RDONLY.union(OFlags::DIRECTORY).union(OFlags::CLOEXEC);
+pub(super) const DIR: OFlags = OFlags::RDONLY.union(OFlags::DIRECTORY).union(OFlags::CLOEXEC);
 
 impl Target {
-    /// Opens an existing directory. The path itself may contain symbolic links.
+    /// Opens an existing directory.
     pub fn open(to: &Destination, store: BlobStore, shared: Shared) -> Result<Self, DeliverError> {
-        let dir = open(&to.dir, DIR, Bits::empty())
-            .map_err(|e| DeliverError::Failed(format!("{}: {}", to.dir.display(), e)))?;
-        to.check_owners()?;
+        let dir = to.open()?;
         let Destination { umask, read_ms, only_adds, .. } = *to;
         let (expected, continues, task, first, last) = Default::default();
         let read_by_now_ms = read_ms;
@@ -317,11 +315,6 @@ impl Target {
     pub fn directory(&mut self, path: &str, mode: Mode) -> Result<(), DeliverError> {
         let place = self.place(path)?;
         self.step(&place.path, place.dir.as_fd(), &place.name, mode).map(drop)
-    }
-
-    /// Makes everything that was written so far durable.
-    pub fn sync(&self) -> io::Result<()> {
-        Ok(rustix::fs::syncfs(&self.dir)?)
     }
 
     /// Finds the place for a file, and waits until no other delivery writes it. Makes its directory if necessary.

@@ -430,7 +430,7 @@ impl Old {
             spec.limits.get_or_insert_default().with.get_or_insert(self.view.job);
             if let Some(to) = app.deliveries.destination(self.home) {
                 let hint = "make it again as your own, or submit the job anew from elsewhere";
-                to.check_owners().map_err(|e| fail(Code::DirectoryUnusable, e).hint(hint))?;
+                to.check().await.map_err(|e| fail(Code::DirectoryUnusable, e).hint(hint))?;
                 (deliver_to, umask) = (Some(to.dir.display().to_string()), to.umask);
             }
         } else if let Some(limits) = &mut spec.limits
