@@ -777,3 +777,15 @@ fn no_source_of_values_is_left_out_or_multiplied() {
     node.shell("filch map --pipe --glob '*.jpg' wc").run().expect(2).tells(&["-a FILE"]);
     c.down();
 }
+
+#[test]
+fn rights_that_a_task_takes_away_do_not_stop_the_next_one() {
+    let c = Cluster::of(&[NodeOptions { slots: Some(1), ..ordinary() }]);
+    let n = &c.nodes[0];
+    std::fs::write(n.work().join("in"), vec![1; 3_000_000]).unwrap();
+    for place in ["/dev/stdin", "..", "../.."] {
+        n.shell(&format!("echo 'chmod 0 {place}' > shut.sh; filch run sh shut.sh < in")).run();
+        assert_eq!(n.shell("filch run wc -c < in").run().ok().text(), "3000000\n", "{place}");
+    }
+    c.down();
+}
