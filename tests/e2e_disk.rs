@@ -813,3 +813,18 @@ fn what_clients_have_read_of_other_nodes_makes_room() {
     assert_eq!(std::fs::metadata(n.work().join("o")).unwrap().len(), 25 << 20);
     c.down();
 }
+
+#[test]
+fn results_are_fetched_only_when_the_last_byte_is_printed() {
+    let c = Cluster::start(1);
+    let n = &c.nodes[0];
+    for ask in ["wait -k", "logs"] {
+        let id = job_id(&n.filch(["submit", "seq {} 200000", ":::", "1", "2", "3"]).run().ok());
+        n.succeeded(&id, LONG);
+        let slowly = format!("filch {ask} {id} | (read first; filch prune --yes >&2; wc -l)");
+        assert_eq!(n.shell(&slowly).run().ok().text(), "599996\n");
+        n.filch(["prune", "--yes"]).run().ok();
+        n.filch(["logs", &id]).run().expect(2);
+    }
+    c.down();
+}

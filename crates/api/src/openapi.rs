@@ -132,6 +132,12 @@ fn cancel() {}
     responses((status = 204), (status = 404, body = Problem, content_type = "application/problem+json")))]
 fn unread() {}
 
+/// Says that all results of a job have reached somebody, with their long outputs. If they were asked for with the header `Prefer: receipt`,
+/// they count as fetched only from now on.
+#[utoipa::path(post, path = "/v1/jobs/{id}/receipt", tag = "jobs", params(("id" = String, Path, description = "whole job id")),
+    responses((status = 204), (status = 400, body = Problem, content_type = "application/problem+json")))]
+fn receipt() {}
+
 /// Says why tasks of a job do not run: how many wait, and for what.
 #[utoipa::path(get, path = "/v1/jobs/{id}/explain", tag = "jobs", params(("id" = String, Path, description = "job id or prefix")),
     responses((status = 200, body = Explanation), (status = 404, body = Problem, content_type = "application/problem+json")))]
@@ -286,6 +292,7 @@ fn metrics() {}
         delete_job,
         cancel,
         unread,
+        receipt,
         explain,
         tasks,
         task,

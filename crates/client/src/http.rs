@@ -152,17 +152,17 @@ impl Client {
             _ => HEAD,
         };
         let kind = body.content_type();
-        self.exchange(method, path, (kind.map(|kind| (CONTENT_TYPE, kind)), body.sent()), limit)
-            .await
+        let header = kind.map(|kind| (CONTENT_TYPE, kind));
+        self.exchange(method, path, (header.as_slice(), body.sent()), limit).await
     }
 
-    /// Sends a GET request once, with a further header if there is one.
+    /// Sends a GET request once, with further headers.
     pub(crate) async fn get_with(
         &self,
         path: &str,
-        header: Option<(&str, &str)>,
+        headers: &[(&str, &str)],
     ) -> Result<Response<Incoming>, ClientError> {
-        self.exchange(Method::GET, path, (header, Body::Empty.sent()), HEAD).await
+        self.exchange(Method::GET, path, (headers, Body::Empty.sent()), HEAD).await
     }
 
     /// Sends a request whose body comes in pieces, in any number and at any speed. An error among them ends
@@ -175,7 +175,7 @@ impl Client {
     ) -> Result<T, ClientError> {
         let frames = futures::stream::poll_fn(move |cx| pieces.poll_recv(cx));
         let body = StreamBody::new(frames.map_ok(Frame::data)).boxed_unsync();
-        let body = (Some((CONTENT_TYPE, routes::OCTETS)), body);
+        let body = (&[(CONTENT_TYPE, routes::OCTETS)][..], body);
         decode(self.exchange(method, path, body, Duration::MAX).await?).await
     }
 
@@ -183,7 +183,7 @@ impl Client {
         &self,
         method: Method,
         path: &str,
-        (header, body): (Option<(&str, &str)>, Sent),
+        (headers, body): (&[(&str, &str)], Sent),
         limit: Duration,
     ) -> Result<Response<Incoming>, ClientError> {
         let work = async {
@@ -198,7 +198,7 @@ impl Client {
                 }
             };
             let mut request = Request::builder().method(method).uri(path).header(HOST, "localhost");
-            if let Some((name, value)) = header {
+            for &(name, value) in headers {
                 request = request.header(name, value);
             }
             let request = request.body(body).map_err(|e| ClientError::Protocol(e.to_string()))?;

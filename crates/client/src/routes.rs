@@ -414,6 +414,10 @@ impl Client {
         let path = routes::of(routes::UNREAD, job);
         self.send_once(Method::POST, &path, Body::Empty).await.map(drop)
     }
+    /// Tells the node that results have reached somebody, if they were followed [`with_receipt`](crate::Follow::with_receipt).
+    pub async fn receipt(&self, job: JobId) -> Result<(), ClientError> {
+        self.send_once(Method::POST, &routes::of(routes::RECEIPT, job), Body::Empty).await.map(drop)
+    }
     /// Cancels `count` tasks of a job. The other tasks go on.
     pub async fn cancel_tasks(
         &self,

@@ -42,6 +42,8 @@ pub struct Follow {
     pub task: Option<u32>,
     /// Output files are not needed, and the node may leave them out of the results.
     pub without_files: bool,
+    /// The results count as fetched only after [`Client::receipt`].
+    pub with_receipt: bool,
     /// Tasks whose results are known, so that they are left out.
     pub known: RangeSet,
     /// Request that made the job. It is sent again if the node ended before the job was on its disk.
@@ -273,8 +275,11 @@ impl Client {
             ("task", how.task.map(|task| task.to_string())),
         ];
         let path = query(routes::of(routes::RESULTS, job), &pairs);
-        let response =
-            self.get_with(&path, how.without_files.then_some(routes::WITHOUT_FILES)).await?;
+        let wishes =
+            [(how.without_files, routes::WITHOUT_FILES), (how.with_receipt, routes::WITH_RECEIPT)];
+        let headers =
+            Vec::from_iter(wishes.into_iter().filter_map(|(is, header)| is.then_some(header)));
+        let response = self.get_with(&path, &headers).await?;
         Ok(Lines::new(response.into_body()))
     }
 }

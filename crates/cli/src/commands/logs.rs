@@ -71,7 +71,7 @@ pub(crate) async fn run(args: LogsArgs, cx: &mut Context) -> Result<u8, Error> {
 
 /// Prints what the tasks of a job that have ended wrote to stdout and stderr.
 async fn of_job(cx: &Context, job: JobId, args: &LogsArgs) -> Result<(), Error> {
-    let how = Follow { ordered: true, ..Follow::default() };
+    let how = Follow { ordered: true, with_receipt: true, ..Follow::default() };
     let mut updates = cx.client.results(job, &how).await?;
     let mut printer = Printer::new(cx, job, None, args.tag.then(whole), Progress::silent());
     let mut cancelled = 0;
@@ -108,6 +108,7 @@ async fn of_job(cx: &Context, job: JobId, args: &LogsArgs) -> Result<(), Error> 
             printer.flush()?;
         }
     }
+    printer.give_receipt().await;
     if cancelled > 0 {
         let (tasks, job) = (words::count(cancelled, "task"), job.short());
         cx.say(format_args!(

@@ -135,6 +135,7 @@ pub(crate) async fn follow(
         ordered: options.keep_order,
         submit,
         without_files: !cx.json,
+        with_receipt: true,
         known: options.known,
         ..Follow::default()
     };
@@ -378,6 +379,7 @@ impl Following<'_> {
                 if self.log().is_some() && hangup::left_early().await {
                     self.log().into_iter().for_each(Joblog::take_back);
                 }
+                self.printer.give_receipt().await;
                 Ok(Some(self.conclude(&counts, state, delivery.as_ref()).await))
             }
         }

@@ -86,6 +86,13 @@ impl<'a> Printer<'a> {
         }
     }
 
+    /// Tells the node that the results are fetched, after the last one was printed. If that fails, it only keeps them for longer.
+    pub(crate) async fn give_receipt(&self) {
+        if !self.left_out {
+            let _ = self.cx.client.receipt(self.job).await;
+        }
+    }
+
     /// Says once that an object has only the id of an output. The results do not count as fetched then.
     async fn name_long_output(&mut self, r: &TaskResult) {
         let all = [&r.stdout.kept, &r.stderr.kept, &r.value];

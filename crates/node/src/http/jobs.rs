@@ -6,7 +6,7 @@ use std::time::Duration;
 use axum::Json;
 use axum::extract::{Path, State};
 use filch_api::{
-    Awaited, Counts, Delay, ExcludedNode, JobDetail, JobList, JobState, JobSummary, Missing,
+    Awaited, Code, Counts, Delay, ExcludedNode, JobDetail, JobList, JobState, JobSummary, Missing,
     MissingCopy, NodeRef, PruneList, RevokeAnswer, Role, Spared,
 };
 use filch_core::Input;
@@ -19,7 +19,7 @@ use serde::Deserialize;
 
 use super::find::find;
 use super::input::Query;
-use super::problem::{Fail, internal, of_client};
+use super::problem::{Fail, fail, internal, of_client};
 use super::{App, SharedApp, fault, input};
 
 #[derive(Deserialize)]
@@ -289,6 +289,17 @@ pub async fn unread(
     Path(id): Path<String>,
 ) -> Result<axum::http::StatusCode, Fail> {
     app.keeper.unread(input::job(&app, &id).await?.job);
+    Ok(axum::http::StatusCode::NO_CONTENT)
+}
+
+/// `POST /v1/jobs/{id}/receipt`.
+pub async fn receipt(
+    State(app): State<SharedApp>,
+    Path(id): Path<String>,
+) -> Result<axum::http::StatusCode, Fail> {
+    let job =
+        id.parse().map_err(|e| fail(Code::BadId, format_args!("`{id}` is no job id: {e}")))?;
+    app.keeper.receipt(job);
     Ok(axum::http::StatusCode::NO_CONTENT)
 }
 

@@ -25,6 +25,8 @@ pub struct Mark {
     pub seen: Option<bool>,
     /// Time until which a client may still read what the results name, such as long outputs.
     pub in_use: Instant,
+    /// True if all results were sent to a client that will say when it has passed them on.
+    awaits_receipt: bool,
     /// True if this node has given up its copy. It may get one again after a restart, and must know then that the results were fetched.
     left: bool,
     /// True if the ledger has a note of this state.
@@ -34,7 +36,8 @@ pub struct Mark {
 impl Mark {
     /// Returns the mark of a job that has just ended. Somebody may be about to wait for it.
     fn at(at: u64) -> Self {
-        Self { at, seen: None, left: false, in_use: Instant::now() + READING, noted: false }
+        let in_use = Instant::now() + READING;
+        Self { at, seen: None, awaits_receipt: false, left: false, in_use, noted: false }
     }
 
     /// Returns the time since the end.
@@ -110,6 +113,19 @@ impl Ended {
         let in_vain = self.unread.iter().any(|(id, at)| *id == job && *at >= begun);
         self.add(job, now_ms);
         self.set_seen(job, !in_vain);
+    }
+
+    /// Takes note that all results were sent to a client. They count as fetched with its [receipt](Self::receipt).
+    pub fn sent(&mut self, job: JobId, now_ms: u64) {
+        self.add(job, now_ms).awaits_receipt = true;
+        self.set_seen(job, false);
+    }
+
+    /// Takes note that a client has passed on what it was sent.
+    pub fn receipt(&mut self, job: JobId) {
+        if self.marks.get(&job).is_some_and(|mark| mark.awaits_receipt) {
+            self.set_seen(job, true);
+        }
     }
 
     /// Takes note that a client could not pass on results. Requests that are still being answered do not change that.

@@ -44,6 +44,9 @@ pub struct ResultsQuery {
     /// See [`routes::WITHOUT_FILES`]. Older nodes refuse an unknown parameter, but not an unknown header.
     #[serde(skip)]
     without_files: bool,
+    /// See [`routes::WITH_RECEIPT`].
+    #[serde(skip)]
+    with_receipt: bool,
     /// True if another node asks. Whether its client gets the results is not known here, so they do not count as fetched.
     #[serde(skip)]
     is_relayed: bool,
@@ -64,8 +67,10 @@ pub async fn results(
     relayed: Option<Extension<relay::Relayed>>,
 ) -> Result<Response, Fail> {
     options.is_relayed = relayed.is_some();
-    let (name, value) = routes::WITHOUT_FILES;
-    options.without_files = headers.get(name).is_some_and(|given| given == value);
+    let has =
+        |(name, value): (&str, &str)| headers.get_all(name).iter().any(|given| given == value);
+    options.without_files = has(routes::WITHOUT_FILES);
+    options.with_receipt = has(routes::WITH_RECEIPT);
     // A client that follows sees new results as they come. Other clients want all results that any
     // node has now.
     let follow = options.follow;
@@ -124,6 +129,7 @@ struct Reader {
     ordered: bool,
     is_relayed: bool,
     without_files: bool,
+    with_receipt: bool,
     sent: RangeSet,
     /// Tasks whose results may be due.
     todo: RangeSet,
@@ -166,6 +172,7 @@ impl Reader {
             follow: options.follow,
             ordered: options.ordered,
             without_files: options.without_files,
+            with_receipt: options.with_receipt,
             is_relayed: options.is_relayed,
             sent,
             todo,
@@ -181,6 +188,7 @@ impl Reader {
     }
 
     async fn run(&mut self, lines: &mut Lines) -> Result<(), Stop> {
+        let sending = self.with_receipt.then(|| self.app.keeper.sends(self.job));
         loop {
             if self.stage == Stage::Visible {
                 // These results are sent in any state of the job, so nothing else needs to be known.
@@ -217,8 +225,12 @@ impl Reader {
                 let written = delivery.as_ref().is_none_or(|d| d.failed == 0);
                 lines.flush().await?;
                 if is_complete && self.is_whole() && written && !self.is_relayed {
-                    self.app.keeper.seen(self.job, self.begun);
+                    match self.with_receipt {
+                        true => self.app.keeper.sent(self.job),
+                        false => self.app.keeper.seen(self.job, self.begun),
+                    }
                 }
+                drop(sending);
                 return Ok(lines.now(&ResultLine::End { counts, state, delivery }).await?);
             }
             if self.told.elapsed() >= PACE {
