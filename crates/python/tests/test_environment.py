@@ -102,7 +102,7 @@ class Environment(unittest.TestCase):
         file = self.dir / "requirements.txt"
         file.write_text(f"--no-index\n--find-links {self.dir}\nfilchtest\n")
         node = nodes.Node(self, "--slots", "1")
-        elsewhere = {"boot": "another", "places": []}
+        elsewhere = {"boot": "another", "places": [], "last": []}
 
         def version():
             import filchtest
@@ -122,7 +122,7 @@ class Environment(unittest.TestCase):
         go, said = self.dir / "go", io.StringIO()
         path = self.uv("waits", f"while ! [ -e {go} ]; do sleep 0.05; done; {INSTALL_NOTHING}")
         one = self.cluster(path, path)
-        with mock.patch.object(_environment, "here", lambda: {"boot": "another", "places": []}), contextlib.redirect_stderr(said):
+        with mock.patch.object(_environment, "here", lambda: {"boot": "another", "places": [], "last": []}), contextlib.redirect_stderr(said):
             task = one.app().task(requirements=["filchtest>=2"])(lambda n: n)
             calls = [task.apply_async((n,), on=f"n{n}") for n in range(2)]
             nodes.until(self, lambda: said.getvalue().count("\n") == 2, "a line about the packages of each node")
@@ -141,7 +141,7 @@ class Environment(unittest.TestCase):
         text = """if True:
             import sys, filch
             sys.path.append(sys.argv[1])
-            filch._environment.here = lambda: {"boot": "another", "places": []}
+            filch._environment.here = lambda: {"boot": "another", "places": [], "last": []}
             def versions():
                 import filchtest, filchtest_more
                 return filchtest.__version__, filchtest_more.__version__
@@ -201,7 +201,7 @@ class Environment(unittest.TestCase):
 
             return filchtest.__version__
 
-        with mock.patch.object(_environment, "here", lambda: {"boot": "another", "places": []}):
+        with mock.patch.object(_environment, "here", lambda: {"boot": "another", "places": [], "last": []}):
             self.assertEqual(list(Executor(environment=file).map(version, [0])), ["1.5"])
             with joblib.parallel_config(backend="filch", environment=file):
                 self.assertEqual(joblib.Parallel(2)(joblib.delayed(version)(n) for n in range(2)), ["1.5"] * 2)

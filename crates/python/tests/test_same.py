@@ -947,7 +947,8 @@ PROGRAMS = {
             def table(cls): return User.__name__.lower()
         P = typing.ParamSpec("P")
         def after(n: UserId, *_: P.args) -> User: return User(UserId(n + 1), [User.table, repr(UserId)])
-        print(call(after, 1))
+        def is_it(kind): return kind is UserId
+        print(call(after, 1), call(is_it, UserId))
     """,
     "a compiled module of the user": """
         import importlib.util, shutil
@@ -961,8 +962,9 @@ PROGRAMS = {
         import pathlib
         place = pathlib.Path("lib/site-packages").absolute()
         place.mkdir(parents=True), (place / "loaded.py").write_text("N = 3"), sys.path.append(str(place))
-        import loaded
-        def look(): return loaded.N
+        (place / "colorsys.py").touch()
+        import colorsys, loaded
+        def look(): return loaded.N, colorsys.ONE_THIRD
         print(call(look))
     """,
     "files in memory, the arguments of the program, and generators that a generator makes": """

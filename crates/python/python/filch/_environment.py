@@ -105,6 +105,9 @@ def here() -> dict[str, Any]:
     except OSError:
         boot = ""
     paths = {sysconfig.get_path("purelib"), sysconfig.get_path("platlib"), *[site.getusersitepackages()] * bool(site.ENABLE_USER_SITE)}
-    # Those of `PYTHONPATH`, too, as after `module load`; in the order of the program.
-    used = [os.path.abspath(path) for path in map(str, sys.path) if path in paths or pathlib.PurePath(path).name == "site-packages"]
-    return {"boot": boot, "places": [[path, os.stat(path).st_ino] for path in dict.fromkeys(used + sorted(paths)) if os.path.isdir(path)]}
+    # Further ones, as after `module load`, stay on their side of the standard library.
+    order, standard = [os.path.abspath(str(path)) for path in sys.path], sysconfig.get_path("stdlib")
+    first = order[: order.index(standard)] if standard in order else []
+    further = [path for path in order if path not in paths and os.path.basename(path) == "site-packages"]
+    sides = {"places": [*filter(first.__contains__, further), *sorted(paths, key=[*order, *sorted(paths)].index)], "last": further}
+    return {"boot": boot, **{side: [[path, os.stat(path).st_ino] for path in some if os.path.isdir(path)] for side, some in sides.items()}}

@@ -114,6 +114,8 @@ def advice(module: str) -> str:
         return "the Python of that machine was installed without this module of the standard library"
     here = PathFinder.find_spec(module)
     if here and here.origin and is_own(here.origin):
+        if here.origin.endswith(".so") and module in sys.modules:
+            return "this compiled module of yours is too large to travel, or needs libraries from beside it: install it as a package"
         return f"this module of yours has not travelled: write `import {module}` at the top of your program"
     if not here and has(module):
         return "this module of yours was loaded by its path, under another name than that of its file: use that name, or leave it out of `sys.modules`"

@@ -875,10 +875,23 @@ def of_declaration(value) -> tuple | None:
             return None
         if kind.__name__ == "TypeAliasType":
             return functools.partial(kind, type_params=value.__type_params__), (value.__name__, value.__value__)
-        return (copyreg.__newobj__, (kind,), vars(value)) if kind.__name__ == "NewType" else (kind, (value.__name__,))
+        if kind.__name__ != "NewType":
+            return kind, (value.__name__,)
+        key = next((key for key, one in list(new_types.items()) if one is value), (value.__name__, id(value)))
+        new_types[key] = value
+        return new_type, (kind, key), vars(value)
     if issubclass(kind, property) and kind.__dictoffset__ and kind.__reduce__ is object.__reduce__:
         return new_property, (kind, value.fget, value.fset, value.fdel), vars(value)
     return None
+
+
+#: Each `NewType` that has travelled, by its name and its first `id`.
+new_types: dict = {}
+
+
+def new_type(kind: type, key: tuple):
+    """Returns the same `NewType` for all pickles: it is equal only to itself."""
+    return new_types.setdefault(key, object.__new__(kind))
 
 
 def new_property(kind: type, *functions) -> property:

@@ -202,7 +202,8 @@ def _sources() -> dict[str, pathlib.Path]:
             if path.suffix == ".py" and (path.is_file() or not file) and is_own(path):
                 add(path)
             elif path.suffix == ".so" and path.is_file() and is_own(path) and path.stat().st_size <= MAX_DATA:
-                add(path, with_data=False)
+                if b"$ORIGIN" not in path.read_bytes():  # Else it needs libraries from beside it.
+                    add(path, with_data=False)
     program = sys.modules.get("__main__")
     main = pathlib.Path(getattr(program, "__file__", None) or "").resolve()
     if not main.is_file() or not is_own(main):

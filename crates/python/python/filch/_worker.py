@@ -109,20 +109,25 @@ cancelled: set = set()
 asked: list = []
 
 
-def look_here(boot: str, places: list) -> bool:
+def look_here(boot: str, places: list, last: list) -> bool:
     """Uses the packages of the calling program if it runs on this machine. Returns whether all of them are here."""
     import site
 
     with open("/proc/sys/kernel/random/boot_id") as file:
         if file.read() != boot:
             return False
+
+    def is_new(place: str, number: int) -> bool:
+        return place not in sys.path and os.access(place, os.R_OK | os.X_OK) and os.stat(place).st_ino == number
+
     known = len(sys.path)
     for place, number in places:
-        if place not in sys.path and os.access(place, os.R_OK | os.X_OK) and os.stat(place).st_ino == number:
+        if is_new(place, number):
             site.addsitedir(place)
     # Before those of the node's Python.
     sys.path[1:1] = found = sys.path[known:]
     del sys.path[known + len(found) :]
+    sys.path += [place for place, number in last if is_new(place, number)]
     return bool(places) and all(place in sys.path for place, _ in places)
 
 
