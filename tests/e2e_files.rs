@@ -1500,6 +1500,7 @@ fn a_command_that_needs_a_shared_stdin_hears_that_it_lacks_it() {
         c.nodes[0].shell(&line).run().tells(&["stdin was not passed on"]);
     }
     c.nodes[0].shell("filch wait $(seq 3 | (filch submit cat; true))").run().expect(1);
+    c.nodes[0].shell("filch wait $(true | (cat; filch submit cat; true))").run().ok();
     c.down();
 }
 
@@ -1516,9 +1517,12 @@ fn a_link_of_another_user_leads_only_to_what_that_user_owns() {
         job_id(&n.filch(["submit", "--output-dir", "good", "-o", "f", "echo > f"]).run().ok());
     n.filch(["wait", &job]).run().ok();
     let fetch = format!("fetch {job} own");
-    for line in
-        [&fetch, "run --output-dir bad -o f 'echo > f'", "map --results 'bad/{}' echo ::: f"]
-    {
+    for line in [
+        &fetch,
+        "run --output-dir bad -o f 'echo > f'",
+        "map --results 'bad/{}' echo ::: f",
+        "map --joblog bad/log echo ::: f",
+    ] {
         n.shell(&format!("filch {line}")).run().tells(&["link of another user"]);
     }
     assert_eq!(n.shell("find mine theirs -type f").run().text(), "theirs/f\n");

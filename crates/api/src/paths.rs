@@ -158,38 +158,6 @@ pub fn refuse_planted(path: &Path, file: &std::fs::Metadata, me: u32) -> std::io
     Ok(())
 }
 
-/// Returns a path without symbolic links, for the user `me` to write there. It need not exist.
-///
-/// # Errors
-/// A link of another user than `me` or root leads to what is not that user's, or there are too many links.
-pub fn real_for_writing(path: &Path, me: u32) -> std::io::Result<PathBuf> {
-    resolve(&std::path::absolute(path)?, me, &mut (0..MAX_LINKS))
-}
-
-fn resolve(path: &Path, me: u32, links: &mut impl Iterator) -> std::io::Result<PathBuf> {
-    use std::io::Error;
-    use std::os::unix::fs::MetadataExt;
-    let mut at = PathBuf::new();
-    for name in path {
-        let next = if name == ".." { at.parent().unwrap_or(&at).to_owned() } else { at.join(name) };
-        let Some(link) = next.symlink_metadata().ok().filter(|meta| meta.is_symlink()) else {
-            at = next;
-            continue;
-        };
-        links.next().ok_or_else(|| Error::other("too many symbolic links"))?;
-        at = resolve(&at.join(next.read_link()?), me, links)?;
-        let user = link.uid();
-        if ![0, me].contains(&user) && !at.symlink_metadata().is_ok_and(|to| to.uid() == user) {
-            return Err(Error::other(format!(
-                "{} is a link of another user ({user}) to {}, which is not theirs; name that if you mean it",
-                next.display(),
-                at.display()
-            )));
-        }
-    }
-    Ok(at)
-}
-
 /// Returns the directories and links that the system passes to open a path, and last what it arrives at.
 pub fn way(path: &Path) -> Vec<PathBuf> {
     let names = |path: PathBuf| path.iter().rev().map(OsString::from).collect::<Vec<_>>();

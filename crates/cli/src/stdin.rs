@@ -19,6 +19,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use clap::Args;
 use filch_client::Stdin;
+use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::timeout;
 
@@ -70,6 +71,14 @@ fn is_own(mut input: &File, meta: &Metadata) -> bool {
     untouched || !is_shared((meta.dev(), meta.ino()))
 }
 
+/// Returns what a task gets in place of a shared stdin. Of a pipe that is empty and closed it misses nothing.
+fn withheld(input: &File) -> Stdin {
+    let mut fds = [PollFd::new(input, PollFlags::IN)];
+    let has_ended =
+        poll(&mut fds, Some(&Timespec::default())).is_ok() && fds[0].revents() == PollFlags::HUP;
+    if has_ended { Stdin::Empty } else { Stdin::Unreadable }
+}
+
 /// Fails if `filch submit` of a single task was given something on stdin: that may be values or
 /// data, and the task would get neither. Warns of a pipe that is open and silent. Returns the stdin for the task.
 pub(crate) async fn refuse(cx: &Context) -> Result<Stdin, Error> {
@@ -77,7 +86,7 @@ pub(crate) async fn refuse(cx: &Context) -> Result<Stdin, Error> {
     const HOW: &str = "`-a -` makes a task of each line, and --pipe gives tasks parts of it; `< /dev/null` says that it is not meant";
     let Some((input, meta)) = given() else { return Ok(Stdin::Empty) };
     if !is_own(&input, &meta) {
-        return Ok(Stdin::Unreadable);
+        return Ok(withheld(&input));
     }
     let (begun, _bytes) = read(input, MOST, Arc::default())?;
     match timeout(GLANCE, begun).await {
@@ -95,7 +104,7 @@ pub(crate) async fn pass_on(cx: &Context, args: StdinArgs) -> Result<Stdin, Erro
         return Err(Error::usage("stdin is a directory", "redirect a file, or say -n for none"));
     }
     if !args.stdin && !is_own(&input, &meta) {
-        return Ok(Stdin::Unreadable);
+        return Ok(withheld(&input));
     }
     let most = if args.stdin || meta.is_file() { u64::MAX } else { MOST };
     let too_much = Arc::new(AtomicBool::new(false));

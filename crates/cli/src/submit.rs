@@ -158,12 +158,14 @@ pub(crate) fn working_dir() -> Result<PathBuf, Error> {
 pub(crate) fn delivery_dir(given: Option<&Path>) -> Result<String, Error> {
     let dir = match given {
         Some(dir) => {
-            std::fs::create_dir_all(dir).map_err(|e| {
-                Error::usage(
-                    format!("cannot make the directory {}: {e}", dir.display()),
-                    "choose another directory",
-                )
-            })?;
+            filch_disk::links::real(dir).and_then(|_| std::fs::create_dir_all(dir)).map_err(
+                |e| {
+                    Error::usage(
+                        format!("cannot make the directory {}: {e}", dir.display()),
+                        "choose another directory",
+                    )
+                },
+            )?;
             std::path::absolute(dir)?
         }
         None => working_dir()?,

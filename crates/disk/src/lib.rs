@@ -5,6 +5,7 @@ mod database;
 mod error;
 mod file;
 mod guard;
+pub mod links;
 mod reserve;
 mod sparse;
 

@@ -90,7 +90,12 @@ fn write_beside(path: &Path, text: &str) -> io::Result<()> {
 
 /// Opens a log to add lines to it.
 fn open_at_end(path: &Path) -> io::Result<File> {
-    with_whole_lines(OpenOptions::new().create(true).append(true).open(path)?, path)
+    with_whole_lines(create(path, OFlags::APPEND)?, path)
+}
+
+/// Opens a log for writing, and makes it if there is none.
+fn create(path: &Path, flags: OFlags) -> io::Result<File> {
+    filch_disk::links::open(path, flags | OFlags::WRONLY | OFlags::CREATE).map(File::from)
 }
 
 /// Cuts off an incomplete last line.
@@ -148,7 +153,7 @@ impl Joblog {
             Error::usage(why, "nothing was sent; choose another file")
         };
         if !again && path.is_file() {
-            File::create(path).map_err(|e| bad(path, e))?;
+            create(path, OFlags::TRUNC).map_err(|e| bad(path, e))?;
         }
         // Further jobs of the command add their lines at the same time.
         let mut to = open_at_end(path).map_err(|e| bad(path, e))?;

@@ -8,9 +8,10 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use filch_api::{Stream, TaskResult, TaskState};
 use filch_client::Values;
+use filch_disk::links;
 use filch_types::template::{Context as Placeholders, Part, Template};
 use filch_types::{JobId, text};
-use rustix::fs::{Mode, OFlags, mkdirat, open, openat};
+use rustix::fs::{Mode, OFlags, mkdirat, openat};
 use rustix::io::Errno;
 
 use super::joblog::{Joblog, digest};
@@ -55,14 +56,6 @@ impl Keep {
         }
         Ok(())
     }
-}
-
-/// Returns a directory without symbolic links, unless another user has made one to choose where this one writes.
-fn real(dir: &Path) -> std::io::Result<PathBuf> {
-    filch_api::paths::real_for_writing(
-        &Path::new(".").join(dir),
-        rustix::process::geteuid().as_raw(),
-    )
 }
 
 pub(super) fn unwritten(path: &Path, e: &std::io::Error) -> Error {
@@ -121,7 +114,9 @@ impl ResultsDir {
             _ => "",
         };
         let top = text::to_path(begin).into_owned();
-        real(&top).and_then(std::fs::create_dir_all).map_err(|e| unwritten(&top, &e))?;
+        links::real(&Path::new(".").join(&top))
+            .and_then(std::fs::create_dir_all)
+            .map_err(|e| unwritten(&top, &e))?;
         Ok(Self { path, named, top, names: names.columns.clone(), written })
     }
 
@@ -194,9 +189,9 @@ impl ResultsDir {
         let (dir, all) = (OFlags::PATH | OFlags::DIRECTORY | OFlags::CLOEXEC, Mode::from(0o777));
         let mut below = path.strip_prefix(&self.top).unwrap_or(path).iter();
         let name = below.next_back().unwrap_or_default();
-        let top = real(&self.top)?;
-        let mut opened = || {
-            let mut at = open(&top, dir, all)?;
+        let top = links::open(&Path::new(".").join(&self.top), dir)?;
+        let opened = || {
+            let mut at = top;
             for part in below.by_ref() {
                 mkdirat(&at, part, all)
                     .or_else(|e| if e == Errno::EXIST { Ok(()) } else { Err(e) })?;

@@ -7,8 +7,7 @@ use std::os::unix::fs::MetadataExt;
 use std::path::PathBuf;
 
 use filch_types::Mode;
-use rustix::fs::{CWD, Mode as Bits, ResolveFlags, open, openat2, syncfs};
-use rustix::io::Errno;
+use rustix::fs::{Mode as Bits, open, syncfs};
 use serde::{Deserialize, Serialize};
 
 use super::DeliverError;
@@ -60,11 +59,6 @@ impl Destination {
         Ok(all.collect::<io::Result<BTreeSet<u32>>>()?.into_iter().collect())
     }
 
-    /// Returns the path without symbolic links. Fails for one by which another user would choose where this one writes.
-    pub fn real(&self) -> io::Result<PathBuf> {
-        filch_api::paths::real_for_writing(&self.dir, rustix::process::geteuid().as_raw())
-    }
-
     /// Fails if the directory cannot be [opened](Self::open) any more.
     pub async fn check(&self) -> Result<(), DeliverError> {
         let to = self.clone();
@@ -72,16 +66,10 @@ impl Destination {
         opened.map_err(|e| DeliverError::Failed(e.to_string()))?
     }
 
-    /// Opens the [real](Self::real) directory. Fails if a user has come to own a part of the way since, other than root and this node's. Blocks.
+    /// Opens the [real](filch_disk::links::real) directory. Fails if a user has come to own a part of the way since, other than root and this node's. Blocks.
     pub fn open(&self) -> Result<OwnedFd, DeliverError> {
         let failed = |why: String| DeliverError::Failed(format!("{}: {why}", self.dir.display()));
-        let real = self.real().map_err(|e| failed(e.to_string()))?;
-        let dir = match openat2(CWD, &real, DIR, Bits::empty(), ResolveFlags::NO_SYMLINKS) {
-            // Older kernels and sandboxes lack that call.
-            Err(Errno::NOSYS | Errno::PERM) => open(&real, DIR, Bits::empty()),
-            dir => dir,
-        };
-        let dir = dir.map_err(|e| failed(e.to_string()))?;
+        let dir = filch_disk::links::open(&self.dir, DIR).map_err(|e| failed(e.to_string()))?;
         if self.owners.is_empty() {
             return Ok(dir);
         }

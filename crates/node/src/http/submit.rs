@@ -195,7 +195,9 @@ pub async fn destination(
     let deliveries = app.deliveries.clone();
     let check = move || {
         // The ledger keeps only paths that are UTF-8.
-        if let Some(real) = to.real().ok().filter(|real| real.to_str().is_some()) {
+        if let Some(real) =
+            filch_disk::links::real(&to.dir).ok().filter(|real| real.to_str().is_some())
+        {
             to.dir = real;
         }
         to.owners = to.owners().unwrap_or_default();
