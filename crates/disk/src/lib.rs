@@ -1,5 +1,5 @@
-//! Code that the ledger and the blob store share: a [`Database`] in one file that goes on after its
-//! disk was full, and helpers that keep files whole.
+//! Safe writes: a [`Database`] in one file that goes on after its disk was full, functions that keep
+//! files whole, and the rule for [`links`] that the node and the command line share.
 
 mod database;
 mod error;
