@@ -304,7 +304,7 @@ pub enum Output {
     /// Exec: end this launch: TERM, grace, KILL; tasks of it that have not started must not start. What was ended comes back
     /// as `Bounced`.
     Stop(LaunchId),
-    /// Exec: return this launch as `Bounced` if it has not begun. Otherwise it goes on.
+    /// Exec: return the tasks of this launch that have not begun as `Bounced`, at once. One that runs goes on.
     Recall(LaunchId),
     /// Blobs: inputs of these tasks, which are queued here and will begin soon, are not here as far as the core knows. They may still go to
     /// another node. Answered with `Input::FetchedAhead`.

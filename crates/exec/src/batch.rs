@@ -40,7 +40,8 @@ pub struct Fed {
     pub lost: Vec<filch_types::BlobId>,
 }
 
-/// A report about tasks. Every task of a batch is reported exactly once, in order within its batch.
+/// A report about tasks. Every task of a batch is reported exactly once, in order within its batch,
+/// except that those which are [called back](crate::Exec::recall) may come first.
 /// A batch of a divisible step has one task and is reported by `DivisionEnded`, `DivisionFailed` or `Bounced`.
 /// Every request to split is answered by one `Split`.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -102,9 +102,9 @@ impl Workspace {
         Ok(&self.ahead.0.insert(ahead).path)
     }
 
-    /// Records that the next attempt may begin in its directory at any time.
-    pub(crate) fn give_next(&mut self) {
-        self.ahead.1 = true;
+    /// Records whether the next attempt may begin in its directory at any time.
+    pub(crate) fn set_next_given(&mut self, is_given: bool) {
+        self.ahead.1 = is_given;
     }
 
     /// Returns the directory for temporary files: empty, mode 0700.

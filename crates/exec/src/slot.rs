@@ -6,6 +6,7 @@ use std::sync::{Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use filch_types::JobId;
+use filch_types::ranges::Range;
 
 use crate::batch::{Batch, LiveStream, Running};
 use crate::command::link::Stopper;
@@ -47,6 +48,13 @@ struct Current {
     outgrown: Option<u64>,
     /// The open requests to split, or `None` unless the task is divisible and runs.
     asks: Option<VecDeque<Ask>>,
+}
+
+impl Current {
+    /// Ends the batch with the running task, and returns the tasks after it.
+    fn take_rest(&mut self) -> Range {
+        Range::new(self.index + 1, std::mem::replace(&mut self.last, self.index) + 1)
+    }
 }
 
 #[derive(Default)]
@@ -200,14 +208,19 @@ impl Slot {
         next.map(|next| next.given = true).is_some()
     }
 
-    /// Records that the batch continues with this task.
-    pub(crate) fn begin(&self, index: u32, now: Instant) {
-        if let Some(c) = &mut lock(&self.inner).current {
-            c.index = index;
-            c.since = now;
-            c.live = None;
-            (c.percent, c.overdue, c.outgrown) = (None, false, None);
-        }
+    /// Records that the batch continues with this task. Returns false if that was called back.
+    pub(crate) fn begin(&self, index: u32, now: Instant) -> bool {
+        let mut inner = lock(&self.inner);
+        let Some(c) = inner.current.as_mut().filter(|c| index <= c.last) else { return false };
+        (c.index, c.since, c.live) = (index, now, None);
+        (c.percent, c.overdue, c.outgrown) = (None, false, None);
+        true
+    }
+
+    /// Returns the tasks of the running batch from `lo` on that were not called back. The caller reports them.
+    pub(crate) fn take_from(&self, lo: u32) -> Range {
+        let rest = lock(&self.inner).current.as_mut().map(Current::take_rest);
+        Range::new(lo, rest.map_or(lo, |rest| rest.hi))
     }
 
     /// Sets a time limit in percent of the median of a step.
@@ -275,23 +288,24 @@ impl Slot {
         self.stopped.load(Ordering::Acquire)
     }
 
-    /// Stops a batch, a running one only if `begun` says so. Returns true if it is running; a waiting
-    /// one is returned.
-    pub(crate) fn stop(&self, launch: u64, begun: bool) -> (bool, Option<Batch>) {
+    /// Stops a batch, its running task only if `begun` says so. Returns the tasks that the slot will not
+    /// report; `None` if the batch is not here.
+    pub(crate) fn stop(&self, launch: u64, begun: bool) -> Option<Range> {
         let mut inner = lock(&self.inner);
-        if inner.current.as_ref().is_some_and(|c| c.launch == launch) {
-            if begun {
-                self.stop_current(&mut inner, None);
+        if let Some(c) = inner.current.as_mut().filter(|c| c.launch == launch) {
+            if !begun {
+                return Some(c.take_rest());
             }
-            return (true, None);
+            self.stop_current(&mut inner, None);
+            return Some(Range::new(0, 0));
         }
-        let at = inner.queue.iter().position(|q| q.batch.launch == launch);
-        let waiting = at.and_then(|at| inner.queue.remove(at));
-        if waiting.as_ref().is_some_and(|q| q.given) {
+        let at = inner.queue.iter().position(|q| q.batch.launch == launch)?;
+        let waiting = inner.queue.remove(at)?;
+        if waiting.given {
             inner.recalled = true;
             self.wake.notify_all();
         }
-        (false, waiting.map(|q| q.batch))
+        Some(waiting.batch.tasks)
     }
 
     /// Closes the slot: stops the running batch and returns the waiting ones.

@@ -299,6 +299,17 @@ impl World {
         self.next_launch(h, slot);
     }
 
+    /// Gives back the tasks of the launch that come after the one that runs, or is about to.
+    fn bounce_rest(&mut self, h: usize, slot: usize) {
+        let Some(batch) = &mut self.hosts[h].slots[slot].now else { return };
+        let (launch, all) = (batch.launch.id, batch.launch.tasks);
+        let tasks = Range::new(batch.next.max(all.lo + 1), all.hi);
+        if !tasks.is_empty() {
+            batch.launch.tasks.hi = tasks.lo;
+            self.feed(h, Input::Bounced { launch, tasks, why: "stopped".into() });
+        }
+    }
+
     /// Ends a launch after a while, one that runs by then only if it is `begun` or not.
     pub(crate) fn stop(&mut self, h: usize, launch: LaunchId, begun: bool) {
         for slot in &mut self.hosts[h].slots {
@@ -316,6 +327,8 @@ impl World {
             if slot.now.as_ref().is_some_and(|b| b.launch.id == launch) {
                 return if begun {
                     self.bounce(h, n as u16, "stopped")
+                } else {
+                    self.bounce_rest(h, n)
                 };
             }
             if let Some(at) = slot.queue.iter().position(|l| l.id == launch) {

@@ -189,7 +189,11 @@ impl Node {
                 self.at_launch(launch, next, |job, cx| job.on_finished(launch, runs, cx));
             }
             Input::Bounced { launch, tasks, why } => {
-                self.at_launch(launch, tasks.hi, |job, cx| job.on_bounced(launch, tasks, why, cx));
+                let batch = self.cx.slots.get_mut(&launch);
+                if let Some(batch) = batch.filter(|l| !self.jobs.contains_key(&l.job())) {
+                    batch.give_back(tasks);
+                }
+                self.at_launch(launch, 0, |job, cx| job.on_bounced(launch, tasks, why, cx));
             }
             Input::DivisionEnded { launch, tally, rest, wall_us } => {
                 self.at_launch(launch, u32::MAX, |job, cx| {

@@ -43,7 +43,7 @@ pub(super) struct RunningBatch {
     staging: Option<Timestamp>,
     /// The batch was told to end, and nobody waits for its results.
     unwanted: bool,
-    /// The batch was called back, unless it has begun.
+    /// The tasks of the batch that had not begun were called back.
     recalled: bool,
     /// Inputs of the batch had to come from elsewhere, now or ahead of time.
     fetched: bool,
@@ -161,7 +161,12 @@ impl RunningBatch {
     /// Notes that these tasks were not run. Returns those of them that were left.
     pub fn give_back(&mut self, tasks: Range) -> Range {
         let back = tasks.intersect(self.left);
-        self.left.lo = self.left.lo.max(back.hi);
+        if self.recalled && back.lo > self.left.lo && back.hi == self.left.hi {
+            // The task before them still runs.
+            self.left.hi = back.lo;
+        } else {
+            self.left.lo = self.left.lo.max(back.hi);
+        }
         back
     }
     /// Notes that all tasks up to `next` have ended; all if the task is divided.
@@ -333,30 +338,30 @@ impl Slots {
         let old = self.launches.insert(launch, running);
         debug_assert!(old.is_none(), "numbers are used once");
     }
-    /// Marks the launches of a job that wait behind one that has executed for `long`, and returns
-    /// them. Nothing more is put behind such a one: it has its slot for itself. Also returns whether
-    /// other launches of the job wait.
+    /// Marks the launches of a job with tasks that wait in or behind one that has executed for `long`, and
+    /// returns them. Nothing more is put behind such a one: it has its slot for itself. Also returns
+    /// whether other tasks of the job wait in a slot.
     pub fn recall(&mut self, id: JobId, now: Timestamp, long: Span) -> (Vec<LaunchId>, bool) {
         let mut seen = vec![None; self.len()];
         let (mut stuck, mut others) = (Vec::new(), false);
         for (launch, l) in &mut self.launches {
             let Some(lasts) = seen.get_mut(l.slot) else { continue };
-            match *lasts {
-                None => {
-                    *lasts = Some(l.executes(now, long));
-                    if l.executes(now, long) {
-                        let more = SLOT_DEPTH.saturating_sub(l.weight);
-                        self.taken[l.slot] += more;
-                        self.shares.begins(&l.job, more.into());
-                        l.weight = l.weight.max(SLOT_DEPTH);
-                    }
-                }
-                Some(_) if l.job != id || l.recalled || l.unwanted => {}
-                Some(true) => {
-                    l.recalled = true;
-                    stuck.push(*launch);
-                }
-                Some(false) => others = true,
+            let is_first = lasts.is_none();
+            let lasts = *lasts.get_or_insert(l.executes(now, long));
+            if is_first && lasts {
+                let more = SLOT_DEPTH.saturating_sub(l.weight);
+                self.taken[l.slot] += more;
+                self.shares.begins(&l.job, more.into());
+                l.weight = l.weight.max(SLOT_DEPTH);
+            }
+            if l.job != id || l.recalled || l.unwanted || is_first && l.left.len() <= 1 {
+                continue;
+            }
+            if lasts {
+                l.recalled = true;
+                stuck.push(*launch);
+            } else {
+                others = true;
             }
         }
         (stuck, others)
@@ -448,6 +453,18 @@ mod tests {
         slots.get_mut(&LaunchId(1)).expect("it runs").end_up_to(1);
         slots.end(LaunchId(1), Timestamp(300));
         assert_eq!(slots.free(), Some(0));
+    }
+
+    #[test]
+    fn the_rest_of_a_launch_that_lasts_is_called_back() {
+        let (mut slots, long) = (Slots::new(1, Resources::default()), Span(100));
+        slots.begin(LaunchId(1), 0, 1, None, batch(0, 9));
+        assert_eq!(slots.recall(JOB, Timestamp(50), long), (vec![], true), "too early");
+        assert_eq!(slots.recall(JOB, Timestamp(100), long), (vec![LaunchId(1)], false));
+        let launch = slots.get_mut(&LaunchId(1)).expect("it runs");
+        assert_eq!(launch.give_back(Range::new(3, 9)), Range::new(3, 9));
+        assert!(launch.report(Range::new(0, 3), 1), "these had begun");
+        assert!(slots.end(LaunchId(1), Timestamp(900)).is_some());
     }
 
     #[test]

@@ -178,21 +178,19 @@ impl Exec {
         self.shared.slots.iter().for_each(|slot| slot.lower());
     }
 
-    /// Bounces a batch that waits. One that has begun goes on.
+    /// Bounces the tasks of a batch that have not begun, at once. One that runs goes on.
     pub fn recall(&self, launch: u64) {
         self.end(launch, false);
     }
 
     fn end(&self, launch: u64, begun: bool) {
-        for slot in &self.shared.slots {
-            let (found, waiting) = slot.stop(launch, begun);
-            let found = found || waiting.is_some();
-            if let Some(batch) = waiting {
-                self.bounce(batch, "stopped");
-            }
-            if found {
-                return;
-            }
+        let waiting = self.shared.slots.iter().find_map(|slot| slot.stop(launch, begun));
+        if let Some(tasks) = waiting.filter(|tasks| !tasks.is_empty()) {
+            self.shared.report_thread.send(Report::Bounced {
+                launch,
+                tasks,
+                why: "stopped".into(),
+            });
         }
     }
 

@@ -99,15 +99,11 @@ impl SlotThread {
             Err(PlanError::Unusable(e)) => return self.all_unusable(batch, &e),
         };
         plan.block = self.block.take();
-        let program = &plan.step.program;
-        let Some(which) = shared.executors.iter().position(|e| e.takes(program)) else {
-            let why = format!("this node cannot run {}", name_of(program));
-            return self.bounce_all(batch, why);
+        let (program, divisible) = (&plan.step.program, plan.step.reduce().is_some());
+        let which = match self.executor(batch, plan.step) {
+            Ok(which) => which,
+            Err(why) => return self.bounce_all(batch, why),
         };
-        let divisible = plan.step.reduce().is_some();
-        if (divisible && batch.tasks.len() != 1) || (!divisible && batch.part.is_some()) {
-            return self.bounce_all(batch, "a part is of one task of a divisible step".to_owned());
-        }
         if divisible {
             self.slot.open_asks();
         }
@@ -116,9 +112,11 @@ impl SlotThread {
         let mut began = Instant::now();
         for index in batch.tasks.lo..batch.tasks.hi {
             if self.slot.is_stopped() {
-                return self.bounce(batch, index, batch.tasks.hi, "stopped".to_owned());
+                return self.bounce(batch, self.slot.take_from(index), "stopped".to_owned());
             }
-            self.slot.begin(index, began);
+            if !self.slot.begin(index, began) {
+                break;
+            }
             if noted {
                 shared.journal.begins(batch, index);
             }
@@ -144,23 +142,35 @@ impl SlotThread {
             match verdict {
                 // The result of a stopped task may be incomplete.
                 _ if self.slot.is_stopped() => {
-                    self.bounce(batch, index, index + 1, "stopped".to_owned())
+                    self.bounce(batch, Range::new(index, index + 1), "stopped".to_owned())
                 }
                 verdict if divisible => self.end_division(batch, verdict, took),
                 Verdict::Done(outcome) => self.finish(batch, index, (outcome, used), took, now),
-                Verdict::Counted { .. } => {
-                    self.bounce(batch, index, index + 1, "counted what is not divisible".to_owned())
-                }
+                Verdict::Counted { .. } => self.bounce(
+                    batch,
+                    Range::new(index, index + 1),
+                    "counted what is not divisible".to_owned(),
+                ),
                 Verdict::Bounced(fault) => {
                     self.not_run(batch, index, &fault, (took, used), now);
                     if fault.lasting {
-                        return self.bounce(batch, index + 1, batch.tasks.hi, fault.why);
+                        return self.bounce(batch, self.slot.take_from(index + 1), fault.why);
                     }
                 }
             }
         }
         self.block = plan.block;
         lock(&self.slot.results).flush(&shared.sink);
+    }
+
+    /// Returns the number of the executor for a batch, or why there is none.
+    fn executor(&self, batch: &Batch, step: &Step) -> Result<usize, String> {
+        let divisible = step.reduce().is_some();
+        if (divisible && batch.tasks.len() != 1) || (!divisible && batch.part.is_some()) {
+            return Err("a part is of one task of a divisible step".to_owned());
+        }
+        let which = self.shared.executors.iter().position(|e| e.takes(&step.program));
+        which.ok_or_else(|| format!("this node cannot run {}", name_of(&step.program)))
     }
 
     /// Returns what a task has come to; a fault of this machine if it was ended because that had no memory left.
@@ -215,7 +225,7 @@ impl SlotThread {
         now: Instant,
     ) {
         if fault.passing {
-            return self.bounce(batch, index, index + 1, fault.why.clone());
+            return self.bounce(batch, Range::new(index, index + 1), fault.why.clone());
         }
         let cause = Cause::Fault(clip(&fault.why).to_owned());
         let outcome = Outcome::Failed(cause, TaskOutput::default());
@@ -268,16 +278,16 @@ impl SlotThread {
     }
 
     fn bounce_all(&mut self, batch: &Batch, why: String) {
-        self.bounce(batch, batch.tasks.lo, batch.tasks.hi, why);
+        self.bounce(batch, self.slot.take_from(batch.tasks.lo), why);
     }
 
-    fn bounce(&mut self, batch: &Batch, lo: u32, hi: u32, why: String) {
+    fn bounce(&mut self, batch: &Batch, tasks: Range, why: String) {
         self.slot.keep_output();
         self.recall();
         for ask in self.slot.close_asks() {
             (self.shared.sink)(Report::Split { launch: batch.launch, ask: ask.id, part: None });
         }
-        lock(&self.slot.results).bounce(batch.launch, Range::new(lo, hi), why, &self.shared.sink);
+        lock(&self.slot.results).bounce(batch.launch, tasks, why, &self.shared.sink);
     }
 
     fn all_unusable(&self, batch: &Batch, e: &Unusable) {
@@ -285,7 +295,7 @@ impl SlotThread {
         if let Some(program @ Program::Divisible { .. }) = program {
             return self.end_division(batch, Verdict::Done(unusable(program, e)), Duration::ZERO);
         }
-        for index in batch.tasks.lo..batch.tasks.hi {
+        for index in batch.tasks.lo..self.slot.take_from(batch.tasks.lo).hi {
             let outcome = program
                 .map_or_else(|| failed(Cause::Function(e.to_string()), ""), |p| unusable(p, e));
             self.finish(batch, index, (outcome, Usage::default()), Duration::ZERO, Instant::now());

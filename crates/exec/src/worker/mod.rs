@@ -127,7 +127,7 @@ impl Runner for WorkerRunner {
         verdict.map_or_else(|stop| stop.verdict(program), Verdict::Done)
     }
     fn recall(&mut self) -> bool {
-        let Some(worker) = self.worker.take_if(|w| w.begun.or(w.ahead).is_some()) else {
+        let Some(worker) = self.worker.take_if(|w| w.begun.is_some() || w.ahead.is_some()) else {
             return false;
         };
         worker.process.interrupt().stop(Some(0));

@@ -19,7 +19,7 @@ pub(super) const BUSY: Duration = Duration::from_millis(1);
 const MAX_FRAME: usize = 4096;
 
 pub(super) struct Next {
-    launch: u64,
+    pub launch: u64,
     frame: Vec<u8>,
 }
 
@@ -66,8 +66,16 @@ impl Next {
         if !worker.takes_ahead || worker.is_look_due() || !self.send(worker, attempt) {
             return Some(self);
         }
-        worker.ahead = Some(self.launch);
+        worker.ahead = Some(self);
         None
+    }
+
+    /// Takes back a task that was sent ahead, unless the worker has read it. Behind a task that lasts it
+    /// is about to go to another slot, and must not run here as well.
+    pub(super) fn take_back(worker: &mut Worker, attempt: &mut Attempt<'_>) {
+        if worker.ahead.take_if(|next| worker.process.take_back(next.frame.len())).is_some() {
+            attempt.workspace.set_next_given(false);
+        }
     }
 
     /// Sends the task to the worker, which has just answered the one before. What that one printed ends
@@ -89,7 +97,7 @@ impl Next {
             && attempt.control.slot.give_next(self.launch)
             && process.send(&self.frame);
         if sent {
-            attempt.workspace.give_next();
+            attempt.workspace.set_next_given(true);
         }
         sent
     }

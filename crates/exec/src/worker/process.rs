@@ -165,6 +165,20 @@ impl Process {
         matches!(tasks.write(frame), Ok(n) if n == frame.len())
     }
 
+    /// Removes the last short frame, of `len` bytes, from the worker's input. Returns false unless just that was unread.
+    pub(super) fn take_back(&mut self, len: usize) -> bool {
+        let is_next = |tasks: &&mut File| rustix::io::ioctl_fionread(tasks) == Ok(len as u64);
+        let Some(tasks) = self.tasks.as_mut().filter(is_next) else { return false };
+        let mut frame = vec![0; len];
+        let got = tasks.read(&mut frame).unwrap_or(0);
+        if got < len {
+            // The worker has begun to read it in this moment. The pipe is empty, so the rest fits.
+            frame.truncate(got);
+            self.send(&frame);
+        }
+        got == len
+    }
+
     /// Returns true if the worker has not read all that was sent.
     pub(super) fn has_unread(&self) -> bool {
         self.tasks.as_ref().is_some_and(|t| rustix::io::ioctl_fionread(t).is_ok_and(|n| n > 0))

@@ -43,8 +43,8 @@ pub(super) struct Worker {
     pub begun: Option<u64>,
     /// True if the worker can have a task in addition to the one that it is busy with.
     pub takes_ahead: bool,
-    /// Batch of that task.
-    pub ahead: Option<u64>,
+    /// That task.
+    pub ahead: Option<Next>,
 }
 
 pub(super) enum Reply {
@@ -99,12 +99,14 @@ impl Worker {
                     prepared = true;
                     wake = began + PACE;
                     next = Next::prepare(self, attempt, info);
-                    if frame.is_empty() {
+                    // A worker that reads both at once cannot give one back.
+                    if frame.is_empty() && !self.process.has_unread() {
                         next = next.and_then(|next| next.send_ahead(self, attempt));
                     }
                 }
                 Event::Late if first => {
                     self.process.check()?;
+                    Next::take_back(self, attempt);
                     self.meter().map(Meter::look);
                     wake = Instant::now() + began.elapsed().min(LONGEST);
                 }
@@ -160,7 +162,7 @@ impl Worker {
         attempt: &mut Attempt<'_>,
         info: &SlotInfo,
     ) {
-        self.begun = self.ahead.take();
+        self.begun = self.ahead.take().map(|next| next.launch);
         if self.begun.is_some() {
             let printed = answer.printed.unwrap_or_else(|| self.process.printed());
             self.process.end_output(printed);

@@ -17,6 +17,8 @@ tests![
     a_crash_costs_one_attempt,
     batches_that_follow_each_other_stay_apart,
     a_task_that_follows_another_can_be_stopped,
+    the_rest_of_a_batch_is_called_back_while_a_task_runs,
+    a_task_that_was_sent_ahead_and_called_back_does_not_run,
     a_worker_may_end_between_two_tasks,
     a_worker_that_ends_after_each_task_costs_no_attempt,
     a_worker_that_stops_its_spawner_costs_one_attempt,
@@ -300,4 +302,41 @@ fn files_of_calls_differ_by_their_names() {
         value(&w, &outcome)
     });
     assert!(seen[0].ends_with(" a b") && seen[1] == seen[0].replace(" b", " c"), "{seen:?}");
+}
+
+fn the_rest_of_a_batch_is_called_back_while_a_task_runs() {
+    let mut w = World::new();
+    let [begun, go] = ["begun", "go"].map(|name| w.dir.path().join(name).display().to_string());
+    let wait = format!("touch {begun}; until test -e {go}; do sleep 0.01; done");
+    let job = worker(SHELL).items(&w.store, &tasks(&[&wait, "echo 1", "echo 2"])).job();
+    let launch = w.start(&job, Range::new(0, 3));
+    world::eventually("the first one begins", || Path::new(&begun).exists());
+    w.exec.recall(launch);
+    assert!(w.gather(&[(launch, Range::new(1, 3))])[&launch].iter().all(Result::is_err));
+    std::fs::write(&go, "").unwrap();
+    let next = w.start(&job, Range::new(2, 3));
+    let all = w.gather(&[(launch, Range::new(0, 1)), (next, Range::new(2, 3))]);
+    assert!(all.into_values().flatten().all(|outcome| outcome.unwrap().is_success()));
+}
+
+fn a_task_that_was_sent_ahead_and_called_back_does_not_run() {
+    let mut w = World::new();
+    let [alone, go] = ["alone", "go"].map(|name| w.dir.path().join(name).display().to_string());
+    // The task lasts, and sees whether another one is in the worker's input.
+    let long = format!(
+        "sleep 0.05; while bash -c 'read -t 0'; do sleep 0.01; done; touch {alone}; until test -e {go}; do sleep 0.01; done"
+    );
+    let job = worker(&shells()[1]).items(&w.store, &tasks(&["echo $$", &long, "kill -9 $$"])).job();
+    let [first, long, behind] =
+        [0, 1, 2].map(|n| Range::new(n, n + 1)).map(|r| (w.start(&job, r), r));
+    let pid = |w: &World, batch: (u64, Range)| {
+        value(w, w.gather(&[batch])[&batch.0][0].as_ref().unwrap())
+    };
+    let before = pid(&w, first);
+    world::eventually("nothing waits in the worker's input", || Path::new(&alone).exists());
+    w.exec.recall(behind.0);
+    std::fs::write(&go, "").unwrap();
+    w.gather(&[long, behind]);
+    let again = (w.start(&job, first.1), first.1);
+    assert_eq!(pid(&w, again), before);
 }
