@@ -821,10 +821,31 @@ fn results_are_fetched_only_when_the_last_byte_is_printed() {
     for ask in ["wait -k", "logs"] {
         let id = job_id(&n.filch(["submit", "seq {} 200000", ":::", "1", "2", "3"]).run().ok());
         n.succeeded(&id, LONG);
-        let slowly = format!("filch {ask} {id} | (read first; filch prune --yes >&2; wc -l)");
+        let slowly = format!(
+            "filch {ask} {id} | (read first; filch logs {id} >/dev/null; filch prune --yes >&2; wc -l)"
+        );
         assert_eq!(n.shell(&slowly).run().ok().text(), "599996\n");
         n.filch(["prune", "--yes"]).run().ok();
         n.filch(["logs", &id]).run().expect(2);
     }
+    let slowly =
+        "filch run seq 200000 | (read first; filch prune --yes >&2; filch ls | grep -c seq; wc -l)";
+    assert_eq!(n.shell(slowly).run().ok().text(), "1\n199999\n");
+    c.down();
+}
+
+#[test]
+fn fetch_writes_more_than_the_data_directory_holds() {
+    if !possible("fetch_writes_more_than_the_data_directory_holds") {
+        return;
+    }
+    let c = Cluster::of(&[NodeOptions::default(), small(48)]);
+    let (large, n) = (&c.nodes[0], &c.nodes[1]);
+    let job = "--copies 1 --array 1-12 -o {}.o 'head -c 7M /dev/urandom >{out}'";
+    let id = job_id(&large.shell(&format!("filch submit --on {} {job}", large.name)).run().ok());
+    large.filch(["wait", &id]).run().ok();
+    n.filch(["fetch", &id]).run().ok();
+    let [sent, got] = [large, n].map(|node| node.shell("cksum *.o").run().ok().text().to_owned());
+    assert_eq!((got.lines().count(), &got), (12, &sent));
     c.down();
 }

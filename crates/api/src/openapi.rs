@@ -126,14 +126,8 @@ fn delete_job() {}
     responses((status = 200, body = RevokeAnswer), (status = 404, body = Problem, content_type = "application/problem+json")))]
 fn cancel() {}
 
-/// Says that the results of a job did not reach anybody, as when stdout could not be written. They do not count as fetched until a
-/// later request has read all of them: the job stays for longer, and does not go for want of room.
-#[utoipa::path(post, path = "/v1/jobs/{id}/unread", tag = "jobs", params(("id" = String, Path, description = "job id or prefix")),
-    responses((status = 204), (status = 404, body = Problem, content_type = "application/problem+json")))]
-fn unread() {}
-
 /// Says that all results of a job have reached somebody, with their long outputs. If they were asked for with the header `Prefer: receipt`,
-/// they count as fetched only from now on.
+/// they count as fetched only from now on. Their answer stays open after its last line; close it after this request.
 #[utoipa::path(post, path = "/v1/jobs/{id}/receipt", tag = "jobs", params(("id" = String, Path, description = "whole job id")),
     responses((status = 204), (status = 400, body = Problem, content_type = "application/problem+json")))]
 fn receipt() {}
@@ -291,7 +285,6 @@ fn metrics() {}
         job,
         delete_job,
         cancel,
-        unread,
         receipt,
         explain,
         tasks,

@@ -48,8 +48,6 @@ pub const LOGS: &str = "/v1/jobs/{id}/logs/{task}";
 pub const CANCEL: &str = "/v1/jobs/{id}/cancel";
 /// `POST`: says that results which came [`WITH_RECEIPT`] have reached somebody.
 pub const RECEIPT: &str = "/v1/jobs/{id}/receipt";
-/// `POST`: says that the results of a job, though read, did not reach anybody.
-pub const UNREAD: &str = "/v1/jobs/{id}/unread";
 /// `POST`: writes the output files of a job into a directory.
 pub const FETCH: &str = "/v1/jobs/{id}/fetch";
 /// `GET`: streams the events of this node.
@@ -78,7 +76,8 @@ pub const OCTETS: &str = "application/octet-stream";
 
 /// Header of a request for `RESULTS` that are to come without their output files (RFC 7240), with its value.
 pub const WITHOUT_FILES: (&str, &str) = ("prefer", "return=minimal");
-/// Header of a request for `RESULTS` that count as fetched only after a [`RECEIPT`], with its value.
+/// Header of a request for `RESULTS` that count as fetched only after a [`RECEIPT`], with its value. The answer stays open
+/// after its last line, and the client closes it after the receipt.
 pub const WITH_RECEIPT: (&str, &str) = ("prefer", "receipt");
 /// Header of `LOGS` for a running task: the attempt that writes the output.
 pub const ATTEMPT: &str = "filch-attempt";

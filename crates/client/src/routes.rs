@@ -409,11 +409,6 @@ impl Client {
     pub async fn cancel(&self, job: JobId) -> Result<RevokeAnswer, ClientError> {
         self.json(Method::POST, &routes::of(routes::CANCEL, job), Body::Empty).await
     }
-    /// Tells the node that results of a job were read but did not reach anybody, so that they do not count as fetched.
-    pub async fn unread(&self, job: JobId) -> Result<(), ClientError> {
-        let path = routes::of(routes::UNREAD, job);
-        self.send_once(Method::POST, &path, Body::Empty).await.map(drop)
-    }
     /// Tells the node that results have reached somebody, if they were followed [`with_receipt`](crate::Follow::with_receipt).
     pub async fn receipt(&self, job: JobId) -> Result<(), ClientError> {
         self.send_once(Method::POST, &routes::of(routes::RECEIPT, job), Body::Empty).await.map(drop)

@@ -42,7 +42,7 @@ pub struct Follow {
     pub task: Option<u32>,
     /// Output files are not needed, and the node may leave them out of the results.
     pub without_files: bool,
-    /// The results count as fetched only after [`Client::receipt`].
+    /// The results count as fetched only after [`Client::receipt`], which must come before the [`Updates`] are dropped.
     pub with_receipt: bool,
     /// Tasks whose results are known, so that they are left out.
     pub known: RangeSet,

@@ -58,11 +58,7 @@ pub(crate) async fn run(args: LogsArgs, cx: &mut Context) -> Result<u8, Error> {
         if args.follow || args.stderr {
             of_task(cx, job, only_task(cx, job).await?, &args).await?;
         } else {
-            let printed = of_job(cx, job, &args).await;
-            if matches!(printed, Err(Error::Stdout(_))) {
-                let _ = cx.client.unread(job).await;
-            }
-            printed?;
+            of_job(cx, job, &args).await?;
         }
         super::warn_not_final(cx, job).await;
     }
@@ -96,6 +92,13 @@ async fn of_job(cx: &Context, job: JobId, args: &LogsArgs) -> Result<(), Error> 
             let tasks = words::count(counts.waiting, "task");
             cx.say(format_args!("without {tasks} that this node has not seen begin"));
         }
+        if matches!(update, Update::End { state: filch_api::JobState::Deleted, .. }) {
+            let what = format!("job {} was deleted while its output was printed", job.short());
+            return Err(Error::failed(what, "the output is not complete; submit the job again"));
+        }
+        if matches!(update, Update::End { state, .. } if state.is_over()) {
+            printer.give_receipt().await;
+        }
         if let Update::Result(result) = update {
             if result.state == TaskState::Cancelled {
                 cancelled += u64::from(result.count);
@@ -108,7 +111,6 @@ async fn of_job(cx: &Context, job: JobId, args: &LogsArgs) -> Result<(), Error> 
             printer.flush()?;
         }
     }
-    printer.give_receipt().await;
     if cancelled > 0 {
         let (tasks, job) = (words::count(cancelled, "task"), job.short());
         cx.say(format_args!(

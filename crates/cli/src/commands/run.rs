@@ -85,7 +85,7 @@ async fn plan(
 async fn results(cx: &Context, pending: &Pending, files: bool) -> Result<Updates, Error> {
     let stage = if files { Stage::Final } else { Stage::Visible };
     let submit = pending.request.clone();
-    let how = Follow { follow: true, stage, submit, ..Follow::default() };
+    let how = Follow { follow: true, stage, submit, with_receipt: true, ..Follow::default() };
     Ok(cx.client.results(pending.submission.job, &how).await?)
 }
 
@@ -118,12 +118,11 @@ async fn to_its_end(
     let mut left = std::pin::pin!(cx.signals.left());
     let mut printer = Printer::new(cx, job, Some(values), None, Progress::silent());
     let mut look = std::pin::pin!(tokio::time::sleep(capabilities::LOOK));
-    let mut looked = false;
     let wanted = live_streams(args, cx);
     let mut live = Running::alone(&cx.client, job, wanted);
     let mut unread = std::pin::pin!(hangup::reader_gone());
-    let (mut exit, mut faults) = (None, Faults::default());
-    loop {
+    let (mut exit, mut faults, mut looked) = (None, Faults::default(), false);
+    let code = loop {
         let update = tokio::select! {
             code = &mut left => return Ok(code),
             // The output files are still needed.
@@ -160,25 +159,27 @@ async fn to_its_end(
             Some(Update::Result(result)) => {
                 match print(&mut printer, &mut live, &result, cx.json).await {
                     Err(e) if files && e.exit() == UNREAD => {}
-                    Err(e) => return Err(unwritten(cx, e, job).await),
+                    Err(e) => return Err(unwritten(e, job)),
                     Ok(()) => {}
                 }
                 explain(cx, &result, stdin).await;
                 exit = Some(exit_code(&result));
                 if !files {
-                    return Ok(exit_code(&result));
+                    break exit_code(&result);
                 }
             }
             Some(Update::Problem(problem)) => return Err(problem.into()),
             Some(Update::End { delivery, state, .. }) => match pending.successor(job, state).await?
             {
                 Some(next) => updates.restart(next).await?,
-                None => return Ok(ended(cx, job, exit, (files, delivery), state)),
+                None => break ended(cx, job, exit, (files, delivery), state),
             },
             Some(_) => {}
             None => return Ok(exit.unwrap_or(OURS)),
         }
-    }
+    };
+    printer.give_receipt().await;
+    Ok(code)
 }
 
 /// Reports output files that were not written and a cancelled job. Returns the exit code; `exit` is
@@ -298,10 +299,9 @@ async fn unread_while_running(
 }
 
 /// Returns the error for a stdout that cannot be written after the task has run.
-async fn unwritten(cx: &Context, error: Error, job: JobId) -> Error {
+fn unwritten(error: Error, job: JobId) -> Error {
     match error {
         Error::Stdout(e) if e.kind() != BrokenPipe => {
-            let _ = cx.client.unread(job).await;
             let job = job.short();
             let back = format!(
                 "the task has run: `filch logs {job} 0` shows what it printed, `filch fetch {job}` writes its files"

@@ -175,9 +175,6 @@ pub(crate) async fn follow(
     let (job, way_back) = (f.job, cx.signals.way_back());
     cx.signals.over(job);
     drop(updates);
-    if matches!(ended, Err(Error::Stdout(_))) {
-        let _ = cx.client.unread(job).await;
-    }
     match ended {
         Err(Error::Stdout(e)) if e.kind() == std::io::ErrorKind::BrokenPipe => {
             f.log().into_iter().for_each(Joblog::take_back);

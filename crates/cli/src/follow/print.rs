@@ -94,11 +94,10 @@ impl<'a> Printer<'a> {
     }
 
     /// Says once that an object has only the id of an output. The results do not count as fetched then.
-    async fn name_long_output(&mut self, r: &TaskResult) {
+    fn name_long_output(&mut self, r: &TaskResult) {
         let all = [&r.stdout.kept, &r.stderr.kept, &r.value];
         let is_long = all.iter().any(|data| matches!(data, Data::Blob { .. }));
         if is_long && !std::mem::replace(&mut self.left_out, true) {
-            let _ = self.cx.client.unread(self.job).await;
             let (job, task) = (self.job.short(), r.task);
             self.cx.say(format_args!(
                 "filch: --json has only the ids of long outputs; `filch logs {job} {task}` prints one"
@@ -119,7 +118,7 @@ impl<'a> Printer<'a> {
             self.out.extend_from_slice(line.to_string().as_bytes());
             self.out.push(b'\n');
             self.printed |= r.stdout.total > 0 || r.value != Data::default();
-            self.name_long_output(r).await;
+            self.name_long_output(r);
             self.lost(r).await?;
         } else if r.state != TaskState::Failed {
             self.rest(r, shown).await?;

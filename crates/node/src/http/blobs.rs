@@ -124,7 +124,7 @@ async fn here(app: &SharedApp, id: &str, options: BlobQuery) -> Result<BlobRef, 
         id.parse().map_err(|e| fail(Code::BadId, format_args!("`{id}` is no blob id: {e}")))?;
     let missing = || fail(Code::NoSuchBlob, blob);
     if let Some(job) = options.job.as_ref().and_then(|job| job.parse().ok()) {
-        app.keeper.is_read(job);
+        app.keeper.touch(job);
     }
     // Its length is not known yet, and does not matter for this.
     let _in_use = app.keeper.reads(&[BlobRef { id: blob, len: 0 }]).await;

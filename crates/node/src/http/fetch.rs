@@ -166,7 +166,7 @@ async fn write(
     let done = done.view();
     // Without files, what the tasks have printed is the result, and nobody has got that.
     if done.files > 0 && done.failed == 0 && view.state.is_over() {
-        app.keeper.seen(view.job, Instant::now());
+        app.keeper.fetched(view.job);
     }
     Ok(done)
 }
@@ -181,9 +181,29 @@ fn results(app: &App, job: JobId, total: u32) -> impl Stream<Item = Result<Vec<L
     };
     let parts =
         stream::iter(collect::spans(vec![Range::new(0, total)])).then(winners).try_flatten();
-    parts.and_then(move |part| async move {
+    let portions = parts.and_then(move |part| async move {
         let result_batches = app.result_batches.clone();
         let read = tokio::task::spawn_blocking(move || collect::files(&result_batches, job, &part));
-        Ok(read.await.map_err(internal)?.map_err(internal)?)
-    })
+        let files = read.await.map_err(internal)?.map_err(internal)?;
+        Ok(stream::iter(portions(&files, app.tools.store.usage().free / 4)).map(Ok))
+    });
+    portions.try_flatten()
+}
+
+/// Cuts files into portions of at most `most` bytes, for they pass through the data directory. Those of one task stay together.
+fn portions(files: &[Left], most: u64) -> Vec<Vec<Left>> {
+    let (mut all, mut room) = (Vec::<Vec<Left>>::new(), 0);
+    for task in files.chunk_by(|a, b| a.task == b.task) {
+        let blobs = task.iter().filter_map(|left| left.file.content.blob());
+        let bytes = blobs.map(|blob| blob.len).fold(0, u64::saturating_add);
+        match all.last_mut().filter(|_| bytes <= room) {
+            Some(last) => last.extend_from_slice(task),
+            None => {
+                all.push(task.to_vec());
+                room = most;
+            }
+        }
+        room = room.saturating_sub(bytes);
+    }
+    all
 }

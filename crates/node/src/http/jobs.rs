@@ -283,15 +283,6 @@ pub async fn cancel(
     revoke(&app, JobState::Active, move |client| Input::RevokeTasks { client, job, tasks }).await
 }
 
-/// `POST /v1/jobs/{id}/unread`.
-pub async fn unread(
-    State(app): State<SharedApp>,
-    Path(id): Path<String>,
-) -> Result<axum::http::StatusCode, Fail> {
-    app.keeper.unread(input::job(&app, &id).await?.job);
-    Ok(axum::http::StatusCode::NO_CONTENT)
-}
-
 /// `POST /v1/jobs/{id}/receipt`.
 pub async fn receipt(
     State(app): State<SharedApp>,
@@ -299,7 +290,7 @@ pub async fn receipt(
 ) -> Result<axum::http::StatusCode, Fail> {
     let job =
         id.parse().map_err(|e| fail(Code::BadId, format_args!("`{id}` is no job id: {e}")))?;
-    app.keeper.receipt(job);
+    app.keeper.on_reader(job, crate::store::ended::ReaderEvent::Receipt);
     Ok(axum::http::StatusCode::NO_CONTENT)
 }
 

@@ -151,7 +151,6 @@ pub fn router(app: SharedApp) -> Router {
         .route(routes::JOB, delete(jobs::delete))
         .route(routes::CANCEL, post(jobs::cancel))
         .route(routes::RECEIPT, post(jobs::receipt))
-        .route(routes::UNREAD, post(jobs::unread))
         .route(routes::RETRY, post(retry::retry))
         .route(routes::OVERVIEW, get(overview::overview))
         .route(routes::WEB, post(web::open))

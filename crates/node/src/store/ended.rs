@@ -1,7 +1,7 @@
 //! Marks of the jobs that have ended: when that was, and whether somebody has fetched their results. A job that loses its mark counts as
 //! not fetched and cannot make room, so marks are noted in the ledger and outlast this node's copy of the job.
 
-use std::collections::{HashMap, HashSet, VecDeque};
+use std::collections::{HashMap, HashSet};
 use std::time::Duration;
 
 use filch_types::JobId;
@@ -13,8 +13,6 @@ pub const PREFIX: &str = "ended/";
 pub const READING: Duration = Duration::from_secs(10);
 /// The same after the start of this node, for jobs that had just ended. Commands wait for a minute until it is back.
 const RETURN: Duration = Duration::from_secs(90);
-/// Number of reports about unread results that are compared with requests which are still being answered.
-const UNREAD: usize = 64;
 
 /// State of a job that has ended.
 #[derive(Clone, Copy, Debug)]
@@ -25,8 +23,6 @@ pub struct Mark {
     pub seen: Option<bool>,
     /// Time until which a client may still read what the results name, such as long outputs.
     pub in_use: Instant,
-    /// True if all results were sent to a client that will say when it has passed them on.
-    awaits_receipt: bool,
     /// True if this node has given up its copy. It may get one again after a restart, and must know then that the results were fetched.
     left: bool,
     /// True if the ledger has a note of this state.
@@ -37,7 +33,7 @@ impl Mark {
     /// Returns the mark of a job that has just ended. Somebody may be about to wait for it.
     fn at(at: u64) -> Self {
         let in_use = Instant::now() + READING;
-        Self { at, seen: None, awaits_receipt: false, left: false, in_use, noted: false }
+        Self { at, seen: None, left: false, in_use, noted: false }
     }
 
     /// Returns the time since the end.
@@ -68,14 +64,33 @@ impl Mark {
     }
 }
 
+/// What happens to a client that reads the results of a job and gives a receipt for them.
+#[derive(Clone, Copy, Debug)]
+pub enum ReaderEvent {
+    Connected,
+    /// All results are on their way to it.
+    AllSent,
+    /// It has passed all of them on. A quick one says that before [`AllSent`](Self::AllSent).
+    Receipt,
+    Gone,
+}
+
+/// Such clients of one job, while any is connected.
+#[derive(Default)]
+struct Readers {
+    connected: usize,
+    /// Number of those among them that have given their receipt.
+    receipts: usize,
+    is_all_sent: bool,
+}
+
 /// Writes the note with a key, or removes it.
 type Note = Box<dyn Fn(String, Option<Vec<u8>>) + Send>;
 
 /// The marks of all ended jobs. Times in milliseconds are those of [`Passed`](crate::process::elapsed::Passed).
 pub struct Ended {
     marks: HashMap<JobId, Mark>,
-    /// The last jobs whose results a client could not pass on, and when it said so.
-    unread: VecDeque<(JobId, std::time::Instant)>,
+    readers: HashMap<JobId, Readers>,
     note: Note,
 }
 
@@ -85,7 +100,7 @@ impl Ended {
         let marks = notes.iter().filter_map(|(key, note)| {
             Some((key.strip_prefix(PREFIX)?.parse().ok()?, Mark::from_note(note, now_ms)?))
         });
-        Self { marks: marks.collect(), unread: VecDeque::new(), note }
+        Self { marks: marks.collect(), readers: HashMap::new(), note }
     }
 
     /// Takes note that a job has ended. It reaches the ledger with [`Ended::note_news`].
@@ -108,42 +123,49 @@ impl Ended {
         (self.note)(format!("{PREFIX}{job}"), note);
     }
 
-    /// Takes note that a client has read all results of a job that is over, with a request from `begun`.
-    pub fn seen(&mut self, job: JobId, begun: std::time::Instant, now_ms: u64) {
-        let in_vain = self.unread.iter().any(|(id, at)| *id == job && *at >= begun);
+    /// Takes note that all results of a job that is over have reached somebody.
+    pub fn fetched(&mut self, job: JobId, now_ms: u64) {
         self.add(job, now_ms);
-        self.set_seen(job, !in_vain);
+        self.set_seen(job, true);
     }
 
-    /// Takes note that all results were sent to a client. They count as fetched with its [receipt](Self::receipt).
-    pub fn sent(&mut self, job: JobId, now_ms: u64) {
-        self.add(job, now_ms).awaits_receipt = true;
-        self.set_seen(job, false);
-    }
-
-    /// Takes note that a client has passed on what it was sent.
-    pub fn receipt(&mut self, job: JobId) {
-        if self.marks.get(&job).is_some_and(|mark| mark.awaits_receipt) {
-            self.set_seen(job, true);
+    /// Takes note of what has happened to a reader. Results are fetched if all were sent and there is a receipt.
+    pub fn on_reader(&mut self, job: JobId, event: ReaderEvent, now_ms: u64) {
+        let mut readers = self.readers.remove(&job).unwrap_or_default();
+        match event {
+            ReaderEvent::Connected => readers.connected += 1,
+            ReaderEvent::AllSent => readers.is_all_sent = true,
+            ReaderEvent::Receipt => readers.receipts = readers.connected.min(readers.receipts + 1),
+            ReaderEvent::Gone => {
+                readers.connected = readers.connected.saturating_sub(1);
+                readers.receipts = readers.receipts.saturating_sub(1);
+            }
+        }
+        if readers.is_all_sent && readers.receipts > 0 {
+            self.fetched(job, now_ms);
+        } else if self.marks.get(&job).is_some_and(|mark| mark.seen.is_none()) {
+            // Somebody wants what the tasks have printed, so their files are not enough.
+            self.set_seen(job, false);
+        }
+        if readers.connected > 0 {
+            self.readers.insert(job, readers);
         }
     }
 
-    /// Takes note that a client could not pass on results. Requests that are still being answered do not change that.
-    pub fn unread(&mut self, job: JobId) {
-        self.unread.truncate(UNREAD - 1);
-        self.unread.push_front((job, std::time::Instant::now()));
-        self.set_seen(job, false);
+    /// Returns whether a reader of the job has yet to give its receipt.
+    pub fn has_readers(&self, job: JobId) -> bool {
+        self.readers.get(&job).is_some_and(|readers| readers.connected > readers.receipts)
     }
 
     fn set_seen(&mut self, job: JobId, seen: bool) {
-        self.is_read(job);
+        self.touch(job);
         if self.marks.get_mut(&job).is_some_and(|mark| mark.seen.replace(seen) != Some(seen)) {
             self.write(job);
         }
     }
 
     /// Takes note that a client reads something that the results of a job name.
-    pub fn is_read(&mut self, job: JobId) {
+    pub fn touch(&mut self, job: JobId) {
         if let Some(mark) = self.marks.get_mut(&job) {
             mark.in_use = mark.in_use.max(Instant::now() + READING);
         }
@@ -212,7 +234,7 @@ mod tests {
         ended.note_news();
         let mut ended = ledger.start(8);
         assert_eq!((ended.add(JOB, 8).at, ended.add(JOB, 8).seen), (7, None));
-        ended.seen(JOB, std::time::Instant::now(), 9);
+        ended.fetched(JOB, 9);
         assert_eq!(ledger.start(10).add(JOB, 10).seen, Some(true));
         assert_eq!(ledger.start(3).add(JOB, 4).at, 3, "the count of time has begun anew");
         assert!(Mark::from_note(b"short", 0).is_none());
@@ -235,7 +257,7 @@ mod tests {
     fn a_mark_stays_as_long_as_its_job_is_known() {
         let ledger = Ledger::default();
         let mut ended = ledger.start(0);
-        ended.seen(JOB, std::time::Instant::now(), 0);
+        ended.fetched(JOB, 0);
         ended.retain(&HashSet::from([JOB]), Duration::ZERO, 1);
         assert_eq!(ended.add(JOB, 2).seen, Some(true));
         ended.retain(&HashSet::new(), DAY, 3);
@@ -243,13 +265,18 @@ mod tests {
     }
 
     #[test]
-    fn results_that_could_not_be_passed_on_are_not_fetched() {
-        let mut ended = Ledger::default().start(0);
-        let begun = std::time::Instant::now();
-        ended.unread(JOB);
-        ended.seen(JOB, begun, 0);
-        assert_eq!(ended.add(JOB, 0).seen, Some(false));
-        ended.seen(JOB, std::time::Instant::now() + DAY, 0);
-        assert_eq!(ended.add(JOB, 0).seen, Some(true));
+    fn results_are_fetched_with_a_receipt_and_stay_for_other_readers() {
+        use ReaderEvent::{AllSent, Connected, Gone, Receipt};
+        let after = |events: &[ReaderEvent]| {
+            let mut ended = Ledger::default().start(0);
+            ended.add(JOB, 0);
+            events.iter().for_each(|event| ended.on_reader(JOB, *event, 0));
+            (ended.add(JOB, 0).seen, ended.has_readers(JOB))
+        };
+        assert_eq!(after(&[Connected, AllSent, Receipt]), (Some(true), false));
+        assert_eq!(after(&[Connected, Receipt, AllSent, Gone]), (Some(true), false));
+        assert_eq!(after(&[Connected, AllSent, Gone, Receipt]), (Some(false), false));
+        assert_eq!(after(&[Connected, Receipt, Gone, Connected, AllSent]), (Some(false), true));
+        assert_eq!(after(&[Connected, Connected, AllSent, Receipt, Gone]), (Some(true), true));
     }
 }

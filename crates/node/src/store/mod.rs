@@ -5,7 +5,7 @@ pub mod checksum;
 mod client_copies;
 pub mod damage;
 pub mod data_dir;
-mod ended;
+pub mod ended;
 pub mod ledger_thread;
 pub mod lent_inputs;
 pub mod restore;

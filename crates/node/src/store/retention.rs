@@ -9,7 +9,7 @@
 use std::cmp::Reverse;
 use std::collections::{HashMap, HashSet};
 use std::path::Path;
-use std::sync::{Arc, Weak};
+use std::sync::Arc;
 use std::time::Duration;
 
 use filch_api::{JobState, Prunable, Removed};
@@ -24,7 +24,7 @@ use tokio::sync::Notify;
 use tokio::time::Instant;
 
 use super::client_copies::{ClientCopies, InUse};
-use super::ended::{self, Ended, READING};
+use super::ended::{self, Ended, READING, ReaderEvent};
 use super::sweep::{MINUTES_IN_NEED, sweep};
 use crate::clock::Clock;
 use crate::delivery::Deliveries;
@@ -79,8 +79,6 @@ pub struct Keeper {
     ended: Mutex<Ended>,
     removed: Mutex<Removed>,
     copies: ClientCopies,
-    /// Jobs whose results are on their way to a client.
-    sending: Mutex<HashMap<JobId, Weak<()>>>,
     /// Notified when a job has ended that is not noted yet.
     news: Notify,
     /// Notified when there is less room than there should be.
@@ -116,7 +114,6 @@ impl Keeper {
             ended: Mutex::new(ended),
             removed: Mutex::new(removed.unwrap_or_default()),
             copies: ClientCopies::default(),
-            sending: Mutex::default(),
             news: Notify::new(),
             short: Notify::new(),
             making: tokio::sync::Mutex::default(),
@@ -137,38 +134,19 @@ impl Keeper {
         }
     }
 
-    /// Takes note that a client has read all results of a job that is over, with a request from `begun`.
-    pub fn seen(&self, job: JobId, begun: std::time::Instant) {
-        self.ended.lock().seen(job, begun, self.tools.passed.now_ms());
+    /// Takes note that all results of a job that is over have reached somebody.
+    pub fn fetched(&self, job: JobId) {
+        self.ended.lock().fetched(job, self.tools.passed.now_ms());
     }
 
-    /// Returns a value that keeps a job from counting as fetched, until it is dropped.
-    pub fn sends(&self, job: JobId) -> Arc<()> {
-        let mut all = self.sending.lock();
-        all.retain(|_, readers| readers.strong_count() > 0);
-        let readers = all.get(&job).and_then(Weak::upgrade).unwrap_or_default();
-        all.insert(job, Arc::downgrade(&readers));
-        readers
-    }
-
-    /// Takes note that all results were sent to a client that will give a receipt.
-    pub fn sent(&self, job: JobId) {
-        self.ended.lock().sent(job, self.tools.passed.now_ms());
-    }
-
-    /// Takes note that a client has passed on what it was sent.
-    pub fn receipt(&self, job: JobId) {
-        self.ended.lock().receipt(job);
-    }
-
-    /// Takes note that a client could not pass on results.
-    pub fn unread(&self, job: JobId) {
-        self.ended.lock().unread(job);
+    /// Takes note of what has happened to a client that gives a receipt.
+    pub fn on_reader(&self, job: JobId, event: ReaderEvent) {
+        self.ended.lock().on_reader(job, event, self.tools.passed.now_ms());
     }
 
     /// Takes note that a client reads something that the results of a job name.
-    pub fn is_read(&self, job: JobId) {
-        self.ended.lock().is_read(job);
+    pub fn touch(&self, job: JobId) {
+        self.ended.lock().touch(job);
     }
 
     /// Takes note that a client reads blobs, before they are fetched for it.
@@ -220,14 +198,12 @@ impl Keeper {
                 let ended = *all.add(j.job, now_ms);
                 let (own, passed_on) = (j.owner == me, j.passed_on);
                 let elsewhere = j.holders.iter().any(|(n, _)| *n != me);
-                let has_readers =
-                    self.sending.lock().get(&j.job).is_some_and(|to| to.strong_count() > 0);
                 let job = Prunable {
                     job: j.job,
                     state: j.state,
                     ended_ms: passed.wall_ms(ended.at),
                     bytes: 0,
-                    fetched: !has_readers
+                    fetched: !all.has_readers(j.job)
                         && (passed_on || ended.seen.unwrap_or_else(|| self.has_delivered(&j))),
                     name: j.name,
                 };

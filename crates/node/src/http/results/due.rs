@@ -1,6 +1,6 @@
 //! Looks up the results of a job that are due, and sends them, in order if that is wanted.
 
-use filch_api::{JobState, NodeRef, ResultLine, TaskResult, TaskState};
+use filch_api::{Code, JobState, NodeRef, ResultLine, TaskResult, TaskState};
 use filch_core::view::Winner;
 use filch_types::ranges::{Range, RangeSet};
 use filch_types::{Cause, Manifest, Outcome, ResultRun, TaskOutput, Usage};
@@ -8,7 +8,7 @@ use filch_types::{Cause, Manifest, Outcome, ResultRun, TaskOutput, Usage};
 use super::{Reader, Stage};
 use crate::delivery::collect;
 use crate::http::ndjson::{Lines, Stop};
-use crate::http::problem::{Fail, internal};
+use crate::http::problem::{Fail, fail, internal};
 use crate::http::tallies::{self, Tallies};
 
 /// Maximum number of result batches whose results are in memory at the same time.
@@ -108,7 +108,11 @@ impl Reader {
         lines: &mut Lines,
     ) -> Result<(), Stop> {
         for part in winners.chunks(RESULT_BATCHES) {
-            let read = self.read(part.to_vec()).await?;
+            let read = self.read(part.to_vec()).await;
+            if read.is_err() && self.view().await?.state == JobState::Deleted {
+                return Err(fail(Code::JobDeleted, format_args!("`{}`", self.job.short())).into());
+            }
+            let read = read?;
             part.iter().for_each(|w| self.sent.insert(w.tasks));
             for (w, node, mut run) in read {
                 tallies::put(&mut run, &w, tallies);

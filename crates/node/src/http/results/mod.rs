@@ -25,6 +25,7 @@ use super::ndjson::{self, Gone, Lines, Stop};
 use super::problem::Fail;
 use super::{SharedApp, fault, input, relay};
 use crate::events::Happening;
+use crate::store::ended::ReaderEvent;
 
 /// Time between two lines about progress.
 const PACE: Duration = Duration::from_millis(100);
@@ -70,7 +71,7 @@ pub async fn results(
     let has =
         |(name, value): (&str, &str)| headers.get_all(name).iter().any(|given| given == value);
     options.without_files = has(routes::WITHOUT_FILES);
-    options.with_receipt = has(routes::WITH_RECEIPT);
+    options.with_receipt = has(routes::WITH_RECEIPT) && !options.is_relayed;
     // A client that follows sees new results as they come. Other clients want all results that any
     // node has now.
     let follow = options.follow;
@@ -102,6 +103,7 @@ async fn write(
     mut lines: Lines,
     progress: bool,
 ) -> Result<(), Gone> {
+    let hold = options.with_receipt.then(|| Hold::new(app.clone(), view.job));
     let done = async {
         let mut reader = Reader::new(app, view, &options).await?;
         if progress {
@@ -111,9 +113,34 @@ async fn write(
         reader.run(&mut lines).await
     };
     match done.await {
-        Ok(()) => Ok(()),
+        Ok(()) => {
+            if hold.is_some() {
+                // The client may print for a long time yet.
+                lines.gone().await;
+            }
+            Ok(())
+        }
         Err(Stop::Gone) => Err(Gone),
         Err(Stop::Fail(fail)) => lines.now(&ResultLine::Problem(fail.0)).await,
+    }
+}
+
+/// Keeps a job from counting as fetched, until its reader gives a receipt or this is dropped.
+struct Hold {
+    app: SharedApp,
+    job: JobId,
+}
+
+impl Hold {
+    fn new(app: SharedApp, job: JobId) -> Self {
+        app.keeper.on_reader(job, ReaderEvent::Connected);
+        Self { app, job }
+    }
+}
+
+impl Drop for Hold {
+    fn drop(&mut self) {
+        self.app.keeper.on_reader(self.job, ReaderEvent::Gone);
     }
 }
 
@@ -141,7 +168,6 @@ struct Reader {
     lost: u64,
     events: Receiver<(u64, Happening)>,
     losses: Losses,
-    begun: Instant,
     told: Instant,
     /// Number of nodes that were reported as excluded. Another one is reported at once.
     excluded: usize,
@@ -181,14 +207,12 @@ impl Reader {
             lost: 0,
             events,
             losses: Losses::default(),
-            begun: Instant::now(),
             told: Instant::now(),
             excluded: 0,
         })
     }
 
     async fn run(&mut self, lines: &mut Lines) -> Result<(), Stop> {
-        let sending = self.with_receipt.then(|| self.app.keeper.sends(self.job));
         loop {
             if self.stage == Stage::Visible {
                 // These results are sent in any state of the job, so nothing else needs to be known.
@@ -226,11 +250,10 @@ impl Reader {
                 lines.flush().await?;
                 if is_complete && self.is_whole() && written && !self.is_relayed {
                     match self.with_receipt {
-                        true => self.app.keeper.sent(self.job),
-                        false => self.app.keeper.seen(self.job, self.begun),
+                        true => self.app.keeper.on_reader(self.job, ReaderEvent::AllSent),
+                        false => self.app.keeper.fetched(self.job),
                     }
                 }
-                drop(sending);
                 return Ok(lines.now(&ResultLine::End { counts, state, delivery }).await?);
             }
             if self.told.elapsed() >= PACE {
