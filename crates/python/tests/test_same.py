@@ -1220,6 +1220,34 @@ class Same(unittest.TestCase):
         """
         self.prints(text, "10\n20\n2\nfilch: the initializer has changed a copy of scoring.weights\nfilch: this program has changed its variable table\n")
 
+    def test_a_loop_variable_with_the_name_of_one_of_the_initializer_is_named(self):
+        text = """
+            import io, sys
+            sys.stderr = io.StringIO()
+            def load():
+                global model
+                model = 5
+            def read(): return model
+            with Pool(1, initializer=load) as pool:
+                for model in "abc":
+                    pool.submit(read).result()
+            print(sys.stderr.getvalue().split(",")[0])
+        """
+        self.prints(text, "filch: this program has changed its variable model\n")
+
+    def test_no_call_waits_behind_a_long_one_while_a_slot_is_free(self):
+        text = """
+            import os, tempfile, time
+            def call(number, directory):
+                while number == 150 and len(os.listdir(directory)) < 199: time.sleep(0.05)
+                open(f"{directory}/{number}", "w").close()
+            with Pool(2) as pool:
+                for _ in range(4):
+                    directory = os.path.abspath(tempfile.mkdtemp(dir="."))
+                    print(len([one.result() for one in [pool.submit(call, number, directory) for number in range(200)]]))
+        """
+        self.prints(text, "200\n" * 4)
+
     def test_all_calls_begin_where_the_initializer_has_gone(self):
         text = """
             import os, pathlib

@@ -89,7 +89,7 @@ def take(variables: dict, versions: dict, values: dict) -> None:
         if known.get(name) != version:
             # What was set here before the program sent it is newer, such as a model that an initializer has loaded.
             if name in known or name not in variables:
-                if (module, name) in given:
+                if (module, name) in given or (module, name) in made:
                     tell_if_prepared(module, name)
                 variables[name] = values[name]
             known[name] = version
@@ -99,6 +99,8 @@ def take(variables: dict, versions: dict, values: dict) -> None:
 
 #: The variables that have come with the initializer, as they were before it ran: value and `digest`, by module and name.
 given: dict = {}
+#: Module and name of those that it has made.
+made: set = set()
 
 
 def digest(value) -> "int | None":
@@ -125,9 +127,16 @@ def note_given() -> None:
         given.update({(module, name): (variables[name], digest(variables[name])) for name in variables[STATE][1].keys() & variables.keys()})
 
 
+def note_made() -> None:
+    """Fills `made`."""
+    for module in [module for modules in programs.values() for module in modules.values()]:
+        made.update((module, name) for name in vars(module).keys() - vars(module)[STATE][1].keys())
+
+
 def tell_if_prepared(module: types.ModuleType, name: str) -> None:
     """Says that the program's value of a variable takes the place of what the initializer has made of it."""
-    (value, before), now = given.pop((module, name)), vars(module).get(name)
+    (value, before), now = given.pop((module, name), (object(), None)), vars(module).get(name)
+    made.discard((module, name))
     if now is not value or digest(now) != before:
         sys.modules["filch_worker"].notes.append(
             "this program has changed its variable %s, also if it has only filled a cache in it, so workers lose what the initializer has made of it. "

@@ -427,6 +427,7 @@ class Functions:
             self.levels = levels().items() - logged_before.items()
             filch_main.tell_of_copies(references)
             filch_main.tell_of_singletons()
+            filch_main.note_made()
             self.own = {name for name, _ in variables.items() ^ os.environ.items()}
             choose(directory)
             filch_main.prepared = [cache for cache in filch_main.caches() if cache.cache_info()[:2] != caches.get(cache, (0, 0))]
