@@ -76,6 +76,8 @@ struct Queue {
     checkpoint: bool,
     /// True if a runner has its first task already.
     given: bool,
+    /// True if that task was called back, and is bounced if the runner can take it back.
+    is_wanted_back: bool,
 }
 
 /// The result of queueing a batch.
@@ -135,7 +137,12 @@ impl Slot {
         if inner.queue.len() >= MAX_QUEUE {
             return Queued::No(batch, "the slot's queue is full");
         }
-        inner.queue.push_back(Queue { batch, checkpoint: false, given: false });
+        inner.queue.push_back(Queue {
+            batch,
+            checkpoint: false,
+            given: false,
+            is_wanted_back: false,
+        });
         self.wake.notify_all();
         Queued::Yes
     }
@@ -206,6 +213,14 @@ impl Slot {
         let able = !inner.closing && !self.is_stopped();
         let next = inner.queue.front_mut().filter(|next| able && next.batch.launch == launch);
         next.map(|next| next.given = true).is_some()
+    }
+
+    /// Records that the runner no longer has that task. Returns it if it was called back: the caller reports it.
+    pub(crate) fn take_back_next(&self, launch: u64) -> Option<Range> {
+        let mut inner = lock(&self.inner);
+        let next = inner.queue.front_mut().filter(|next| next.batch.launch == launch)?;
+        next.given = false;
+        next.is_wanted_back.then(|| inner.queue.pop_front())?.map(|next| next.batch.tasks)
     }
 
     /// Records that the batch continues with this task. Returns false if that was called back.
@@ -300,6 +315,12 @@ impl Slot {
             return Some(Range::new(0, 0));
         }
         let at = inner.queue.iter().position(|q| q.batch.launch == launch)?;
+        // A task that a runner has may have begun: elsewhere it would run a second time.
+        if let Some(next) = inner.queue.get_mut(at).filter(|next| next.given && !begun) {
+            let all = next.batch.tasks;
+            (next.is_wanted_back, next.batch.tasks.hi) = (true, all.lo + 1);
+            return Some(Range::new(all.lo + 1, all.hi));
+        }
         let waiting = inner.queue.remove(at)?;
         if waiting.given {
             inner.recalled = true;

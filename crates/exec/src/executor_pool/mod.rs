@@ -178,7 +178,7 @@ impl Exec {
         self.shared.slots.iter().for_each(|slot| slot.lower());
     }
 
-    /// Bounces the tasks of a batch that have not begun, at once. One that runs goes on.
+    /// Bounces the tasks of a batch that have not begun, at once. One that runs, or that a worker has read, goes on.
     pub fn recall(&self, launch: u64) {
         self.end(launch, false);
     }

@@ -9,6 +9,7 @@ use filch_types::manifest::Program;
 use super::absolute;
 use super::frames::TaskFrame;
 use super::running::Worker;
+use crate::batch::Report;
 use crate::executor::{Attempt, SlotInfo};
 use crate::output_capture::LONG;
 use crate::task::{Paths, Plan};
@@ -70,11 +71,13 @@ impl Next {
         None
     }
 
-    /// Takes back a task that was sent ahead, unless the worker has read it. Behind a task that lasts it
-    /// is about to go to another slot, and must not run here as well.
+    /// Takes back a task that was sent ahead, unless the worker has read it. Only then can it go to another slot.
     pub(super) fn take_back(worker: &mut Worker, attempt: &mut Attempt<'_>) {
-        if worker.ahead.take_if(|next| worker.process.take_back(next.frame.len())).is_some() {
-            attempt.workspace.set_next_given(false);
+        let back = worker.ahead.take_if(|next| worker.process.take_back(next.frame.len()));
+        let Some(Self { launch, .. }) = back else { return };
+        attempt.workspace.set_next_given(false);
+        if let Some(tasks) = attempt.control.slot.take_back_next(launch) {
+            (attempt.control.sink)(Report::Bounced { launch, tasks, why: "stopped".into() });
         }
     }
 

@@ -19,6 +19,7 @@ tests![
     a_task_that_follows_another_can_be_stopped,
     the_rest_of_a_batch_is_called_back_while_a_task_runs,
     a_task_that_was_sent_ahead_and_called_back_does_not_run,
+    a_task_that_a_worker_has_read_is_not_called_back,
     a_worker_may_end_between_two_tasks,
     a_worker_that_ends_after_each_task_costs_no_attempt,
     a_worker_that_stops_its_spawner_costs_one_attempt,
@@ -339,4 +340,24 @@ fn a_task_that_was_sent_ahead_and_called_back_does_not_run() {
     w.gather(&[long, behind]);
     let again = (w.start(&job, first.1), first.1);
     assert_eq!(pid(&w, again), before);
+}
+
+fn a_task_that_a_worker_has_read_is_not_called_back() {
+    let mut w = World::new();
+    let [read, go] = ["read", "go"].map(|name| w.dir.path().join(name).display().to_string());
+    // After its first task it reads the next one at once, if that comes: on a busy machine it may not.
+    let script = format!(
+        r#"say() {{ echo "{{$1}}" >"$FILCH_ANSWERS"; }}; say '"worker":1,"ahead":true'
+        read; say '"task":0,"ok":true'; read; read -t 2; echo $? >{read}.new; mv {read}.new {read}
+        until test -e {go}; do sleep 0.01; done; say '"task":1,"ok":true'; say '"task":2,"ok":true'; read"#
+    );
+    let argv = ["bash", "-c", &script].map(str::to_owned).to_vec();
+    let step = Step::new(Program::Worker { argv, args: vec![] });
+    let job = step.items(&w.store, &tasks(&[""; 3])).job();
+    let batches = [0, 1, 2].map(|n| Range::new(n, n + 1)).map(|r| (w.start(&job, r), r));
+    world::eventually("the worker has tried to read", || Path::new(&read).exists());
+    w.exec.recall(batches[2].0);
+    std::fs::write(&go, "").unwrap();
+    let has_read = std::fs::read(&read).unwrap() == b"0\n";
+    assert!(w.gather(&batches)[&batches[2].0][0].is_ok() || !has_read);
 }
