@@ -1528,3 +1528,19 @@ fn a_link_of_another_user_leads_only_to_what_that_user_owns() {
     assert_eq!(n.shell("find mine theirs -type f").run().text(), "theirs/f\n");
     c.down();
 }
+
+#[test]
+fn a_joblog_destroys_nothing_and_waits_for_no_pipe_beside_it() {
+    let c = Cluster::start(1);
+    let lines = [
+        ("(echo old; filch map --joblog /dev/stdout echo ::: a) >all; cut -f1 all", "old\nSeq\na\n1\n"),
+        ("echo old >all; filch map -q --joblog /dev/stderr true ::: a 2>>all; cut -f1 all", "old\nSeq\n1\n"),
+        (
+            "filch map --joblog log true ::: a; mkfifo log.filch-jobs
+            for more in '' --resume; do filch map --joblog log $more true ::: a b; echo $?; cut -f1 log; done",
+            "2\nSeq\n1\n2\nSeq\n1\n",
+        ),
+    ];
+    transcript(&c.nodes[0], &lines);
+    c.down();
+}

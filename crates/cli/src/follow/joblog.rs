@@ -4,7 +4,8 @@ use std::collections::{BTreeMap, HashMap};
 use std::fs::{File, OpenOptions};
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use std::io::{self, BufRead, BufReader, Write};
-use std::os::unix::fs::{FileExt, OpenOptionsExt};
+use std::os::fd::AsFd;
+use std::os::unix::fs::{FileExt, MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
@@ -56,6 +57,9 @@ const MOMENT: Duration = Duration::from_millis(20);
 /// Number of bytes that wait until the output of their tasks is written.
 const BATCH: usize = 1024 * 1024;
 
+/// Flags for files beside a log. Nobody has named them, so a link in their place is not followed, and a pipe not waited for.
+const BESIDE: i32 = OFlags::NOFOLLOW.union(OFlags::NONBLOCK).bits().cast_signed();
+
 const HEADER: &str = "Seq\tHost\tStarttime\tJobRuntime\tSend\tReceive\tExitval\tSignal\tCommand\n";
 
 pub(super) fn digest(text: &[u8]) -> u64 {
@@ -74,14 +78,28 @@ fn mark(log: &Path) -> PathBuf {
     beside(log).with_extension("filch-files")
 }
 
-/// Opens a file beside a log to add to it. Nobody has named it, so a link in its place is not followed.
+/// Opens a file beside a log to add to it.
 fn open_beside(path: &Path) -> io::Result<File> {
-    let flags = (OFlags::NOFOLLOW | OFlags::NONBLOCK).bits().cast_signed();
-    let to = OpenOptions::new().create(true).append(true).custom_flags(flags).open(path)?;
+    let to = OpenOptions::new().create(true).append(true).custom_flags(BESIDE).open(path)?;
     with_whole_lines(to, path)
 }
 
-/// Replaces the content of such a file.
+/// Returns the content of such a file; nothing if it cannot be read.
+fn read_beside(path: &Path) -> String {
+    let file = OpenOptions::new().read(true).custom_flags(BESIDE).open(path);
+    file.and_then(io::read_to_string).unwrap_or_default()
+}
+
+/// Returns this command's stdout or stderr if a path leads there, as `/dev/stdout` does. To open it anew would overwrite what it has.
+fn own_stream(path: &Path) -> Option<File> {
+    let id = |meta: io::Result<std::fs::Metadata>| meta.ok().map(|meta| (meta.dev(), meta.ino()));
+    let log = id(path.metadata()).filter(|_| path.is_file())?;
+    let streams =
+        [io::stdout().as_fd().try_clone_to_owned(), io::stderr().as_fd().try_clone_to_owned()];
+    streams.into_iter().flatten().map(File::from).find(|stream| id(stream.metadata()) == Some(log))
+}
+
+/// Replaces the content of a file beside a log.
 fn write_beside(path: &Path, text: &str) -> io::Result<()> {
     let mut to = open_beside(path)?;
     to.set_len(0)?;
@@ -152,14 +170,19 @@ impl Joblog {
             let why = format!("--joblog: cannot write {}: {e}", path.display());
             Error::usage(why, "nothing was sent; choose another file")
         };
-        if !again && path.is_file() {
+        let stream = own_stream(path);
+        let is_stream = stream.is_some();
+        if !again && !is_stream && path.is_file() {
+            // A command that is refused leaves the old log as it is.
+            filch_disk::links::real(path).map_err(|e| bad(path, e))?;
+            check_room(path).map_err(|e| bad(&beside(path), e))?;
             create(path, OFlags::TRUNC).map_err(|e| bad(path, e))?;
         }
         // Further jobs of the command add their lines at the same time.
-        let mut to = open_at_end(path).map_err(|e| bad(path, e))?;
+        let mut to = stream.map_or_else(|| open_at_end(path), Ok).map_err(|e| bad(path, e))?;
         let meta = to.metadata().map_err(|e| bad(path, e))?;
-        let has_jobs = meta.is_file();
-        if meta.len() == 0 {
+        let has_jobs = meta.is_file() && !is_stream;
+        if meta.len() == 0 || is_stream && !again {
             if has_jobs {
                 Self::forget(path, |_| true);
                 Self::unmark(path);
@@ -280,7 +303,7 @@ impl Joblog {
 
     /// Returns what [`Joblog::mark_incomplete`] has noted for a log.
     pub(crate) fn marked(log: &Path) -> Option<String> {
-        mark(log).exists().then(|| std::fs::read_to_string(mark(log)).unwrap_or_default())
+        mark(log).exists().then(|| read_beside(&mark(log)))
     }
 
     /// Forgets that, unless the log has failed tasks.
@@ -340,7 +363,7 @@ impl Joblog {
         if std::fs::metadata(log).map_or(0, |meta| meta.len()) == 0 {
             return Vec::new();
         }
-        let jobs = std::fs::read_to_string(beside(log)).unwrap_or_default();
+        let jobs = read_beside(&beside(log));
         let pairs = jobs.lines().filter_map(|line| line.split_once(' '));
         pairs.filter_map(|(id, command)| Some((id.parse().ok()?, command.to_owned()))).collect()
     }
