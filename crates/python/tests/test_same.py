@@ -1248,6 +1248,20 @@ class Same(unittest.TestCase):
         """
         self.prints(text, "200\n" * 4)
 
+    def test_a_dictionary_stays_its_own_attributes(self):
+        text = """
+            class Config(dict):
+                def __init__(self, **values): super().__init__(values); self.__dict__ = self
+            config = Config(a=1, b=2)
+            def change():
+                config.a = 5
+                return config["a"], config.b
+            print(call(change))
+            config.b = 3
+            print(call(change))
+        """
+        self.prints(text, "(5, 2)\n(5, 3)\n")
+
     def test_all_calls_begin_where_the_initializer_has_gone(self):
         text = """
             import os, pathlib

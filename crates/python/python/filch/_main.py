@@ -874,6 +874,23 @@ def of_wrapper(value) -> tuple | None:
     return cached, (options["maxsize"], options["typed"]), value.__wrapped__, None, None, settle_cached
 
 
+def of_attribute_dict(value) -> tuple | None:
+    """Reduces a dictionary with `self.__dict__ = self`, of which pickle would make two, unless its class has its own way."""
+    kind = type(value)
+    if not issubclass(kind, dict) or not kind.__dictoffset__ or vars(value) is not value or kind in copyreg.dispatch_table:
+        return None
+    if any(getattr(kind, name, None) is not getattr(dict, name, None) for name in ("__new__", "__reduce__", "__reduce_ex__", "__getstate__", "__setstate__")):
+        return None
+    return attribute_dict, (kind,), dict(dict.items(value)), None, None, dict.update
+
+
+def attribute_dict(kind: type) -> dict:
+    """Returns such a dictionary, empty."""
+    value = dict.__new__(kind)
+    object.__setattr__(value, "__dict__", value)
+    return value
+
+
 def of_declaration(value) -> tuple | None:
     """Reduces what the program has named with `typing`, such as a `NewType`, which pickle would look for by its name, or a property of a subclass, which it refuses."""
     kind = type(value)

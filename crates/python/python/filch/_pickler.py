@@ -732,7 +732,7 @@ class Pickler(cloudpickle.Pickler):
             return NotImplemented
         if kind is _Optional:
             return _main.optional, (dumps(obj.cls, uses=self.uses),)
-        if reduced := _main.of_wrapper(obj) or _main.of_declaration(obj) or self.unfinished.after_draft(obj):
+        if reduced := _main.of_wrapper(obj) or _main.of_declaration(obj) or _main.of_attribute_dict(obj) or self.unfinished.after_draft(obj):
             return reduced
         if kind is object:  # It means that it is the same wherever it is.
             home = _imports.made_by(obj)
