@@ -143,8 +143,10 @@ impl Ended {
         }
         if readers.is_all_sent && readers.receipts > 0 {
             self.fetched(job, now_ms);
-        } else if self.marks.get(&job).is_some_and(|mark| mark.seen.is_none()) {
-            // Somebody wants what the tasks have printed, so their files are not enough.
+        } else if matches!(event, ReaderEvent::Connected | ReaderEvent::AllSent)
+            || self.marks.get(&job).is_some_and(|mark| mark.seen.is_none())
+        {
+            // Somebody wants what the tasks have printed, and may still print it after a restart of this node.
             self.set_seen(job, false);
         }
         if readers.connected > 0 {
@@ -262,6 +264,15 @@ mod tests {
         assert_eq!(ended.add(JOB, 2).seen, Some(true));
         ended.retain(&HashSet::new(), DAY, 3);
         assert!(ledger.0.lock().is_empty());
+    }
+
+    #[test]
+    fn results_that_are_read_again_are_not_fetched_after_a_restart() {
+        let ledger = Ledger::default();
+        let mut ended = ledger.start(0);
+        ended.fetched(JOB, 0);
+        ended.on_reader(JOB, ReaderEvent::Connected, 1);
+        assert_eq!(ledger.start(2).add(JOB, 2).seen, Some(false));
     }
 
     #[test]
