@@ -196,9 +196,9 @@ impl Worker {
         if attempt.control.slot.is_stopped() {
             return Err(Fault::passing("stopped").into());
         }
-        // With a task ahead, what is unread may be that one.
-        let is_between = self.has_answered && self.ahead.is_none() && confused.is_none();
-        if (self.begun.take().is_some() || is_between) && is_unread {
+        let is_between = self.begun.take().is_some() || self.has_answered && confused.is_none();
+        // With a task ahead, what is unread is that one.
+        if is_between && is_unread && self.ahead.is_none() {
             return Ok(Reply::Unread);
         }
         if let Some(why) = confused {

@@ -20,6 +20,7 @@ tests![
     the_rest_of_a_batch_is_called_back_while_a_task_runs,
     a_task_that_was_sent_ahead_and_called_back_does_not_run,
     a_task_that_a_worker_has_read_is_not_called_back,
+    a_crash_counts_although_the_next_task_is_unread,
     a_worker_may_end_between_two_tasks,
     a_worker_that_ends_after_each_task_costs_no_attempt,
     a_worker_that_stops_its_spawner_costs_one_attempt,
@@ -360,4 +361,23 @@ fn a_task_that_a_worker_has_read_is_not_called_back() {
     std::fs::write(&go, "").unwrap();
     let has_read = std::fs::read(&read).unwrap() == b"0\n";
     assert!(w.gather(&batches)[&batches[2].0][0].is_ok() || !has_read);
+}
+
+fn a_crash_counts_although_the_next_task_is_unread() {
+    let mut w = World::new();
+    let log = w.dir.path().join("log");
+    let script = format!(
+        r#"say() {{ echo "{{$1}}" >"$FILCH_ANSWERS"; }}; say '"worker":1,"ahead":true'
+        while read -r frame; do
+            [[ $frame =~ task.:([0-9]+) ]]; n=${{BASH_REMATCH[1]}}; echo $n >>{}; sleep 0.01
+            ((n != 3)) || exit 1; say '"ok":true,"task":'$n
+        done"#,
+        log.display()
+    );
+    let argv = ["bash", "-c", &script].map(str::to_owned).to_vec();
+    let step = Step::new(Program::Worker { argv, args: vec![] });
+    let job = step.items(&w.store, &tasks(&[""; 5])).job();
+    let batches = [0, 1, 2, 3, 4].map(|n| Range::new(n, n + 1)).map(|r| (w.start(&job, r), r));
+    w.gather(&batches);
+    assert_eq!(std::fs::read_to_string(log).unwrap(), "0\n1\n2\n3\n4\n");
 }
