@@ -1259,8 +1259,10 @@ class Same(unittest.TestCase):
             print(call(change))
             config.b = 3
             print(call(change))
+            class View(dict): __dict__ = property(lambda self: self)
+            print(call(len, View(a=1)))
         """
-        self.prints(text, "(5, 2)\n(5, 3)\n")
+        self.prints(text, "(5, 2)\n(5, 3)\n1\n")
 
     def test_all_calls_begin_where_the_initializer_has_gone(self):
         text = """

@@ -881,6 +881,8 @@ def of_attribute_dict(value) -> tuple | None:
         return None
     if any(getattr(kind, name, None) is not getattr(dict, name, None) for name in ("__new__", "__reduce__", "__reduce_ex__", "__getstate__", "__setstate__")):
         return None
+    if hasattr(kind, "__slots__") or any(isinstance(vars(base).get("__dict__"), property) for base in kind.__mro__):
+        return None
     return attribute_dict, (kind,), dict(dict.items(value)), None, None, dict.update
 
 
