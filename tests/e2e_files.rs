@@ -1535,6 +1535,7 @@ fn a_joblog_destroys_nothing_and_waits_for_no_pipe_beside_it() {
     let lines = [
         ("(echo old; filch map --joblog /dev/stdout echo ::: a) >all; cut -f1 all", "old\nSeq\na\n1\n"),
         ("echo old >all; filch map -q --joblog /dev/stderr true ::: a 2>>all; cut -f1 all", "old\nSeq\n1\n"),
+        ("(filch map --joblog /dev/stdout --resume true ::: a; echo $?) | cat", "2\n"),
         (
             "filch map --joblog log true ::: a; mkfifo log.filch-jobs
             for more in '' --resume; do filch map --joblog log $more true ::: a b; echo $?; cut -f1 log; done",
@@ -1542,5 +1543,16 @@ fn a_joblog_destroys_nothing_and_waits_for_no_pipe_beside_it() {
         ),
     ];
     transcript(&c.nodes[0], &lines);
+    c.down();
+}
+
+#[test]
+fn inputs_of_one_length_have_different_times() {
+    let c = Cluster::start(1);
+    let line = "mkdir d; for n in a b c; do echo $n | tee $n >d/$n; done
+        for how in -q --collect '-o ?none'; do for files in 'a b c' d; do
+            filch run $how -- find $files -type f -printf '%T@\\n' | cut -c-17 | sort -u | wc -l
+        done; done";
+    transcript(&c.nodes[0], &[(line, &"3\n".repeat(6))]);
     c.down();
 }

@@ -63,47 +63,50 @@ pub(crate) fn content(path: &Path) -> Option<BlobId> {
     Some(BlobId(*hash.as_bytes()))
 }
 
+/// Gives all files in a directory the second of `time`, and calls `visit` with each entry. Those of one length are a microsecond
+/// apart, which a float still shows: programs take files with the same length and time to be equal, as Python's `filecmp` does.
+pub(crate) fn set_times(
+    dir: &Path,
+    time: SystemTime,
+    mut visit: impl FnMut(PathBuf) -> io::Result<()>,
+) -> io::Result<()> {
+    let tv_sec = time.duration_since(UNIX_EPOCH).unwrap_or_default().as_secs().cast_signed();
+    let (mut directories, mut of_length) = (vec![PathBuf::new()], HashMap::new());
+    while let Some(inner) = directories.pop() {
+        for entry in fs::read_dir(dir.join(&inner))? {
+            let entry = entry?;
+            let (name, meta) = (inner.join(entry.file_name()), entry.metadata()?);
+            if meta.is_dir() {
+                directories.push(name.clone());
+            } else {
+                let others = of_length.entry(meta.len()).and_modify(|n| *n += 1).or_insert(0);
+                let times = Timestamps {
+                    last_access: Timespec { tv_sec: 0, tv_nsec: UTIME_OMIT },
+                    last_modification: Timespec { tv_sec, tv_nsec: *others % 1_000_000 * 1000 },
+                };
+                utimensat(CWD, entry.path(), &times, AtFlags::SYMLINK_NOFOLLOW)?;
+            }
+            visit(name)?;
+        }
+    }
+    Ok(())
+}
+
 impl Before {
     /// Notes what is in the directory. Files get an earlier time, because a clock may stand still
-    /// between this and the task's first change. Those of one length get different times, because `cp -p` of one to
-    /// another would change nothing else.
+    /// between this and the task's first change.
     pub(crate) fn of(dir: &Path) -> io::Result<Self> {
-        let earlier = SystemTime::now().checked_sub(Duration::from_secs(2));
-        let earlier = earlier.and_then(|t| t.duration_since(UNIX_EPOCH).ok()).unwrap_or_default();
-        let times = |tv_nsec| Timestamps {
-            last_access: Timespec { tv_sec: 0, tv_nsec: UTIME_OMIT },
-            last_modification: Timespec {
-                tv_sec: earlier.as_secs().try_into().unwrap_or(0),
-                tv_nsec,
-            },
-        };
-        let (mut before, mut of_length) = (HashMap::new(), HashMap::new());
-        let (mut contents, hides_writes) = (Vec::new(), hides_writes(dir));
-        let mut directories = vec![PathBuf::new()];
-        while let Some(inner) = directories.pop() {
-            for entry in fs::read_dir(dir.join(&inner))? {
-                let name = inner.join(entry?.file_name());
-                let at = dir.join(&name);
-                let mut meta = fs::symlink_metadata(&at)?;
-                if meta.is_dir() {
-                    directories.push(name.clone());
-                } else {
-                    let others = of_length.entry(meta.len()).and_modify(|n| *n += 100).or_insert(0);
-                    utimensat(
-                        CWD,
-                        &at,
-                        &times(*others % 1_000_000_000),
-                        AtFlags::SYMLINK_NOFOLLOW,
-                    )?;
-                    meta = fs::symlink_metadata(&at)?;
-                }
-                if hides_writes && meta.is_file() {
-                    contents.extend(content(&at).map(|hash| (name.clone(), hash)));
-                }
-                before.insert(name, Stamp::of(&meta));
+        let (mut before, hides_writes) = (Self::default(), hides_writes(dir));
+        set_times(dir, SystemTime::now() - Duration::from_secs(2), |name| {
+            let at = dir.join(&name);
+            let meta = fs::symlink_metadata(&at)?;
+            if hides_writes && meta.is_file() {
+                before.contents.get_mut().extend(content(&at).map(|hash| (name.clone(), hash)));
             }
-        }
-        Ok(Self { stamps: before, contents: contents.into() })
+            before.stamps.insert(name, Stamp::of(&meta));
+            Ok(())
+        })?;
+        Ok(before)
     }
 
     /// Gives a new time to the files that have changed without getting one.

@@ -5,19 +5,24 @@ use std::fs::{self, Permissions};
 use std::io::ErrorKind;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
+use std::time::{Duration, SystemTime};
 
 use filch_types::items;
 use filch_types::manifest::InFile;
 use filch_types::template::is_wild;
 use filch_types::text;
-use filch_types::{Mode, OutputKind};
+use filch_types::{Mode, Output, OutputKind};
 
+use crate::changed::set_times;
 use crate::dirs::LargeInputs;
 use crate::executor::Fault;
 use crate::host::Host;
 use crate::stop::Stop;
 use crate::task::{Paths, Task, Unusable};
 use crate::tree::{self, Node};
+
+/// Most by which the clock of files is behind. No input may seem newer than what the task makes of it.
+const TICK: Duration = Duration::from_millis(100);
 
 /// Prepares the new directory of `task`.
 pub(crate) fn stage(
@@ -98,6 +103,13 @@ fn stage_some(
             fs::remove_file(&to).map_err(|e| refuse_input(file, &e))?;
         }
         large.put(file, &to, || put(file, &to, host))?;
+    }
+    // A task whose changes are collected gets such times anyway.
+    let (mut lengths, is_noted) =
+        (HashSet::new(), task.step.outputs.iter().any(Output::is_changes));
+    if !is_noted && (has_directories || inputs().any(|(_, (file, _))| !lengths.insert(file.len))) {
+        // Whatever stands in the way, the task may not mind it.
+        let _ = set_times(dir, SystemTime::now() - TICK, |_| Ok(()));
     }
     for (output, path) in task.step.outputs.iter().zip(&paths.outputs) {
         // The directory of the output as far as it is known, or the output itself if it is declared

@@ -5,7 +5,7 @@ use std::fs::{File, OpenOptions};
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use std::io::{self, BufRead, BufReader, Write};
 use std::os::fd::AsFd;
-use std::os::unix::fs::{FileExt, MetadataExt, OpenOptionsExt};
+use std::os::unix::fs::{FileExt, FileTypeExt, MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
@@ -205,6 +205,9 @@ impl Joblog {
             let why = format!("--joblog: cannot read {}: {why}", path.display());
             Error::usage(why, "nothing was sent; give the log of the job that you continue")
         };
+        if path.metadata().is_ok_and(|meta| meta.file_type().is_fifo()) {
+            return Err(bad(&"it is a pipe"));
+        }
         let mut logged = Logged::default();
         let mut file = match File::open(path) {
             Err(e) if e.kind() == io::ErrorKind::NotFound => return Ok(logged),
