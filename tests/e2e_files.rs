@@ -1547,6 +1547,37 @@ fn a_joblog_destroys_nothing_and_waits_for_no_pipe_beside_it() {
 }
 
 #[test]
+fn resume_tells_if_a_number_means_another_index_or_piece() {
+    let c = Cluster::start(1);
+    let lines = [
+        (
+            "for all in 5-6 5-7 1-7; do filch map --joblog a --resume --array $all true 2>&1 | grep -o 'task 1 was.*now'; done",
+            "task 1 was `true # --array 5` according to a, and is `true # --array 1` now\n",
+        ),
+        (
+            "job() { seq $1 $2 | filch map --joblog p --resume --pipe -n$3 wc 2>&1 | grep -c 'task 1 was'; }
+            job 1 2 2; job 1 6 2; job 1 6 2; job 1 6 3; job 2 7 2",
+            "0\n0\n0\n1\n1\n",
+        ),
+        ("seq 2 | filch map --joblog /dev/stdout --pipe false >s; filch map --joblog s --retry-failed; echo $?", "2\n"),
+    ];
+    transcript(&c.nodes[0], &lines);
+    c.down();
+}
+
+#[test]
+fn one_command_at_a_time_continues_a_log() {
+    let c = Cluster::start(1);
+    let line =
+        "mkfifo values; filch map --joblog log --resume echo <values & exec 3>values; echo a >&3
+        until grep -qs 'echo a' log; do sleep 0.1; done
+        job() { filch map --joblog ./log --resume echo ::: a b; echo $?; }
+        job; kill -9 $!; wait; job";
+    transcript(&c.nodes[0], &[(line, "a\n2\nb\n0\n")]);
+    c.down();
+}
+
+#[test]
 fn inputs_of_one_length_have_different_times() {
     let c = Cluster::start(1);
     let line = "mkdir d; for n in a b c; do echo $n | tee $n >d/$n; done

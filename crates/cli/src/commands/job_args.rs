@@ -14,6 +14,7 @@ use super::task_args::TaskArgs;
 use super::{check, shell_context};
 use crate::context::Context;
 use crate::error::Error;
+use crate::follow::Unshown;
 use crate::plan::{Results, split};
 
 #[derive(Clone, Debug, Default, Args)]
@@ -44,6 +45,12 @@ impl JobArgs {
         exceeds.then_some("").or(self.place())
     }
 
+    /// Returns what tells the tasks apart although their commands may be the same.
+    pub(crate) fn unshown(&self) -> Option<Unshown> {
+        let index = self.source.is_array().then_some(Unshown::Index);
+        self.pipe.pipe.then_some(Unshown::Piece).or(index)
+    }
+
     /// Returns the option that says where tasks start.
     fn place(&self) -> Option<&'static str> {
         let files = &self.task.files;
@@ -57,8 +64,7 @@ impl JobArgs {
         let is_command = task.worker.is_none() && task.function.is_none();
         lists.iter().any(|list| !list.is_empty())
             || !is_command
-            || self.pipe.pipe
-            || self.source.is_array()
+            || self.unshown().is_some()
             || self.task.files.workdir.as_ref().is_some_and(|dir| dir.contains('{'))
     }
 

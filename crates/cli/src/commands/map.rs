@@ -12,6 +12,7 @@ use tokio::sync::mpsc::{Receiver, Sender, channel};
 use super::job_args::JobArgs;
 use super::output_args::OutputArgs;
 use super::planner::Planner;
+use super::resume_lock::ResumeLock;
 use super::review::{Review, dry_run};
 use crate::context::Context;
 use crate::error::Error;
@@ -65,6 +66,7 @@ pub(crate) async fn run(
     if detach && !job.dry_run {
         return super::submit::detached(job, false, cx).await;
     }
+    let _lock = output.continued().filter(|_| !job.dry_run).map(ResumeLock::take).transpose()?;
     let commands = output.retry(&mut job)?;
     if let Some(file) = &commands
         && file.as_file().metadata()?.len() == 0
@@ -120,10 +122,10 @@ async fn send(
     after: Vec<JobId>,
     to: Sender<Sent>,
 ) -> Result<(), Error> {
-    let (mut next, command) = (Some(first), planner.args.command());
+    let mut next = Some(first);
     while let Some((plan, names)) = next {
         let continued = planner.args.task.limited_with.is_some();
-        let options = Options { continued, ..output.options(&names, continued, &command)? };
+        let options = Options { continued, ..output.options(&names, continued, &planner.args)? };
         if let Some(log) = &options.keep.joblog
             && let Some(option) = planner.args.unlogged(&plan)
         {

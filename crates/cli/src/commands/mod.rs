@@ -31,6 +31,7 @@ mod pipe_args;
 pub(crate) mod planner;
 pub(crate) mod prune;
 mod resume;
+mod resume_lock;
 pub(crate) mod retry;
 mod review;
 pub(crate) mod run;

@@ -8,6 +8,7 @@ use std::path::{Path, PathBuf};
 use clap::Args;
 use filch_types::template::Template;
 
+use super::job_args::JobArgs;
 use crate::error::Error;
 use crate::follow::{Flow, Joblog, Keep, Options, ResultsDir, Written, whole};
 use crate::plan::Names;
@@ -111,21 +112,26 @@ impl OutputArgs {
     }
 
     /// Returns how the results of a job are shown, and opens the places where they are kept. `continued` is true for a
-    /// further job of the same command, which has this digest.
+    /// further job of the same command.
     pub(crate) fn options(
         &self,
         names: &Names,
         continued: bool,
-        command: &str,
+        args: &JobArgs,
     ) -> Result<Options, Error> {
         let again = self.resume || self.resume_failed || self.retry_failed || continued;
         let joblog = self.joblog.as_ref();
-        let joblog = joblog.map(|log| Joblog::open(log, again || log.adds, command));
+        let joblog = joblog.map(|log| Joblog::open(log, again || log.adds, &args.command()));
         let joblog = joblog.transpose()?;
         let results = self.results.as_deref();
         let results =
             results.map(|dir| ResultsDir::new(dir, names, self.written.clone())).transpose()?;
-        let keep = Keep { joblog, results, commands: [self.commands, self.verbose] };
+        let keep = Keep {
+            joblog,
+            unshown: args.unshown(),
+            results,
+            commands: [self.commands, self.verbose],
+        };
         let (keep_order, tag, flow) = (self.keep_order, self.tag(names)?, self.flow());
         Ok(Options { keep_order, tag, flow, keep, ..Options::default() })
     }

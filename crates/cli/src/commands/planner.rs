@@ -23,6 +23,8 @@ pub(crate) struct Planner {
     sources: Vec<Source>,
     reading: Reading,
     pub(crate) numbering: Numbering,
+    /// Pieces of the tasks that were left out, as long as somebody looks at them.
+    left_pieces: Vec<BlobId>,
     /// What placeholders could name in the last portion.
     names: Names,
     attended: bool,
@@ -168,9 +170,13 @@ impl Planner {
                 table.widened_to(&self.names)
             } else {
                 let (count, mut number) = (pieces.len(), self.numbering.last);
-                pieces.retain(|_| {
+                pieces.retain(|piece| {
                     number += 1;
-                    !self.numbering.logged.contains_key(&number)
+                    let is_logged = self.numbering.logged.contains_key(&number);
+                    if is_logged && self.numbering.left.is_some() {
+                        self.left_pieces.push(piece.blob);
+                    }
+                    !is_logged
                 });
                 Table::of_pieces(count, &mut self.numbering)?
             };
@@ -204,14 +210,15 @@ impl Planner {
         Ok(table.add_to(self.args.task.job(self.words.clone(), Some(&names))?))
     }
 
-    /// Returns the tasks that were left out since the last call, to show their commands, also if their files are gone.
-    pub(crate) fn left_out(&mut self) -> Option<Plan> {
+    /// Returns the tasks that were left out since the last call, and their pieces, to show their commands, also if their files are gone.
+    pub(crate) fn left_out(&mut self) -> Option<(Plan, Vec<BlobId>)> {
+        let pieces = std::mem::take(&mut self.left_pieces);
         let rows: Rows = self.numbering.left.as_mut().map(std::mem::take)?;
         // The number of tasks for `{##}` is unknown.
         let is_known = rows.count() > 0 && !self.words.iter().any(|word| word.contains("{##}"));
         let chunk = self.args.source.chunk(1);
         let table = Table::of(rows, self.names.columns.clone(), &self.sources, chunk).ok();
-        self.job(table.filter(|_| is_known)?).ok()?.command_lines().ok()
+        Some((self.job(table.filter(|_| is_known)?).ok()?.command_lines().ok()?, pieces))
     }
 
     /// Returns why there was no task. As in GNU parallel, that is no error.

@@ -18,7 +18,7 @@ use super::output_args::OutputArgs;
 use super::planner::Planner;
 use crate::context::Context;
 use crate::error::Error;
-use crate::follow::{Joblog, Logged, Options, code, follow, hangup, not_written};
+use crate::follow::{Joblog, Logged, Options, Unshown, code, follow, hangup, not_written};
 use crate::plan::{Names, Numbering};
 use crate::render::words;
 use crate::submit::delivery_dir;
@@ -35,13 +35,15 @@ impl OutputArgs {
             return Err(Error::usage(why, "give --joblog the file of the first run"));
         }
         let mut file = NamedTempFile::new()?;
-        file.write_all(&Joblog::failed(path)?)?;
-        job.take_commands(file.path(), Joblog::marked(path).as_deref())?;
+        let failed = Joblog::failed(path)?;
+        file.write_all(&failed)?;
+        let needed = Unshown::is_in(&failed).then(String::new).or_else(|| Joblog::marked(path));
+        job.take_commands(file.path(), needed.as_deref())?;
         Ok(Some(file))
     }
 
     /// Returns the log, if its command is to be continued.
-    fn continued(&self) -> Option<&Path> {
+    pub(super) fn continued(&self) -> Option<&Path> {
         let again = self.resume || self.resume_failed || self.retry_failed;
         self.joblog.as_deref().filter(|_| again)
     }
@@ -151,7 +153,7 @@ impl OutputArgs {
         }
         let known = (0..spec.total()).filter(|task| !open.contains(task));
         let known = known.map(|task| Range::new(task, task + 1)).collect();
-        let options = Options { known, ..self.options(&names, true, &args.command())? };
+        let options = Options { known, ..self.options(&names, true, args)? };
         Ok(match follow(cx, job, None, Some(values), options).await? {
             // What was cancelled before runs anew, and so does what has failed if that is wanted.
             code::CANCELLED if state.is_over() => code,
@@ -190,13 +192,18 @@ impl OutputArgs {
         planner: &mut Planner,
     ) -> Result<Option<(Plan, Names)>, Error> {
         let next = planner.next().await?;
-        let Some((path, left)) = self.joblog.as_deref().zip(planner.left_out()) else {
+        let Some((path, (left, pieces))) = self.joblog.as_deref().zip(planner.left_out()) else {
             return Ok(next);
         };
         let (commands, mut other) = (Joblog::commands(path), None);
-        let _ = left.each(&mut |PlannedTask { number, line, .. }| {
-            let is_same = commands.get(&(number + 1)) == Some(&Joblog::digest(&line));
-            other = (!is_same).then_some((number + 1, line));
+        let _ = left.each(&mut |PlannedTask { index, number, values, line, .. }| {
+            let is_logged = |line| commands.get(&(number + 1)) == Some(&Joblog::digest(line));
+            let piece = pieces.get(index as usize).copied();
+            let comment = planner.args.unshown().map(|what| what.comment(&values, piece));
+            let whole = line.clone() + &comment.unwrap_or_default();
+            // The log of GNU parallel has no comments.
+            let is_same = is_logged(&whole) || is_logged(&line);
+            other = (!is_same).then_some((number + 1, whole));
             is_same
         });
         if let Some((number, new)) = other

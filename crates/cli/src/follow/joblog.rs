@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use filch_api::{TaskCause, TaskResult, TaskState};
-use filch_types::{JobId, limits, text};
+use filch_types::{BlobId, JobId, limits, text};
 use rustix::fs::OFlags;
 
 use super::keep::unwritten;
@@ -49,6 +49,34 @@ pub(crate) struct Logged {
     pub(crate) tasks: BTreeMap<u32, bool>,
     /// Number of lines that cannot be read. The last one may be incomplete, after a power loss.
     pub(crate) damaged: u64,
+}
+
+/// Part of a task that its command need not show. A log has it as a comment behind the command.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Unshown {
+    /// The number from `--array`.
+    Index,
+    /// The piece from `--pipe`, by the start of its hash.
+    Piece,
+}
+
+impl Unshown {
+    const INDEX: &str = " # --array ";
+    const PIECE: &str = " # --pipe ";
+
+    /// Returns the comment for a task with these values and this piece.
+    pub(crate) fn comment(self, values: &[String], piece: Option<BlobId>) -> String {
+        match self {
+            Self::Index => format!("{}{}", Self::INDEX, values.join(" ").escape_debug()),
+            Self::Piece => format!("{}{:.12}", Self::PIECE, piece.unwrap_or_default().to_string()),
+        }
+    }
+
+    /// Returns true if one of these commands has such a comment.
+    pub(crate) fn is_in(commands: &[u8]) -> bool {
+        let commands = String::from_utf8_lossy(commands);
+        commands.contains(Self::INDEX) || commands.contains(Self::PIECE)
+    }
 }
 
 /// Time in which a reader takes what was written to its pipe.

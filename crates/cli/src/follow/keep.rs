@@ -14,6 +14,7 @@ use filch_types::{JobId, text};
 use rustix::fs::{Mode, OFlags, mkdirat, openat};
 use rustix::io::Errno;
 
+use super::Unshown;
 use super::joblog::{Joblog, digest};
 use crate::context::Context;
 use crate::error::Error;
@@ -23,6 +24,7 @@ use crate::plan::Names;
 #[derive(Debug, Default)]
 pub(crate) struct Keep {
     pub(crate) joblog: Option<Joblog>,
+    pub(crate) unshown: Option<Unshown>,
     pub(crate) results: Option<ResultsDir>,
     /// True if commands are printed: to stdout, to stderr.
     pub(crate) commands: [bool; 2],
@@ -51,7 +53,9 @@ impl Keep {
                 dir.write(cx, job, (seq, &values.of(task)), r).await?;
             }
             if let Some(log) = &mut self.joblog {
-                log.line(seq, r, &values.line(task));
+                let piece = || values.files(task).last().map(|file| file.blob);
+                let comment = self.unshown.map(|what| what.comment(&values.of(task), piece()));
+                log.line(seq, r, &(values.line(task) + &comment.unwrap_or_default()));
             }
         }
         Ok(())

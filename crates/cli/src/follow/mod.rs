@@ -35,7 +35,7 @@ use ending::exit;
 pub(crate) use ending::{HALTED, code, halted, not_written, outcome, undelivered, unwritten};
 pub(crate) use faults::Faults;
 pub(crate) use job_order::{Turn, Turns};
-pub(crate) use joblog::{Joblog, Logged};
+pub(crate) use joblog::{Joblog, Logged, Unshown};
 pub(crate) use keep::{Keep, ResultsDir, Written};
 pub(crate) use print::{INSTALL, Printer, behind};
 pub(crate) use progress::Progress;
