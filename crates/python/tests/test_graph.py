@@ -401,6 +401,14 @@ class ById(unittest.TestCase):
         futures.wait([second.future], LIMIT)
         self.assertEqual((second.status, app.result(id).status), ("REVOKED", "REVOKED"))
 
+    def test_a_call_that_raises_cancelled_error_has_failed(self):
+        def gives_up():
+            raise futures.CancelledError
+
+        call = app.task(gives_up).delay()
+        futures.wait([call.future], LIMIT)
+        self.assertEqual((call.status, app.result(call.id).status), ("FAILURE", "FAILURE"))
+
     def test_a_call_whose_argument_took_too_long_says_so(self):
         second = add.delay(app.task(timeout=1)(zeros).delay(1, str(self.gate)))
         self.assertRaises(TaskTimeout, app.result(second.id).get, LIMIT)

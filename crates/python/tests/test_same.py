@@ -1018,6 +1018,7 @@ class Same(unittest.TestCase):
             "would lose its decorator": "import wrapt\n@wrapt.CallableObjectProxy\ndef price(): return 1\ncall(lambda: price())",
             "cannot be unpickled. Make that": "class Page:\n def __new__(cls, text): return object.__new__(cls)\nPAGE = Page('')\ncall(lambda: PAGE)",
             "force=True": "import logging\nsys.stderr = sys.stdout\ndef set_up(): logging.basicConfig(filename='/dev/null')\nset_up(), call(set_up)",
+            "without the filters": "import logging\nsys.stderr = sys.stdout\nlogging.getLogger('app').addFilter(lambda _: True)\ncall(lambda: 1)",
             "write kit.rng": "from kit import rng, set_seed\nsys.stderr = sys.stdout\ncall(lambda: set_seed(1) or rng.random())",
             "cannot be pickled any more": "import far\nsys.stderr = sys.stdout\nfor far.F in [2], [(n for n in [])]: call(far.far)",
             "chunksize=1": "sys.stderr = sys.stdout\ndef slow(n): sys.modules['filch_worker'].TOO_LONG = -1\ncall(lambda: slow(0)), [*Pool().map(slow, range(200_000))]",
@@ -1247,6 +1248,32 @@ class Same(unittest.TestCase):
                     print(len([one.result() for one in [pool.submit(call, number, directory) for number in range(200)]]))
         """
         self.prints(text, "200\n" * 4)
+
+    def test_typed_dictionaries_of_every_form(self):
+        text = """
+            from typing import TypedDict
+            Row = TypedDict("Row", {"a": int})
+            class Scored(Row, total=False): b: int
+            def score(row: Row) -> Scored: return Scored(row, b=2), set(Scored.__required_keys__), list(Scored.__annotations__)
+            print(call(score, {"a": 1}))
+        """
+        self.prints(text, "({'a': 1, 'b': 2}, {'a'}, ['a', 'b'])\n")
+
+    def test_a_spawned_process_has_loggers_and_attribute_dictionaries(self):
+        text = """
+            import logging, multiprocessing
+            log = logging.getLogger("mine"); log.setLevel("INFO"); log.addHandler(logging.StreamHandler())
+            class Config(dict):
+                def __init__(self, **values): super().__init__(values); self.__dict__ = self
+            config = Config(a=1)
+            def inner():
+                config.update(a=2)
+                return config.a, log.level, len(log.handlers)
+            def outer():
+                with multiprocessing.get_context("spawn").Pool(1) as pool: return pool.apply(inner)
+            if __name__ == "__main__": print(call(outer))
+        """
+        self.prints(text, "(2, 20, 1)\n")
 
     def test_a_dictionary_stays_its_own_attributes(self):
         text = """

@@ -397,6 +397,12 @@ class Declared(NamedTuple):
         return quick.call, not self.session.over and (not keys or self.uses.same())
 
 
+def _lacks_argument(future: Future) -> bool:
+    """Whether a call has ended because its argument was cancelled. A `CancelledError` of the function itself is a failure."""
+    error = future.exception()
+    return isinstance(error, CancelledError) and error.args == (_worker.ARGUMENT_CANCELLED,)
+
+
 def _arrives(future: Future) -> bool:
     """Waits for the end of a call that the node knows of. Returns whether it has come."""
     return bool(futures.wait([future], 0 if _session.is_in_callback() else _ON_ITS_WAY).done)
@@ -535,7 +541,7 @@ class AsyncResult(Generic[R]):
                 _arrives(call.future)
             if not call.future.done():
                 return "STARTED" if self._begun else "PENDING"
-            if call.future.cancelled() or isinstance(call.future.exception(), CancelledError):
+            if call.future.cancelled() or _lacks_argument(call.future):
                 return "REVOKED"
             return "SUCCESS" if call.future.exception() is None else "FAILURE"
         if self._cancelled:
@@ -544,7 +550,7 @@ class AsyncResult(Generic[R]):
         if state == "failed":
             # For the cluster, a call has failed whose argument was cancelled.
             future = self._pending.future
-            if _arrives(future) and isinstance(future.exception(), CancelledError):
+            if _arrives(future) and _lacks_argument(future):
                 return "REVOKED"
         return _OVER.get(state) or ("STARTED" if self._begun else "PENDING")
 

@@ -609,6 +609,8 @@ def beginning(cls: type, reduced: tuple) -> tuple:
     from cloudpickle import cloudpickle
 
     make, args = reduced[:2]
+    if type(cls).__name__ == "_TypedDictMeta" and dict in args[2]:  # It adds that base itself, and refuses to be given it.
+        args = *args[:2], (), *args[3:]
     if make is cloudpickle._make_skeleton_class and types.FunctionType not in map(type, args[2]):
         args[3]["__qualname__"] = cls.__qualname__
     # `typing.NamedTuple` is a function that sets them itself.

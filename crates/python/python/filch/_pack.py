@@ -469,6 +469,8 @@ def _loggers() -> list[tuple[str, int, bool]]:
             writes = any(not isinstance(one, logging.NullHandler) for one in logger.handlers)
             if logger.level or writes:
                 found.append((name, logger.level, writes))
+            _tell_of_filters(logger)
+    _tell_of_filters(logging.root)
     return found
 
 
@@ -569,3 +571,9 @@ def worker() -> list[tuple[str, bytes]]:
     """The sources of the worker."""
     here = pathlib.Path(__file__)
     return [(f"{name}.py", here.with_name(f"{name.removeprefix('filch')}.py").read_bytes()) for name in WORKER]
+
+
+def _tell_of_filters(logger: logging.Logger) -> None:
+    """Says that workers lack the filters of a logger that the main module defines. They may be there to hide passwords."""
+    if any(getattr(one, "__module__", None) == "__main__" for owner in (logger, *logger.handlers) for one in owner.filters):
+        _worker.tell(f"functions log without the filters of the logger {logger.name!r}, unless an initializer adds them")

@@ -101,7 +101,7 @@ def is_cancelled(result: dict) -> bool:
 def ending(result: dict) -> str:
     """Says why a call has no result."""
     if is_cancelled(result):
-        return "a call whose result this one needs was cancelled"
+        return worker.ARGUMENT_CANCELLED
     cause = result.get("cause", "it crashed")
     cause = " ".join("%s %s" % part for part in cause.items()).removeprefix("function ") if isinstance(cause, dict) else cause
     return cause if cause.startswith("a call whose") else "a call whose result this one needs has failed: " + cause.removesuffix(worker.MISSING)

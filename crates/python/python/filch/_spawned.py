@@ -43,7 +43,7 @@ def tidy(path: str, now: float) -> None:
 
 def bequest() -> tuple:
     """Returns what such a process gets of the program: the variables that it has changed in its modules, its functions and classes, its settings, and
-    the level of its log."""
+    the levels of its loggers."""
     found, changed, logging = {}, {}, sys.modules.get("logging")
     for name, value in list(vars(sys.modules["__main__"]).items()):
         if isinstance(value, (type, types.FunctionType, functools._lru_cache_wrapper)) and value.__module__ == "__main__":
@@ -60,10 +60,12 @@ def bequest() -> tuple:
     worker = sys.modules.get("filch_worker")
     settings = worker.functions.settings if worker and worker.functions else {}
     level = logging.root.level if logging and logging.root.handlers else None
-    return changed, dumps(found), filch_main.dumps(settings), level
+    named = sorted(logging.root.manager.loggerDict.copy().items()) if logging else ()
+    loggers = [(name, int(one.level), any(own.name == "filch" for own in one.handlers)) for name, one in named if hasattr(one, "level") and (one.level or one.handlers)]
+    return changed, dumps(found), filch_main.dumps(settings), level, loggers
 
 
-def inherit(changed: dict, found: bytes, settings: bytes, level) -> dict:
+def inherit(changed: dict, found: bytes, settings: bytes, level, loggers: list) -> dict:
     """Gives this process what `bequest` has returned. Returns the variables of its main module."""
     import logging
     import multiprocessing
@@ -76,6 +78,8 @@ def inherit(changed: dict, found: bytes, settings: bytes, level) -> dict:
     filch_worker.functions.set(pickle.loads(settings))
     filch_main.restore({place: {name: (1, packed) for (at, name), packed in changed.items() if at == place} for place, _ in changed})
     variables = pickle.loads(found)
+    for one in loggers:
+        filch_worker.set_logger(*one)
     filch_main.draw(zlib.crc32(repr((multiprocessing.current_process().name, multiprocessing.current_process()._identity)).encode()))
     return variables
 
@@ -99,7 +103,7 @@ def of_program(value, known) -> tuple | None:
             value.__reduce_ex__(4)
         except Exception:  # Such as a connection that a function has opened. The process opens its own.
             return type(None), ()
-    return filch_main.of_wrapper(value) or filch_main.of_declaration(value) or filch_main.of_finalized(value)
+    return filch_main.of_wrapper(value) or filch_main.of_declaration(value) or filch_main.of_attribute_dict(value) or filch_main.of_finalized(value)
 
 
 def dumps(value) -> bytes:

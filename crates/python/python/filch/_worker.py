@@ -89,6 +89,8 @@ TEMPORARY = os.environb.get(b"TMPDIR", b"")
 RAISED = "filch: an exception ended "
 #: Ends the error of a call that other nodes should try.
 MISSING = " (missing on this node)"
+#: The message of a call that ends because of another one.
+ARGUMENT_CANCELLED = "a call whose result this one needs was cancelled"
 #: Longest text for a call, in characters.
 LINE = 80
 #: Types whose values have short texts, and modules with others.
@@ -232,6 +234,7 @@ def set_logger(name: str, level: int, writes: bool) -> None:
     logger.setLevel(level)
     if writes and not logger.hasHandlers():
         logger.addHandler(logging.StreamHandler())
+        logger.handlers[-1].name = "filch"  # Processes that a function starts get it, too.
 
 
 def log_to_stderr(level: int) -> None:
