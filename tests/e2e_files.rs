@@ -1584,6 +1584,42 @@ fn inputs_of_one_length_have_different_times() {
         for how in -q --collect '-o ?none'; do for files in 'a b c' d; do
             filch run $how -- find $files -type f -printf '%T@\\n' | cut -c-17 | sort -u | wc -l
         done; done";
-    transcript(&c.nodes[0], &[(line, &"3\n".repeat(6))]);
+    let large = "truncate -s 2M a b c; filch run -o '?none' -- find a b c -printf '%T@\\n' | cut -c-17 | sort -u | wc -l";
+    transcript(&c.nodes[0], &[(line, &"3\n".repeat(6)), (large, "3\n")]);
+    c.down();
+}
+
+#[test]
+fn an_input_does_not_change_while_its_backup_stays_away() {
+    let c = Cluster::start(1);
+    let line =
+        "echo old >a; for first in 'cp a .a.bak' 'mkdir .bak; cp a .bak' 'echo 123 >.history'; do
+        filch run --collect \"$first; sed -i s/old/new/ a\" && echo well; cat a; done";
+    transcript(&c.nodes[0], &[(line, "old\nold\nwell\nnew\n")]);
+    c.down();
+}
+
+#[test]
+fn a_write_protected_file_stays_unless_the_task_got_it_or_protects_its_own() {
+    let c = Cluster::start(1);
+    let lines = [
+        (
+            "echo raw >a; chmod 444 a; for how in --collect -oa; do filch run $how 'echo x >a'; echo $?; done; cat a a.filch-*",
+            "125\n125\nraw\nx\n",
+        ),
+        ("filch run -o a 'echo y >a; chmod 444 a' && cat a", "y\n"),
+        ("filch run --collect 'chmod u+w a; echo z >>a' && cat a", "y\nz\n"),
+    ];
+    transcript(&c.nodes[0], &lines);
+    c.down();
+}
+
+#[test]
+fn collect_names_a_link_that_becomes_a_second_file() {
+    let c = Cluster::start(1);
+    let line = "mkdir d e; touch a d/b; ln -s a best; ln -s b d/in; ln -s ../d/b e/out
+        for words in 'ls a best' 'ls d e' 'ls best d' 'ls a e' '-i . ls a best d e'; do
+            echo $(filch run --collect $words 2>&1 | grep -o '`.*` is a link'); done";
+    transcript(&c.nodes[0], &[(line, "`best` is a link\n`e/out` is a link\n\n\n\n")]);
     c.down();
 }

@@ -92,6 +92,13 @@ pub(crate) fn set_times(
     Ok(())
 }
 
+/// Returns true if the name of a file contains that of another one.
+fn has_name_of(file: &Path, other: &Path) -> bool {
+    let [name, other] =
+        [file, other].map(|path| path.file_name().unwrap_or_default().to_string_lossy());
+    name.contains(&*other)
+}
+
 impl Before {
     /// Notes what is in the directory. Files get an earlier time, because a clock may stand still
     /// between this and the task's first change.
@@ -160,7 +167,8 @@ impl Before {
         all
     }
 
-    /// Returns the first input that would be lost, with a new file that is no output: the input that was moved there, or else
+    /// Returns the first input that would be lost, with a new file that is no output: the changed input that was moved there, or
+    /// whose name and former length it has, as a backup does; or else
     /// the first that is `removed`, for the file may be what has become of it. What is in `.cache` does not count: by its name,
     /// nobody needs it.
     pub(crate) fn left_behind(
@@ -170,8 +178,16 @@ impl Before {
         is_output: &dyn Fn(&Path) -> bool,
     ) -> Option<(PathBuf, PathBuf)> {
         let mut lost = BTreeMap::new();
-        let by_file = LazyCell::new(|| {
-            HashMap::<_, _>::from_iter(self.stamps.iter().map(|(path, stamp)| (stamp.file, path)))
+        let by_length = LazyCell::new(|| {
+            let mut changed = HashMap::<u64, Vec<_>>::new();
+            for (path, stamp) in &self.stamps {
+                if let Some((_, len, ..)) = stamp.file
+                    && self.pick(dir, path) != Pick::Skip
+                {
+                    changed.entry(len).or_default().push((path, stamp.file));
+                }
+            }
+            changed
         });
         let mut directories = vec![PathBuf::new()];
         while let Some(inner) = directories.pop() {
@@ -181,11 +197,13 @@ impl Before {
                 if kind.is_dir() {
                     directories.extend(Some(path).filter(|path| path != Path::new(".cache")));
                 } else if kind.is_file() && !self.stamps.contains_key(&path) && !is_output(&path) {
-                    let moved = entry
-                        .metadata()
-                        .ok()
-                        .and_then(|meta| by_file.get(&Stamp::of(&meta).file).copied());
-                    let replaced = moved.filter(|input| self.pick(dir, input) != Pick::Skip);
+                    let replaced = entry.metadata().ok().and_then(|meta| {
+                        let mut alike = by_length.get(&meta.len())?.iter().take(MAX_LOOKED_AT);
+                        let is_copy = |input| meta.len() > 0 && has_name_of(&path, input);
+                        let found = alike
+                            .find(|(input, file)| *file == Stamp::of(&meta).file || is_copy(input));
+                        found.map(|(input, _)| *input)
+                    });
                     if let Some(input) = replaced.or(removed.first()) {
                         lost.entry(input.clone()).or_insert(path);
                     }

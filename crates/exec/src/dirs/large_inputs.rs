@@ -96,9 +96,11 @@ impl LargeInputs {
     }
 
     /// Gives the files an earlier time, because a clock may stand still until the task's first change.
+    /// No two get the same one: programs would take those of one length to be equal.
     pub(super) fn predate(&mut self) {
-        let earlier = SystemTime::now() - Duration::from_secs(2);
+        let mut earlier = SystemTime::now() - Duration::from_secs(2);
         self.used.retain(|copy| {
+            earlier += Duration::from_micros(1);
             File::open(&copy.path).and_then(|file| file.set_modified(earlier)).is_ok()
         });
     }

@@ -147,7 +147,7 @@ impl Target {
         place.make(|temp| {
             let made = self.fill(&place, temp, file)?;
             let there = |place: &TargetFile| place.holds(&file.content);
-            self.put(&place, (&file.content, true), &there, &|place| {
+            self.put(&place, (&file.content, Some(file.mode)), &there, &|place| {
                 place.finish(&made, temp, file)
             })
         })
@@ -197,7 +197,7 @@ impl Target {
                 return Ok(self.same(&place));
             }
             let there = |place: &TargetFile| place.holds(&file.content);
-            self.put(&place, (&file.content, true), &there, &|place| {
+            self.put(&place, (&file.content, Some(file.mode)), &there, &|place| {
                 place.finish(&made, temp, &file)
             })
         })
@@ -208,11 +208,11 @@ impl Target {
     fn put(
         &self,
         place: &TargetFile,
-        (content, is_file): (&Content, bool),
+        (content, mode): (&Content, Option<Mode>),
         there: &dyn Fn(&TargetFile) -> bool,
         rename: &dyn Fn(&TargetFile) -> Result<Written, DeliverError>,
     ) -> Result<Written, DeliverError> {
-        let Some(why) = self.why_it_stays(place, is_file) else {
+        let Some(why) = self.why_it_stays(place, mode) else {
             let written = rename(place)?;
             self.stamp(place);
             return Ok(written);
@@ -307,7 +307,7 @@ impl Target {
         }
         place.make(|temp| {
             symlinkat(to, &place.dir, temp).map_err(|e| place.failed(e))?;
-            self.put(&place, (&content, false), &there, &|place| place.rename(temp))
+            self.put(&place, (&content, None), &there, &|place| place.rename(temp))
         })
     }
 

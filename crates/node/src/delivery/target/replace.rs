@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use filch_exec::Declared;
-use filch_types::BlobRef;
+use filch_types::{BlobRef, Mode};
 use rustix::fs::{AtFlags, FileType, Stat, statat};
 
 use super::file::TargetFile;
@@ -120,8 +120,12 @@ impl Target {
         })
     }
 
-    /// Returns the reason why what is in this place must not be replaced, by a file or else by a link.
-    pub(super) fn why_it_stays(&self, place: &TargetFile, is_file: bool) -> Option<&'static str> {
+    /// Returns the reason why what is in this place must not be replaced, by a file with this `mode` or else by a link.
+    pub(super) fn why_it_stays(
+        &self,
+        place: &TargetFile,
+        mode: Option<Mode>,
+    ) -> Option<&'static str> {
         let stat = place.stat().ok()?;
         let kind = FileType::from_raw_mode(stat.st_mode);
         if kind == FileType::Directory {
@@ -142,9 +146,14 @@ impl Target {
                 _ => "has changed here since the job was submitted",
             });
         }
-        // The task may have got the file that it leads to, and changed that.
         let was_sent = matches!(self.expected, Expected::Sent(_));
-        (is_file && kind == FileType::Symlink && was_sent).then_some("is a symbolic link")
+        // A task that never saw the file could not mind its protection. One that protects its own has made the old one so.
+        let lifts = stat.st_mode & 0o222 == 0 && mode.is_some_and(|mode| mode.bits() & 0o222 != 0);
+        if lifts && !was_sent && !self.is_own(place) && self.read_ms != Destination::FORCE {
+            return Some("is write-protected");
+        }
+        // The task may have got the file that it leads to, and changed that.
+        (mode.is_some() && kind == FileType::Symlink && was_sent).then_some("is a symbolic link")
     }
 
     /// Returns true if this file has changed here since the job read its inputs, and not by this job or, with `may_undo`, one that it goes on with. What an earlier job has
