@@ -1261,19 +1261,20 @@ class Same(unittest.TestCase):
 
     def test_a_spawned_process_has_loggers_and_attribute_dictionaries(self):
         text = """
-            import logging, multiprocessing
+            import contextlib, io, logging, multiprocessing
             log = logging.getLogger("mine"); log.setLevel("INFO"); log.addHandler(logging.StreamHandler())
             class Config(dict):
                 def __init__(self, **values): super().__init__(values); self.__dict__ = self
             config = Config(a=1)
             def inner():
                 config.update(a=2)
-                return config.a, log.level, len(log.handlers)
+                with contextlib.redirect_stderr(io.StringIO()) as said: log.info("once"), logging.basicConfig(), log.info("once")
+                return config.a, log.level, said.getvalue().count("once")
             def outer():
                 with multiprocessing.get_context("spawn").Pool(1) as pool: return pool.apply(inner)
             if __name__ == "__main__": print(call(outer))
         """
-        self.prints(text, "(2, 20, 1)\n")
+        self.prints(text, "(2, 20, 2)\n")
 
     def test_a_dictionary_stays_its_own_attributes(self):
         text = """

@@ -575,5 +575,5 @@ def worker() -> list[tuple[str, bytes]]:
 
 def _tell_of_filters(logger: logging.Logger) -> None:
     """Says that workers lack the filters of a logger that the main module defines. They may be there to hide passwords."""
-    if any(getattr(one, "__module__", None) == "__main__" for owner in (logger, *logger.handlers) for one in owner.filters):
+    if any(getattr(one, "__module__", None) == "__main__" for owner in (logger, *logger.handlers) if isinstance(getattr(owner, "filters", None), list) for one in owner.filters):
         _worker.tell(f"functions log without the filters of the logger {logger.name!r}, unless an initializer adds them")

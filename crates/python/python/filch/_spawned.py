@@ -61,7 +61,7 @@ def bequest() -> tuple:
     settings = worker.functions.settings if worker and worker.functions else {}
     level = logging.root.level if logging and logging.root.handlers else None
     named = sorted(logging.root.manager.loggerDict.copy().items()) if logging else ()
-    loggers = [(name, int(one.level), any(own.name == "filch" for own in one.handlers)) for name, one in named if hasattr(one, "level") and (one.level or one.handlers)]
+    loggers = [(name, int(one.level), any(getattr(own, "name", "") == "filch" for own in one.handlers)) for name, one in named if hasattr(one, "level") and (one.level or one.handlers)]
     return changed, dumps(found), filch_main.dumps(settings), level, loggers
 
 
@@ -78,8 +78,12 @@ def inherit(changed: dict, found: bytes, settings: bytes, level, loggers: list) 
     filch_worker.functions.set(pickle.loads(settings))
     filch_main.restore({place: {name: (1, packed) for (at, name), packed in changed.items() if at == place} for place, _ in changed})
     variables = pickle.loads(found)
-    for one in loggers:
-        filch_worker.set_logger(*one)
+    for name, own, _ in loggers:
+        logging.getLogger(name).setLevel(own)
+    # Loggers that write on the worker do so here, too, but only until the process gives them a handler.
+    if (writers := [logging.Filter(name) for name, _, writes in loggers if writes]) and logging.lastResort:
+        logging.lastResort.setLevel(logging.NOTSET)
+        logging.lastResort.addFilter(lambda line: line.levelno >= logging.WARNING or any(one.filter(line) for one in writers))
     filch_main.draw(zlib.crc32(repr((multiprocessing.current_process().name, multiprocessing.current_process()._identity)).encode()))
     return variables
 

@@ -234,7 +234,7 @@ def set_logger(name: str, level: int, writes: bool) -> None:
     logger.setLevel(level)
     if writes and not logger.hasHandlers():
         logger.addHandler(logging.StreamHandler())
-        logger.handlers[-1].name = "filch"  # Processes that a function starts get it, too.
+        logger.handlers[-1].name = "filch"  # Processes that a function starts write there, too.
 
 
 def log_to_stderr(level: int) -> None:
