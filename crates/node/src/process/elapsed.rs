@@ -13,8 +13,8 @@ use crate::store::ledger_thread::Disk;
 pub const KEY: &str = "passed";
 /// Maximum size of the note in bytes.
 const NOTE: usize = 1024;
-/// Most time that counts between the last note and a start of the machine, when only the wall clock
-/// tells how long it was off. A clock that was wrong at one end ages nothing by more than that.
+/// Most time that counts since a note from before the start of this machine. The wall clock may have been wrong at one end,
+/// and the data directory may have come from another machine, so that the time since the start tells nothing, either.
 const OFF: u64 = 24 * 3600 * 1000;
 /// Milliseconds by which the clocks may seem to drift apart though nobody sets one.
 const ROUNDING: u64 = 100;
@@ -36,7 +36,7 @@ impl Reading {
     fn new(last: Option<&Self>, wall: u64, boot: String, up: u64) -> Self {
         let passed = match last {
             Some(last) if last.boot == boot => last.passed + up.saturating_sub(last.up),
-            Some(last) => last.passed + up.max(wall.saturating_sub(last.wall).min(OFF)),
+            Some(last) => last.passed + wall.checked_sub(last.wall).unwrap_or(up).min(OFF),
             None => wall,
         };
         Self { passed, wall, boot, up }
@@ -110,6 +110,12 @@ mod tests {
             let started = at(Some(&first), after, "b", 50);
             assert!((before + 50..=before + OFF).contains(&started.passed), "{started:?}");
         }
+    }
+
+    #[test]
+    fn a_move_to_a_machine_that_has_long_been_up_makes_nothing_older() {
+        let first = at(None, TODAY, "a", 0);
+        assert_eq!(at(Some(&first), TODAY, "b", 200 * DAY).passed, TODAY);
     }
 
     #[test]

@@ -1,8 +1,9 @@
 //! Removes finished jobs some time after their end. The ledger notes when each job ended and whether
 //! a client has read its results. A node removes only jobs that were submitted to it, and old ones
-//! whose node is gone or keeps them no longer: the fact that deletes a job removes it from all other
+//! whose node is long gone or keeps them no longer: the fact that deletes a job removes it from all other
 //! nodes, too.
 
+mod absences;
 mod room;
 
 use std::cmp::Reverse;
@@ -20,6 +21,7 @@ use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
+use self::absences::Absences;
 use super::client_copies::{ClientCopies, InUse};
 use super::ended::{self, Ended, ReaderEvent};
 use crate::clock::Clock;
@@ -46,6 +48,8 @@ struct Finished {
     own: bool,
     /// True if the node that it was submitted to needed the room, and keeps it no longer.
     passed_on: bool,
+    /// Node that it was submitted to, if that is away and still keeps it.
+    absent: Option<NodeId>,
     /// True if another node has a copy.
     elsewhere: bool,
     /// Time until which a client may still read it.
@@ -184,7 +188,8 @@ impl Keeper {
                     name: j.name,
                 };
                 let (age, in_use) = (ended.age(now_ms), ended.in_use);
-                Finished { own, passed_on, elsewhere, in_use, age, job }
+                let absent = (!own && !passed_on).then_some(j.owner);
+                Finished { own, passed_on, absent, elsewhere, in_use, age, job }
             })
             .collect();
         all.note_news();
@@ -262,11 +267,12 @@ impl Keeper {
         let keep = self.keep.unwrap_or(Duration::MAX);
         let pace = keep.clamp(Duration::from_millis(100), PACE);
         let mut next = Instant::now() + pace;
+        let mut absences = Absences::new(self.tools.reader.meta(absences::KEY).ok().flatten());
         loop {
             tokio::select! {
                 () = ending.cancelled() => return,
                 () = tokio::time::sleep_until(next) => {
-                    self.remove_old(keep).await;
+                    self.remove_old(keep, &mut absences).await;
                     // Older ones are left to the sweep.
                     Instant::now().checked_sub(PACE).map(|then| self.copies.take(then));
                     next = Instant::now() + pace;
@@ -287,10 +293,15 @@ impl Keeper {
         }
     }
 
-    async fn remove_old(&self, keep: Duration) {
-        for Finished { own, passed_on, age, job, .. } in self.all_finished().await {
-            // A node that is gone may come back for the results.
-            let soon = (own || passed_on) && job.fetched;
+    async fn remove_old(&self, keep: Duration, absences: &mut Absences) {
+        let (all, now_ms) = (self.all_finished().await, self.tools.passed.now_ms());
+        if absences.update(all.iter().filter_map(|f| f.absent), now_ms) {
+            self.tools.disk.note(absences::KEY, absences.note());
+        }
+        for Finished { absent, age, job, .. } in all {
+            // A node that is away may come back for the results.
+            let age = absent.map_or(age, |owner| age.min(absences.of(owner, now_ms)));
+            let soon = absent.is_none() && job.fetched;
             let limit = if soon { keep } else { keep.saturating_mul(UNFETCHED) };
             if age >= limit && self.remove(&job).await {
                 tracing::info!(job = ?job.job, name = job.name, "removed: it ended long ago (`keep`)");
