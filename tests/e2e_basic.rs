@@ -699,6 +699,25 @@ fn what_another_user_has_put_into_a_place_for_all_is_not_used() {
     };
     let _listener = std::thread::spawn(listen).join().unwrap();
     filch().args(["nodes", "--socket"]).arg(&socket).run().refused(4, &["another user"]);
+
+    // An access list invites one user. Its entries: owner, that user, group, mask, others.
+    let entries = [2u32, 0x7_0001, !0, 0x7_0002, 65533, 0x5_0004, !0, 0x7_0010, !0, 0x5_0020, !0];
+    let (list, flags) = (entries.map(u32::to_le_bytes).concat(), rustix::fs::XattrFlags::empty());
+    if rustix::fs::setxattr(&data, "system.posix_acl_access", &list, flags).is_err() {
+        return crate::harness::skip(
+            "a directory with an access list",
+            "this file system has no access lists",
+        );
+    }
+    for (group, is_used) in [(65534, false), (rustix::process::getegid().as_raw(), true)] {
+        std::os::unix::fs::chown(&data, None, Some(group)).unwrap();
+        let mine = data.join("mine");
+        let check = move || {
+            rustix::thread::set_thread_uid(rustix::process::Uid::from_raw(65533)).unwrap();
+            filch_node::check_ours(&mine).is_ok()
+        };
+        assert_eq!(std::thread::spawn(check).join().unwrap(), is_used);
+    }
 }
 
 #[test]

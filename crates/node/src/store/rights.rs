@@ -31,14 +31,17 @@ pub fn check_ours(path: &Path) -> Result<(), UpError> {
     let is_planted = |dir: &&PathBuf| {
         fs::symlink_metadata(dir).is_ok_and(|meta| {
             // All may write to a link, by its mode. Root writes anywhere, also where it was never invited.
-            let is_open = meta.mode() & 0o002 != 0 || me == 0;
+            let is_open = meta.mode() & 0o002 != 0 || me == 0 || is_open_by_list(dir, &meta);
             (Some(*dir) == way.last() || is_open)
                 && filch_api::paths::is_planted(dir, meta.uid(), me)
         })
     };
     if let Some(dir) = way.iter().rev().find(is_planted) {
         let message = format!("{} belongs to another user, who could read the keys", dir.display());
-        return Err(UpError::usage(message, "give --data-dir a new directory, or one of your own"));
+        return Err(UpError::usage(
+            message,
+            "give --data-dir a place that is neither that one nor below it",
+        ));
     }
     let entries = match fs::read_dir(path) {
         Ok(entries) => entries,
@@ -70,6 +73,14 @@ pub fn check_ours(path: &Path) -> Result<(), UpError> {
         }
     }
     Ok(())
+}
+
+/// Returns true if this user may write to a directory without being in its group. Any stranger can grant that by an access list.
+fn is_open_by_list(dir: &Path, meta: &fs::Metadata) -> bool {
+    let groups = rustix::process::getgroups().unwrap_or_default();
+    let mut groups = groups.into_iter().chain([rustix::process::getegid()]);
+    !groups.any(|group| group.as_raw() == meta.gid())
+        && rustix::fs::access(dir, Access::WRITE_OK).is_ok()
 }
 
 /// Returns an error if the directory, or a file that a start needs, exists and cannot be read and
