@@ -1595,7 +1595,13 @@ fn an_input_does_not_change_while_its_backup_stays_away() {
     let line =
         "echo old >a; for first in 'cp a .a.bak' 'mkdir .bak; cp a .bak' 'echo 123 >.history'; do
         filch run --collect \"$first; sed -i s/old/new/ a\" && echo well; cat a; done";
-    transcript(&c.nodes[0], &[(line, "old\nold\nwell\nnew\n")]);
+    transcript(
+        &c.nodes[0],
+        &[
+            (line, "old\nold\nwell\nnew\n"),
+            ("filch run --collect 'sed -i s/new/end/ a; cp a .a' && cat a", "end\n"),
+        ],
+    );
     c.down();
 }
 
@@ -1609,6 +1615,10 @@ fn a_write_protected_file_stays_unless_the_task_got_it_or_protects_its_own() {
         ),
         ("filch run -o a 'echo y >a; chmod 444 a' && cat a", "y\n"),
         ("filch run --collect 'chmod u+w a; echo z >>a' && cat a", "y\nz\n"),
+        ("chmod 444 a; filch run -i a -o a 'chmod u+w a; echo in >a' && cat a", "in\n"),
+        ("chmod 444 a; filch run -i . -o a 'echo out >a'; cat a", "in\n"),
+        ("mkdir d; cp a d; filch run -o d 'mkdir d; touch d/b; ln -s b d/a'; cat d/a", "in\n"),
+        ("filch run -i d -o d 'rm -f d/a; echo d >d/a' && cat d/a", "d\n"),
     ];
     transcript(&c.nodes[0], &lines);
     c.down();
@@ -1621,5 +1631,14 @@ fn collect_names_a_link_that_becomes_a_second_file() {
         for words in 'ls a best' 'ls d e' 'ls best d' 'ls a e' '-i . ls a best d e'; do
             echo $(filch run --collect $words 2>&1 | grep -o '`.*` is a link'); done";
     transcript(&c.nodes[0], &[(line, "`best` is a link\n`e/out` is a link\n\n\n\n")]);
+    c.down();
+}
+
+#[test]
+fn an_old_result_that_goes_along_by_its_name_is_told() {
+    let c = Cluster::start(1);
+    let line = "for how in -oo/ -oo/ '-oo/a*' -oo/a '-oo/ -io/a'; do
+        filch run $how 'echo x >>o/a' 2>&1 | grep -c '`o/a` goes along'; done; true";
+    transcript(&c.nodes[0], &[(line, "0\n1\n1\n0\n0\n")]);
     c.down();
 }

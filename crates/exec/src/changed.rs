@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use filch_types::{BlobId, Change, Unclaimed, limits, text};
-use rustix::fs::{AtFlags, CWD, Timespec, Timestamps, UTIME_OMIT, utimensat};
+use rustix::fs::{Access, AtFlags, CWD, Timespec, Timestamps, UTIME_OMIT, access, utimensat};
 
 use crate::declared::is_hidden;
 use crate::tree::Pick;
@@ -99,6 +99,11 @@ fn has_name_of(file: &Path, other: &Path) -> bool {
     name.contains(&*other)
 }
 
+/// Returns true unless `other` is a regular file with the content of `file`.
+fn differs(file: &Path, other: &Path) -> bool {
+    !other.symlink_metadata().is_ok_and(|meta| meta.is_file()) || content(file) != content(other)
+}
+
 impl Before {
     /// Notes what is in the directory. Files get an earlier time, because a clock may stand still
     /// between this and the task's first change.
@@ -168,7 +173,7 @@ impl Before {
     }
 
     /// Returns the first input that would be lost, with a new file that is no output: the changed input that was moved there, or
-    /// whose name and former length it has, as a backup does; or else
+    /// whose name and former length it has but not its present content, as a backup does; or else
     /// the first that is `removed`, for the file may be what has become of it. What is in `.cache` does not count: by its name,
     /// nobody needs it.
     pub(crate) fn left_behind(
@@ -194,12 +199,22 @@ impl Before {
             for entry in fs::read_dir(dir.join(&inner)).into_iter().flatten().flatten() {
                 let path = inner.join(entry.file_name());
                 let Ok(kind) = entry.file_type() else { continue };
-                if kind.is_dir() {
+                // What is in a directory that cannot be looked into may be anything.
+                let is_closed = kind.is_dir()
+                    && access(entry.path(), Access::READ_OK | Access::EXEC_OK).is_err();
+                if kind.is_dir() && !is_closed {
                     directories.extend(Some(path).filter(|path| path != Path::new(".cache")));
-                } else if kind.is_file() && !self.stamps.contains_key(&path) && !is_output(&path) {
+                } else if (kind.is_file() || is_closed)
+                    && !self.stamps.contains_key(&path)
+                    && !is_output(&path)
+                {
                     let replaced = entry.metadata().ok().and_then(|meta| {
                         let mut alike = by_length.get(&meta.len())?.iter().take(MAX_LOOKED_AT);
-                        let is_copy = |input| meta.len() > 0 && has_name_of(&path, input);
+                        let is_copy = |input| {
+                            meta.len() > 0
+                                && has_name_of(&path, input)
+                                && differs(&entry.path(), &dir.join(input))
+                        };
                         let found = alike
                             .find(|(input, file)| *file == Stamp::of(&meta).file || is_copy(input));
                         found.map(|(input, _)| *input)

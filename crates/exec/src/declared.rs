@@ -38,6 +38,8 @@ pub struct Declared {
     contents: HashMap<PathBuf, BlobRef>,
     /// Paths and archives of those that are directories.
     archives: Vec<(PathBuf, BlobId)>,
+    /// Paths of the inputs that are write-protected, or directories.
+    protected: Vec<PathBuf>,
     /// Files to which the command sends output, if all changes are outputs.
     written: Vec<PathBuf>,
     /// Place of the submitter's working directory.
@@ -55,7 +57,14 @@ impl Declared {
         let sent = task.inputs().take(if named { task.declared() } else { 0 });
         let paths = task.with_outputs(sent.map(|f| place(&f.path)).collect())?;
         let here = text::to_path(task.step.launch.below()).into_owned();
-        let mut all = Self { here, ..Self::default() };
+        let protected = task
+            .inputs()
+            .take(task.declared())
+            .filter(|f| !f.moved && (f.path.ends_with('/') || f.mode.bits() & 0o222 == 0));
+        let protected = protected
+            .map(|f| text::to_path(f.path.trim_start_matches("./")).into_owned())
+            .collect();
+        let mut all = Self { here, protected, ..Self::default() };
         for (output, path) in outputs.iter().zip(&paths.outputs) {
             if output.is_changes() {
                 // Named data do not come from the submitter's directory, so they never go there.
@@ -165,6 +174,15 @@ impl Declared {
     pub fn was_sent(&self, path: &Path) -> bool {
         let is_sent = |inner: &Path| inner.iter().all(|name| name != FAILED);
         self.changes.iter().flatten().any(|input| path.strip_prefix(input).is_ok_and(is_sent))
+    }
+
+    /// Returns whether the task has got the write-protected file at this path. What an output names stays out of a directory above it.
+    pub fn got_protected(&self, path: &Path) -> bool {
+        let output = self.paths.iter().filter(|output| path.starts_with(output)).max();
+        let has_it = |input: &PathBuf| {
+            path.starts_with(input) && output.is_none_or(|output| input.starts_with(output))
+        };
+        self.protected.iter().any(has_it)
     }
 
     /// Returns whether it is a result that the task has removed this path: only if the submitter has

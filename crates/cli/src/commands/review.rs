@@ -65,6 +65,11 @@ impl<'a> Review<'a> {
                 "filch: `{pattern}` matches files that go along: they count as results, also if no task makes them again; if they are old ones, remove them, or give their directory to -o"
             ));
         }
+        for file in self.each("word", steps, Plan::word_among_outputs) {
+            self.cx.say(format_args!(
+                "filch: `{file}` goes along, though it is where the outputs go; if it is an old result, remove it, or name it as an output"
+            ));
+        }
         for value in self.each("value", steps, Plan::value_among_outputs) {
             self.cx.say(format_args!(
                 "filch: `{value}` gets a task, though it is where the outputs go; if it is an old result, remove it, or choose values that leave it out"

@@ -155,6 +155,27 @@ impl Plan {
         })
     }
 
+    /// Returns a file that goes along because the command names it, and that is in a shared directory of the step's outputs or matches
+    /// a pattern of them. Values and declared inputs do not count.
+    pub fn word_among_outputs(&self) -> Option<String> {
+        let is_open = |o: &Output| matches!(o.kind, OutputKind::Directory | OutputKind::Pattern);
+        let is_own = |&(step, how): &(usize, Match)| step == self.index && how >= Match::Pattern;
+        let mut found = None;
+        let look = &mut |task: &Task<'_>| {
+            let mut names = self.implicit.names(&task.cx).unwrap_or_default().into_iter();
+            found = names.find(|name| {
+                let is_meant = name.is_declared
+                    || task.cx.values.contains(&name.text)
+                    || is_covered(&name.place, &task.places);
+                let goes_along = self.files.get(&name.text).is_some() && !self.is_made(task, name);
+                goes_along && !is_meant && self.made.makers(&name.place).iter().any(is_own)
+            });
+            Ok(found.is_none() && self.implicit.differs() && (task.index as usize) < MAX_TASKS)
+        };
+        self.step.outputs.iter().any(is_open).then(|| self.walk(look))?.ok()?;
+        found.map(|name| name.text)
+    }
+
     /// Returns a file that is the value of a task, and lies in a shared directory of the step's outputs or matches a pattern of them.
     pub fn value_among_outputs(&self) -> Option<String> {
         let is_open = |o: &Output| matches!(o.kind, OutputKind::Directory | OutputKind::Pattern);

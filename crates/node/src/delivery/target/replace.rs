@@ -19,6 +19,8 @@ pub(super) enum Expected {
     /// It is an output, which replaces what is older.
     #[default]
     Output,
+    /// It is an output, and the task has got what is there if that is write-protected.
+    InPlace,
     /// Nothing: what is there stays, unless a job has written it.
     Addition,
     /// It went along from here, by itself or in a directory. With the content that the task got, if that is known.
@@ -48,6 +50,8 @@ impl Target {
             Expected::Addition
         } else if !self.only_adds && declared.was_sent(path) && !declared.is_from_elsewhere(path) {
             Expected::Sent(declared.content(path).or_else(archived))
+        } else if !self.only_adds && declared.got_protected(path) {
+            Expected::InPlace
         } else {
             Expected::Output
         };
@@ -148,8 +152,10 @@ impl Target {
         }
         let was_sent = matches!(self.expected, Expected::Sent(_));
         // A task that never saw the file could not mind its protection. One that protects its own has made the old one so.
-        let lifts = stat.st_mode & 0o222 == 0 && mode.is_some_and(|mode| mode.bits() & 0o222 != 0);
-        if lifts && !was_sent && !self.is_own(place) && self.read_ms != Destination::FORCE {
+        let lifts = stat.st_mode & 0o222 == 0 && mode.is_none_or(|mode| mode.bits() & 0o222 != 0);
+        let is_unseen =
+            matches!(self.expected, Expected::Output) && self.read_ms != Destination::FORCE;
+        if lifts && is_unseen && self.shared.stamps.get(&stat).is_none() {
             return Some("is write-protected");
         }
         // The task may have got the file that it leads to, and changed that.
