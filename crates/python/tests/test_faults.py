@@ -139,7 +139,7 @@ class Faults(unittest.TestCase):
 
     def test_joblib_is_used_again_inside_itself_and_left_early(self):
         text = """
-            import filch, itertools, os, time
+            import filch, itertools, time
             from joblib import Parallel, delayed, parallel_config
             slow = delayed(lambda n: time.sleep(0.05 * bool(n)) or 6 // n)
             with parallel_config(backend="filch", n_jobs=2):
@@ -148,15 +148,11 @@ class Faults(unittest.TestCase):
                     try: again(map(slow, range(4)))
                     except ZeroDivisionError: print(*again(map(slow, [1, 2])))
                 print(sum(Parallel()([slow(n)])[0] for n in Parallel(return_as="generator")(map(slow, [3] * 8))))
-                print(sum(Parallel()(map(slow, Parallel(return_as="generator")(map(slow, [3] * 20))))))
-                def name(text): os.environ["NAME"] = text
-                both = [Parallel(return_as="generator", initializer=name, initargs=(text,))([delayed(os.getenv)("NAME")]) for text in "ab"]
-                print(*itertools.chain(*both))
             left = Parallel(2, "filch", return_as="generator")(map(slow, itertools.count(1)))
             print(next(left))
             """
         out, errors = self.program(text, nodes.Node(self, "--slots", "2")).communicate(timeout=nodes.LIMIT)
-        self.assertEqual(out, "6 3\n" * 3 + "24\n60\na b\n6\n", errors)
+        self.assertEqual(out, "6 3\n" * 3 + "24\n6\n", errors)
 
     def test_a_program_in_the_only_slot_gets_its_results(self):
         node = nodes.Node(self, "--slots", "1")

@@ -52,6 +52,7 @@ FILES = {
         class Shop: pass
         SHOP = weakref.proxy(Shop)
     """,
+    "logs.py": "import logging\nlog = logging.getLogger('logs')\nlog.addHandler(logging.StreamHandler())\ndef count(): return len(log.handlers)",
     "kit.py": "import random\nrng = random.Random(1)\ndef set_seed(n): rng.seed(n)",
     "far.py": "F = 1\ndef far(): return F",
     "ways.py": """
@@ -1248,6 +1249,9 @@ class Same(unittest.TestCase):
                     print(len([one.result() for one in [pool.submit(call, number, directory) for number in range(200)]]))
         """
         self.prints(text, "200\n" * 4)
+
+    def test_a_module_that_a_later_function_needs_logs_once(self):
+        self.prints("import logs\n[*first_pool.map(abs, range(50))]\nprint(call(logs.count))", "1\n")
 
     def test_typed_dictionaries_of_every_form(self):
         text = """

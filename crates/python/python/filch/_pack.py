@@ -574,6 +574,9 @@ def worker() -> list[tuple[str, bytes]]:
 
 
 def _tell_of_filters(logger: logging.Logger) -> None:
-    """Says that workers lack the filters of a logger that the main module defines. They may be there to hide passwords."""
-    if any(getattr(one, "__module__", None) == "__main__" for owner in (logger, *logger.handlers) if isinstance(getattr(owner, "filters", None), list) for one in owner.filters):
-        _worker.tell(f"functions log without the filters of the logger {logger.name!r}, unless an initializer adds them")
+    """Says that workers lack the filters of a logger, which may be there to hide passwords. Modules add theirs again, except to the root."""
+    lists = [getattr(owner, "filters", None) for owner in (logger, *logger.handlers)]
+    for place in {getattr(one, "__module__", None) for found in lists if isinstance(found, list) for one in found}:
+        file = getattr(sys.modules.get(place or ""), "__file__", None)
+        if place == "__main__" or logger is logging.root and file and is_own(file):
+            _worker.tell(f"functions log without the filters of the logger {logger.name!r}, unless an initializer adds them")

@@ -60,8 +60,7 @@ def bequest() -> tuple:
     worker = sys.modules.get("filch_worker")
     settings = worker.functions.settings if worker and worker.functions else {}
     level = logging.root.level if logging and logging.root.handlers else None
-    named = sorted(logging.root.manager.loggerDict.copy().items()) if logging else ()
-    loggers = [(name, int(one.level), any(getattr(own, "name", "") == "filch" for own in one.handlers)) for name, one in named if hasattr(one, "level") and (one.level or one.handlers)]
+    loggers = [(name, int(logging.getLogger(name).level), bool(handler)) for name, handler in sorted(worker.loggers.items())] if worker else []
     return changed, dumps(found), filch_main.dumps(settings), level, loggers
 
 

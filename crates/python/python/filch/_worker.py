@@ -226,15 +226,27 @@ SETTINGS = {
 }
 
 
+#: The loggers of the program by their names, each with the handler that stands for the program's, if it has one.
+loggers: dict = {}
+
+
 def set_logger(name: str, level: int, writes: bool) -> None:
     """Gives a logger the level that it has in the program. If it writes there, it writes to stderr here."""
     import logging
 
     logger = logging.getLogger(name)
     logger.setLevel(level)
+    loggers.setdefault(name)
     if writes and not logger.hasHandlers():
-        logger.addHandler(logging.StreamHandler())
-        logger.handlers[-1].name = "filch"  # Processes that a function starts write there, too.
+        loggers[name] = logging.StreamHandler()
+        logger.addHandler(loggers[name])
+
+
+def remove_handlers() -> None:
+    """Takes those handlers away again, because a module that is imported next may add the real one."""
+    for name, handler in loggers.items():
+        sys.modules["logging"].getLogger(name).removeHandler(handler)
+        loggers[name] = None
 
 
 def log_to_stderr(level: int) -> None:
@@ -320,6 +332,7 @@ class Functions:
                     for name, text in head["sources"].items():
                         linecache.cache[name] = len(text), None, text.splitlines(True), name
                     self.prepare(head)
+                    remove_handlers()
                     for name in head["modules"]:  # Before the variables that are shared with them.
                         found(name)
                     for one in head["loggers"]:

@@ -10,14 +10,13 @@ from __future__ import annotations
 
 import contextlib
 import contextvars
-import copy
 import functools
 import sys
 from collections.abc import Callable
 from concurrent.futures import Future, ThreadPoolExecutor
 from typing import Any
 
-from joblib.parallel import AutoBatchingMixin, FallbackToBackend, ParallelBackendBase
+from joblib.parallel import AutoBatchingMixin, ParallelBackendBase
 
 from . import _main, _worker
 from ._app import OPTIONS, Filch, task_in
@@ -36,8 +35,6 @@ class FilchBackend(AutoBatchingMixin, ParallelBackendBase):
         super().__init__(nesting_level=nesting_level, inner_max_num_threads=inner_max_num_threads)
         self._app = options.pop("app", None) or Filch(environment=options.pop("environment", None))
         self._options = options
-        #: False for the backend of a `parallel_config`. Each `Parallel` gets a copy of it, because they may overlap.
-        self._is_copy = False
         self._first: dict[str, Any] = {}
         self._pool: Executor | None = None
         #: Runs joblib's callbacks. They read the program's iterator, which may wait for other results.
@@ -48,14 +45,13 @@ class FilchBackend(AutoBatchingMixin, ParallelBackendBase):
         self._context = contextvars.Context()
 
     def configure(self, n_jobs: int = 1, parallel: Any = None, **options: Any) -> int:
-        """Takes the initializer that `Parallel` has got. Other options are those of `parallel_config`."""
+        """Takes the initializer that `Parallel` has got. All calls of `Parallel` share a pool, so they have no other options."""
         if wrong := [name for name in ("app", "environment", "max_workers", *OPTIONS) if name in options]:
             raise TypeError(f'`{wrong[0]}` is an option of parallel_config(backend="filch", …), not of Parallel')
-        if not self._is_copy:
-            own = copy.copy(self)
-            own._is_copy = True
-            raise FallbackToBackend(own)
-        self._first = {name: options[name] for name in ("initializer", "initargs") if name in options}
+        first = {name: options[name] for name in ("initializer", "initargs") if name in options}
+        if self._pool is not None and (first or self._first):
+            _worker.tell('calls of Parallel that overlap share one initializer: give each backend="filch" if they need their own')
+        self._first = first
         count = super().configure(n_jobs, parallel, **options)
         self._most = None if n_jobs == -1 else count
         return count
@@ -106,7 +102,7 @@ class FilchBackend(AutoBatchingMixin, ParallelBackendBase):
         if self._is_too_late():
             return
         if self._pool is not None:
-            self._pool.shutdown(wait=False)
+            self._pool.shutdown(wait=False)  # What is left belongs to a call around this one.
             self._pool = None
         self._callbacks.shutdown(wait=False)
 
