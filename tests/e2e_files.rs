@@ -1617,6 +1617,7 @@ fn a_write_protected_file_stays_unless_the_task_got_it_or_protects_its_own() {
         ("filch run --collect 'chmod u+w a; echo z >>a' && cat a", "y\nz\n"),
         ("chmod 444 a; filch run -i a -o a 'chmod u+w a; echo in >a' && cat a", "in\n"),
         ("chmod 444 a; filch run -i . -o a 'echo out >a'; cat a", "in\n"),
+        ("for text in in out; do filch run -o a \"echo $text >a\"; done; cat a", "in\n"),
         ("mkdir d; cp a d; filch run -o d 'mkdir d; touch d/b; ln -s b d/a'; cat d/a", "in\n"),
         ("filch run -i d -o d 'rm -f d/a; echo d >d/a' && cat d/a", "d\n"),
     ];
@@ -1627,10 +1628,16 @@ fn a_write_protected_file_stays_unless_the_task_got_it_or_protects_its_own() {
 #[test]
 fn collect_names_a_link_that_becomes_a_second_file() {
     let c = Cluster::start(1);
-    let line = "mkdir d e; touch a d/b; ln -s a best; ln -s b d/in; ln -s ../d/b e/out
-        for words in 'ls a best' 'ls d e' 'ls best d' 'ls a e' '-i . ls a best d e'; do
+    let line = "mkdir d e f; touch a d/b f/c; ln -s $PWD/f/c f/whole; ln -s a best; ln -s b d/in; ln -s ../d/b e/out
+        for words in 'ls a best' 'ls d e' 'ls best d' 'ls a e' '-i . ls a best d e' 'ls f'; do
             echo $(filch run --collect $words 2>&1 | grep -o '`.*` is a link'); done";
-    transcript(&c.nodes[0], &[(line, "`best` is a link\n`e/out` is a link\n\n\n\n")]);
+    transcript(
+        &c.nodes[0],
+        &[(
+            line,
+            "`best` is a link\n`e/out` is a link\n\n\n`./f/whole` is a link\n`f/whole` is a link\n",
+        )],
+    );
     c.down();
 }
 
@@ -1640,5 +1647,33 @@ fn an_old_result_that_goes_along_by_its_name_is_told() {
     let line = "for how in -oo/ -oo/ '-oo/a*' -oo/a '-oo/ -io/a'; do
         filch run $how 'echo x >>o/a' 2>&1 | grep -c '`o/a` goes along'; done; true";
     transcript(&c.nodes[0], &[(line, "0\n1\n1\n0\n0\n")]);
+    c.down();
+}
+
+#[test]
+fn a_shared_directory_of_outputs_begins_empty_also_if_the_command_names_it() {
+    let c = Cluster::start(1);
+    let lines = [
+        (
+            "for n in 1 2; do echo $n | tee a b >c; filch map -o o/ cp {} o/ ::: a b c 2>said && cat o/*; grep -c 'old files stay' said; done",
+            "1\n1\n1\n0\n2\n2\n2\n1\n",
+        ),
+        ("filch run -i o -o o/ ls o; filch map -o {}/ ls ::: o", "a\nb\nc\na\nb\nc\n"),
+    ];
+    transcript(&c.nodes[0], &lines);
+    c.down();
+}
+
+#[test]
+fn keywords_of_the_shell_are_no_files() {
+    let c = Cluster::start(1);
+    let lines = [
+        ("touch done do in; filch run 'for i in 1; do for j in 2; do ls; done; done'", ""),
+        (
+            "filch run ls done; filch run 'if ls done; then :; fi'; filch map ls ::: done",
+            "done\ndone\ndone\n",
+        ),
+    ];
+    transcript(&c.nodes[0], &lines);
     c.down();
 }

@@ -477,6 +477,10 @@ fn push(to: &mut Vec<Part>, c: char) {
     }
 }
 
+/// Words that belong to the shell at the start of a command.
+const KEYWORDS: [&str; 12] =
+    ["case", "do", "done", "elif", "else", "esac", "fi", "for", "if", "then", "until", "while"];
+
 impl Words {
     fn part(&mut self, part: &Part) {
         self.open.begun = true;
@@ -509,7 +513,11 @@ impl Words {
             self.takes_in = text.is_text("for") || text.is_text("case");
         }
         // `for x in` is the language of the shell.
-        let is_language = self.takes_in && self.count == 3 && text.is_text("in");
+        let is_keyword = self.count == 1 && KEYWORDS.iter().any(|word| text.is_text(word));
+        let is_language = is_keyword || self.takes_in && self.count == 3 && text.is_text("in");
+        if is_keyword && !self.takes_in {
+            self.count = 0;
+        }
         let sets = matches!(text.0.first(), Some(Part::Text(text)) if text.contains('='));
         let is_program = !sets && !std::mem::replace(&mut self.has_program, true);
         if !is_unknown && !is_language && !text.0.is_empty() {
@@ -670,7 +678,7 @@ mod tests {
                 "echo ref/hg38.fa ref/hg38.fa.fai end",
             ),
             ("cat ~/a \"$HOME/b\" ${HOME}/c x~/d", "cat ~/a ~/b ~/c x~/d"),
-            ("for i in 1 d; do x in; done", "for i 1 d do x in done"),
+            ("for i in 1 d; do x in; done", "i 1 d x in"),
             ("(cd d && ls); f # isn't it", "cd d ls f"),
             ("cat <<E > out\nno word\nE\nls", "cat E >out ls"),
         ] {

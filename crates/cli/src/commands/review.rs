@@ -65,9 +65,14 @@ impl<'a> Review<'a> {
                 "filch: `{pattern}` matches files that go along: they count as results, also if no task makes them again; if they are old ones, remove them, or give their directory to -o"
             ));
         }
+        for dir in self.each("empty", steps, Plan::begins_empty) {
+            self.cx.say(format_args!(
+                "filch: `{dir}/` is an output, so its old files stay here; if the tasks read them, name it as an input, too"
+            ));
+        }
         for file in self.each("word", steps, Plan::word_among_outputs) {
             self.cx.say(format_args!(
-                "filch: `{file}` goes along, though it is where the outputs go; if it is an old result, remove it, or name it as an output"
+                "filch: `{file}` goes along, though it is where the outputs go; name it as an input if it is one, or as an output if it is an old result"
             ));
         }
         for value in self.each("value", steps, Plan::value_among_outputs) {

@@ -148,7 +148,7 @@ impl Files {
         let is_it = |(file, _)| self.same.get(&file) == Some(&number);
         path.symlink_metadata().is_err() || look(path).is_ok_and(is_it)
     }
-    /// Returns the first symbolic link that leads from one input to another one. Tasks have two files then.
+    /// Returns the first symbolic link that leads to an input, but not within one. Tasks have two files then.
     pub(super) fn link_between(&self) -> Option<PathBuf> {
         let inputs =
             || self.known.keys().map(|path| text::to_path(path).components().collect::<PathBuf>());
@@ -159,12 +159,15 @@ impl Files {
         let is_split = |link: &PathBuf| {
             let Ok(to) = link.canonicalize() else { return false };
             let from = link.with_file_name(".").canonicalize().unwrap_or_default();
+            let text = link.read_link().unwrap_or_default();
+            let up = text.iter().filter(|name| *name == "..").count();
+            let stays_in = |inner: &Path| text.is_relative() && up <= inner.iter().count();
             to.ancestors()
                 .filter(|path| real.contains(*path))
                 .last()
-                .is_some_and(|input| !from.starts_with(input))
+                .is_some_and(|input| !from.strip_prefix(input).is_ok_and(stays_in))
         };
-        inputs().filter(|_| self.known.len() > 1).flat_map(links).filter(is_split).min()
+        inputs().flat_map(links).filter(is_split).min()
     }
     /// Returns the paths as first given, by number; directories end with `/`.
     pub(super) fn paths(&self) -> &[String] {

@@ -90,7 +90,20 @@ impl Plan {
             true => name.is_found && self.made.makers(&name.place).iter().any(is_of_other),
             false => self.made.has(&name.place, name.is_found, self.index),
         };
-        self.writes(task, &name.place) || self.settings.is_step && is_of_step()
+        self.writes(task, &name.place)
+            || self.fills(task, name)
+            || self.settings.is_step && is_of_step()
+    }
+
+    /// Returns true if a word of the command names a directory to which all tasks add their files. With the old ones in it, each task
+    /// would return those of the others.
+    pub(super) fn fills(&self, task: &Task<'_>, name: &Name) -> bool {
+        let mut all = self.step.outputs.iter().zip(&task.outputs);
+        let is_word = !name.varies && !name.is_declared && name.place != ".";
+        is_word
+            && all.any(|(output, path)| {
+                output.kind == OutputKind::Directory && !output.path.varies() && *path == name.place
+            })
     }
 
     /// Returns true if a task declares this place as an output, or a directory above it.

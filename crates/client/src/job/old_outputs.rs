@@ -155,6 +155,19 @@ impl Plan {
         })
     }
 
+    /// Returns a shared directory of outputs that the command names, if it has files here which the tasks do not get.
+    pub fn begins_empty(&self) -> Option<String> {
+        let (here, mut found) = (Place::new("."), None);
+        let look = &mut |task: &Task<'_>| {
+            let names = self.implicit.names(&task.cx).unwrap_or_default().into_iter();
+            let mut filled = names
+                .filter(|name| self.fills(task, name) && !is_covered(&name.place, &task.places));
+            found = filled.find(|name| here.has(OutputKind::Directory, &name.text));
+            Ok(false)
+        };
+        self.walk(look).ok().and(found).map(|name| name.place)
+    }
+
     /// Returns a file that goes along because the command names it, and that is in a shared directory of the step's outputs or matches
     /// a pattern of them. Values and declared inputs do not count.
     pub fn word_among_outputs(&self) -> Option<String> {

@@ -44,6 +44,9 @@ pub fn raise() -> &'static [(Resource, Rlimit)] {
             let most = Size(most);
             tracing::warn!("this node ends if it needs more than {most} of addresses (ulimit -v)");
         }
+        if let Some(most) = getrlimit(Resource::Data).maximum.map(Size) {
+            tracing::warn!("this node ends if it needs more than {most} of memory (ulimit -d)");
+        }
         RAISED.map(|which| {
             let before = getrlimit(which);
             let raised = Rlimit { current: before.maximum, ..before };

@@ -79,7 +79,7 @@ impl Target {
 
     /// Notes that the file was as the job wants it. One that the job may not replace does not become its own by that.
     pub(super) fn same(&self, place: &TargetFile) -> Written {
-        if !place.stat().is_ok_and(|stat| self.is_foreign(&stat)) {
+        if !place.stat().is_ok_and(|stat| self.is_foreign(&stat) || self.is_protected(&stat)) {
             self.stamp(place);
         }
         Written::Same
@@ -103,6 +103,11 @@ impl Target {
     fn is_foreign(&self, stat: &Stat) -> bool {
         let has_no_claim = matches!(self.expected, Expected::Addition) || self.read_ms == 0;
         has_no_claim && self.shared.stamps.last(stat).is_none()
+    }
+
+    /// Returns true if the file is write-protected, and no job has made it so.
+    fn is_protected(&self, stat: &Stat) -> bool {
+        stat.st_mode & 0o222 == 0 && self.shared.stamps.get(stat).is_none()
     }
 
     /// Returns true if this job has written the file, and nobody has changed it since.
@@ -152,10 +157,10 @@ impl Target {
         }
         let was_sent = matches!(self.expected, Expected::Sent(_));
         // A task that never saw the file could not mind its protection. One that protects its own has made the old one so.
-        let lifts = stat.st_mode & 0o222 == 0 && mode.is_none_or(|mode| mode.bits() & 0o222 != 0);
+        let lifts = mode.is_none_or(|mode| mode.bits() & 0o222 != 0);
         let is_unseen =
             matches!(self.expected, Expected::Output) && self.read_ms != Destination::FORCE;
-        if lifts && is_unseen && self.shared.stamps.get(&stat).is_none() {
+        if lifts && is_unseen && self.is_protected(&stat) {
             return Some("is write-protected");
         }
         // The task may have got the file that it leads to, and changed that.
