@@ -289,6 +289,8 @@ async fn copies(
         due = Instant::now() + PACE;
     };
     drop(copying);
+    // A job may end long before it is accepted, and only now does its client ask for it.
+    app.keeper.touch(job);
     lines.now(&last).await
 }
 
