@@ -2,22 +2,27 @@
 //! connections, so that a node finds its port free again after a restart.
 
 use std::net::TcpListener;
-use std::sync::atomic::{AtomicU32, Ordering};
+use std::ops::Range;
+use std::sync::Mutex;
 
-static NEXT: AtomicU32 = AtomicU32::new(0);
-const FIRST: u32 = 20_000;
-const PORTS: u32 = 12_000;
+const PORTS: Range<u16> = 20_000..32_000;
+/// Number of ports that a process reserves at once. It listens on the first of them until it ends, so other runs of the tests stay out.
+const BLOCK: u16 = 100;
 
-/// Returns a port of the loopback interface on which nobody listens now.
+/// The first port of each reserved block, and what is left of the last one.
+static RESERVED: Mutex<(Vec<TcpListener>, Range<u16>)> = Mutex::new((Vec::new(), 0..0));
+
+/// Returns a port of the loopback interface on which nobody listens now, and which no other test gets.
 pub fn free_port() -> u16 {
-    let start = std::process::id().wrapping_mul(131);
-    for _ in 0..PORTS {
-        let n = NEXT.fetch_add(1, Ordering::Relaxed);
-        let port = FIRST + (start.wrapping_add(n)) % PORTS;
-        let port = u16::try_from(port).expect("below 65536");
-        if TcpListener::bind(("127.0.0.1", port)).is_ok() {
+    let listen = |port| TcpListener::bind(("127.0.0.1", port)).ok();
+    let (firsts, left) = &mut *RESERVED.lock().unwrap();
+    loop {
+        if let Some(port) = left.find(|port| listen(*port).is_some()) {
             return port;
         }
+        let free = PORTS.step_by(BLOCK.into()).find_map(|port| Some((port, listen(port)?)));
+        let (first, listener) = free.expect("a free block of ports");
+        firsts.push(listener);
+        *left = first + 1..first + BLOCK;
     }
-    panic!("no free port from {FIRST} on");
 }
