@@ -1066,14 +1066,14 @@ def optional(packed: bytes):
         return None
 
 
-def each_alone(items: list) -> list:
-    """Makes the calls of a batch of joblib as if each had come alone, with an empty directory."""
+def each_alone(items: list) -> tuple:
+    """Makes the calls of a batch of joblib as if each had come alone, with an empty directory. Returns what `call_each` does."""
 
     def call(function, args, kwargs):
         return function(*args, **kwargs)
 
     worker, call.__qualname__ = sys.modules["filch_worker"], getattr(items[0][0], "__qualname__", "a function")
-    return worker.call_each(call, [items, worker.RAISES, None], os.getcwd(), dumps, draw)[0]
+    return worker.call_each(call, [items, worker.RAISES, None], os.getcwd(), dumps, draw)
 
 
 def apply(function, /, *args, **kwargs):

@@ -11,6 +11,7 @@ from __future__ import annotations
 import contextlib
 import contextvars
 import functools
+import math
 import sys
 from collections.abc import Callable
 from concurrent.futures import Future, ThreadPoolExecutor
@@ -39,8 +40,14 @@ class FilchBackend(AutoBatchingMixin, ParallelBackendBase):
         self._pool: Executor | None = None
         #: Runs joblib's callbacks. They read the program's iterator, which may wait for other results.
         self._callbacks = ThreadPoolExecutor(1)
-        #: Batches that may run at once, unless that is all slots.
+        #: Batches that may run at once.
+        self._count = 1
+        #: The same, unless that is all slots.
         self._most: int | None = None
+        #: Time that the calls of the latest batch took in their worker, if that is known.
+        self._seconds: float | None = None
+        #: Least time from the submit of a batch to its results.
+        self._shortest = math.inf
         #: Has the settings of `decimal` and NumPy that the caller of `Parallel` has. Later batches are sent by another thread.
         self._context = contextvars.Context()
 
@@ -52,9 +59,9 @@ class FilchBackend(AutoBatchingMixin, ParallelBackendBase):
         if self._pool is not None and (first or self._first):
             _worker.tell('calls of Parallel that overlap share one initializer: give each backend="filch" if they need their own')
         self._first = first
-        count = super().configure(n_jobs, parallel, **options)
-        self._most = None if n_jobs == -1 else count
-        return count
+        self._count = super().configure(n_jobs, parallel, **options)
+        self._most = None if n_jobs == -1 else self._count
+        return self._count
 
     def compute_batch_size(self) -> int:
         """Retries and time limits are those of a batch, so with them each call is one."""
@@ -95,7 +102,14 @@ class FilchBackend(AutoBatchingMixin, ParallelBackendBase):
 
     def retrieve_result_callback(self, out: Future) -> Any:
         """The results of a batch."""
-        return out.result()[0]
+        results, _, _, self._seconds = out.result()[0]
+        return results
+
+    def batch_completed(self, batch_size: int, duration: float) -> None:
+        """Leaves out what every batch costs outside of its calls, as for large global variables: smaller ones would only make that worse."""
+        self._shortest = min(self._shortest, duration)
+        fixed = self._shortest * 4 * self._count  # Each waits for the others, of which joblib sends two for a slot; and times vary.
+        super().batch_completed(batch_size, max(self._seconds or duration, duration - fixed))
 
     def terminate(self) -> None:
         """The call is over."""
@@ -105,6 +119,7 @@ class FilchBackend(AutoBatchingMixin, ParallelBackendBase):
             self._pool.shutdown(wait=False)  # What is left belongs to a call around this one.
             self._pool = None
         self._callbacks.shutdown(wait=False)
+        self._shortest = math.inf
 
     def abort_everything(self, ensure_ready: bool = True) -> None:
         """A batch has failed: the others are not wanted any more."""
