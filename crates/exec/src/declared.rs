@@ -157,6 +157,12 @@ impl Declared {
         self.contents.get(path).copied()
     }
 
+    /// Returns the paths of the inputs, with the archive of each directory, if all changes are outputs.
+    pub fn inputs(&self) -> impl Iterator<Item = (&Path, Option<BlobId>)> {
+        let directories = self.archives.iter().map(|(dir, archive)| (&**dir, Some(*archive)));
+        self.contents.keys().map(|file| (&**file, None)).chain(directories)
+    }
+
     /// Returns the archive of the input directory that this path leads into, and the path in it, if all changes are outputs.
     pub fn archive<'p>(&self, path: &'p Path) -> Option<(BlobId, &'p Path)> {
         let (dir, archive) = self.archives.iter().filter(|(dir, _)| path.starts_with(dir)).max()?;

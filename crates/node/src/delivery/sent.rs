@@ -3,8 +3,10 @@
 use std::collections::HashMap;
 use std::io;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use filch_blobs::BlobStore;
+use filch_exec::Declared;
 use filch_exec::tree::{self, Node};
 use filch_types::{BlobId, BlobRef};
 use parking_lot::Mutex;
@@ -13,10 +15,19 @@ use super::target::copy;
 
 /// Maximum number of archives that are remembered. Each has up to 100,000 files.
 const REMEMBERED: usize = 8;
+/// Maximum number of inputs whose aliases are remembered.
+const INPUTS: usize = 10_000;
+
+/// Paths that lead to a file by way of a symbolic link, by the real path of that file.
+pub(super) type Aliases = HashMap<PathBuf, Vec<PathBuf>>;
 
 /// Files of archived directories by their paths in them. Each archive is read when it is needed first.
 #[derive(Default)]
-pub(super) struct SentFiles(Mutex<HashMap<BlobId, HashMap<PathBuf, BlobRef>>>);
+pub(super) struct SentFiles {
+    contents: Mutex<HashMap<BlobId, HashMap<PathBuf, BlobRef>>>,
+    /// The aliases in each input.
+    aliases: Mutex<HashMap<PathBuf, Arc<Aliases>>>,
+}
 
 impl SentFiles {
     /// Returns the content of a file in an archive; `None` if it has no such file, or cannot be read here. Blocks.
@@ -26,7 +37,7 @@ impl SentFiles {
         archive: BlobId,
         path: &Path,
     ) -> Option<BlobRef> {
-        let mut all = self.0.lock();
+        let mut all = self.contents.lock();
         if !all.contains_key(&archive) {
             if all.len() >= REMEMBERED {
                 all.clear();
@@ -35,6 +46,42 @@ impl SentFiles {
         }
         all.get(&archive)?.get(path).copied()
     }
+
+    /// Returns the aliases in `dir` that a task got as files of their own, for each input that has some. Blocks.
+    pub(super) fn aliases(
+        &self,
+        store: &BlobStore,
+        dir: &Path,
+        task: &Declared,
+    ) -> Vec<Arc<Aliases>> {
+        let mut all = self.aliases.lock();
+        if all.len() >= INPUTS {
+            all.clear();
+        }
+        let inputs = task.inputs().filter(|(input, _)| !task.is_from_elsewhere(input));
+        let of = |(input, archive): (&Path, Option<BlobId>)| {
+            let files = || match archive.and_then(|archive| list(store, archive)) {
+                Some(files) => files.keys().map(|inner| input.join(inner)).collect(),
+                None => vec![input.to_owned()],
+            };
+            all.entry(input.to_owned()).or_insert_with(|| aliases(dir, files()).into()).clone()
+        };
+        inputs.map(of).filter(|aliases| !aliases.is_empty()).collect()
+    }
+}
+
+/// Returns the aliases among some files of a directory. All paths are relative to it.
+fn aliases(dir: &Path, files: Vec<PathBuf>) -> Aliases {
+    let (dir, mut found) = (dir.canonicalize().unwrap_or_else(|_| dir.to_owned()), Aliases::new());
+    for file in files {
+        if let Ok(real) = dir.join(&file).canonicalize()
+            && let Ok(real) = real.strip_prefix(&dir)
+            && real != file
+        {
+            found.entry(real.to_owned()).or_default().push(file);
+        }
+    }
+    found
 }
 
 fn list(store: &BlobStore, archive: BlobId) -> Option<HashMap<PathBuf, BlobRef>> {

@@ -3,10 +3,11 @@
 use std::sync::Arc;
 
 use filch_exec::{Checker, Declared};
+use filch_types::result::OutFile;
 use filch_types::{Manifest, NodeId, text};
 
 use super::collect::{self, Left};
-use super::target::{DeliverError, Target, Written};
+use super::target::{DeliverError, Target};
 use super::{Destination, Makers, trees};
 use crate::tools::Tools;
 
@@ -24,6 +25,24 @@ pub struct Outcome {
     pub changed: u64,
     /// True if some lack their blob for now: those that have it are away, or there is no room for it.
     pub may_pass: bool,
+}
+
+impl Outcome {
+    /// Counts what has become of an output, or of an entry in it. `written` has the length if that is a file.
+    pub(super) fn note(&mut self, output: &OutFile, written: Result<Option<u64>, DeliverError>) {
+        match written {
+            Ok(Some(len)) => {
+                self.files += 1;
+                self.bytes = self.bytes.saturating_add(len);
+            }
+            Ok(None) => {}
+            Err(e) => {
+                self.clashes += u64::from(matches!(e, DeliverError::Clash(_)));
+                self.changed += u64::from(matches!(e, DeliverError::Changed(_)));
+                self.problems.push((output.path.clone(), e.to_string()));
+            }
+        }
+    }
 }
 
 /// Fetches missing blobs and writes the files. The store drops a blob when it finds it damaged, so
@@ -173,15 +192,5 @@ fn write(target: &mut Target, from: &TaskOutputs<'_>, out: &mut Outcome) {
             .and_then(|()| target.write(file, from.may_clash.then_some(&may))),
         false => Err(from.undeclared(&file.path)),
     };
-    match written {
-        Ok(Written::New | Written::Same) => {
-            out.files += 1;
-            out.bytes = out.bytes.saturating_add(file.content.len());
-        }
-        Err(e) => {
-            out.clashes += u64::from(matches!(e, DeliverError::Clash(_)));
-            out.changed += u64::from(matches!(e, DeliverError::Changed(_)));
-            out.problems.push((file.path.clone(), e.to_string()));
-        }
-    }
+    out.note(file, written.map(|_| Some(file.content.len())));
 }
