@@ -2,6 +2,7 @@
 //! jobs make room.
 
 use rustix::process::Signal;
+use serde_json::json;
 
 use crate::harness::cluster::job_id;
 use crate::harness::disk::{self, possible};
@@ -293,6 +294,31 @@ fn a_submit_that_is_repeated_on_a_full_disk_gets_the_job_that_runs() {
     n.restart();
     let (new, again) = (submit(n, 2), submit(n, 1));
     assert!(new.contains("disk is full") && again.contains("accepted"), "{new}\n{again}");
+    n.kill();
+}
+
+#[test]
+fn a_job_makes_no_room_while_its_submit_may_come_back() {
+    let test = "a_job_makes_no_room_while_its_submit_may_come_back";
+    let Some(mut c) = with_disk(test, 96) else { return };
+    let submit = |n: &Node, nonce: u8| {
+        let script = "until test -e \"$0/go\"; do sleep 0.1; done; head -c 20M /dev/urandom >out";
+        let program = json!({"command": {"argv": ["sh", "-c", script, n.work()]}});
+        let spec = json!({"name": "large", "steps": [{"program": program, "outputs": ["out"]}]});
+        let request =
+            json!({"spec": spec, "nonce": format!("{nonce:032}"), "deliver_to": n.work()});
+        http::post(&n.socket, "/v1/jobs", &request.to_string()).unwrap()
+    };
+    let n = &mut c.nodes[0];
+    assert!(submit(n, 1).contains("accepted"));
+    let job = n.jobs().unwrap()[0].job.to_string();
+    n.kill();
+    n.restart();
+    n.shell(&format!("touch go; filch wait {job}")).run().ok();
+    disk::fill(&n.data().join("ballast"));
+    submit(n, 2);
+    let again = submit(n, 1);
+    assert!(again.contains(&job), "{again}");
     n.kill();
 }
 

@@ -11,7 +11,7 @@ use tokio::time::Instant;
 pub const PREFIX: &str = "ended/";
 /// Time between two things that a client reads of a job.
 pub const READING: Duration = Duration::from_secs(10);
-/// The same after the start of this node, for jobs that had just ended. Commands wait for a minute until it is back.
+/// The same after the start of this node, for jobs that ran or had just ended. Commands wait for a minute until it is back.
 const RETURN: Duration = Duration::from_secs(90);
 
 /// State of a job that has ended.
@@ -91,6 +91,8 @@ type Note = Box<dyn Fn(String, Option<Vec<u8>>) + Send>;
 pub struct Ended {
     marks: HashMap<JobId, Mark>,
     readers: HashMap<JobId, Readers>,
+    /// Jobs that had not ended when this node started, with the time until which their submits may come back.
+    restored: HashMap<JobId, Instant>,
     note: Note,
 }
 
@@ -100,12 +102,22 @@ impl Ended {
         let marks = notes.iter().filter_map(|(key, note)| {
             Some((key.strip_prefix(PREFIX)?.parse().ok()?, Mark::from_note(note, now_ms)?))
         });
-        Self { marks: marks.collect(), readers: HashMap::new(), note }
+        Self { marks: marks.collect(), readers: HashMap::new(), restored: HashMap::new(), note }
+    }
+
+    /// Takes note of the jobs that this node has at its start. A submit that came back after one of them is gone would run it anew.
+    pub fn restore(&mut self, jobs: impl Iterator<Item = JobId>) {
+        let running = jobs.filter(|job| !self.marks.contains_key(job));
+        self.restored = running.map(|job| (job, Instant::now() + RETURN)).collect();
     }
 
     /// Takes note that a job has ended. It reaches the ledger with [`Ended::note_news`].
     pub fn add(&mut self, job: JobId, now_ms: u64) -> &mut Mark {
-        self.marks.entry(job).or_insert_with(|| Mark::at(now_ms))
+        let mark = self.marks.entry(job).or_insert_with(|| Mark::at(now_ms));
+        if let Some(until) = self.restored.remove(&job) {
+            mark.in_use = mark.in_use.max(until);
+        }
+        mark
     }
 
     /// Writes the marks that have changed.

@@ -139,7 +139,7 @@ impl RunningNode {
 
         let tools = tools(&config, &kept, net, inbox, stats, passed);
         let deliveries = Deliveries::new(tools.clone())?;
-        let keeper = start_keeper(&config, &tools, &deliveries)?;
+        let keeper = start_keeper(&config, &kept, &tools, &deliveries)?;
         kept.tell_losses(&tools.inbox);
         // Before the core runs, so that heartbeats always know the load.
         let bound = metrics.as_ref().and_then(|m| m.local_addr().ok());
@@ -217,10 +217,12 @@ fn start_core(
 /// Starts the keeper, which removes finished jobs, also when the store is full and needs room.
 fn start_keeper(
     config: &Config,
+    kept: &Stores,
     tools: &Arc<Tools>,
     deliveries: &Arc<Deliveries>,
 ) -> Result<Arc<Keeper>, UpError> {
-    let keeper = Keeper::new(tools.clone(), deliveries.clone(), config.keep)?;
+    let jobs = kept.restored.jobs.iter().map(|job| job.0);
+    let keeper = Keeper::new(tools.clone(), deliveries.clone(), config.keep, jobs)?;
     let (maker, runtime) = (Arc::downgrade(&keeper), tools.runtime.clone());
     tools.store.on_full(Box::new(move |want| {
         maker.upgrade().is_some_and(|keeper| runtime.block_on(keeper.needs(want)))

@@ -80,11 +80,12 @@ pub struct Keeper {
 }
 
 impl Keeper {
-    /// Continues with the state in the notes.
+    /// Continues with the state in the notes, and the jobs that the node has `restored`.
     pub fn new(
         tools: Arc<Tools>,
         deliveries: Arc<Deliveries>,
         keep: Option<Duration>,
+        restored: impl Iterator<Item = JobId>,
     ) -> Result<Arc<Self>, LedgerError> {
         let disk = tools.disk.clone();
         let note = move |key, value| {
@@ -94,7 +95,8 @@ impl Keeper {
             }
         };
         let notes = tools.reader.metas(ended::PREFIX)?;
-        let ended = Ended::new(&notes, tools.passed.now_ms(), Box::new(note));
+        let mut ended = Ended::new(&notes, tools.passed.now_ms(), Box::new(note));
+        ended.restore(restored);
         let removed = tools.reader.meta(REMOVED)?;
         let removed = removed.and_then(|note| serde_json::from_slice(&note).ok());
         Ok(Arc::new(Self {
