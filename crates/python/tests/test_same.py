@@ -1701,24 +1701,26 @@ class Same(unittest.TestCase):
         """
         self.prints(text, "None\n")
 
-    def test_batches_of_joblib_grow_however_long_each_one_travels(self):
+    def test_batches_of_joblib_grow_however_long_it_takes_to_send_one(self):
         text = """
             from concurrent.futures import Future
             from joblib import Parallel
             from filch.joblib import FilchBackend
             def size(in_worker, on_the_way):
                 backend, count = FilchBackend(), 1
-                backend.parallel = Parallel()
+                backend.parallel, backend._shortest = Parallel(), 0.125
                 for _ in range(20):
                     done = Future()
                     done.set_result([([], None, None, count * in_worker)])
                     backend.retrieve_result_callback(done)
                     backend.batch_completed(count, 0.5 + count * (in_worker + on_the_way))
                     count = backend.compute_batch_size()
+                backend.terminate()
+                assert backend.compute_batch_size() == 1
                 return count
             print(size(0.001, 0), size(1, 0), size(0.001, 0.5))
         """
-        self.assertEqual(self.run_program(text, "filch"), "256 1 8\n")
+        self.assertEqual(self.run_program(text, "filch"), "256 1 1\n")
 
     def test_functions_may_use_joblib(self):
         text = """

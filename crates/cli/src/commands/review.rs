@@ -86,6 +86,12 @@ impl<'a> Review<'a> {
         if let Some((path, why)) = self.first("unreadable", steps, Plan::unreadable) {
             self.cx.warn(format_args!("filch: the tasks do not have `{path}`: it {why}"));
         }
+        if let Some(link) = self.first("link", steps, Plan::copied_link) {
+            self.cx.warn(format_args!(
+                "filch: `{}` is a link to another input, but the tasks get a copy in its place; a relative link stays one if -i names a directory that has both",
+                link.display()
+            ));
+        }
         let too_large = steps.iter().flat_map(Plan::too_large);
         let too_large: Vec<String> = too_large.take(4).map(|dir| format!("`{dir}`")).collect();
         if !too_large.is_empty() && self.said.insert(("too large", 0)) {

@@ -1,5 +1,6 @@
 //! Input files. Each is checked and read once, even if many tasks name it in different ways.
 
+use std::cell::LazyCell;
 use std::collections::{BTreeSet, HashMap};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
@@ -147,10 +148,49 @@ impl Files {
         let is_it = |(file, _)| self.same.get(&file) == Some(&number);
         path.symlink_metadata().is_err() || look(path).is_ok_and(is_it)
     }
+    /// Returns the first symbolic link that leads to an input, but not within one. Tasks have two files then.
+    pub(super) fn link_between(&self) -> Option<PathBuf> {
+        let inputs =
+            || self.known.keys().map(|path| text::to_path(path).components().collect::<PathBuf>());
+        let real = LazyCell::new(|| {
+            let plain = inputs().filter(|path| !path.is_symlink());
+            plain.filter_map(|path| path.canonicalize().ok()).collect::<BTreeSet<_>>()
+        });
+        let is_split = |link: &PathBuf| {
+            let Ok(to) = link.canonicalize() else { return false };
+            let from = link.with_file_name(".").canonicalize().unwrap_or_default();
+            let text = link.read_link().unwrap_or_default();
+            let up = text.iter().filter(|name| *name == "..").count();
+            let stays_in = |inner: &Path| text.is_relative() && up <= inner.iter().count();
+            to.ancestors()
+                .filter(|path| real.contains(*path))
+                .last()
+                .is_some_and(|input| !from.strip_prefix(input).is_ok_and(stays_in))
+        };
+        inputs().flat_map(links).filter(is_split).min()
+    }
     /// Returns the paths as first given, by number; directories end with `/`.
     pub(super) fn paths(&self) -> &[String] {
         &self.paths
     }
+}
+
+/// Returns the symbolic links at or below a path, among its first entries.
+fn links(top: PathBuf) -> Vec<PathBuf> {
+    let kind = top.symlink_metadata().map(|meta| meta.file_type());
+    let (mut open, mut found) = (vec![(top, kind)], Vec::new());
+    for _ in 0..MOST_FILES {
+        match open.pop() {
+            Some((path, Ok(kind))) if kind.is_symlink() => found.push(path),
+            Some((path, Ok(kind))) if kind.is_dir() => {
+                let entries = path.read_dir().into_iter().flatten().flatten();
+                open.extend(entries.map(|entry| (entry.path(), entry.file_type())));
+            }
+            Some(_) => {}
+            None => break,
+        }
+    }
+    found
 }
 
 /// Returns true for a file, a directory, and a link whose target cannot be reached.

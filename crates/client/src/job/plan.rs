@@ -218,6 +218,12 @@ impl Plan {
         self.files.unreadable.as_ref()
     }
 
+    /// Returns a symbolic link from one input to another one, if the changes of tasks are collected. They get a copy in its
+    /// place, and may remove the only real file as a duplicate.
+    pub fn copied_link(&self) -> Option<std::path::PathBuf> {
+        self.step.outputs.iter().any(Output::is_changes).then(|| self.files.link_between())?
+    }
+
     /// Calls `look` with every task as it will run, in order, until it returns false.
     pub fn each(&self, look: &mut dyn FnMut(PlannedTask) -> bool) -> Result<(), JobError> {
         self.walk(&mut |task| Ok(look(self.view(task))))

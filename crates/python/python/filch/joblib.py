@@ -13,6 +13,7 @@ import contextvars
 import functools
 import math
 import sys
+import time
 from collections.abc import Callable
 from concurrent.futures import Future, ThreadPoolExecutor
 from typing import Any
@@ -46,7 +47,7 @@ class FilchBackend(AutoBatchingMixin, ParallelBackendBase):
         self._most: int | None = None
         #: Time that the calls of the latest batch took in their worker, if that is known.
         self._seconds: float | None = None
-        #: Least time from the submit of a batch to its results.
+        #: Least time that it took to send a batch.
         self._shortest = math.inf
         #: Has the settings of `decimal` and NumPy that the caller of `Parallel` has. Later batches are sent by another thread.
         self._context = contextvars.Context()
@@ -89,11 +90,13 @@ class FilchBackend(AutoBatchingMixin, ParallelBackendBase):
         if any((task := task_in(one)) and any(task.options.values()) for one, _, _ in func.items[:1]):
             _worker.tell("the options of a task do not count under joblib: give them to parallel_config()")
         func.items = [(_main.each_alone, (func.items,), {})]
+        began = time.perf_counter()
         try:
             future = self._context.copy().run(self._pool.submit, func)
         except Exception as error:  # Later batches are sent in callbacks, whose errors nobody sees.
             future = Future()
             future.set_exception(error)
+        self._shortest = min(self._shortest, time.perf_counter() - began)
         if callback is not None:
             future.add_done_callback(functools.partial(_hand_over, self._callbacks, callback))
         return future
@@ -106,8 +109,7 @@ class FilchBackend(AutoBatchingMixin, ParallelBackendBase):
         return results
 
     def batch_completed(self, batch_size: int, duration: float) -> None:
-        """Leaves out what every batch costs outside of its calls, as for large global variables: smaller ones would only make that worse."""
-        self._shortest = min(self._shortest, duration)
+        """Leaves out what it costs to send any batch, as for large global variables: smaller ones would only make that worse."""
         fixed = self._shortest * 4 * self._count  # Each waits for the others, of which joblib sends two for a slot; and times vary.
         super().batch_completed(batch_size, max(self._seconds or duration, duration - fixed))
 
@@ -120,6 +122,7 @@ class FilchBackend(AutoBatchingMixin, ParallelBackendBase):
             self._pool = None
         self._callbacks.shutdown(wait=False)
         self._shortest = math.inf
+        self.reset_batch_stats()
 
     def abort_everything(self, ensure_ready: bool = True) -> None:
         """A batch has failed: the others are not wanted any more."""
