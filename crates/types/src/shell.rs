@@ -2,11 +2,13 @@
 //! this module knows what a character means to a shell.
 
 mod scan;
+mod words;
 
 pub use scan::{alternatives, is_line, joined, may_have_pipe, pieces, quote, variables};
+pub use words::{Word, words};
 
 use crate::paths;
-use crate::template::{Context, Part, Template, is_wild, push_quoted};
+use crate::template::{Context, Part, Template, push_quoted};
 
 /// Maximum number of variables with values. Further values stand in the line itself.
 const VARIABLES: usize = 1000;
@@ -82,64 +84,6 @@ fn fill(
         out.push_str(text);
     }
     out
-}
-
-/// A word of a line, without its quotes.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Word {
-    /// The text. If it is a pattern, quoted wildcards are in brackets.
-    pub text: Template,
-    /// True if it has wildcards outside of quotes.
-    pub is_pattern: bool,
-    /// True if it has a brace outside of quotes, as in `{a,b}`.
-    pub has_braces: bool,
-    /// True if it begins in the home directory; `text` is the path there.
-    pub in_home: bool,
-    /// True if output goes there: `> word`.
-    pub is_written: bool,
-    /// True if it is the program of a command.
-    pub is_program: bool,
-}
-
-/// Returns the words of a line, also those of commands within words, but not those that depend on more than the
-/// values of `variable`.
-pub fn words(line: &Template, variable: &dyn Fn(&str) -> Option<String>) -> Vec<Word> {
-    let (mut reader, mut words) = (Reader::default(), Words::default());
-    for part in &line.0 {
-        let Part::Text(text) = part else {
-            (reader.escaped, reader.in_word) = (false, true);
-            words.part(part);
-            continue;
-        };
-        for (at, c) in text.char_indices() {
-            let rest = &text[at + c.len_utf8()..];
-            match reader.read(c, rest) {
-                CharRole::Text { quoted } => words.letter(c, quoted),
-                CharRole::Syntax => words.open.begun = true,
-                CharRole::Space => words.end(),
-                CharRole::Output => {
-                    words.end();
-                    // Who appends needs what is there.
-                    words.writes = !rest.starts_with('>') && !text[..at].ends_with('>');
-                }
-                CharRole::End => words.end_command(),
-                CharRole::Unknown => words.open.is_unknown = true,
-                CharRole::Inner => {
-                    words.open.is_unknown |= reader.begins;
-                    words.end_command();
-                    words.open.is_unknown = !reader.begins;
-                }
-                CharRole::Home => (words.open.begun, words.open.in_home) = (true, true),
-                CharRole::Variable(name) => match variable(name) {
-                    Some(value) => value.chars().for_each(|c| words.letter(c, true)),
-                    None => words.open.is_unknown = true,
-                },
-                CharRole::Skipped => {}
-            }
-        }
-    }
-    words.end_command();
-    words.found
 }
 
 /// Context of a position in a line.
@@ -443,101 +387,6 @@ fn here(text: &str) -> Inside {
     Inside::Here { end: word.replace(is_quote, ""), quoted: word.contains(is_quote) }
 }
 
-/// Word that is being read.
-#[derive(Default)]
-struct OpenWord {
-    text: Vec<Part>,
-    /// The same with quoted wildcards in brackets.
-    pattern: Vec<Part>,
-    begun: bool,
-    is_wild: bool,
-    has_braces: bool,
-    is_unknown: bool,
-    in_home: bool,
-}
-
-/// Words of a line as they are found.
-#[derive(Default)]
-struct Words {
-    open: OpenWord,
-    found: Vec<Word>,
-    /// Number of words that the present command has so far, and true if it begins with `for` or `case`.
-    count: usize,
-    takes_in: bool,
-    /// True if the present command has its program, behind words such as `NAME=VALUE`.
-    has_program: bool,
-    /// True if the next word is written to.
-    writes: bool,
-}
-
-fn push(to: &mut Vec<Part>, c: char) {
-    match to.last_mut() {
-        Some(Part::Text(text)) => text.push(c),
-        _ => to.push(Part::Text(c.to_string())),
-    }
-}
-
-/// Words that belong to the shell at the start of a command.
-const KEYWORDS: [&str; 12] =
-    ["case", "do", "done", "elif", "else", "esac", "fi", "for", "if", "then", "until", "while"];
-
-impl Words {
-    fn part(&mut self, part: &Part) {
-        self.open.begun = true;
-        self.open.text.push(part.clone());
-        self.open.pattern.push(part.clone());
-    }
-
-    fn letter(&mut self, c: char, quoted: bool) {
-        self.open.begun = true;
-        self.open.has_braces |= c == '{' && !quoted;
-        push(&mut self.open.text, c);
-        if is_wild(c) && quoted {
-            ['[', c, ']'].into_iter().for_each(|c| push(&mut self.open.pattern, c));
-        } else {
-            self.open.is_wild |= is_wild(c);
-            push(&mut self.open.pattern, c);
-        }
-    }
-
-    fn end(&mut self) {
-        let OpenWord { text, pattern, begun, is_wild, has_braces, is_unknown, in_home } =
-            std::mem::take(&mut self.open);
-        if !begun {
-            return;
-        }
-        self.count += 1;
-        let is_written = std::mem::take(&mut self.writes);
-        let text = Template(if is_wild { pattern } else { text });
-        if self.count == 1 {
-            self.takes_in = text.is_text("for") || text.is_text("case");
-        }
-        // `for x in` is the language of the shell.
-        let is_keyword = self.count == 1 && KEYWORDS.iter().any(|word| text.is_text(word));
-        let is_language = is_keyword || self.takes_in && self.count == 3 && text.is_text("in");
-        if is_keyword && !self.takes_in {
-            self.count = 0;
-        }
-        let sets = matches!(text.0.first(), Some(Part::Text(text)) if text.contains('='));
-        let is_program = !sets && !std::mem::replace(&mut self.has_program, true);
-        if !is_unknown && !is_language && !text.0.is_empty() {
-            self.found.push(Word {
-                text,
-                is_pattern: is_wild,
-                has_braces,
-                in_home,
-                is_written,
-                is_program,
-            });
-        }
-    }
-
-    fn end_command(&mut self) {
-        self.end();
-        (self.count, self.writes, self.has_program) = (0, false, false);
-    }
-}
-
 /// Returns the line that runs a program with these arguments.
 pub fn line(argv: &[Template]) -> Template {
     let mut parts = Vec::new();
@@ -642,47 +491,5 @@ mod tests {
         assert_eq!(printed("printf '<%s>' {}", &["a b", "it's"]), "<a b><it's>");
         assert_eq!(printed("printf '<%s>' {1} {3} \"{2}\"", &["a b", "c"]), "<a b><c>");
         assert_eq!(printed("printf '<%s>' \"{}\" '{}'", &["a b", "c", "d"]), "<a b c d><a b c d>");
-    }
-
-    fn of(line: &str) -> Vec<String> {
-        let variable = |name: &str| (name == "REF").then(|| "ref/hg38.fa".to_owned());
-        let show = |word: Word| {
-            let part = |p: &Part| match p {
-                Part::Text(text) => text.clone(),
-                _ => "{}".to_owned(),
-            };
-            let text: String = word.text.0.iter().map(part).collect();
-            let home = if word.in_home { "~/" } else { "" };
-            let written = if word.is_written { ">" } else { "" };
-            format!("{written}{}{home}{text}", if word.is_pattern { "*:" } else { "" })
-        };
-        words(&Template::parse(line).unwrap(), &variable).into_iter().map(show).collect()
-    }
-
-    #[test]
-    fn programs_of_a_line() {
-        let all = words(&Template::literal("LC_ALL=C sort 'a|b' | uniq -c; ./x & (wc)"), &|_| None);
-        let programs = all.iter().filter(|word| word.is_program).map(|word| word.text.to_string());
-        assert_eq!(programs.collect::<Vec<_>>(), ["sort", "uniq", "./x", "wc"]);
-    }
-
-    #[test]
-    fn words_without_their_quotes() {
-        for (line, want) in [
-            ("grep -h host{} logs/*.log | wc -l", "grep -h host{} *:logs/*.log wc -l"),
-            ("cp {} kept/; x < in >> out/{/}.n 2>&1", "cp {} kept/ x in out/{}.n 2 1"),
-            ("ls 'ab' \"c*\" d\\* 'e*'*", "ls ab c* d* *:e[*]*"),
-            ("echo \"$(cat x/*.y)\" `ls z`; w", "echo cat *:x/*.y ls z w"),
-            (
-                "echo $((3 * {})) ${NOT_SET:-a b} $1 $REF ${REF}.fai end",
-                "echo ref/hg38.fa ref/hg38.fa.fai end",
-            ),
-            ("cat ~/a \"$HOME/b\" ${HOME}/c x~/d", "cat ~/a ~/b ~/c x~/d"),
-            ("for i in 1 d; do x in; done", "i 1 d x in"),
-            ("(cd d && ls); f # isn't it", "cd d ls f"),
-            ("cat <<E > out\nno word\nE\nls", "cat E >out ls"),
-        ] {
-            assert_eq!(of(line).join(" "), want, "{line}");
-        }
     }
 }
