@@ -314,11 +314,15 @@ fn a_job_makes_no_room_while_its_submit_may_come_back() {
     let job = n.jobs().unwrap()[0].job.to_string();
     n.kill();
     n.restart();
-    n.shell(&format!("touch go; filch wait {job}")).run().ok();
+    n.shell("touch go").run().ok();
+    n.succeeded(&job, LONG);
+    until("it is delivered", LONG, || check(n.work().join("out").exists(), "no `out`"));
     disk::fill(&n.data().join("ballast"));
     submit(n, 2);
     let again = submit(n, 1);
     assert!(again.contains(&job), "{again}");
+    n.filch(["wait", &job]).run().ok();
+    assert_eq!(n.shell("filch run echo room").run().ok().text(), "room\n");
     n.kill();
 }
 

@@ -137,7 +137,8 @@ impl Ended {
 
     /// Takes note that all results of a job that is over have reached somebody.
     pub fn fetched(&mut self, job: JobId, now_ms: u64) {
-        self.add(job, now_ms);
+        // Whoever was waited for after a restart is back.
+        self.add(job, now_ms).in_use = Instant::now();
         self.set_seen(job, true);
     }
 
