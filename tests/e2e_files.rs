@@ -1626,14 +1626,59 @@ fn a_write_protected_file_stays_unless_the_task_got_it_or_protects_its_own() {
 }
 
 #[test]
+fn collect_names_a_link_that_becomes_a_second_file() {
+    let c = Cluster::start(1);
+    let line = "mkdir d e f; touch a d/b f/c; ln -s $PWD/f/c f/whole; ln -s a best; ln -s b d/in; ln -s ../d/b e/out
+        for words in 'ls a best' 'ls d e' 'ls best d' 'ls a e' '-i . ls a best d e' 'ls f'; do
+            echo $(filch run --collect $words 2>&1 | grep -o '`.*` is a link'); done";
+    transcript(
+        &c.nodes[0],
+        &[(
+            line,
+            "`best` is a link\n`e/out` is a link\n\n\n`./f/whole` is a link\n`f/whole` is a link\n",
+        )],
+    );
+    c.down();
+}
+
+#[test]
+fn collect_changes_no_input_whose_new_place_cannot_be_written() {
+    let c = Cluster::start(1);
+    let lines = [
+        ("mkdir big; ln -s big store; echo real >a", ""),
+        ("filch run --collect 'mv a store/ && ln -s store/a a'; echo $?; cat a", "125\nreal\n"),
+        ("filch run --collect 'cp a store/ && : >a'; echo $?; cat a", "125\nreal\n"),
+        (
+            "filch run --collect 'mv a big/ && ln -s big/a a' && readlink a && cat a",
+            "big/a\nreal\n",
+        ),
+        (
+            "filch run --collect 'gzip big/a; ln -sf big/a.gz a' && ls big && zcat <a",
+            "a.gz\nreal\n",
+        ),
+    ];
+    transcript(&c.nodes[0], &lines);
+    c.down();
+}
+
+#[test]
+fn old_files_in_a_directory_with_a_placeholder_are_told_also_if_all_tasks_share_it() {
+    let c = Cluster::start(1);
+    let line = "touch a b; for n in 1 2; do
+        filch map -o 'o/{2}/' cp {1} o/{2}/ ::: a b ::: x 2>&1 | grep -c '`o/x/`'; done";
+    transcript(&c.nodes[0], &[(line, "0\n1\n")]);
+    c.down();
+}
+
+#[test]
 fn collect_keeps_a_file_whose_duplicate_is_a_link_to_it() {
     let c = Cluster::start(1);
     let lines = [
         ("mkdir d e; echo real >d/a; ln -s d/a best; ln -s d now; ln -s $PWD/d/a e/whole", ""),
         (
             "for line in 'cmp best d/a && rm d/a' 'cmp now/a d/a && rm d/a' 'ls e; rm -r d' 'ls best; ln -sf ../best d/a'; do
-                filch run --collect \"$line\" 2>&1 | grep -o '`[a-z/]*` leads to it'; done; cat d/a",
-            "`best` leads to it\n`now/a` leads to it\n`e/whole` leads to it\n`work/best` leads to it\nreal\n",
+                filch run --collect \"$line\" 2>&1 | grep -o '`[a-z/.]*` leads to it'; done; cat d/a",
+            "`best` leads to it\n`now/a` leads to it\n`e/whole` leads to it\n`../best` leads to it\nreal\n",
         ),
         ("filch run --collect 'cmp best d/a && rm best' && ls", "d\ne\nnow\n"),
         ("filch run --collect rm -r d e && ls", "now\n"),

@@ -114,18 +114,12 @@ impl Plan {
     }
 
     /// Returns an output that has files here already which its task need not make again: a directory, a pattern, or a file that may be
-    /// missing. Not a file among its inputs, nor a directory that all tasks add to.
+    /// missing. Not a file among its inputs, nor a directory without a placeholder, which all tasks add to.
     pub fn may_stay(&self) -> Option<String> {
         let to = Place::new(&self.target());
-        let ends = [0, self.count().saturating_sub(1)].map(|index| self.task(index).ok());
-        let is_shared = |path: &str| {
-            let has =
-                |task: &PlannedTask| task.outputs.iter().any(|o| o.trim_end_matches('/') == path);
-            ends.iter().flatten().all(has)
-        };
         let is_here = |output: &Output, path: &str| match output.kind {
             OutputKind::Path if !output.optional => to.has(OutputKind::Directory, path),
-            OutputKind::Directory if is_shared(path) => false,
+            OutputKind::Directory if !output.path.varies() => false,
             kind => to.has(kind, path),
         };
         self.first_output(is_here, |output, path, task| {

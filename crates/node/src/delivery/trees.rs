@@ -1,5 +1,7 @@
 //! Unpacks directories that tasks made into the submitter's directory. Several tasks may add files
 //! to one directory, but not the same file with different contents.
+//!
+//! New files come first. Inputs are replaced or removed afterwards, because what a task has made of them may be among what cannot be written.
 
 use std::cell::LazyCell;
 use std::collections::BTreeSet;
@@ -10,27 +12,22 @@ use filch_exec::tree::{self, Node};
 use filch_types::{Content, Mode, paths, text};
 
 use super::Destination;
-use super::collect::Left;
 use super::target::{DeliverError, Target, unreadable};
 use super::write::{Outcome, TaskOutputs};
 
+/// What has become of an entry: its length, if a file or link is in its place now.
+type Made = Result<Option<u64>, DeliverError>;
+
 /// Unpacks a directory that this task made. Blocks.
 pub(super) fn write(target: &mut Target, from: &TaskOutputs<'_>, out: &mut Outcome) {
-    let TaskOutputs { left: Left { task, file, .. }, declared, makers, tools, manifest, .. } = from;
-    let maker = (*manifest, *task);
-    let problem = |why: String| (file.path.clone(), why);
-    let packed: Box<dyn Read + '_> = match &file.content {
-        Content::Inline(bytes) => Box::new(Cursor::new(bytes)),
-        Content::Blob(blob) => match tools.store.open_read(blob.id, 0) {
-            Ok(reader) => Box::new(reader),
-            Err(e) => {
-                return out.problems.push(problem(format!("`{}`: {}", file.path, unreadable(&e))));
-            }
-        },
-    };
+    let (file, declared) = (&from.left.file, from.declared);
     let dir = match paths::place(&file.path) {
         Ok((dir, _)) => dir,
-        Err(e) => return out.problems.push(problem(e.to_string())),
+        Err(e) => return out.problems.push((file.path.clone(), e.to_string())),
+    };
+    let packed = match open(from) {
+        Ok(packed) => packed,
+        Err(e) => return out.note(file, Err(e)),
     };
     let dir = if dir == "." { "" } else { &dir };
     let at = text::to_path(dir);
@@ -41,78 +38,161 @@ pub(super) fn write(target: &mut Target, from: &TaskOutputs<'_>, out: &mut Outco
         false => Err(from.undeclared(&file.path)),
     };
     out.note(file, made.map(|()| None));
-    let (mut removed, may_go) = (BTreeSet::new(), may_go(from));
-    let read = tree::each(packed, &mut |inner, mode, node| {
+    let (mut replaced, mut removed) = (BTreeSet::new(), BTreeSet::new());
+    each(packed, from, out, &mut |inner, mode, node| {
         let place = at.join(inner);
         let path = &*text::from_path(&place);
-        target.expect(*task, declared, &makers.sent, &place);
-        let may = |content, there| makers.note(path, maker, content, there);
-        let named = from.check_name(target, path);
-        let made = match node {
-            _ if !declared.has_entry(&at, inner, &node) => Err(from.undeclared(path)),
-            Node::Directory if named.is_err() && target.leads_here(path) => Ok(None),
-            _ if named.is_err() => named.map(|()| None),
-            Node::Directory => target.directory(path, Mode::of(mode)).map(|()| None),
-            Node::Link(to) => may_go(&place, &BTreeSet::new())
-                .and_then(|()| target.link(path, &to, &may))
-                .map(|_| Some(0)),
-            Node::Removed => {
-                removed.insert(place.clone());
-                Ok(None)
-            }
-            Node::File(bytes, len) => {
-                target.write_from(path, Mode::of(mode), bytes, &may).map(|_| Some(len))
-            }
+        if !declared.has_entry(&at, inner, &node) {
+            return Err(from.undeclared(path));
+        }
+        if let Err(e) = from.check_name(target, path) {
+            let is_here = matches!(node, Node::Directory) && target.leads_here(path);
+            return if is_here { Ok(None) } else { Err(e) };
+        }
+        let is_input = || from.guards(&place) && target.has(path) && !target.has_written(path);
+        match node {
+            Node::Removed => removed.insert(place.clone()),
+            Node::File(..) | Node::Link(_) if is_input() => replaced.insert(place.clone()),
+            node => return entry(target, from, &place, mode, node),
         };
-        out.note(file, made);
+        Ok(None)
+    });
+    if !replaced.is_empty() {
+        replace(target, from, &at, &replaced, out);
+    }
+    remove(target, from, &removed, out);
+}
+
+/// Opens the archive of the directory.
+fn open<'a>(from: &TaskOutputs<'a>) -> Result<Box<dyn Read + 'a>, DeliverError> {
+    let file = &from.left.file;
+    match &file.content {
+        Content::Inline(bytes) => Ok(Box::new(Cursor::new(bytes))),
+        Content::Blob(blob) => match from.tools.store.open_read(blob.id, 0) {
+            Ok(reader) => Ok(Box::new(reader)),
+            Err(e) => Err(DeliverError::new(&file.path, unreadable(&e))),
+        },
+    }
+}
+
+/// Calls `take` with each entry of an archive, and counts what it returns.
+fn each(
+    packed: impl Read,
+    from: &TaskOutputs<'_>,
+    out: &mut Outcome,
+    take: &mut dyn FnMut(&Path, u32, Node<'_>) -> Made,
+) {
+    let file = &from.left.file;
+    let read = tree::each(packed, &mut |inner, mode, node| {
+        out.note(file, take(inner, mode, node));
         Ok(())
     });
     let failed = |e: io::Error| match e.kind() {
         io::ErrorKind::InvalidInput => from.refused(&file.path, e),
         _ => DeliverError::new(&file.path, e),
     };
-    out.problems.extend(read.err().map(|e| problem(failed(e).to_string())));
-    remove(target, from, &removed, out);
+    out.note(file, read.map(|_| None).map_err(failed));
+}
+
+/// Writes a directory, link or file that has been checked.
+fn entry(
+    target: &mut Target,
+    from: &TaskOutputs<'_>,
+    place: &Path,
+    mode: u32,
+    node: Node<'_>,
+) -> Made {
+    let (task, path) = (from.left.task, &*text::from_path(place));
+    target.expect(task, from.declared, &from.makers.sent, place);
+    let may = |content, there| from.makers.note(path, (from.manifest, task), content, there);
+    match node {
+        Node::Directory => target.directory(path, Mode::of(mode)).map(|()| None),
+        Node::Link(to) => target.link(path, &to, &may).map(|_| Some(0)),
+        Node::File(bytes, len) => {
+            target.write_from(path, Mode::of(mode), bytes, &may).map(|_| Some(len))
+        }
+        Node::Removed => Ok(None),
+    }
+}
+
+/// Writes the entries of the directory `at` that take the place of these inputs.
+fn replace(
+    target: &mut Target,
+    from: &TaskOutputs<'_>,
+    at: &Path,
+    inputs: &BTreeSet<PathBuf>,
+    out: &mut Outcome,
+) {
+    let packed = match open(from) {
+        Ok(packed) => packed,
+        Err(e) => return out.note(&from.left.file, Err(e)),
+    };
+    // A log that all tasks write must not keep them from changing their inputs. A link leaves nothing of one, so any problem counts for it.
+    let has_problems = out.problems.len() > from.problems_before;
+    let has_failures = out.failures() > from.failures_before;
+    each(packed, from, out, &mut |inner, mode, node| {
+        let place = at.join(inner);
+        let spare = || target.spare(&text::from_path(&place), "changed").map(|()| None);
+        match &node {
+            // An archive may have a path twice.
+            _ if !inputs.contains(&place) || !from.declared.has_entry(at, inner, &node) => Ok(None),
+            Node::File(..) if has_failures => spare(),
+            Node::Link(_) if has_problems => spare(),
+            Node::Link(to) if from.leads_to(&place.with_file_name(to), &place) => {
+                Err(only_real_one(&place, to))
+            }
+            _ => entry(target, from, &place, mode, node),
+        }
+    });
 }
 
 /// Removes what a task has removed, each directory after its content.
 fn remove(target: &mut Target, from: &TaskOutputs<'_>, all: &BTreeSet<PathBuf>, out: &mut Outcome) {
-    let TaskOutputs { left, declared, makers, .. } = from;
-    let may_go = may_go(from);
+    let TaskOutputs { left, to, declared, makers, tools, .. } = from;
+    let aliases = LazyCell::new(|| makers.sent.aliases(&tools.store, &to.dir, declared));
+    let kept_alias = |file: &Path| {
+        let mut aliases = aliases.iter().filter_map(|of_input| of_input.get(file)).flatten();
+        aliases.find(|alias| !all.contains(*alias) && from.leads_to(alias, file))
+    };
     for place in all.iter().rev() {
         let path = &*text::from_path(place);
         target.expect(left.task, declared, &makers.sent, place);
         let gone = if makers.has(path) || declared.is_from_elsewhere(place) {
             Ok(())
         } else if out.problems.len() > from.problems_before {
-            // What a task made of a file that it removed may be among what could not be written.
-            target.spare(path)
+            target.spare(path, "removed")
         } else if !declared.was_sent(place) && !target.leads_here(path) {
             // Of what is around the files that were sent, a task can remove directories, not links.
             Ok(())
+        } else if from.guards(place)
+            && let Some(alias) = kept_alias(place)
+        {
+            Err(only_real_one(place, alias))
         } else {
-            may_go(place, all).and_then(|()| target.remove(path))
+            target.remove(path)
         };
         out.note(&left.file, gone.map(|()| None));
     }
 }
 
-/// Returns a check that fails for a file which the task also got by way of a symbolic link, unless that is among what it has removed.
-/// It saw two files, and may have taken the only real one for a duplicate.
-fn may_go(
-    from: &TaskOutputs<'_>,
-) -> impl Fn(&Path, &BTreeSet<PathBuf>) -> Result<(), DeliverError> {
-    let TaskOutputs { to, declared, makers, tools, .. } = from;
-    let aliases = LazyCell::new(|| makers.sent.aliases(&tools.store, &to.dir, declared));
-    move |file, removed| {
-        if to.read_ms == Destination::FORCE || to.only_adds || !declared.was_sent(file) {
-            return Ok(());
-        }
-        let mut aliases = aliases.iter().filter_map(|of_input| of_input.get(file)).flatten();
-        let Some(alias) = aliases.find(|alias| !removed.contains(*alias)) else { return Ok(()) };
-        let (file, alias) = (file.display(), alias.display());
-        Err(DeliverError::Changed(format!(
-            "`{file}` stays, though a task removed it: `{alias}` leads to it by a link, where the task had a copy"
-        )))
+/// Returns the error for a file that a task also got by way of a symbolic link, and may have taken for a duplicate.
+fn only_real_one(file: &Path, alias: &Path) -> DeliverError {
+    let (file, alias) = (file.display(), alias.display());
+    DeliverError::Changed(format!(
+        "`{file}` stays, though a task removed it: `{alias}` leads to it by a link, where the task had a copy"
+    ))
+}
+
+impl TaskOutputs<'_> {
+    /// Returns true if what is at this path went along from here, and nobody has forced its replacement.
+    fn guards(&self, path: &Path) -> bool {
+        self.to.read_ms != Destination::FORCE && !self.to.only_adds && self.declared.was_sent(path)
+    }
+
+    /// Returns true if `alias` leads to `file` now, which is no link itself.
+    fn leads_to(&self, alias: &Path, file: &Path) -> bool {
+        let [alias, file] = [alias, file].map(|path| self.to.dir.join(path));
+        !file.is_symlink()
+            && alias.canonicalize().is_ok_and(|real| Some(real) == file.canonicalize().ok())
     }
 }

@@ -264,17 +264,18 @@ impl Target {
         unlinkat(&place.dir, &*place.name, AtFlags::empty()).map_err(|e| place.failed(e))
     }
 
-    /// Returns an error if there is something of this path, which a task has removed and which stays.
-    pub fn spare(&self, path: &str) -> Result<(), DeliverError> {
+    /// Returns an error if there is something of this path, to which a task has `done` something and which stays.
+    pub fn spare(&self, path: &str, done: &str) -> Result<(), DeliverError> {
         if !self.has(path) {
             return Ok(());
         }
-        let why = "a task removed it, but it stays here: not all files of that task were written";
+        let why =
+            format!("a task {done} it, but it stays here: not all files of that task were written");
         Err(DeliverError::new(path, why))
     }
 
     /// Returns true if there is something of this path, also by way of links.
-    fn has(&self, path: &str) -> bool {
+    pub(super) fn has(&self, path: &str) -> bool {
         statat(&self.dir, &*text::to_path(path), AtFlags::SYMLINK_NOFOLLOW).is_ok()
     }
 
