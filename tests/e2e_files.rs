@@ -1647,6 +1647,14 @@ fn collect_changes_no_input_whose_new_place_cannot_be_written() {
     let lines = [
         ("mkdir big; ln -s big store; echo real >a", ""),
         ("filch run --collect 'mv a store/ && ln -s store/a a'; echo $?; cat a", "125\nreal\n"),
+        (
+            "touch big/all; filch run --collect 'cat a >>store/all && : >a'; rm big/all; cat a",
+            "real\n",
+        ),
+        (
+            "echo x >x; echo y >y; filch map --collect 'cat {} >>all && : >{}' ::: x y; sort all x y",
+            "x\ny\n",
+        ),
         ("filch run --collect 'cp a store/ && : >a'; echo $?; cat a", "125\nreal\n"),
         (
             "filch run --collect 'mv a big/ && ln -s big/a a' && readlink a && cat a",
@@ -1680,6 +1688,7 @@ fn collect_keeps_a_file_whose_duplicate_is_a_link_to_it() {
                 filch run --collect \"$line\" 2>&1 | grep -o '`[a-z/.]*` leads to it'; done; cat d/a",
             "`best` leads to it\n`now/a` leads to it\n`e/whole` leads to it\n`../best` leads to it\nreal\n",
         ),
+        ("ln -s d/a l; ln -s l m; filch run --collect 'cmp d/a m && rm d/a l'; rm m; cat d/a", "real\n"),
         ("filch run --collect 'cmp best d/a && rm best' && ls", "d\ne\nnow\n"),
         ("filch run --collect rm -r d e && ls", "now\n"),
     ];

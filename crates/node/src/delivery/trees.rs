@@ -1,7 +1,7 @@
 //! Unpacks directories that tasks made into the submitter's directory. Several tasks may add files
 //! to one directory, but not the same file with different contents.
 //!
-//! New files come first. Inputs are replaced or removed afterwards, because what a task has made of them may be among what cannot be written.
+//! Inputs are shortened, replaced by links or removed last, because what a task has made of them may be among what cannot be written.
 
 use std::cell::LazyCell;
 use std::collections::BTreeSet;
@@ -49,10 +49,17 @@ pub(super) fn write(target: &mut Target, from: &TaskOutputs<'_>, out: &mut Outco
             let is_here = matches!(node, Node::Directory) && target.leads_here(path);
             return if is_here { Ok(None) } else { Err(e) };
         }
-        let is_input = || from.guards(&place) && target.has(path) && !target.has_written(path);
+        let is_input_of = |least: u64| {
+            from.guards(&place)
+                && from.to.dir.join(&place).symlink_metadata().is_ok_and(|old| old.len() >= least)
+                && !target.has_written(path)
+        };
         match node {
             Node::Removed => removed.insert(place.clone()),
-            Node::File(..) | Node::Link(_) if is_input() => replaced.insert(place.clone()),
+            Node::File(_, len) if is_input_of(len.saturating_add(1)) => {
+                replaced.insert(place.clone())
+            }
+            Node::Link(_) if is_input_of(0) => replaced.insert(place.clone()),
             node => return entry(target, from, &place, mode, node),
         };
         Ok(None)
@@ -127,16 +134,16 @@ fn replace(
         Ok(packed) => packed,
         Err(e) => return out.note(&from.left.file, Err(e)),
     };
-    // A log that all tasks write must not keep them from changing their inputs. A link leaves nothing of one, so any problem counts for it.
+    // A link needs the other files in their places; else it is enough that they are beside them.
     let has_problems = out.problems.len() > from.problems_before;
-    let has_failures = out.failures() > from.failures_before;
+    let lacks_files = out.missing() > from.missing_before;
     each(packed, from, out, &mut |inner, mode, node| {
         let place = at.join(inner);
         let spare = || target.spare(&text::from_path(&place), "changed").map(|()| None);
         match &node {
             // An archive may have a path twice.
             _ if !inputs.contains(&place) || !from.declared.has_entry(at, inner, &node) => Ok(None),
-            Node::File(..) if has_failures => spare(),
+            Node::File(..) if lacks_files => spare(),
             Node::Link(_) if has_problems => spare(),
             Node::Link(to) if from.leads_to(&place.with_file_name(to), &place) => {
                 Err(only_real_one(&place, to))
@@ -154,7 +161,10 @@ fn remove(target: &mut Target, from: &TaskOutputs<'_>, all: &BTreeSet<PathBuf>, 
         let mut aliases = aliases.iter().filter_map(|of_input| of_input.get(file)).flatten();
         aliases.find(|alias| !all.contains(*alias) && from.leads_to(alias, file))
     };
-    for place in all.iter().rev() {
+    // Before any link on the way is gone.
+    let kept =
+        Vec::from_iter(all.iter().map(|place| from.guards(place).then(|| kept_alias(place))?));
+    for (place, alias) in all.iter().zip(kept).rev() {
         let path = &*text::from_path(place);
         target.expect(left.task, declared, &makers.sent, place);
         let gone = if makers.has(path) || declared.is_from_elsewhere(place) {
@@ -164,9 +174,7 @@ fn remove(target: &mut Target, from: &TaskOutputs<'_>, all: &BTreeSet<PathBuf>, 
         } else if !declared.was_sent(place) && !target.leads_here(path) {
             // Of what is around the files that were sent, a task can remove directories, not links.
             Ok(())
-        } else if from.guards(place)
-            && let Some(alias) = kept_alias(place)
-        {
+        } else if let Some(alias) = alias {
             Err(only_real_one(place, alias))
         } else {
             target.remove(path)

@@ -28,9 +28,9 @@ pub struct Outcome {
 }
 
 impl Outcome {
-    /// Returns the number of problems that are not about files which somebody else has made.
-    pub(super) fn failures(&self) -> u64 {
-        (self.problems.len() as u64).saturating_sub(self.clashes + self.changed)
+    /// Returns the number of files that are neither in their place nor beside it.
+    pub(super) fn missing(&self) -> u64 {
+        (self.problems.len() as u64).saturating_sub(self.changed)
     }
 
     /// Counts what has become of an output, or of an entry in it. `written` has the length if that is a file.
@@ -79,7 +79,7 @@ pub async fn write_somehow(
         all.files += written.files;
         all.bytes = all.bytes.saturating_add(written.bytes);
         // A second try changes nothing about files that somebody else has made.
-        if last || written.failures() == 0 {
+        if last || written.missing() == written.clashes {
             all.may_pass = may_pass && !written.problems.is_empty();
             all.problems = written.problems;
             (all.clashes, all.changed) = (written.clashes, written.changed);
@@ -102,8 +102,8 @@ pub(super) struct TaskOutputs<'a> {
     may_clash: bool,
     /// Number of problems before the first file of the task.
     pub(super) problems_before: usize,
-    /// Number of [failures](Outcome::failures) among them.
-    pub(super) failures_before: u64,
+    /// Number of [missing](Outcome::missing) files among them.
+    pub(super) missing_before: u64,
     pub(super) tools: &'a Tools,
 }
 
@@ -158,7 +158,7 @@ fn write_all(
         let declared = of_task.first().map(|left| declarations.declared(left.task));
         // What removes inputs comes last, and only if all else was written.
         let is_top = |left: &&Left| left.file.path == "./";
-        let (problems_before, failures_before) = (out.problems.len(), out.failures());
+        let (problems_before, missing_before) = (out.problems.len(), out.missing());
         for left in of_task.iter().filter(|left| !is_top(left)).chain(of_task.iter().filter(is_top))
         {
             match &declared {
@@ -171,7 +171,7 @@ fn write_all(
                         manifest,
                         may_clash,
                         problems_before,
-                        failures_before,
+                        missing_before,
                         tools,
                     };
                     write(&mut target, &from, &mut out);

@@ -275,7 +275,7 @@ impl Target {
     }
 
     /// Returns true if there is something of this path, also by way of links.
-    pub(super) fn has(&self, path: &str) -> bool {
+    fn has(&self, path: &str) -> bool {
         statat(&self.dir, &*text::to_path(path), AtFlags::SYMLINK_NOFOLLOW).is_ok()
     }
 
