@@ -402,6 +402,13 @@ class Faults(unittest.TestCase):
         with self.program(text, node) as program:
             self.assertEqual(program.communicate(timeout=nodes.LIMIT), ("0123456789", ""))
 
+    def test_a_page_may_poll_with_get_alone(self):
+        app = nodes.Node(self).app()
+        made = app.task(bytes).delay(3_000_000)
+        made.get(nodes.LIMIT)
+        with mock.patch.object(_app, "_ANSWER", nodes.LIMIT):
+            self.assertEqual(len(app.result(made.id).get(timeout=0)), 3_000_000)
+
     def test_a_call_that_waits_for_its_next_attempt_has_begun(self):
         app = nodes.Node(self, "--slots", "1").app()
         first, second = f"{self.file}.1", f"{self.file}.2"

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import collections
+import contextlib
 import functools
 import os
 import pickle
@@ -39,6 +40,8 @@ _AT_START = ("LD_LIBRARY_PATH", "LD_PRELOAD", "PYTHONHASHSEED", "PYTHONPATH")
 #: What the node has last said of calls that were found by their id, once they have begun: a web handler makes a new result for each request.
 _heard: collections.OrderedDict[tuple[str, int] | None, str] = collections.OrderedDict()
 _HEARD = 10_000
+#: Seconds in which a node that runs says how a call stands.
+_ANSWER = 2
 #: For the native part, which makes results.
 _new = object.__new__
 
@@ -568,6 +571,18 @@ class AsyncResult(Generic[R]):
         """Whether its end is known, though its value may be on its way."""
         return self._cancelled or _heard.get(self._found) in _OVER
 
+    def _hears_of_end(self) -> bool:
+        """Asks the node whether it is over, but does not wait long for one that is away."""
+
+        def ask() -> None:
+            with contextlib.suppress(errors.NodeError):
+                self._state()
+
+        asking = threading.Thread(target=ask, daemon=True)
+        asking.start()
+        asking.join(_ANSWER)
+        return self._is_over()
+
     state = status
 
     def ready(self) -> bool:
@@ -595,6 +610,7 @@ class AsyncResult(Generic[R]):
     def get(self, timeout: float | None = None, propagate: bool = True) -> R:
         """Waits for the value and returns it; raises the function's own exception, with its remote traceback as the cause, or returns it
         if `propagate` is false."""
+        is_new = self._call is None and not self._is_over() and self._found not in self._app.session.taken
         future = self.future
         was_done = future.done() or timeout is not None and self._is_over() and _arrives(future)
         try:
@@ -611,7 +627,7 @@ class AsyncResult(Generic[R]):
         except (FutureTimeout, TimeoutError):
             if was_done:  # It is the function's own.
                 raise
-        if future.done():
+        if future.done() or is_new and self._hears_of_end() and _arrives(future):
             return self.get(0, propagate)
         raise TimeoutError(f"no result after {timeout} s; {self._app.session.outlook()}")
 
