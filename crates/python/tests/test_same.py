@@ -1722,6 +1722,26 @@ class Same(unittest.TestCase):
         """
         self.assertEqual(self.run_program(text, "filch"), "256 1 1\n")
 
+    def test_files_are_like_paths_in_number_permissions_and_copies(self):
+        text = """
+            import copy, os, pathlib, resource, tempfile
+            from filch import File
+            os.chdir(tempfile.mkdtemp(dir="."))
+            os.umask(0o022)
+            def frames():
+                resource.setrlimit(resource.RLIMIT_NOFILE, (300, resource.getrlimit(resource.RLIMIT_NOFILE)[1]))
+                os.mkdir("frames")
+                for n in range(600): pathlib.Path(f"frames/{n}").write_bytes(bytes(1 + n % 2 * 2**18))
+                os.chmod("frames/0", 0o600)
+                return File("frames")
+            saved = call(frames).save("saved")
+            print(len(os.listdir(saved)), *(oct((saved / name).stat().st_mode)[-3:] for name in "01"))
+            settings = copy.deepcopy([File("saved/0")])
+            (saved / "0").write_text("new")
+            print(call(File.read_bytes, *settings))
+        """
+        self.prints(text, "600 600 644\nb'new'\n")
+
     def test_functions_may_use_joblib(self):
         text = """
             from joblib import Parallel, delayed

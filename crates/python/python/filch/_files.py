@@ -86,6 +86,9 @@ travelling: contextvars.ContextVar[Luggage | None] = contextvars.ContextVar("tra
 MAX_FILES = 4000
 #: Most bytes of files that are copied for a call that has to wait.
 MAX_COPIED = 1 << 20
+#: Least bytes of a file that is mapped and not read, and most of such maps: each counts as an open file.
+_MAPPED, _MAX_MAPS = 1 << 18, 256
+_maps: weakref.WeakSet[mmap.mmap] = weakref.WeakSet()
 #: What Python makes of bytes in a name that are not UTF-8.
 _NOT_UTF8 = re.compile("[\udc80-\udcff]")
 
@@ -166,6 +169,12 @@ class File(os.PathLike[str]):
             _copy(self._path, to)
         return to
 
+    def __deepcopy__(self, memo: object = None) -> File:
+        """A copy names the same file, as that of a path does."""
+        return File(self.path)
+
+    __copy__ = __deepcopy__
+
     def __reduce_ex__(self, protocol):
         directories, parts = ([], [(".", str(self.path))]) if os.path.isfile(self.path) else _inside(self.path)
         luggage = travelling.get()
@@ -180,7 +189,8 @@ class File(os.PathLike[str]):
 
     def _whole(self, directories: list[str], parts: list[tuple[str, str]], may_map: bool) -> tuple:
         """Reduces it to its contents."""
-        return _returned, (self.name, directories, [(part, _contents(file, may_map), os.access(file, os.X_OK)) for part, file in parts])
+        contents = [(part, _contents(file, may_map), os.access(file, os.X_OK)) for part, file in parts]
+        return _returned, (self.name, directories, contents, tuple(part for part, file in parts if _is_private(file)))
 
 
 def _inside(path: pathlib.Path) -> tuple[list[str], list[tuple[str, str]]]:
@@ -228,7 +238,13 @@ def _allow_to_run(path: str | os.PathLike[str]) -> None:
     os.chmod(path, mode | (mode & 0o444) >> 2)
 
 
+def _is_private(path: str | os.PathLike[str]) -> bool:
+    return not os.stat(path).st_mode & 0o077
+
+
 def _copy(path: str | os.PathLike[str], to: str | os.PathLike[str]) -> None:
+    if _is_private(path):
+        pathlib.Path(to).touch(0o600)
     shutil.copyfile(path, to)
     if os.access(path, os.X_OK):
         _allow_to_run(to)
@@ -237,9 +253,11 @@ def _copy(path: str | os.PathLike[str], to: str | os.PathLike[str]) -> None:
 def _contents(path: str, may_map: bool) -> bytes | pickle.PickleBuffer:
     with open(path, "rb") as file:
         # Mapped, so that a large file does not need as much memory.
-        if not may_map or not os.fstat(file.fileno()).st_size:
+        if not may_map or os.fstat(file.fileno()).st_size < _MAPPED or len(_maps) >= _MAX_MAPS:
             return file.read()
-        return pickle.PickleBuffer(mmap.mmap(file.fileno(), 0, access=mmap.ACCESS_READ))
+        mapped = mmap.mmap(file.fileno(), 0, access=mmap.ACCESS_READ)
+        _maps.add(mapped)
+        return pickle.PickleBuffer(mapped)
 
 
 def _make(path: pathlib.Path, directories: list[str]) -> File:
@@ -271,7 +289,7 @@ def _remove_unasked(path: pathlib.Path, place: str) -> None:
         shutil.rmtree(place, ignore_errors=True)
 
 
-def _returned(name: str, directories: list[str], parts: list[tuple[str, bytes | memoryview, bool]]) -> File:
+def _returned(name: str, directories: list[str], parts: list[tuple[str, bytes | memoryview, bool]], private: tuple[str, ...] = ()) -> File:
     worker = sys.modules.get("filch_worker")
     if worker and worker.lasting:
         place = tempfile.mkdtemp(prefix=".", dir=worker.lasting)  # Hidden, so that it is taken for no file of a function.
@@ -283,6 +301,8 @@ def _returned(name: str, directories: list[str], parts: list[tuple[str, bytes | 
             _homes.append(tempfile.mkdtemp(prefix="filch-results-"))
         place = tempfile.mkdtemp(dir=_homes[0])
     file = _make(pathlib.Path(place, name), directories)
+    for part in private:
+        file.path.joinpath(part).touch(0o600)
     for part, contents, runs in parts:
         file.path.joinpath(part).write_bytes(contents)
         if runs:
