@@ -86,9 +86,8 @@ travelling: contextvars.ContextVar[Luggage | None] = contextvars.ContextVar("tra
 MAX_FILES = 4000
 #: Most bytes of files that are copied for a call that has to wait.
 MAX_COPIED = 1 << 20
-#: Least bytes of a file that is mapped and not read, and most of such maps: each counts as an open file.
-_MAPPED, _MAX_MAPS = 1 << 18, 256
-_maps: weakref.WeakSet[mmap.mmap] = weakref.WeakSet()
+#: Least bytes of a file that is mapped and not read, and of one for which the last descriptors are spared.
+_MAPPED, _LARGE = 1 << 18, 1 << 24
 #: What Python makes of bytes in a name that are not UTF-8.
 _NOT_UTF8 = re.compile("[\udc80-\udcff]")
 
@@ -124,6 +123,9 @@ class File(os.PathLike[str]):
 
     What came back is temporary until it is saved: it goes with this object or, once its path was asked for, with this process.
     """
+
+    #: What it is a copy of: a returned file goes with that object.
+    _original: File | None = None
 
     def __init__(self, path: str | os.PathLike[str]):
         self._path = pathlib.Path(path)
@@ -171,7 +173,9 @@ class File(os.PathLike[str]):
 
     def __deepcopy__(self, memo: object = None) -> File:
         """A copy names the same file, as that of a path does."""
-        return File(self.path)
+        copy = File(self._path)
+        copy._original = self._original or self
+        return copy
 
     __copy__ = __deepcopy__
 
@@ -252,12 +256,12 @@ def _copy(path: str | os.PathLike[str], to: str | os.PathLike[str]) -> None:
 
 def _contents(path: str, may_map: bool) -> bytes | pickle.PickleBuffer:
     with open(path, "rb") as file:
-        # Mapped, so that a large file does not need as much memory.
-        if not may_map or os.fstat(file.fileno()).st_size < _MAPPED or len(_maps) >= _MAX_MAPS:
+        # Mapped, so that a large file does not need as much memory. Each map takes the lowest descriptor that is free.
+        os.close(lowest := os.dup(file.fileno()))
+        size, free = os.fstat(file.fileno()).st_size, os.sysconf("SC_OPEN_MAX") - lowest
+        if not may_map or size < _MAPPED or free < (128 if size < _LARGE else 16):
             return file.read()
-        mapped = mmap.mmap(file.fileno(), 0, access=mmap.ACCESS_READ)
-        _maps.add(mapped)
-        return pickle.PickleBuffer(mapped)
+        return pickle.PickleBuffer(mmap.mmap(file.fileno(), 0, access=mmap.ACCESS_READ))
 
 
 def _make(path: pathlib.Path, directories: list[str]) -> File:
