@@ -1652,7 +1652,7 @@ fn collect_changes_no_input_whose_new_place_cannot_be_written() {
             "real\n",
         ),
         (
-            "echo x >x; echo y >y; filch map --collect 'cat {} >>all && : >{}' ::: x y; sort all x y",
+            "echo x >x; echo y >y; filch map --collect 'cat {} >>all && : >{}' ::: x y 2>&1 | grep 'try again'; sort all x y",
             "x\ny\n",
         ),
         ("filch run --collect 'cp a store/ && : >a'; echo $?; cat a", "125\nreal\n"),

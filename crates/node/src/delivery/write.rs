@@ -33,6 +33,11 @@ impl Outcome {
         (self.problems.len() as u64).saturating_sub(self.changed)
     }
 
+    /// Returns true if files are missing, and all because of clashes.
+    pub(super) fn lacks_only_clashes(&self) -> bool {
+        self.clashes > 0 && self.clashes == self.missing()
+    }
+
     /// Counts what has become of an output, or of an entry in it. `written` has the length if that is a file.
     pub(super) fn note(&mut self, output: &OutFile, written: Result<Option<u64>, DeliverError>) {
         match written {

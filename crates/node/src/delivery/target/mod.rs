@@ -264,14 +264,16 @@ impl Target {
         unlinkat(&place.dir, &*place.name, AtFlags::empty()).map_err(|e| place.failed(e))
     }
 
-    /// Returns an error if there is something of this path, to which a task has `done` something and which stays.
-    pub fn spare(&self, path: &str, done: &str) -> Result<(), DeliverError> {
+    /// Returns an error if there is something of this path, to which a task has `done` something and which stays. If the reason
+    /// `is_clash`, so is the error: another try would not help.
+    pub fn spare(&self, path: &str, done: &str, is_clash: bool) -> Result<(), DeliverError> {
         if !self.has(path) {
             return Ok(());
         }
         let why =
             format!("a task {done} it, but it stays here: not all files of that task were written");
-        Err(DeliverError::new(path, why))
+        let error = DeliverError::new(path, why);
+        Err(if is_clash { DeliverError::Clash(error.to_string()) } else { error })
     }
 
     /// Returns true if there is something of this path, also by way of links.
