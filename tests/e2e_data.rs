@@ -143,6 +143,8 @@ fn each_copy_that_a_put_names_is_one() {
 #[test]
 fn of_two_versions_that_were_put_at_once_none_is_taken_by_chance() {
     let mut c = Cluster::start(2);
+    // A node notes whom it has met without waiting for the disk. That is written with this job at the latest.
+    c.nodes[0].shell("filch wait $(filch submit --copies 2 true)").run().ok();
     c.nodes.iter_mut().for_each(Node::kill);
     for here in [0, 1] {
         c.nodes[here].restart();
