@@ -1655,7 +1655,10 @@ fn collect_changes_no_input_whose_new_place_cannot_be_written() {
             "echo x >x; echo y >y; filch map --collect 'cat {} >>all && : >{}' ::: x y 2>&1 | grep 'try again'; sort all x y",
             "x\ny\n",
         ),
-        ("filch run --collect 'cp a store/ && : >a'; echo $?; cat a", "125\nreal\n"),
+        (
+            "for new in '' same longer; do filch run --collect \"cp a store/ && echo $new >a\"; echo $? $(cat a); done",
+            "125 real\n125 real\n125 real\n",
+        ),
         (
             "filch run --collect 'mv a big/ && ln -s big/a a' && readlink a && cat a",
             "big/a\nreal\n",

@@ -21,12 +21,14 @@ const INPUTS: usize = 10_000;
 /// Paths that lead to a file by way of a symbolic link, by the real path of that file.
 pub(super) type Aliases = HashMap<PathBuf, Vec<PathBuf>>;
 
+/// Path of an input, and its archive if it is a directory. Two steps may get different parts of one.
+type Input = (PathBuf, Option<BlobId>);
+
 /// Files of archived directories by their paths in them. Each archive is read when it is needed first.
 #[derive(Default)]
 pub(super) struct SentFiles {
     contents: Mutex<HashMap<BlobId, HashMap<PathBuf, BlobRef>>>,
-    /// The aliases in each input.
-    aliases: Mutex<HashMap<PathBuf, Arc<Aliases>>>,
+    aliases: Mutex<HashMap<Input, Arc<Aliases>>>,
 }
 
 impl SentFiles {
@@ -64,7 +66,9 @@ impl SentFiles {
                 Some(files) => files.keys().map(|inner| input.join(inner)).collect(),
                 None => vec![input.to_owned()],
             };
-            all.entry(input.to_owned()).or_insert_with(|| aliases(dir, files()).into()).clone()
+            all.entry((input.to_owned(), archive))
+                .or_insert_with(|| aliases(dir, files()).into())
+                .clone()
         };
         inputs.map(of).filter(|aliases| !aliases.is_empty()).collect()
     }

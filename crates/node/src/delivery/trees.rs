@@ -1,7 +1,8 @@
 //! Unpacks directories that tasks made into the submitter's directory. Several tasks may add files
 //! to one directory, but not the same file with different contents.
 //!
-//! Inputs are shortened, replaced by links or removed last, because what a task has made of them may be among what cannot be written.
+//! What a task has made of an input may be among what cannot be written. So each of these rounds needs those before it: new files,
+//! inputs that have grown, other changed inputs, removals.
 
 use std::cell::LazyCell;
 use std::collections::BTreeSet;
@@ -38,7 +39,7 @@ pub(super) fn write(target: &mut Target, from: &TaskOutputs<'_>, out: &mut Outco
         false => Err(from.undeclared(&file.path)),
     };
     out.note(file, made.map(|()| None));
-    let (mut replaced, mut removed) = (BTreeSet::new(), BTreeSet::new());
+    let [mut grown, mut replaced, mut removed] = [const { BTreeSet::new() }; 3];
     each(packed, from, out, &mut |inner, mode, node| {
         let place = at.join(inner);
         let path = &*text::from_path(&place);
@@ -49,23 +50,18 @@ pub(super) fn write(target: &mut Target, from: &TaskOutputs<'_>, out: &mut Outco
             let is_here = matches!(node, Node::Directory) && target.leads_here(path);
             return if is_here { Ok(None) } else { Err(e) };
         }
-        let is_input_of = |least: u64| {
-            from.guards(&place)
-                && from.to.dir.join(&place).symlink_metadata().is_ok_and(|old| old.len() >= least)
-                && !target.has_written(path)
-        };
-        match node {
-            Node::Removed => removed.insert(place.clone()),
-            Node::File(_, len) if is_input_of(len.saturating_add(1)) => {
-                replaced.insert(place.clone())
-            }
-            Node::Link(_) if is_input_of(0) => replaced.insert(place.clone()),
-            node => return entry(target, from, &place, mode, node),
+        let is_input = from.guards(&place) && !target.has_written(path);
+        let input = is_input.then(|| from.to.dir.join(&place).symlink_metadata().ok()).flatten();
+        match (node, input) {
+            (Node::Removed, _) => removed.insert(place.clone()),
+            (Node::File(_, len), Some(old)) if len > old.len() => grown.insert(place.clone()),
+            (Node::File(..) | Node::Link(_), Some(_)) => replaced.insert(place.clone()),
+            (node, _) => return entry(target, from, &place, mode, node),
         };
         Ok(None)
     });
-    if !replaced.is_empty() {
-        replace(target, from, &at, &replaced, out);
+    for inputs in [grown, replaced].iter().filter(|inputs| !inputs.is_empty()) {
+        replace(target, from, &at, inputs, out);
     }
     remove(target, from, &removed, out);
 }
