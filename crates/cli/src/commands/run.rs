@@ -202,8 +202,12 @@ fn ended(
     match exit {
         Some(0) if lost.is_some() => OURS,
         Some(code) => code,
+        None if state == JobState::Deleted => {
+            cx.warn("filch: the job was deleted, so it is unknown how its command ended");
+            code::CANCELLED
+        }
         // The job was cancelled before the task ran.
-        None if matches!(state, JobState::Cancelled | JobState::Deleted) => {
+        None if state == JobState::Cancelled => {
             cx.warn(CANCELLED);
             code::CANCELLED
         }

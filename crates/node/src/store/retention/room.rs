@@ -123,7 +123,7 @@ impl Keeper {
                 let (name, freed) = (&job.name, Size(job.bytes));
                 if let Some(until) = in_use.get(&job.job) {
                     tokio::time::sleep_until(*until).await;
-                    if self.ended.lock().is_in_use(job.job) {
+                    if self.is_awaited(job.job).await || self.ended.lock().is_in_use(job.job) {
                         continue;
                     }
                 }
@@ -149,6 +149,12 @@ impl Keeper {
             }
         }
         false
+    }
+
+    /// Returns true if a submit waits for the job, or if that is unknown. One may have come back since the job was chosen.
+    async fn is_awaited(&self, job: JobId) -> bool {
+        let awaited = move |n: &filch_core::Node| n.job(job).is_some_and(|view| view.awaited);
+        self.tools.driver.read(awaited).await.unwrap_or(true)
     }
 
     /// Removes the blobs that came here only for clients which have read them.
