@@ -402,6 +402,33 @@ class Faults(unittest.TestCase):
         with self.program(text, node) as program:
             self.assertEqual(program.communicate(timeout=nodes.LIMIT), ("0123456789", ""))
 
+    def test_a_time_limit_and_ctrl_c_do_not_wait_for_a_node_that_is_away(self):
+        node = nodes.Node(self, "--slots", "0")
+        text = """
+            import filch
+            from concurrent.futures import TimeoutError
+            with filch.Executor() as pool:
+                results = pool.map(abs, [1, 2], timeout=0)
+                print(filch.Filch().task(abs).delay(1).id, flush=True)
+                input()
+                try: list(results)
+                except TimeoutError: raise KeyboardInterrupt
+            """
+        with self.program(text, node, FILCH_RECONNECT="1h") as program:
+            try:
+                program.stdout.readline()
+                node.kill()
+                self.assertEqual(program.communicate("\n", timeout=nodes.LIMIT)[1].count("the calls may go on"), 1)
+            finally:
+                program.kill()
+
+    def test_a_call_that_its_node_must_get_again_is_pending(self):
+        app = nodes.Node(self, "--slots", "0").app()
+        made = app.task(abs).delay(1)
+        self.assertTrue(made.id)
+        with mock.patch.object(AsyncResult, "_place", ("ab" * 32, 0)):
+            self.assertEqual(made.status, "PENDING")
+
     def test_a_page_may_poll_with_get_alone(self):
         app = nodes.Node(self).app()
         made = app.task(bytes).delay(3_000_000)

@@ -765,6 +765,21 @@ PROGRAMS = {
         def look(): return Point(0).around(), Way(Point(-1)), Way.BACK is Way.LEFT
         print(call(look))
     """,
+    "a text file whose first line was read": """
+        import tempfile
+        with tempfile.NamedTemporaryFile(buffering=0) as made:
+            made.write("größe,€\\r\\n123456\\r\\n".encode())
+            table = open(made.name, encoding="utf-8")
+        table.readline()
+        def rest(): return table.read()
+        print(call(rest))
+    """,
+    "a working directory that is gone": """
+        import os, tempfile
+        with tempfile.TemporaryDirectory() as place: os.chdir(place)
+        def one(): return 1
+        print(call(one))
+    """,
     "proxies in a module": """
         import proxies
         from proxies import price
@@ -1014,8 +1029,26 @@ class Same(unittest.TestCase):
         for env in {}, {"FILCH_SOCKET": str(self.node.socket)}:
             self.assertEqual(self.run_program(text, "filch", **env), expected)
 
+    def test_an_exception_with_its_own_arguments_keeps_its_text(self):
+        text = """
+            import dataclasses, json
+            class Far(ConnectionError):
+                def __init__(self, *, host): super().__init__(5, "far", host)
+            class Bad(json.JSONDecodeError):
+                def __init__(self): super().__init__("bad", "x", 0)
+            @dataclasses.dataclass(frozen=True)
+            class Cold(Exception): code: int
+            def fail(make): raise make()
+            for make in lambda: Far(host="h"), Bad, lambda: Cold(3): print(first_pool.submit(fail, make).exception())
+        """
+        self.prints(text, "[Errno 5] far: 'h'\nbad: line 1 column 1 (char 0)\nCold: 3\n")
+
+    def test_what_was_printed_before_stdout_is_replaced_arrives(self):
+        self.prints("import io\ndef work():\n print(end='half')\n sys.stdout = io.StringIO()\ncall(work)", "half")
+
     def test_a_program_hears_what_to_do_about_what_does_not_travel(self):
         cases = {
+            "as plain bytes": "sys.stderr = sys.stdout\nview = memoryview(bytes(8)).cast('d')\ncall(lambda: len(view))",
             "would lose its decorator": "import wrapt\n@wrapt.CallableObjectProxy\ndef price(): return 1\ncall(lambda: price())",
             "cannot be unpickled. Make that": "class Page:\n def __new__(cls, text): return object.__new__(cls)\nPAGE = Page('')\ncall(lambda: PAGE)",
             "force=True": "import logging\nsys.stderr = sys.stdout\ndef set_up(): logging.basicConfig(filename='/dev/null')\nset_up(), call(set_up)",

@@ -559,7 +559,12 @@ class AsyncResult(Generic[R]):
 
     def _state(self) -> str:
         """Asks the node how the call stands."""
-        state = self._app.session.native.state(*self._place)
+        try:
+            state = self._app.session.native.state(*self._place)
+        except errors.NodeError as error:
+            if self._found or not self._call or self._call.lost or not str(error).startswith("no such job"):
+                raise
+            state = "waiting"  # The node was killed before it had noted the call, and gets it again.
         if self._found and state != "waiting":
             _heard[self._found] = state
             if len(_heard) > _HEARD:

@@ -51,7 +51,7 @@ def raised(error: BaseException | None, trace: str, there: str, node: str, *, te
         if sys.version_info < (3, 11):
             error.args = (f"{error}; {hint}",)
         _noted(error, hint)
-    error.__cause__ = errors.RemoteTraceback(trace + _hint(error, trace), call, node)
+    BaseException.__setattr__(error, "__cause__", errors.RemoteTraceback(trace + _hint(error, trace), call, node))  # It may be frozen.
     return _noted(error, f"{call or 'the call'} ran on {node}")
 
 

@@ -742,7 +742,11 @@ class Pickler(cloudpickle.Pickler):
             warnings.warn('a np.memmap travels as a copy, and what functions write into it is lost: return the values, or open it with mode="r"')
         elif (not self.is_of_call or id(obj) in self.shared) and _sharing.is_view(obj):  # Arguments are copies with `ProcessPoolExecutor`, too.
             warnings.warn(f"an array in shared memory travels as a copy, and what functions write into it is lost: {_sharing.ADVICE}")
+        elif kind is memoryview and (obj.format, obj.ndim) != ("B", 1):
+            warnings.warn("a memoryview arrives as plain bytes, without its format and shape: use the array that it shows")
         _sharing.refuse(obj)
+        if kind is io.TextIOWrapper and obj not in (sys.stdout, sys.stderr):
+            return _text_file(obj)
         if self.is_of_call and _main.is_read_only(obj) and id(obj) not in self.shared:
             return _main.writable(obj)
         if isinstance(obj, Future):
@@ -885,3 +889,12 @@ def dumps(value: Any, protocol: int = 5, buffer_callback: Any = None, uses: Uses
         for space, names in pickler.uses._spaces.values():
             space.sent.update(names)
         return file.getvalue()
+
+
+def _text_file(file: io.TextIOWrapper) -> tuple:
+    """Reduces an open file to a copy that goes on at the same character. cloudpickle takes the number of bytes for that."""
+    make, (copy,) = cloudpickle._file_reduce(file)
+    if at := file.tell():
+        copy.seek(max(0, copy.seek(0, io.SEEK_END) - len(file.read())))
+        file.seek(at)
+    return make, (copy,)

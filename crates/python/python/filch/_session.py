@@ -641,11 +641,20 @@ class Session:
         """Cancels every call that has no result, unless it is detached. Detached calls have jobs of their own."""
         own = [pending for pending in self.open() if not pending.detached and not self.drop(pending)]
         until = time.monotonic() + _FAREWELL
-        for job in {pending.job for pending in own if pending.wait_sent(max(0, until - time.monotonic()))}:
-            try:
+        jobs = {pending.job for pending in own if pending.wait_sent(max(0, until - time.monotonic()))}
+        while own and self.private is None and self.is_away():
+            if time.monotonic() >= until:
+                _worker.tell("the node is away, so the calls may go on when it is back: `filch ls` shows them, and `filch cancel` ends them")
+                for pending in own:
+                    self._end(pending.number, "cancelled", None, "", "")
+                return _in_background(self._cancel_jobs, jobs)
+            time.sleep(_PACE / 5)
+        self._cancel_jobs(jobs)
+
+    def _cancel_jobs(self, jobs: set[Any]) -> None:
+        for job in jobs:
+            with contextlib.suppress(errors.NodeError):
                 self.native.cancel(job)
-            except errors.NodeError:
-                pass
 
     def drop(self, pending: Pending) -> bool:
         """Cancels a call that was not sent yet. Returns whether it was one."""
@@ -677,7 +686,12 @@ class Session:
         return pending.future.cancelled()
 
     def cancel_waiting(self, futures: set[Future]) -> None:
-        """Cancels those of these calls that no worker has begun."""
+        """Cancels those of these calls that no worker has begun. If the node is away, that happens when it is back."""
+        if self.private is None and self.is_away():
+            return _in_background(self._cancel_waiting, futures)
+        self._cancel_waiting(futures)
+
+    def _cancel_waiting(self, futures: set[Future]) -> None:
         own = {(one.job, one.task): one.number for one in list(self.calls.values()) if one.future in futures and one.wait_sent(_FAREWELL)}
         waiting = {}
         for job in {job for job, _ in own}:
@@ -960,6 +974,12 @@ def session(socket: str | None, may_start: bool = True) -> Session:
 def exiting() -> bool:
     """Whether the interpreter ends: nothing new may begin."""
     return _exiting
+
+
+def _in_background(work: Callable[..., None], *args: Any) -> None:
+    """Does something for which the program does not wait, not even at its end."""
+    with contextlib.suppress(RuntimeError):  # No thread starts at the end of a program.
+        threading.Thread(target=work, args=args, daemon=True).start()
 
 
 def is_interrupted() -> bool:

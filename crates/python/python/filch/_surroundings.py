@@ -65,9 +65,8 @@ def environment(named: Collection[str] | None) -> tuple[dict[str, str], str]:
 def near(up: str = "") -> list[tuple[str, list[str]]]:
     """Returns the directory in which this program runs and the one where it is written, or with `..` those above, and what they have besides modules."""
     found = []
-    for place in os.path.abspath(""), os.path.dirname(os.path.abspath(getattr(sys.modules["__main__"], "__file__", None) or "x")):
-        place = os.path.normpath(os.path.join(place, up))
-        with contextlib.suppress(OSError), os.scandir(place) as entries:
+    for place in "", os.path.dirname(getattr(sys.modules["__main__"], "__file__", None) or ""):
+        with contextlib.suppress(OSError), os.scandir(place := os.path.abspath(os.path.join(place, up))) as entries:
             found.append((place, sorted(entry.name for entry in itertools.islice(entries, _NEAR) if not entry.name.endswith((".py", "__pycache__")))))
     return found or [("/", [])]
 

@@ -743,6 +743,16 @@ def sendable(packed, value):
         raise TypeError("the result cannot be sent back: %s%s" % (error, hint)) from error
 
 
+class Reduced:
+    """Pickles as what these parts make."""
+
+    def __init__(self, *parts):
+        self.parts = parts
+
+    def __reduce__(self):
+        return self.parts
+
+
 class Remade:
     """Pickles an exception so that it is made again without its `__init__`, which may want other arguments than `args`."""
 
@@ -750,9 +760,14 @@ class Remade:
         self.error, self.keep = error, keep
 
     def __reduce__(self):
+        kind = type(self.error)
         kept = {name: self.keep(value) for name, value in self.error.__dict__.items()}
-        args = self.error.__reduce__()[1]  # Also the name of a file, unlike `args`.
-        return type(self.error).__new__, (type(self.error), *map(self.keep, args)), kept
+        base = next(base for base in kind.__mro__ if base.__module__ == "builtins")
+        args = [*map(self.keep, base.__reduce__(self.error)[1])]  # Also the name of a file, unlike `args`.
+        made = Reduced(kind.__new__, (kind, *args), kept)
+        if issubclass(base, OSError) or issubclass(base, UnicodeError) and len(args) > 3:  # Only their `__init__` gives them a text.
+            return tuple.__getitem__, ((made, Reduced(base.__init__, (made, *args))), 0)
+        return made.parts
 
 
 def text_of(value) -> str:
@@ -770,7 +785,7 @@ def described(error: BaseException, dumps, function, args=(), kwargs={}) -> tupl
         trace = trace.tb_next  # The caller wants to see the function, not the worker.
     text = "".join(traceback.format_exception(type(error), error, trace))
     texts = text, "" if function is None else called(function, args, kwargs), os.environ.get("FILCH_NODE", "")
-    error.__traceback__ = None
+    BaseException.with_traceback(error, None)  # A frozen dataclass takes no assignment.
 
     def plain(value):
         """Returns a value, or its text if it cannot be pickled."""
@@ -1082,7 +1097,7 @@ def serve(tasks, answers, functions, main, memory) -> None:
             answer.update(ok=False, error=why + MISSING * isinstance(error, ModuleNotFoundError))
         if before_result:
             before_result()
-        for stream in (sys.stdout, sys.stderr, of_c):
+        for stream in (sys.stdout, sys.stderr, sys.__stdout__, sys.__stderr__, of_c):
             try:
                 stream.flush()
             except Exception:
