@@ -320,6 +320,10 @@ fn a_machine_of_another_cluster_is_no_member() {
     refused.tells(&["in another cluster, with laptop"]);
     let members = w.at_machine(2, &["members"]).run().ok().text();
     assert!(members.contains("attic") && !members.contains("desktop"), "{members}");
+    w.filch(&["down"]).ok();
+    w.at_machine(1, &["down"]).run().ok();
+    let (_invites, line) = invite_at(&w, 2);
+    w.at_machine(1, &["join", &line]).run().expect(2).tells(&["in another cluster, with laptop"]);
 }
 
 #[test]
