@@ -124,7 +124,8 @@ impl JobArgs {
             options.iter().any(|text| text.split_once('=').is_some_and(|(n, _)| n == name))
         };
         let exported = old.iter().filter(|(name, was)| {
-            !is_given(name) && std::env::var(name).is_ok_and(|now| !was.is_text(&now))
+            !is_given(name)
+                && super::shell_context::exported(name).is_some_and(|now| !was.is_text(&now))
         });
         let planned = now.iter().flat_map(|plan| &plan.step().env).filter(|one| !old.contains(one));
         let counts = |name: &&String| {

@@ -19,15 +19,20 @@ use crate::error::Error;
 const OWN: [&str; 11] =
     ["PATH", "HOME", "TMPDIR", "LANG", "TZ", "PWD", "OLDPWD", "SHLVL", "HOSTNAME", "OPTARG", "_"];
 
-/// Beginnings of variables that belong to a session on this machine.
-const SESSION: [&str; 10] = [
+/// Variables that belong to a session on this machine. Those that end with `_` are beginnings.
+const SESSION: [&str; 15] = [
     "DBUS_",
     "DISPLAY",
     "GPG_",
     "LS_COLORS",
     "SSH_",
     "TERM",
+    "TERMCAP",
+    "TERMINFO",
+    "TERM_PROGRAM",
+    "TERM_SESSION_ID",
     "TMUX",
+    "TMUX_",
     "WAYLAND_",
     "XAUTHORITY",
     "XDG_",
@@ -149,7 +154,12 @@ fn first(plan: &Plan, find: impl Fn(Vec<String>) -> Option<String>) -> Option<St
 pub(crate) fn variables<'a>(words: impl Iterator<Item = &'a String>) -> Vec<(String, String)> {
     let names: BTreeSet<&str> = words.flat_map(|word| shell::variables(word)).collect();
     let names = names.into_iter().filter(|name| !OWN.contains(name) && !name.starts_with("FILCH_"));
-    names.filter_map(|name| Some((name.to_owned(), std::env::var(name).ok()?))).collect()
+    names.filter_map(|name| Some((name.to_owned(), exported(name)?))).collect()
+}
+
+/// Returns the value of an exported variable, whatever bytes it has.
+pub(crate) fn exported(name: &str) -> Option<String> {
+    std::env::var_os(name).map(|value| text::from_path(Path::new(&value)).into_owned())
 }
 
 /// Gives the tasks of a job these variables.
@@ -171,7 +181,7 @@ pub(crate) fn is_function(name: &str) -> bool {
 /// they call, each as the variable that has it. Of several words, only the first one can be a
 /// function, unless that is a shell.
 pub(crate) fn functions(words: &[String], named: &[String]) -> Vec<(String, String)> {
-    functions_of(words, named, |variable| std::env::var(variable).ok())
+    functions_of(words, named, exported)
 }
 
 fn functions_of(
@@ -201,8 +211,10 @@ fn functions_of(
 /// are wanted.
 pub(crate) fn environment(all: bool) -> Vec<(String, String)> {
     let of_shell = |name: &str| ["_", "PWD", "OLDPWD", "SHLVL"].contains(&name);
-    let of_session =
-        |name: &str| OWN.contains(&name) || SESSION.iter().any(|begins| name.starts_with(begins));
+    let of_session = |name: &str| {
+        OWN.contains(&name)
+            || SESSION.iter().any(|one| *one == name || one.ends_with('_') && name.starts_with(one))
+    };
     let text = |value: OsString| text::from_path(Path::new(&value)).into_owned();
     let exported = std::env::vars_os().map(|(name, value)| (text(name), text(value)));
     exported
@@ -215,7 +227,9 @@ pub(crate) fn environment(all: bool) -> Vec<(String, String)> {
 pub(crate) fn set_for_scripts(plan: &mut Plan) {
     let exported: HashMap<String, String> = environment(false).into_iter().collect();
     for script in files_of(plan).iter().filter_map(|path| script(path)) {
-        let named = names_in(&script).filter_map(|name| exported.get_key_value(name));
+        let named = names_in(&script)
+            .chain(shell::variables(&script))
+            .filter_map(|name| exported.get_key_value(name));
         named.for_each(|(name, value)| plan.env_of_script(name, value));
     }
 }
@@ -287,7 +301,6 @@ fn files_of(plan: &Plan) -> BTreeSet<PathBuf> {
 
 /// Returns the words of a line, with the exported variables and `~` filled in.
 fn words_of(line: &str) -> impl Iterator<Item = String> + use<> {
-    let exported = |name: &str| std::env::var(name).ok();
     shell::words(&Template::literal(line), &exported).into_iter().map(move |word| {
         match word.in_home {
             true => format!("{}/{}", exported("HOME").unwrap_or_default(), word.text),

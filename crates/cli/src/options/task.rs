@@ -121,7 +121,8 @@ impl TaskOptions {
                 _ if shell_context::is_function(variable) => job,
                 _ => job.env(
                     variable,
-                    std::env::var(variable).map_err(|_| PlanError::Env(variable.clone()))?,
+                    crate::commands::shell_context::exported(variable)
+                        .ok_or_else(|| PlanError::Env(variable.clone()))?,
                 ),
             };
         }

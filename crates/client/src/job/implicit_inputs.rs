@@ -82,7 +82,7 @@ impl Name {
 fn words(line: &Template) -> Vec<Word> {
     let here = |name: &str| match name {
         "PWD" => Some(".".to_owned()),
-        name => std::env::var(name).ok(),
+        name => std::env::var_os(name).map(|value| text::from_path(value.as_ref()).into_owned()),
     };
     shell::words(line, &here)
 }

@@ -108,13 +108,33 @@ fn sequence(text: &str) -> Option<Vec<String>> {
     Some(numbers.map(word).collect())
 }
 
-/// Returns the variables that a text names, as `$REF` or `${REF}`.
+/// Returns the variables that a text names: as `$REF` or `${REF}`, or without a dollar where the shell computes, as in `$((N + 1))` or `${LIST[N]}`.
 pub fn variables(text: &str) -> impl Iterator<Item = &str> {
-    text.split('$').skip(1).filter_map(|text| {
+    let plain = text.split('$').skip(1).map(|text| {
         let text = text.strip_prefix('{').unwrap_or(text);
-        let (name, _) = super::name(text.strip_prefix('#').unwrap_or(text));
-        name.starts_with(|c: char| !c.is_ascii_digit()).then_some(name)
-    })
+        super::name(text.strip_prefix('#').unwrap_or(text)).0
+    });
+    let sums = text.match_indices("((").map(|(at, _)| enclosed(&text[at + 1..], ['(', ')']));
+    let old_sums = text.split("$[").skip(1).map(|text| enclosed(text, ['[', ']']));
+    let parts = text.split("${").skip(1).map(|text| super::name(enclosed(text, ['{', '}'])).1);
+    let is_index = |rest: &&str| {
+        rest.starts_with('[')
+            || rest.strip_prefix(':').is_some_and(|rest| !rest.starts_with(['-', '=', '?', '+']))
+    };
+    let numbers = sums.chain(old_sums).chain(parts.filter(is_index));
+    let bare =
+        numbers.flat_map(|text| text.split(|c: char| !c.is_ascii_alphanumeric() && c != '_'));
+    plain.chain(bare).filter(|name| name.starts_with(|c: char| !c.is_ascii_digit()))
+}
+
+/// Returns the text that follows an opening bracket, up to the closing one, if that is among the next 1,000 characters.
+fn enclosed(text: &str, [open, close]: [char; 2]) -> &str {
+    let mut depth = 1;
+    let end = text.char_indices().take(1000).find(|(_, c)| {
+        depth += i32::from(*c == open) - i32::from(*c == close);
+        depth == 0
+    });
+    end.map_or("", |(at, _)| &text[..at])
 }
 
 #[cfg(test)]
@@ -123,5 +143,7 @@ mod tests {
     fn variables_that_a_line_names() {
         let names: Vec<_> = super::variables("a $REF '${X_1:-y}' ${#N} $$ $1 $(pwd) $").collect();
         assert_eq!(names, ["REF", "X_1", "N"]);
+        let sums = "$((2*(A+1)+B)) no ((C<3)) $[D] ${L[E]} ${S:F:2} (( open";
+        assert_eq!(String::from_iter(super::variables(sums)), "LSABCDEF");
     }
 }
