@@ -2,11 +2,12 @@
 
 use std::collections::BTreeMap;
 
-use filch_core::Event;
+use filch_core::{Event, Input};
 use filch_types::manifest::JobLimits;
 use filch_types::time::Span;
+use filch_types::usage::Pause;
 use filch_types::wire::JobState;
-use filch_types::{JobId, NodeId};
+use filch_types::{JobId, Load, NodeId};
 
 use crate::common::{World, failed, id, ok, spec};
 
@@ -172,4 +173,22 @@ fn a_node_that_has_the_program_again_is_found_out_by_a_single_task() {
     assert!(after > 300, "it took its share again: {after}");
     assert!(w.events.iter().any(|(_, e)| matches!(e, Event::TriedElsewhere { .. })));
     assert!(w.node(1).job(job).unwrap().excluded.is_empty());
+}
+
+#[test]
+fn bad_inputs_do_not_wait_for_a_paused_node() {
+    for paused in [1, 2] {
+        let mut w = World::new(2, 2);
+        w.input(id(paused), Input::Load(Load::default()));
+        w.input(id(paused), Input::Pause(Some(Pause::InUse)));
+        w.pass_ms(1000);
+        let job = w.submit(1, spec(30));
+        w.pass_ms(300);
+        w.finish_one(50 * MS, ok());
+        for _ in 0..5 {
+            w.pass_ms(1000);
+            run(&mut w, |_| Some(1));
+        }
+        assert_eq!(counts(&w, job), (JobState::Failed, 1, 29), "node {paused} is paused");
+    }
 }

@@ -67,11 +67,17 @@ impl Job {
         steward.is_some_and(|s| s.exclusions.is_excluded_at_all(&w))
     }
 
-    /// Returns whether a node other than `w` could run the step and is not excluded from it.
+    /// Returns whether a node other than `w` could run the step and is not excluded from it. A pause may last all day, so a paused
+    /// node counts only as long as no task of the step has succeeded on `w`.
     pub(super) fn others_could(&self, s: &Steward, w: NodeId, step: u16, cx: &Cx) -> bool {
         let tasks = self.manifest.spec.steps.get(usize::from(step));
         let suits = |n: &NodeId| tasks.is_some_and(|tasks| cx.suits(*n, tasks));
-        self.another_runs(|n| *n != w && !s.exclusions.is_excluded(n, step) && suits(n), cx)
+        let is_paused = |n: &NodeId| match cx.peers.get(n) {
+            Some(peer) => peer.load().is_some_and(|load| load.pause.is_some()),
+            None => cx.is_paused(),
+        };
+        let counts = |n: &NodeId| *n != w && !(is_paused(n) && s.exclusions.is_proven(w, step));
+        self.another_runs(|n| counts(n) && !s.exclusions.is_excluded(n, step) && suits(n), cx)
     }
 
     /// Returns whether a `fit` node offers what the job needs. Nodes that left recently count.
