@@ -1354,7 +1354,7 @@ fn a_file_that_is_being_delivered_is_no_input() {
 fn what_stays_out_of_a_directory_is_named() {
     let c = Cluster::start(1);
     let line = "mkdir -p site/img; touch site/img/logo; filch run -o site/img/ find site -type f";
-    c.nodes[0].shell(line).run().ok().tells(&["not sent with their directory: `site/img`;"]);
+    c.nodes[0].shell(line).run().ok().tells(&["not sent: `site/img`;"]);
     c.down();
 }
 
@@ -1731,6 +1731,67 @@ fn keywords_of_the_shell_are_no_files() {
             "filch run ls done; filch run 'if ls done; then :; fi'; filch map ls ::: done",
             "done\ndone\ndone\n",
         ),
+    ];
+    transcript(&c.nodes[0], &lines);
+    c.down();
+}
+
+#[test]
+fn a_retry_does_not_choose_between_the_files_of_earlier_tasks() {
+    let c = Cluster::start(1);
+    let line = r#"cat >j.toml <<'END'
+step.a = { run = "echo A >d/x", output = "d/" }
+step.b = { run = "echo B >d/x", output = "d/*" }
+step.c = { needs = ["a", "b"], run = "cat d/x" }
+END
+        job=$(filch submit j.toml); for how in wait retry; do filch $how $job 2>&1 | grep -om1 'several earlier'; done"#;
+    transcript(&c.nodes[0], &[(line, "several earlier\nseveral earlier\n")]);
+    c.down();
+}
+
+#[test]
+fn a_fresh_retry_sends_no_old_results_of_an_earlier_step() {
+    let c = Cluster::start(1);
+    let line = r#"mkdir d; echo old >d/9.part; for form in '*' '{}'; do echo false >s.sh; cat >j.toml <<END
+step.a = { values = [1], run = "echo new >d/{}.part", output = "d/$form.part" }
+step.b = { needs = "a", input = "d", run = "sh s.sh" }
+END
+        job=$(filch submit j.toml); filch wait $job; echo 'cat d/*' >s.sh; echo own >d/own; filch retry --fresh $job; done"#;
+    transcript(&c.nodes[0], &[(line, "new\nown\nnew\nown\n")]);
+    c.down();
+}
+
+#[test]
+fn a_job_file_tells_of_files_that_its_patterns_miss() {
+    let c = Cluster::start(1);
+    let line = r#"mkdir p; touch head.txt 1.txt p/1; cat >j.toml <<'END'
+step.a = { values = [1], run = "touch {}.txt p/2", output = ["{}.txt", "p/"] }
+step.b = { needs = "a", glob = "p/*", run = "cat {} *.txt" }
+END
+        filch submit j.toml"#;
+    c.nodes[0].shell(line).run().ok().tells(&["not sent: `head.txt`;", "none that \"a\" adds"]);
+    c.down();
+}
+
+#[test]
+fn variables_go_along_from_sums_and_whatever_their_names_and_bytes() {
+    let c = Cluster::start(1);
+    let lines = [
+        ("SEED=1000 filch map -k 'echo $((SEED+{}))' ::: 1 2", "1001\n1002\n"),
+        ("echo 'echo $((2*N)) $TERMS' >s.sh; N=4 TERMS=x filch run sh s.sh", "8 x\n"),
+        (r#"L=$(printf 'caf\351') filch run 'printf %s "$L" | wc -c'"#, "4\n"),
+    ];
+    transcript(&c.nodes[0], &lines);
+    c.down();
+}
+
+#[test]
+fn nothing_happens_to_data_and_tasks_that_were_not_named() {
+    let c = Cluster::start(1);
+    let lines = [
+        ("echo 1 >q; filch data put q >&2; rm q; filch data rm q@; echo $?", "2\n"),
+        ("mkdir w; cd w; filch run --data q -o '**' 'echo >x' && ls -A", "x\n"),
+        ("filch cancel $(filch submit true):9 2>&1 | grep -c 'no such task'", "1\n"),
     ];
     transcript(&c.nodes[0], &lines);
     c.down();

@@ -81,6 +81,7 @@ pub use function::{Function, FunctionCx, Functions};
 pub use host::{Host, HostError, Part};
 pub use live::LivePiece;
 pub use memory::{Memory, MemorySource};
+pub use pattern::like_output;
 pub use procs::memory_of_children;
 pub use signals::EndSignal;
 pub use spawner::{boot_id, spawner_main};

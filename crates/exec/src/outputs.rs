@@ -10,6 +10,7 @@ use std::io::ErrorKind;
 use std::os::fd::BorrowedFd;
 use std::path::{Path, PathBuf};
 
+use filch_types::manifest::DATA_DIR;
 use filch_types::result::OutFile;
 use filch_types::{Cause, Content, Outcome, Output, OutputKind, TaskOutput, text};
 use rustix::fs::{Mode as Bits, OFlags, ResolveFlags, openat2};
@@ -127,7 +128,11 @@ fn collect(
             OutputKind::Changed => changes(task, Ended::Well, &singles, workspace, &mut collector)?,
             OutputKind::Pattern => {
                 let pattern = Pattern::new(&task.pattern(wanted, paths), path);
-                let pick = &|path: &Path| pattern.pick(path);
+                let is_of_data = path.starts_with(DATA_DIR);
+                let pick = &|path: &Path| match path.starts_with(DATA_DIR) && !is_of_data {
+                    true => Pick::Skip,
+                    false => pattern.pick(path),
+                };
                 let may_lead = &|to: &Path| pattern.has(to);
                 collector.selected(Selection { pick, may_lead, ..Selection::ALL })?
             }

@@ -1,9 +1,9 @@
 //! Patterns for outputs: `*`, `?` and `[a-z]` match within a name, as in a shell, and `**` matches
 //! any number of directories.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
-use filch_types::template::plain_pattern;
+use filch_types::template::{Part, Template, plain_pattern};
 use filch_types::text;
 use glob::{MatchOptions, Pattern as Name};
 
@@ -62,6 +62,34 @@ impl Pattern {
         let mut all = path.ancestors().filter(is_looked_at);
         all.any(|above| self.pick(above) == Pick::Take)
     }
+}
+
+/// Returns what is in `dir` and could be this output of a task with any values. Follows no link. Blocks.
+pub fn like_output(output: &Template, dir: &Path) -> Vec<PathBuf> {
+    let mut form = String::new();
+    for (n, part) in output.0.iter().enumerate() {
+        match part {
+            Part::Text(text) if n > 0 && form.ends_with('*') => {
+                form.push_str(text.trim_start_matches('*'))
+            }
+            Part::Text(text) => form.push_str(text),
+            _ if form.ends_with('*') => {}
+            _ => form.push('*'),
+        }
+    }
+    let pattern = Pattern::new(form.trim_start_matches("./").trim_end_matches('/'), "");
+    let (mut open, mut found) = (vec![PathBuf::new()], Vec::new());
+    while let Some(inner) = open.pop() {
+        for entry in dir.join(&inner).read_dir().into_iter().flatten().flatten() {
+            let path = inner.join(entry.file_name());
+            match pattern.pick(&path) {
+                Pick::Take => found.push(dir.join(path)),
+                Pick::Enter if entry.file_type().is_ok_and(|kind| kind.is_dir()) => open.push(path),
+                _ => {}
+            }
+        }
+    }
+    found
 }
 
 fn look(parts: &[Component], names: &[&str]) -> Pick {

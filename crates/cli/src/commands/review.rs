@@ -57,7 +57,7 @@ impl<'a> Review<'a> {
         if let Some((first, count)) = self.first("left out", steps, Plan::left_out) {
             let more = if count > 1 { format!(" and {} more", count - 1) } else { String::new() };
             self.cx.say(format_args!(
-                "filch: taken for old results, and not sent with their directory: `{first}`{more}; name your own files as inputs"
+                "filch: taken for old results, and not sent: `{first}`{more}; name your own files as inputs"
             ));
         }
         for pattern in self.each("pattern", steps, Plan::matches_inputs) {

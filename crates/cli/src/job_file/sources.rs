@@ -39,10 +39,12 @@ pub(super) fn tasks(
         };
         let kinds = match key {
             "values" => columns(value.get_ref()).ok_or_else(|| wrong(&VALUES))?,
-            "glob" => vec![
-                matches(&keys.glob, true, Results { outputs: &outputs(step, all), output_dir })
-                    .map_err(|e| wrong(&e))?,
-            ],
+            "glob" => {
+                let results = Results { outputs: &outputs(step, all), output_dir };
+                let found = matches(&keys.glob, true, results).map_err(|e| wrong(&e))?;
+                warn_of_later_matches(step, all, &found);
+                vec![found]
+            }
             "array" => vec![Kind::Numbers(
                 arrays(keys.array.as_deref().unwrap_or_default()).map_err(|e| wrong(&e))?,
             )],
@@ -67,6 +69,25 @@ pub(super) fn tasks(
             format!("nothing to do: `{}` has no values", named.join("` with `")),
         )),
         table => Ok(table),
+    }
+}
+
+/// Warns if `glob` has found a file among the outputs of a step that this one waits for.
+fn warn_of_later_matches(step: &FileStep<'_>, all: &[FileStep<'_>], found: &Kind) {
+    let Kind::Table(_, rows) = found else { return };
+    let may_make = |other: &FileStep<'_>, path: &String| {
+        let path = Path::new(path.trim_start_matches("./"));
+        let mut outputs = other.keys.options.outputs.iter();
+        makes(other, path) || outputs.any(|dir| path.starts_with(dir.trim_start_matches("./")))
+    };
+    let mut earlier = all.iter().filter(|other| step.links().any(|(_, name)| name == other.name));
+    if let Some(maker) =
+        earlier.find(|other| rows.iter().flatten().any(|path| may_make(other, path)))
+    {
+        crate::context::say(format_args!(
+            "filch: the `glob` of \"{}\" takes the files that are here now, and none that \"{}\" adds; for those, run that step first, in a file of its own",
+            step.name, maker.name
+        ));
     }
 }
 

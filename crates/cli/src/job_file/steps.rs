@@ -29,7 +29,7 @@ impl FileStep<'_> {
     }
 
     /// Returns the steps that it waits for, each behind the key that names it.
-    fn links(&self) -> impl Iterator<Item = (&'static str, &String)> {
+    pub fn links(&self) -> impl Iterator<Item = (&'static str, &String)> {
         let StepKeys { over, needs, after, .. } = &self.keys;
         let keys = [("over", over.as_slice()), ("needs", needs), ("after", after)];
         keys.into_iter().flat_map(|(key, names)| names.iter().map(move |name| (key, name)))

@@ -76,9 +76,25 @@ impl Plan {
         Ok(stale)
     }
 
-    /// Returns what stays out of the directories that go along because it looks like an output of the job: the first path, and their number.
+    /// Returns what stays out of the directories that go along, or of the matches of a pattern, because it looks like an output of the job: the first path, and their number.
     pub fn left_out(&self) -> Option<(String, usize)> {
-        let all = self.stale().ok()?;
+        let mut all = self.stale().ok()?;
+        let look = &mut |task: &Task<'_>| {
+            for name in self.implicit.names(&task.cx).unwrap_or_default() {
+                let is_unsure =
+                    || self.made.makers(&name.place).iter().all(|(_, how)| *how >= Match::Pattern);
+                if name.is_found
+                    && self.is_made(task, &name)
+                    && is_unsure()
+                    && self.files.get(&name.text).is_none()
+                    && !is_covered(&name.place, &task.places)
+                {
+                    all.insert(whole(&name.text));
+                }
+            }
+            Ok(self.implicit.differs() && (task.index as usize) < MAX_SEARCHES)
+        };
+        self.settings.is_step.then(|| self.walk(look)).transpose().ok()?;
         let first = all.first()?;
         Some((
             text::from_path(first.strip_prefix(whole(".")).unwrap_or(first)).into_owned(),

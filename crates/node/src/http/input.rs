@@ -98,12 +98,18 @@ pub async fn job_with_task(
     task: u32,
 ) -> Result<(JobView, Arc<Manifest>), Fail> {
     let (view, manifest) = current_job(app, text).await?;
+    check_task(&manifest, task)?;
+    Ok((view, manifest))
+}
+
+/// Fails unless a job has this task.
+pub fn check_task(manifest: &Manifest, task: u32) -> Result<(), Fail> {
     let total = manifest.spec.total();
     if task >= total {
         let detail = format!("{task}; the job has {total} tasks, from 0");
         return Err(fail(Code::NoSuchTask, detail));
     }
-    Ok((view, manifest))
+    Ok(())
 }
 
 /// Returns what this node knows of a job that it has known before.

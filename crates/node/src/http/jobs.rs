@@ -265,6 +265,9 @@ pub async fn cancel(
     Query(options): Query<CancelOptions>,
 ) -> Result<Json<RevokeAnswer>, Fail> {
     let view = input::job(&app, &id).await?;
+    if let Some((task, manifest)) = options.task.zip(view.manifest.as_ref()) {
+        input::check_task(manifest, task)?;
+    }
     if view.state.is_over() {
         return Ok(Json(RevokeAnswer { job: view.job, state: view.state }));
     }

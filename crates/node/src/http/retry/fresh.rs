@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use filch_api::{Code, IngestedFile, Problem};
-use filch_exec::{Checker, tree};
+use filch_exec::{Checker, like_output, tree};
 use filch_types::items::DATA;
 use filch_types::manifest::{DATA_DIR, InFile};
 use filch_types::{BlobId, Manifest, Mode, text};
@@ -40,7 +40,8 @@ impl OldInputs {
     pub fn of(visit: impl FnOnce(&mut InputVisitor<'_>) -> Result<(), Fail>) -> Result<Self, Fail> {
         let mut had = BTreeMap::new();
         visit(&mut |file: &mut InFile| {
-            let this = Some((file.blob, file.mode)).filter(|_| !file.moved && file.path != STDIN);
+            let this =
+                Some((file.blob, file.mode)).filter(|_| !file.is_moved() && file.path != STDIN);
             let known = had.entry(file.path.clone()).or_insert(this);
             *known = known.filter(|_| *known == this);
         })?;
@@ -48,8 +49,8 @@ impl OldInputs {
         Ok(Self(had))
     }
 
-    /// Returns what the outputs of these jobs name, below `to`, in the input directories below `dir`, unless it was in there then. Such results stay
-    /// out, as for a new job. Blocks.
+    /// Returns what the outputs of these jobs name, below `to`, in the input directories below `dir`, and what looks like an output of a step that
+    /// another one waits for, unless it was in there then. Such results stay out, as for a new job. Blocks.
     pub fn results(
         &self,
         (dir, to): (&str, &Path),
@@ -66,6 +67,13 @@ impl OldInputs {
             |path: &PathBuf| dirs.iter().any(|(dir, _)| path.starts_with(dir) && path != dir);
         let mut results = BTreeSet::new();
         for manifest in jobs.iter().filter(|_| !dirs.is_empty()) {
+            let steps = &manifest.spec.steps;
+            let needed = BTreeSet::from_iter(steps.iter().flat_map(|s| &s.needs).map(|e| e.step));
+            let needed = needed.into_iter().filter_map(|step| steps.get(usize::from(step)));
+            for output in needed.flat_map(|step| &step.outputs).filter(|o| !o.is_changes()) {
+                let alike = like_output(&output.path, &text::to_path(dir));
+                results.extend(alike.into_iter().filter(is_inside));
+            }
             let mut checker = Checker::new(manifest, &*tools.host);
             for task in 0..manifest.spec.total() {
                 let declared = checker.declared(task).unwrap_or_default();
@@ -146,7 +154,7 @@ impl Comparison {
 }
 
 /// Returns the first of some files, the number of the others, and the verb in the singular or the plural.
-fn subject<'p>(
+pub fn subject<'p>(
     mut paths: impl ExactSizeIterator<Item = &'p String>,
     [one, many]: [&str; 2],
 ) -> Option<String> {

@@ -12,7 +12,7 @@ use axum::response::Response;
 use filch_api::{Code, JobState, RetryRequest, SeenDirectory, SubmitLine, SubmitRequest};
 use filch_core::view::JobView;
 use filch_types::jobs::{Kept, MAX_LISTED, Wanted};
-use filch_types::manifest::{InFile, Timeout};
+use filch_types::manifest::Timeout;
 use filch_types::ranges::{Range, RangeSet};
 use filch_types::{JobId, JobSpec, Manifest, Mode, Nonce};
 
@@ -367,14 +367,20 @@ impl Old {
         let jobs = app.driver.read(move |node| with_origins(node, manifest)).await?;
         let to = app.deliveries.destination(self.home).map_or_else(|| dir.into(), |to| to.dir);
         let compare = move || {
-            let without = Without::new(&had.results((&here, &to), &jobs, &tools));
-            had.compare(&here, |path| files::read(&store, &incoming, path, &without))
+            let results = had.results((&here, &to), &jobs, &tools);
+            let without = Without::new(&results);
+            let now = had.compare(&here, |path| files::read(&store, &incoming, path, &without));
+            now.map(|now| (now, results))
         };
-        let now = tokio::task::spawn_blocking(compare).await.map_err(internal)??;
+        let (now, results) = tokio::task::spawn_blocking(compare).await.map_err(internal)??;
         now.tell(dir, request.fresh, notes)?;
         if !request.fresh {
             return Ok(Files::default());
         }
+        let results = fresh::subject(results.iter(), ["looks", "look"]);
+        notes.extend(
+            results.map(|what| format!("{what} like old results, which the tasks do not get")),
+        );
         // Only steps of a job file have names.
         notes.extend(self.manifest.spec.step_name(0).map(|_| {
             "the job file is not read again, and tasks that have succeeded keep their results: `filch submit` runs all anew".into()
@@ -391,8 +397,6 @@ impl Old {
             match stage::left(&app.tools, job, span, &from).await {
                 Ok(files) => files
                     .into_iter()
-                    // A file of that name in the directory of the user is another one.
-                    .map(|(task, file)| (task, InFile { moved: true, ..file }))
                     .for_each(|(task, file)| left.entry(task).or_default().push(file)),
                 Err(_) if !self.view.state.is_over() => {
                     let why =
@@ -416,7 +420,7 @@ impl Old {
         files: &Files,
     ) -> Result<SubmitRequest, Fail> {
         let Retry { mut spec, lists } = self.repeat(&self.left(app).await?, &mut |file| {
-            if let Some(now) = files.get(&file.path).filter(|_| !file.moved) {
+            if let Some(now) = files.get(&file.path).filter(|_| !file.is_moved()) {
                 (file.blob, file.len, file.mode) = (now.blob, now.len, now.mode);
             }
         })?;
