@@ -408,9 +408,10 @@ class Faults(unittest.TestCase):
             import filch
             from concurrent.futures import TimeoutError
             with filch.Executor() as pool:
-                results = pool.map(abs, [1, 2], timeout=0)
+                results, one = pool.map(abs, [1, 2], timeout=0), pool.submit(abs, 3)
                 print(filch.Filch().task(abs).delay(1).id, flush=True)
                 input()
+                one.cancel()
                 try: list(results)
                 except TimeoutError: raise KeyboardInterrupt
             """

@@ -1038,10 +1038,12 @@ class Same(unittest.TestCase):
                 def __init__(self): super().__init__("bad", "x", 0)
             @dataclasses.dataclass(frozen=True)
             class Cold(Exception): code: int
+            class Odd(SyntaxError):
+                def __init__(self): super().__init__('odd')
             def fail(make): raise make()
-            for make in lambda: Far(host="h"), Bad, lambda: Cold(3): print(first_pool.submit(fail, make).exception())
+            for make in lambda: Far(host="h"), Bad, lambda: Cold(3), Odd: print(first_pool.submit(fail, make).exception())
         """
-        self.prints(text, "[Errno 5] far: 'h'\nbad: line 1 column 1 (char 0)\nCold: 3\n")
+        self.prints(text, "[Errno 5] far: 'h'\nbad: line 1 column 1 (char 0)\n3\nodd\n")
 
     def test_what_was_printed_before_stdout_is_replaced_arrives(self):
         self.prints("import io\ndef work():\n print(end='half')\n sys.stdout = io.StringIO()\ncall(work)", "half")

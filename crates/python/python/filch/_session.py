@@ -642,14 +642,19 @@ class Session:
         own = [pending for pending in self.open() if not pending.detached and not self.drop(pending)]
         until = time.monotonic() + _FAREWELL
         jobs = {pending.job for pending in own if pending.wait_sent(max(0, until - time.monotonic()))}
-        while own and self.private is None and self.is_away():
-            if time.monotonic() >= until:
-                _worker.tell("the node is away, so the calls may go on when it is back: `filch ls` shows them, and `filch cancel` ends them")
-                for pending in own:
-                    self._end(pending.number, "cancelled", None, "", "")
-                return _in_background(self._cancel_jobs, jobs)
-            time.sleep(_PACE / 5)
-        self._cancel_jobs(jobs)
+        if not own or self.private or self._is_back(until):
+            return self._cancel_jobs(jobs)
+        _worker.tell("the node is away, so the calls may go on when it is back: `filch ls` shows them, and `filch cancel` ends them")
+        for pending in own:
+            self._end(pending.number, "cancelled", None, "", "")
+        _in_background(self._cancel_jobs, jobs)
+
+    def _is_back(self, until: float) -> bool:
+        """Whether the node listens by this time, and before another Ctrl-C."""
+        with contextlib.suppress(KeyboardInterrupt):
+            while self.is_away() and time.monotonic() < until:
+                time.sleep(_PACE / 5)
+        return not self.is_away()
 
     def _cancel_jobs(self, jobs: set[Any]) -> None:
         for job in jobs:
@@ -670,6 +675,8 @@ class Session:
         pending = self.calls.get(number)
         if pending is None or self.drop(pending):
             return pending is not None
+        if not begun and self.private is None and self.is_away():  # An event loop cancels at a time limit, and must not wait.
+            return False
         # What is called when a result comes must not wait for other news.
         if not pending.wait_sent(0 if threading.current_thread() is self.listener else _FAREWELL):
             return pending.future.cancelled()

@@ -760,14 +760,21 @@ class Remade:
         self.error, self.keep = error, keep
 
     def __reduce__(self):
-        kind = type(self.error)
-        kept = {name: self.keep(value) for name, value in self.error.__dict__.items()}
-        base = next(base for base in kind.__mro__ if base.__module__ == "builtins")
-        args = [*map(self.keep, base.__reduce__(self.error)[1])]  # Also the name of a file, unlike `args`.
-        made = Reduced(kind.__new__, (kind, *args), kept)
-        if issubclass(base, OSError) or issubclass(base, UnicodeError) and len(args) > 3:  # Only their `__init__` gives them a text.
-            return tuple.__getitem__, ((made, Reduced(base.__init__, (made, *args))), 0)
-        return made.parts
+        error, kind = self.error, type(self.error)
+        fields = {name: self.keep(value) for name, value in error.__dict__.items()}
+        if any(base.__name__ == "BaseExceptionGroup" for base in kind.__mro__):
+            return kind.__new__, (kind, error.message, [Remade(one, self.keep) for one in error.exceptions]), fields
+        for base in kind.__mro__:
+            for name, slot in vars(base).items():  # Such as `errno`. The `obj` of an `AttributeError` may be anything.
+                if type(slot) is types.MemberDescriptorType and getattr(kind, name) is slot and base not in (BaseException, AttributeError) and hasattr(error, name):
+                    if getattr(error, name) is not None or base.__module__ != "builtins":
+                        fields[name] = self.keep(getattr(error, name))
+        args = tuple(map(self.keep, BaseException.__reduce__(error)[1]))
+        if kind.args is BaseException.args:
+            fields["args"] = args
+        made = Reduced(kind.__new__, (kind, *args))
+        steps = [Reduced(BaseException.__setattr__, (made, *field)) for field in fields.items()]  # It may be frozen.
+        return tuple.__getitem__, ((made, steps), 0)
 
 
 def text_of(value) -> str:
