@@ -332,7 +332,7 @@ impl Sender {
             blob: blob.blob,
             len: blob.len,
             mode: Default::default(),
-            origin: Default::default(),
+            moved: false,
         });
         let step = Step {
             tasks: Generator::Items { list: list.id, len, count },

@@ -60,7 +60,7 @@ impl Declared {
         let protected = task
             .inputs()
             .take(task.declared())
-            .filter(|f| !f.is_moved() && (f.path.ends_with('/') || f.mode.bits() & 0o222 == 0));
+            .filter(|f| !f.moved && (f.path.ends_with('/') || f.mode.bits() & 0o222 == 0));
         let protected = protected
             .map(|f| text::to_path(f.path.trim_start_matches("./")).into_owned())
             .collect();
@@ -71,7 +71,7 @@ impl Declared {
                 let inputs = paths.inputs.iter().filter(|path| !path.starts_with(DATA_DIR));
                 let inputs = inputs.map(|p| if p == "." { "" } else { p });
                 all.changes = Some(inputs.map(|path| text::to_path(path).into_owned()).collect());
-                let moved = task.inputs().zip(&paths.inputs).filter(|(file, _)| file.is_moved());
+                let moved = task.inputs().zip(&paths.inputs).filter(|(file, _)| file.moved);
                 let moved = moved.map(|(_, p)| if p == "." { "" } else { p });
                 all.moved = moved.map(|path| text::to_path(path).into_owned()).collect();
                 for (file, path) in task.inputs().zip(&paths.inputs) {

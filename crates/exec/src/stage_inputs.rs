@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
 use filch_types::items;
-use filch_types::manifest::{InFile, Origin};
+use filch_types::manifest::InFile;
 use filch_types::template::is_wild;
 use filch_types::text;
 use filch_types::{Mode, Output, OutputKind};
@@ -86,15 +86,14 @@ fn stage_some(
         parents(dir, path, &mut made)
             .map_err(|e| refuse(&e, |why| Unusable::Input { path: path.clone(), why }))?;
         let to = dir.join(text::to_path(path));
-        // A retry declares the files of the tasks that do not run again.
-        let is_left = n >= task.declared() || file.origin == Origin::Task;
         if file.path.ends_with('/') {
             large.forget();
-            let of = if is_left { "" } else { path.as_str() };
+            let of = if n < task.declared() { path.as_str() } else { "" };
             unpack(file, &to, unpacked.entry(of).or_default(), host)?;
             continue;
         }
-        if has_directories && is_left && !unpacked.entry("").or_default().insert(to.clone()) {
+        let is_left = has_directories && n >= task.declared();
+        if is_left && !unpacked.entry("").or_default().insert(to.clone()) {
             let mut bytes = host.open(file.blob)?;
             tree::check_same(&mut Node::File(&mut bytes, file.len), &to, Path::new(path))
                 .map_err(|e| refuse_input(file, &e))?;

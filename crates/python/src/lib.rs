@@ -459,7 +459,7 @@ async fn attend(client: Client, mut stay: watch::Receiver<()>) {
 }
 
 fn input(path: String, blob: BlobId, len: u64, mode: Mode) -> InFile {
-    InFile { path, blob, len, mode, origin: Default::default() }
+    InFile { path, blob, len, mode, moved: false }
 }
 
 fn id(text: &str) -> PyResult<JobId> {

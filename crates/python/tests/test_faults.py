@@ -405,13 +405,14 @@ class Faults(unittest.TestCase):
     def test_a_time_limit_and_ctrl_c_do_not_wait_for_a_node_that_is_away(self):
         node = nodes.Node(self, "--slots", "0")
         text = """
-            import filch
+            import asyncio, filch
             from concurrent.futures import TimeoutError
             with filch.Executor() as pool:
                 results, one = pool.map(abs, [1, 2], timeout=0), pool.submit(abs, 3)
                 print(filch.Filch().task(abs).delay(1).id, flush=True)
                 input()
-                one.cancel()
+                async def cancel(): one.cancel()
+                asyncio.run(cancel())
                 try: list(results)
                 except TimeoutError: raise KeyboardInterrupt
             """

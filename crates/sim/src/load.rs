@@ -53,7 +53,7 @@ fn step(seed: u64, job: usize, g: usize, plan: &StepPlan, work: &Work, known: &m
         blob: blob(seed, "input", job, g, n),
         len,
         mode: Default::default(),
-        origin: Default::default(),
+        moved: false,
     });
     Step {
         name: format!("g{g}"),

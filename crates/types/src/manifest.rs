@@ -40,30 +40,13 @@ pub struct InFile {
     /// Permission bits of the file.
     #[serde(default)]
     pub mode: Mode,
-    /// Where the file comes from.
+    /// True if the file had another path in the submitter's directory, so that what is there under `path`
+    /// is another file.
     #[serde(default)]
-    pub origin: Origin,
-}
-
-/// Where an input file comes from.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(feature = "schema", derive(utoipa::ToSchema))]
-#[serde(rename_all = "snake_case")]
-pub enum Origin {
-    /// From the same path in the submitter's directory.
-    #[default]
-    Here,
-    /// From another path, or from named data.
-    Elsewhere,
-    /// From an earlier task. It may replace other inputs, but not what another task has made.
-    Task,
+    pub moved: bool,
 }
 
 impl InFile {
-    /// Returns true if what the submitter has under `path` is another file.
-    pub fn is_moved(&self) -> bool {
-        self.origin != Origin::Here
-    }
     /// Returns the blob with the file's content.
     pub fn content(&self) -> BlobRef {
         BlobRef { id: self.blob, len: self.len }

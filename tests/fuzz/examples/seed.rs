@@ -144,7 +144,7 @@ fn items() -> Vec<Vec<u8>> {
                 blob: BlobId([n as u8; 32]),
                 len: 5,
                 mode: Default::default(),
-                origin: Default::default(),
+                moved: false,
             };
             w.push(&Item { values: vec![format!("v{n}")], inputs: vec![file], ..Item::default() })
                 .expect("fits");

@@ -10,7 +10,7 @@ use std::time::Duration;
 use clap::{Args, Subcommand};
 use filch_api::{IngestedFile, JobSummary, NodeRef, SubmitRequest};
 use filch_client::{ClientError, Version, Versions};
-use filch_types::manifest::{DATA_DIR, InFile, JobSpec, NamedData, Origin, Program, Step};
+use filch_types::manifest::{DATA_DIR, InFile, JobSpec, NamedData, Program, Step};
 use filch_types::{BlobId, JobId, NodeId, limits};
 use tokio::signal::unix::{SignalKind, signal};
 
@@ -148,10 +148,6 @@ async fn named(cx: &Context, name: &str, version: &str) -> Result<Versions, Erro
 /// Returns the version that a text names: `hg38`, `hg38@2`, or `hg38@1a2b3c` with the id of its job.
 async fn one(cx: &Context, text: &str) -> Result<Version, Error> {
     let (name, version) = text.split_once('@').unwrap_or((text, ""));
-    if text.ends_with('@') {
-        let hint = format!("`filch data log {name}` lists the versions");
-        return Err(Error::usage(format!("`{text}` has no version after its `@`"), &hint));
-    }
     let all = named(cx, name, version).await?;
     match all.named(version)[..] {
         [one] => {
@@ -207,8 +203,7 @@ pub(super) async fn inputs(
     for name in names {
         let (_, job) = one(cx, name).await?;
         let (file, nodes) = content(cx, &job).await?;
-        let file =
-            InFile { path: format!("{DATA_DIR}{}", file.path), origin: Origin::Elsewhere, ..file };
+        let file = InFile { path: format!("{DATA_DIR}{}", file.path), moved: true, ..file };
         let place = |file: &InFile| file.path.trim_end_matches('/').to_owned();
         if out.iter().any(|(other, _)| place(other) == place(&file) && *other != file) {
             return Err(Error::usage(
@@ -388,13 +383,8 @@ async fn spec(
     data: NamedData,
     cx: &Context,
 ) -> Result<JobSpec, Error> {
-    let input = InFile {
-        path: place,
-        blob: file.blob,
-        len: file.len,
-        mode: file.mode,
-        origin: Origin::Elsewhere,
-    };
+    let input =
+        InFile { path: place, blob: file.blob, len: file.len, mode: file.mode, moved: true };
     let program = Program::Function { name: "noop".to_owned(), args: Vec::new() };
     let mut step = Step { inputs: vec![input], ..Step::new(program) };
     step.nodes.on = vec![cx.client.node().await?.name];

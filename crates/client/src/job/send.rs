@@ -6,7 +6,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use bytes::Bytes;
 use filch_api::{IngestedFile, StoredBlob, SubmitRequest, routes};
 use filch_types::items::{Item, Reader, Writer};
-use filch_types::manifest::{InFile, JobSpec, Origin, Stdin as Read};
+use filch_types::manifest::{InFile, JobSpec, Stdin as Read};
 use filch_types::{Mode, paths, text};
 
 use super::files::whole;
@@ -181,19 +181,12 @@ impl Plan {
                 || self.implicit.place(&from).is_some_and(|there| there == place)
                 || paths::place(&from).is_ok_and(|(there, _)| there == place)
                 || from.starts_with('/') && whole(place) == Path::new(&from));
-            let origin = if moved { Origin::Elsewhere } else { Origin::Here };
-            all.push(InFile { path, blob: file.blob, len: file.len, mode: file.mode, origin });
+            all.push(InFile { path, blob: file.blob, len: file.len, mode: file.mode, moved });
         }
         all.extend_from_slice(&self.settings.data);
         let stdin = self.stdin_blobs();
         if let Some(&StoredBlob { blob, len }) = stdin.get(task.index as usize).or(stdin.first()) {
-            all.push(InFile {
-                path: "stdin".into(),
-                blob,
-                len,
-                mode: Mode::PLAIN,
-                origin: Default::default(),
-            });
+            all.push(InFile { path: "stdin".into(), blob, len, mode: Mode::PLAIN, moved: false });
         }
         Ok(all)
     }

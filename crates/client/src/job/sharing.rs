@@ -50,7 +50,7 @@ mod tests {
         for n in files {
             let (path, blob, mode) = (String::new(), BlobId([*n; 32]), Mode::PLAIN);
             let len = if *n == 0 { 10 } else { LARGE };
-            sharing.add(&[InFile { path, blob, len, mode, origin: Default::default() }]);
+            sharing.add(&[InFile { path, blob, len, mode, moved: false }]);
         }
         sharing.end().iter().map(|run| (run.tasks, run.file)).collect()
     }

@@ -246,7 +246,7 @@ fn node_faults_bounce() {
         blob: BlobId([9; 32]),
         len: 1,
         mode: Mode::PLAIN,
-        origin: Default::default(),
+        moved: false,
     }];
     let all = w.run(&g.job());
     assert!(

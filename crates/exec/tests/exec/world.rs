@@ -52,7 +52,7 @@ impl Store {
             blob: self.put(bytes),
             len: bytes.len() as u64,
             mode,
-            origin: Default::default(),
+            moved: false,
         }
     }
 }

@@ -10,7 +10,7 @@ use filch_core::AskId;
 use filch_core::{Input, Launch, LaunchId};
 use filch_exec::{Batch, Fed};
 use filch_types::items::BLOCK;
-use filch_types::manifest::{EdgeKind, InFile, Origin, Step, Timeout};
+use filch_types::manifest::{EdgeKind, InFile, Step, Timeout};
 use filch_types::ranges::Range;
 use filch_types::time::Span;
 use filch_types::{BlobId, BlobRef, Content, JobId, Manifest, NodeId};
@@ -175,7 +175,7 @@ fn input(store: &BlobStore, (task, file): Earlier) -> Result<(u32, InFile), Tran
         Content::Blob(blob) => blob,
         Content::Inline(bytes) => store.put_bytes(&bytes)?,
     };
-    Ok((task, InFile { path: file.path, blob: id, len, mode: file.mode, origin: Origin::Task }))
+    Ok((task, InFile { path: file.path, blob: id, len, mode: file.mode, moved: false }))
 }
 
 /// Returns the inputs that the items of these tasks name.

@@ -298,7 +298,7 @@ fn manifest(list: &[u8], count: u32, shared: &[u8], blobs: u32) -> Manifest {
         blob: BlobId::of(b),
         len: b.len() as u64,
         mode: Default::default(),
-        origin: Default::default(),
+        moved: false,
     };
     let step = Step {
         tasks: Generator::Items { list: BlobId::of(list), len: list.len() as u64, count },
@@ -329,7 +329,7 @@ async fn a_closure_is_lists_shared_inputs_and_what_items_name() {
             blob: BlobId::of(i),
             len: i.len() as u64,
             mode: Default::default(),
-            origin: Default::default(),
+            moved: false,
         };
         w.push(&Item { values: vec![], inputs: vec![file], ..Item::default() }).unwrap();
     }

@@ -675,7 +675,9 @@ class Session:
         pending = self.calls.get(number)
         if pending is None or self.drop(pending):
             return pending is not None
-        if not begun and self.private is None and self.is_away():  # An event loop cancels at a time limit, and must not wait.
+        loop = getattr(sys.modules.get("asyncio"), "_get_running_loop", bool)()
+        if loop and self.private is None and self.is_away():  # It cancels at a time limit, and must not wait.
+            _in_background(self.withdraw, number, begun)
             return False
         # What is called when a result comes must not wait for other news.
         if not pending.wait_sent(0 if threading.current_thread() is self.listener else _FAREWELL):

@@ -762,7 +762,10 @@ class Remade:
     def __reduce__(self):
         error, kind = self.error, type(self.error)
         fields = {name: self.keep(value) for name, value in error.__dict__.items()}
-        if any(base.__name__ == "BaseExceptionGroup" for base in kind.__mro__):
+        is_group = any(base.__name__ == "BaseExceptionGroup" for base in kind.__mro__)
+        if kind.__name__ not in ("ExceptionGroup", "BaseExceptionGroup") and (is_group or types.FunctionType in (type(kind.__new__), type(kind.__setstate__))):
+            return kind.__new__, (kind, *map(self.keep, error.__reduce__()[1])), fields  # The class knows best.
+        if is_group:
             return kind.__new__, (kind, error.message, [Remade(one, self.keep) for one in error.exceptions]), fields
         for base in kind.__mro__:
             for name, slot in vars(base).items():  # Such as `errno`. The `obj` of an `AttributeError` may be anything.

@@ -115,13 +115,7 @@ impl Job {
             let path = paths::normalise(&name)
                 .map_err(|e| SubmitError::Job(format!("file `{name}`: {e}")))?;
             let BlobRef { id: blob, len } = world.programs.keep(bytes);
-            inputs.push(InFile {
-                path,
-                blob,
-                len,
-                mode: Default::default(),
-                origin: Default::default(),
-            });
+            inputs.push(InFile { path, blob, len, mode: Default::default(), moved: false });
         }
         blobs.extend(inputs.iter().map(InFile::content));
         let tasks = match self.tasks {
@@ -137,7 +131,7 @@ impl Job {
                         blob,
                         len,
                         mode: Default::default(),
-                        origin: Default::default(),
+                        moved: false,
                     };
                     let item = Item { values: Vec::new(), inputs: vec![file], ..Item::default() };
                     list.push(&item).map_err(|e| SubmitError::Job(e.to_string()))?;

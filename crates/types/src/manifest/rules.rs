@@ -161,13 +161,7 @@ mod tests {
         let job = |name: &str, place: &str, outputs: &[&str]| {
             let program = Program::Function { name: "noop".into(), args: Vec::new() };
             let (path, blob) = (place.to_owned(), BlobId::of(b"x"));
-            let input = InFile {
-                path,
-                blob,
-                len: 1,
-                mode: Mode::PLAIN,
-                origin: crate::manifest::Origin::Elsewhere,
-            };
+            let input = InFile { path, blob, len: 1, mode: Mode::PLAIN, moved: true };
             let outputs = outputs.iter().map(|text| Output::parse(text).unwrap()).collect();
             let step = Step { inputs: vec![input], outputs, ..Step::new(program) };
             let data = NamedData { name: name.into(), version: 1, bytes: 1, before: None };

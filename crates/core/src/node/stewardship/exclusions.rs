@@ -7,7 +7,7 @@
 //! later ones of the step until a task succeeds. This is soft state: a new steward learns it again
 //! from heartbeats.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use filch_types::ranges::{Range, RangeMap, RangeSet};
 use filch_types::time::Span;
@@ -106,8 +106,6 @@ pub(crate) struct Exclusions {
     steps: BTreeMap<u16, StepHealth>,
     /// For failed tasks, the node where they failed last and until when they are kept from it.
     avoided: RangeMap<(NodeId, Timestamp)>,
-    /// Steps, each with the workers on which a task of it has succeeded.
-    proven: BTreeSet<(u16, NodeId)>,
 }
 
 impl Exclusions {
@@ -193,7 +191,6 @@ impl Exclusions {
 
     /// Notes a success of `w`. Returns whether another worker waits for an answer.
     pub fn succeeded(&mut self, w: NodeId, step: u16) -> bool {
-        self.proven.insert((step, w));
         let Some(g) = self.steps.get_mut(&step) else { return false };
         g.charged = false;
         if g.failing.get(&w).is_some_and(|f| !f.refused) {
@@ -204,11 +201,6 @@ impl Exclusions {
             self.steps.remove(&step);
         }
         waits
-    }
-
-    /// Returns whether a task of the step has succeeded on `w`.
-    pub fn is_proven(&self, w: NodeId, step: u16) -> bool {
-        self.proven.contains(&(step, w))
     }
 
     /// Notes that `w` waits for an answer on these failures and no others.

@@ -29,7 +29,7 @@ impl Job {
         let others = self.others_could(s, w, step, cx);
         let free = |n: &NodeId| match cx.peers.get(n) {
             Some(peer) => peer.is_usable() && peer.idle() > 0,
-            None => cx.slots.idle() > 0 && !cx.is_paused(),
+            None => cx.slots.idle() > 0,
         };
         let idle = |n: &NodeId| *n != w && !s.exclusions.is_excluded(n, step) && free(n);
         Some(Around {
@@ -123,6 +123,7 @@ impl Job {
             let FactBody::ResultBatch(runs) = &fact.body else { continue };
             for run in runs {
                 match &run.outcome {
+                    Outcome::Success(_) if s.exclusions.is_empty() => {}
                     Outcome::Success(_) => {
                         let step = self.manifest.spec.locate(run.lo).map_or(0, |(n, ..)| n as u16);
                         awaited |= s.exclusions.succeeded(fact.by, step);

@@ -289,7 +289,7 @@ mod tests {
             blob: BlobId::of(&[n as u8]),
             len: 1,
             mode: Mode::PLAIN,
-            origin: Default::default(),
+            moved: false,
         };
         let left = sources.iter().flat_map(|r| r.lo..r.hi).map(|n| (n, vec![file(n)])).collect();
         let new = retry(&job, &[], &tasks, &left, &mut |_| ()).unwrap();
@@ -313,7 +313,7 @@ mod tests {
             blob: BlobId::of(blob),
             len: 3,
             mode: Mode::PLAIN,
-            origin: Default::default(),
+            moved: false,
         });
         for value in ["a", "b", "c"] {
             let inputs = vec![file("sim.py", b"old"), file(value, b"own")];
