@@ -10,7 +10,7 @@ use std::process::{Command, Stdio};
 
 use clap::Args;
 use data_encoding::HEXLOWER;
-use filch_api::{Admissions, AdmitAnswer, Member, NodeInfo};
+use filch_api::{Admissions, AdmitAnswer, NodeInfo};
 use filch_client::Client;
 use filch_node::{ClusterKey, Config, Settings, Successor};
 use filch_types::{BlobId, NodeId};
@@ -372,20 +372,19 @@ fn may_leave(file: &Path, global: &Global) -> Result<(), Error> {
     if node(global).is_none() {
         filch(global, &["up", "--detach"])?;
     }
-    let nodes = filch(global, &["nodes", "--json"])?;
-    let nodes = nodes.lines().filter_map(|line| serde_json::from_str::<Member>(line).ok());
-    let nodes = Vec::from_iter(nodes);
-    // Members that were shut down are not among the nodes after a restart.
-    let admitted = serde_json::from_str::<Admissions>(&filch(global, &["members", "--json"])?);
-    let admitted = admitted.into_iter().flat_map(|all| all.members);
-    let away = admitted.filter(|m| nodes.iter().all(|n| n.id != m.id)).map(|m| m.name);
-    let there = nodes.iter().filter(|n| !n.this).map(|n| n.name.clone());
-    let others = Vec::from_iter(there.chain(away));
-    if others.is_empty() {
-        return Ok(());
-    }
+    // Not its nodes: those that were shut down are not among them after a restart.
+    let all: Admissions =
+        serde_json::from_str(&filch(global, &["members", "--json"])?).map_err(unreadable)?;
+    let this = node(global).map(|node| node.id);
+    let others =
+        Vec::from_iter(all.members.into_iter().filter(|m| Some(m.id) != this).map(|m| m.name));
+    let others = match all.open {
+        true => "everybody who has its key".to_owned(),
+        false if others.is_empty() => return Ok(()),
+        false => others.join(", "),
+    };
     Err(Error::usage(
-        format!("it is in another cluster, with {}", words::tame(&others.join(", "), 200)),
+        format!("it is in another cluster, with {}", words::tame(&others, 200)),
         &format!("to move it: `filch down && rm {}` there", file.display()),
     ))
 }
