@@ -76,7 +76,8 @@ impl Job {
             Some(peer) => peer.load().is_some_and(|load| load.pause.is_some()),
             None => cx.is_paused(),
         };
-        let counts = |n: &NodeId| *n != w && !(is_paused(n) && s.exclusions.is_proven(w, step));
+        let counts =
+            |n: &NodeId| *n != w && !(is_paused(n) && self.facts.fold().succeeded_on(w, step));
         self.another_runs(|n| counts(n) && !s.exclusions.is_excluded(n, step) && suits(n), cx)
     }
 

@@ -29,7 +29,7 @@ impl Job {
         let others = self.others_could(s, w, step, cx);
         let free = |n: &NodeId| match cx.peers.get(n) {
             Some(peer) => peer.is_usable() && peer.idle() > 0,
-            None => cx.slots.idle() > 0,
+            None => cx.slots.idle() > 0 && !cx.is_paused(),
         };
         let idle = |n: &NodeId| *n != w && !s.exclusions.is_excluded(n, step) && free(n);
         Some(Around {

@@ -75,6 +75,8 @@ pub(crate) struct Fold {
     retries: Vec<(Range, u16)>,
     edges: Vec<(Range, Vec<(Range, EdgeKind)>)>,
     ids: FactSet,
+    /// Steps, each with the nodes on which a task of it has succeeded.
+    proven: BTreeSet<(usize, NodeId)>,
     result_batches: BTreeMap<FactId, ResultBatchInfo>,
     best: RangeMap<Best>,
     failures: BTreeMap<u32, BTreeSet<u64>>,
@@ -126,6 +128,7 @@ impl Fold {
                     (range(n), g.needs.iter().map(|e| (range(e.step.into()), e.kind)).collect())
                 })
                 .collect(),
+            proven: BTreeSet::new(),
             ids: FactSet::default(),
             result_batches: BTreeMap::new(),
             best: RangeMap::default(),
@@ -178,6 +181,8 @@ impl Fold {
                         continue;
                     }
                     self.used.add(&run.used);
+                    let step = self.retries.partition_point(|(tasks, _)| tasks.hi <= run.lo);
+                    self.proven.extend(run.outcome.is_success().then_some((step, fact.by)));
                     let best = Best::of(run, id);
                     info.runs.push((run.range(), best));
                     self.apply_run(run, best, &mut change);

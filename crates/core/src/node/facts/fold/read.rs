@@ -54,6 +54,10 @@ impl Fold {
     pub fn succeeded_in(&self, r: Range) -> bool {
         self.succeeded.overlapping(r).next().is_some()
     }
+    /// Returns whether a task of a step has succeeded on this node.
+    pub fn succeeded_on(&self, node: NodeId, step: u16) -> bool {
+        self.proven.contains(&(step.into(), node))
+    }
     /// Returns the number of tasks in `r` that have succeeded.
     pub fn succeeded_among(&self, r: Range) -> u64 {
         self.succeeded.overlapping(r).map(|part| u64::from(part.len())).sum()
