@@ -2,7 +2,7 @@
 //! to one directory, but not the same file with different contents.
 //!
 //! What a task has made of an input may be among what cannot be written. So each of these rounds needs those before it: new files,
-//! inputs that have grown, other changed inputs, removals.
+//! inputs that have grown, those of the same length, shorter ones and links, removals.
 
 use std::cell::LazyCell;
 use std::collections::BTreeSet;
@@ -39,7 +39,7 @@ pub(super) fn write(target: &mut Target, from: &TaskOutputs<'_>, out: &mut Outco
         false => Err(from.undeclared(&file.path)),
     };
     out.note(file, made.map(|()| None));
-    let [mut grown, mut replaced, mut removed] = [const { BTreeSet::new() }; 3];
+    let [mut grown, mut equal, mut replaced, mut removed] = [const { BTreeSet::new() }; 4];
     each(packed, from, out, &mut |inner, mode, node| {
         let place = at.join(inner);
         let path = &*text::from_path(&place);
@@ -55,12 +55,13 @@ pub(super) fn write(target: &mut Target, from: &TaskOutputs<'_>, out: &mut Outco
         match (node, input) {
             (Node::Removed, _) => removed.insert(place.clone()),
             (Node::File(_, len), Some(old)) if len > old.len() => grown.insert(place.clone()),
+            (Node::File(_, len), Some(old)) if len == old.len() => equal.insert(place.clone()),
             (Node::File(..) | Node::Link(_), Some(_)) => replaced.insert(place.clone()),
             (node, _) => return entry(target, from, &place, mode, node),
         };
         Ok(None)
     });
-    for inputs in [grown, replaced].iter().filter(|inputs| !inputs.is_empty()) {
+    for inputs in [grown, equal, replaced].iter().filter(|inputs| !inputs.is_empty()) {
         replace(target, from, &at, inputs, out);
     }
     remove(target, from, &removed, out);
