@@ -1651,6 +1651,7 @@ fn collect_changes_no_input_whose_new_place_cannot_be_written() {
             "touch big/all; filch run --collect 'cat a >>store/all && : >a'; rm big/all; cat a",
             "real\n",
         ),
+        ("echo same >big/a; filch run --collect 'cp a store/a && : >a'; rm big/a; cat a", "real\n"),
         (
             "echo x >x; echo y >y; filch map --collect 'cat {} >>all && : >{}' ::: x y 2>&1 | grep 'try again'; sort all x y",
             "x\ny\n",
@@ -1752,8 +1753,8 @@ END
 #[test]
 fn a_fresh_retry_sends_no_old_results_of_an_earlier_step() {
     let c = Cluster::start(1);
-    let line = r#"mkdir d; echo old >d/9.part; for form in '*' '{}'; do echo false >s.sh; cat >j.toml <<END
-step.a = { values = [1], run = "echo new >d/{}.part", output = "d/$form.part" }
+    let line = r#"mkdir d; echo old >d/9.part; for form in 'd/*' '{}'; do echo false >s.sh; cat >j.toml <<END
+step.a = { values = ["d/1"], run = "echo new >{}.part", output = "$form.part" }
 step.b = { needs = "a", input = "d", run = "sh s.sh" }
 END
         job=$(filch submit j.toml); filch wait $job; echo 'cat d/*' >s.sh; echo own >d/own; filch retry --fresh $job; done"#;
@@ -1764,12 +1765,17 @@ END
 #[test]
 fn a_job_file_tells_of_files_that_its_patterns_miss() {
     let c = Cluster::start(1);
-    let line = r#"mkdir p; touch head.txt 1.txt p/1; cat >j.toml <<'END'
+    let line = r#"mkdir p; touch head.txt 1.txt; echo old >p/1; cat >j.toml <<'END'
 step.a = { values = [1], run = "touch {}.txt p/2", output = ["{}.txt", "p/"] }
 step.b = { needs = "a", glob = "p/*", run = "cat {} *.txt" }
+step.c = { after = "b", each-line = "p/1", run = "echo {}" }
 END
         filch submit j.toml"#;
-    c.nodes[0].shell(line).run().ok().tells(&["not sent: `head.txt`;", "none that \"a\" adds"]);
+    c.nodes[0].shell(line).run().ok().tells(&[
+        "not sent: `head.txt`;",
+        "the `glob` of",
+        "the `each-line` of",
+    ]);
     c.down();
 }
 

@@ -1,10 +1,11 @@
 //! Patterns for outputs: `*`, `?` and `[a-z]` match within a name, as in a shell, and `**` matches
 //! any number of directories.
 
+use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
-use filch_types::template::{Part, Template, plain_pattern};
-use filch_types::text;
+use filch_types::template::{Part, plain_pattern};
+use filch_types::{Output, OutputKind, text};
 use glob::{MatchOptions, Pattern as Name};
 
 use crate::tree::{Pick, is_too_deep};
@@ -64,20 +65,32 @@ impl Pattern {
     }
 }
 
-/// Returns what is in `dir` and could be this output of a task with any values. Follows no link. Blocks.
-pub fn like_output(output: &Template, dir: &Path) -> Vec<PathBuf> {
+/// Returns what is in `dir` and could be this output of a task with any values. Single files are looked for only `beside` those
+/// that tasks name, in these directories. Blocks.
+pub fn like_output(output: &Output, dir: &Path, beside: &BTreeSet<PathBuf>) -> Vec<PathBuf> {
     let mut form = String::new();
-    for (n, part) in output.0.iter().enumerate() {
-        match part {
-            Part::Text(text) if n > 0 && form.ends_with('*') => {
-                form.push_str(text.trim_start_matches('*'))
-            }
-            Part::Text(text) => form.push_str(text),
-            _ if form.ends_with('*') => {}
-            _ => form.push('*'),
-        }
+    for part in &output.path.0 {
+        let text = if let Part::Text(text) = part { text } else { "*" };
+        form.push_str(if form.ends_with('*') { text.trim_start_matches('*') } else { text });
     }
-    let pattern = Pattern::new(form.trim_start_matches("./").trim_end_matches('/'), "");
+    let form = form.trim_start_matches("./");
+    match (output.kind, Name::new(form)) {
+        (OutputKind::Pattern, _) => find(&Pattern::new(form, ""), dir),
+        // Everything looks like an output that is only a placeholder.
+        (OutputKind::Path, Ok(name)) if form != "*" => {
+            let entries =
+                beside.iter().flat_map(|inner| dir.join(inner).read_dir()).flatten().flatten();
+            let fits = |path: &PathBuf| {
+                path.strip_prefix(dir).is_ok_and(|inner| name.matches(&text::from_path(inner)))
+            };
+            entries.map(|entry| entry.path()).filter(fits).collect()
+        }
+        _ => Vec::new(),
+    }
+}
+
+/// Returns what a pattern takes in a directory. Follows no link.
+fn find(pattern: &Pattern, dir: &Path) -> Vec<PathBuf> {
     let (mut open, mut found) = (vec![PathBuf::new()], Vec::new());
     while let Some(inner) = open.pop() {
         for entry in dir.join(&inner).read_dir().into_iter().flatten().flatten() {

@@ -86,14 +86,14 @@ fn stage_some(
         parents(dir, path, &mut made)
             .map_err(|e| refuse(&e, |why| Unusable::Input { path: path.clone(), why }))?;
         let to = dir.join(text::to_path(path));
+        let is_left = n >= task.declared() || file.moved && task.is_retried_step;
         if file.path.ends_with('/') {
             large.forget();
-            let of = if n < task.declared() { path.as_str() } else { "" };
+            let of = if is_left { "" } else { path.as_str() };
             unpack(file, &to, unpacked.entry(of).or_default(), host)?;
             continue;
         }
-        let is_left = has_directories && n >= task.declared();
-        if is_left && !unpacked.entry("").or_default().insert(to.clone()) {
+        if has_directories && is_left && !unpacked.entry("").or_default().insert(to.clone()) {
             let mut bytes = host.open(file.blob)?;
             tree::check_same(&mut Node::File(&mut bytes, file.len), &to, Path::new(path))
                 .map_err(|e| refuse_input(file, &e))?;

@@ -62,6 +62,8 @@ pub struct Task<'a> {
     pub number: u32,
     /// Number of the slot that runs it, from 0.
     pub slot: u16,
+    /// True in the retry of a job file. What the tasks have left that do not run again is among its inputs from elsewhere.
+    pub(crate) is_retried_step: bool,
     item: Option<&'a Item>,
     /// Files that earlier tasks left for this one, and those for all tasks of the batch.
     fed: (&'a [InFile], &'a [Arc<[InFile]>]),
@@ -301,6 +303,7 @@ pub(crate) struct Plan<'a> {
     pub(crate) step: &'a Step,
     first: u32,
     slot: u16,
+    is_retried_step: bool,
     fed: Arc<Fed>,
     /// Number of the first task of the batch in its step.
     begins: u32,
@@ -356,6 +359,8 @@ impl<'a> Plan<'a> {
             step,
             first: tasks.lo - number,
             slot: 0,
+            is_retried_step: manifest.spec.step_name(no).is_some()
+                && manifest.spec.limits.as_ref().is_some_and(|limits| limits.with.is_some()),
             fed: Arc::default(),
             begins: number,
             list,
@@ -391,6 +396,7 @@ impl<'a> Plan<'a> {
             index,
             number,
             slot: self.slot,
+            is_retried_step: self.is_retried_step,
             item,
             fed: (own, &self.fed.shared),
             values: OnceCell::new(),
@@ -413,7 +419,16 @@ mod tests {
         let step = Step { outputs: vec![output], ..Step::new(program) };
         let values = OnceCell::new();
         let (item, fed) = (Some(&item), (&[][..], &[][..]));
-        let task = Task { step: &step, index: 0, number: 0, slot: 0, item, fed, values };
+        let task = Task {
+            step: &step,
+            index: 0,
+            number: 0,
+            slot: 0,
+            is_retried_step: false,
+            item,
+            fed,
+            values,
+        };
         assert!(matches!(
             task.expand(std::slice::from_ref(&t), &Paths::default()),
             Err(Unusable::Program(_))

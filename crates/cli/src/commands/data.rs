@@ -148,6 +148,10 @@ async fn named(cx: &Context, name: &str, version: &str) -> Result<Versions, Erro
 /// Returns the version that a text names: `hg38`, `hg38@2`, or `hg38@1a2b3c` with the id of its job.
 async fn one(cx: &Context, text: &str) -> Result<Version, Error> {
     let (name, version) = text.split_once('@').unwrap_or((text, ""));
+    if text.ends_with('@') {
+        let hint = format!("`filch data log {name}` lists the versions");
+        return Err(Error::usage(format!("`{text}` has no version after its `@`"), &hint));
+    }
     let all = named(cx, name, version).await?;
     match all.named(version)[..] {
         [one] => {

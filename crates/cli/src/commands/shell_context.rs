@@ -20,7 +20,7 @@ const OWN: [&str; 11] =
     ["PATH", "HOME", "TMPDIR", "LANG", "TZ", "PWD", "OLDPWD", "SHLVL", "HOSTNAME", "OPTARG", "_"];
 
 /// Variables that belong to a session on this machine. Those that end with `_` are beginnings.
-const SESSION: [&str; 15] = [
+const SESSION: [&str; 17] = [
     "DBUS_",
     "DISPLAY",
     "GPG_",
@@ -29,7 +29,9 @@ const SESSION: [&str; 15] = [
     "TERM",
     "TERMCAP",
     "TERMINFO",
+    "TERMINFO_",
     "TERM_PROGRAM",
+    "TERM_PROGRAM_",
     "TERM_SESSION_ID",
     "TMUX",
     "TMUX_",

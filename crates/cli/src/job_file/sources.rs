@@ -1,5 +1,6 @@
 //! Sources of the values of a step in a job file.
 
+use std::collections::HashSet;
 use std::path::{Path, PathBuf};
 
 use filch_sim::scenario::Invalid;
@@ -39,12 +40,10 @@ pub(super) fn tasks(
         };
         let kinds = match key {
             "values" => columns(value.get_ref()).ok_or_else(|| wrong(&VALUES))?,
-            "glob" => {
-                let results = Results { outputs: &outputs(step, all), output_dir };
-                let found = matches(&keys.glob, true, results).map_err(|e| wrong(&e))?;
-                warn_of_later_matches(step, all, &found);
-                vec![found]
-            }
+            "glob" => vec![
+                matches(&keys.glob, true, Results { outputs: &outputs(step, all), output_dir })
+                    .map_err(|e| wrong(&e))?,
+            ],
             "array" => vec![Kind::Numbers(
                 arrays(keys.array.as_deref().unwrap_or_default()).map_err(|e| wrong(&e))?,
             )],
@@ -57,6 +56,7 @@ pub(super) fn tasks(
             return Err(wrong(&format!("it has both `over` and `{key}`"))
                 .hint("`over` takes the values of the other step"));
         }
+        warn_of_later_values(step, key, all, &kinds);
         sources.extend(kinds.into_iter().map(Source::from));
         named.push(key);
     }
@@ -72,22 +72,40 @@ pub(super) fn tasks(
     }
 }
 
-/// Warns if `glob` has found a file among the outputs of a step that this one waits for.
-fn warn_of_later_matches(step: &FileStep<'_>, all: &[FileStep<'_>], found: &Kind) {
-    let Kind::Table(_, rows) = found else { return };
-    let may_make = |other: &FileStep<'_>, path: &String| {
-        let path = Path::new(path.trim_start_matches("./"));
-        let mut outputs = other.keys.options.outputs.iter();
-        makes(other, path) || outputs.any(|dir| path.starts_with(dir.trim_start_matches("./")))
+/// Warns if the values of a key come from where a step writes that this one waits for, also by way of others.
+fn warn_of_later_values(step: &FileStep<'_>, key: &str, all: &[FileStep<'_>], kinds: &[Kind]) {
+    let (globs, paths) = match kinds {
+        [Kind::Table(_, rows)] if key == "glob" => {
+            (&step.keys.glob[..], rows.iter().flatten().map(Path::new).collect())
+        }
+        [Kind::Lines(path) | Kind::Csv(path) | Kind::Json(path)] => (&[][..], vec![&**path]),
+        _ => return,
     };
-    let mut earlier = all.iter().filter(|other| step.links().any(|(_, name)| name == other.name));
-    if let Some(maker) =
-        earlier.find(|other| rows.iter().flatten().any(|path| may_make(other, path)))
-    {
-        crate::context::say(format_args!(
-            "filch: the `glob` of \"{}\" takes the files that are here now, and none that \"{}\" adds; for those, run that step first, in a file of its own",
-            step.name, maker.name
-        ));
+    let covers = |output: &String| {
+        let output = output.trim_start_matches('?').trim_start_matches("./");
+        let mut globs =
+            globs.iter().flat_map(|text| glob::Pattern::new(text.trim_start_matches("./")));
+        globs.any(|glob| {
+            glob.matches_with(
+                output,
+                glob::MatchOptions { require_literal_separator: true, ..glob::MatchOptions::new() },
+            )
+        }) || paths.iter().any(|path| path.strip_prefix(".").unwrap_or(path).starts_with(output))
+    };
+    let (mut open, mut seen) = (Vec::from_iter(step.links()), HashSet::new());
+    while let Some((_, name)) = open.pop() {
+        let Some(other) = all.iter().find(|other| other.name == name && seen.insert(name)) else {
+            continue;
+        };
+        if other.keys.options.outputs.iter().any(covers)
+            || paths.iter().any(|path| makes(other, path))
+        {
+            return crate::context::say(format_args!(
+                "filch: the `{key}` of \"{}\" takes the values that are here now, and none that \"{name}\" adds; for those, run that step first, in a file of its own",
+                step.name
+            ));
+        }
+        open.extend(other.links());
     }
 }
 

@@ -40,8 +40,7 @@ impl OldInputs {
     pub fn of(visit: impl FnOnce(&mut InputVisitor<'_>) -> Result<(), Fail>) -> Result<Self, Fail> {
         let mut had = BTreeMap::new();
         visit(&mut |file: &mut InFile| {
-            let this =
-                Some((file.blob, file.mode)).filter(|_| !file.is_moved() && file.path != STDIN);
+            let this = Some((file.blob, file.mode)).filter(|_| !file.moved && file.path != STDIN);
             let known = had.entry(file.path.clone()).or_insert(this);
             *known = known.filter(|_| *known == this);
         })?;
@@ -67,20 +66,32 @@ impl OldInputs {
             |path: &PathBuf| dirs.iter().any(|(dir, _)| path.starts_with(dir) && path != dir);
         let mut results = BTreeSet::new();
         for manifest in jobs.iter().filter(|_| !dirs.is_empty()) {
-            let steps = &manifest.spec.steps;
-            let needed = BTreeSet::from_iter(steps.iter().flat_map(|s| &s.needs).map(|e| e.step));
-            let needed = needed.into_iter().filter_map(|step| steps.get(usize::from(step)));
-            for output in needed.flat_map(|step| &step.outputs).filter(|o| !o.is_changes()) {
-                let alike = like_output(&output.path, &text::to_path(dir));
-                results.extend(alike.into_iter().filter(is_inside));
-            }
-            let mut checker = Checker::new(manifest, &*tools.host);
-            for task in 0..manifest.spec.total() {
-                let declared = checker.declared(task).unwrap_or_default();
-                let named = declared.named().iter().map(|path| to.join(path));
-                results.extend(
-                    named.filter(|path| is_inside(path) && path.symlink_metadata().is_ok()),
-                );
+            let (spec, mut checker) = (&manifest.spec, Checker::new(manifest, &*tools.host));
+            for (n, step) in spec.steps.iter().enumerate() {
+                let (tasks, mut beside) = (spec.step_range(n), BTreeSet::new());
+                for task in tasks.lo..tasks.hi {
+                    let declared = checker.declared(task).unwrap_or_default();
+                    beside.extend(
+                        declared
+                            .named()
+                            .iter()
+                            .filter_map(|path| path.parent())
+                            .map(Path::to_owned),
+                    );
+                    let named = declared.named().iter().map(|path| to.join(path));
+                    results.extend(
+                        named.filter(|path| is_inside(path) && path.symlink_metadata().is_ok()),
+                    );
+                }
+                let is_needed =
+                    spec.steps.iter().flat_map(|s| &s.needs).any(|e| usize::from(e.step) == n);
+                for output in step.outputs.iter().filter(|_| is_needed) {
+                    for top in [&*text::to_path(dir), to] {
+                        results.extend(
+                            like_output(output, top, &beside).into_iter().filter(is_inside),
+                        );
+                    }
+                }
             }
         }
         let has_any = !results.is_empty();

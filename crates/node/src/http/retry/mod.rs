@@ -12,7 +12,7 @@ use axum::response::Response;
 use filch_api::{Code, JobState, RetryRequest, SeenDirectory, SubmitLine, SubmitRequest};
 use filch_core::view::JobView;
 use filch_types::jobs::{Kept, MAX_LISTED, Wanted};
-use filch_types::manifest::Timeout;
+use filch_types::manifest::{InFile, Timeout};
 use filch_types::ranges::{Range, RangeSet};
 use filch_types::{JobId, JobSpec, Manifest, Mode, Nonce};
 
@@ -397,6 +397,8 @@ impl Old {
             match stage::left(&app.tools, job, span, &from).await {
                 Ok(files) => files
                     .into_iter()
+                    // A file of that name in the directory of the user is another one.
+                    .map(|(task, file)| (task, InFile { moved: true, ..file }))
                     .for_each(|(task, file)| left.entry(task).or_default().push(file)),
                 Err(_) if !self.view.state.is_over() => {
                     let why =
@@ -419,8 +421,9 @@ impl Old {
         nonce: Nonce,
         files: &Files,
     ) -> Result<SubmitRequest, Fail> {
-        let Retry { mut spec, lists } = self.repeat(&self.left(app).await?, &mut |file| {
-            if let Some(now) = files.get(&file.path).filter(|_| !file.is_moved()) {
+        let left = self.left(app).await?;
+        let Retry { mut spec, lists } = self.repeat(&left, &mut |file| {
+            if let Some(now) = files.get(&file.path).filter(|_| !file.moved) {
                 (file.blob, file.len, file.mode) = (now.blob, now.len, now.mode);
             }
         })?;
@@ -429,9 +432,12 @@ impl Old {
         let put = tokio::task::spawn_blocking(put).await.map_err(internal)?;
         put.map_err(|e| Fail(files::put_problem(&e, None)))?;
         let (mut deliver_to, mut umask) = (None, request.umask.unwrap_or(Mode::from(0o022)));
-        if spec.steps.iter().any(|g| !g.outputs.is_empty()) {
+        let has_outputs = spec.steps.iter().any(|g| !g.outputs.is_empty());
+        if has_outputs || !left.is_empty() {
             // The old job has the files of the other tasks.
             spec.limits.get_or_insert_default().with.get_or_insert(self.view.job);
+        }
+        if has_outputs {
             if let Some(to) = app.deliveries.destination(self.home) {
                 let hint = "make it again as your own, or submit the job anew from elsewhere";
                 to.check().await.map_err(|e| fail(Code::DirectoryUnusable, e).hint(hint))?;
