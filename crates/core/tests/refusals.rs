@@ -42,6 +42,26 @@ fn a_node_whose_results_are_refused_gets_no_more_tasks() {
     }
 }
 
+#[test]
+fn tasks_end_that_only_a_node_can_run_whose_results_are_refused() {
+    for tasks in [1, 20] {
+        let mut w = World::with_slots(&[0, 2]);
+        w.liars.insert(id(2));
+        let job = w.submit(1, spec(tasks));
+        for _ in 0..300 {
+            w.pass_ms(200);
+            w.finish_one(1_000, left_a_file());
+        }
+        let view = w.node(1).job(job).unwrap();
+        assert_eq!(
+            (view.state, view.counts.failed),
+            (JobState::Failed, tasks.into()),
+            "{:?}",
+            view.counts
+        );
+    }
+}
+
 /// Signs results without the checks of `SignedFact::sign`.
 fn unchecked(job: JobId, by: u8, signer: u8, runs: Vec<ResultRun>) -> SignedFact {
     let fact = Fact { job, by: id(by), body: FactBody::ResultBatch(runs) };
@@ -73,8 +93,8 @@ fn what_breaks_a_rule_or_has_a_wrong_signature_is_a_failed_attempt() {
         };
         assert!(text.contains("n2") && text.contains(why), "{text}");
         a.commit_all(&out);
-        assert!(!matches!(a.ask(2, claim).0, Response::Grant { .. }), "others get it");
         a.peer(3);
+        assert!(!matches!(a.ask(2, claim).0, Response::Grant { .. }), "others get it");
         let claim = Request::Claim { job, want: 1, idle: 1 };
         assert!(matches!(a.ask(3, claim).0, Response::Grant { .. }));
     }
@@ -94,6 +114,7 @@ fn a_result_whose_bytes_no_node_has_is_a_failed_attempt() {
     let FactBody::ResultBatch(failed) = &facts(&out)[0] else { panic!("{out:?}") };
     assert!(matches!(failed[0].outcome, Outcome::Failed(Cause::Fault(_), _)), "{failed:?}");
     a.commit_all(&out);
+    a.peer(3);
     assert!(!matches!(a.ask(2, claim).0, Response::Grant { .. }), "others get it");
 }
 

@@ -171,8 +171,14 @@ pub struct World {
 
 impl World {
     pub fn new(n: u8, slots: u16) -> Self {
+        Self::with_slots(&vec![slots; n.into()])
+    }
+
+    /// The same with a number of slots for each node.
+    pub fn with_slots(slots: &[u16]) -> Self {
+        let n = slots.len() as u8;
         let mut w = World { now: Timestamp(1_000_000), ..Self::default() };
-        for i in 1..=n {
+        for (i, &slots) in (1..).zip(slots) {
             let node = Node::new(config(i, slots), Box::new(Simulated(id(i))), [i; 32], w.now);
             w.nodes.insert(id(i), node);
             w.disks.insert(id(i), vec![]);

@@ -92,7 +92,8 @@ impl Job {
     pub fn on_submit_timer(&mut self, cx: &mut Cx) {
         let Some(s) = self.replication.submission.take() else { return };
         let have = self.replication.holders.len() as u8;
-        let e = ClientError::Copies { have, want: s.want, why: s.why };
+        let why = if s.why.is_empty() { "other nodes are away or too slow".into() } else { s.why };
+        let e = ClientError::Copies { have, want: s.want, why };
         tracing::debug!(job = ?self.id, have, want = s.want, "a submit ran out of time");
         for c in s.clients {
             cx.emit(Output::Reply(c, Reply::Refused(e.clone())));

@@ -121,6 +121,7 @@ impl Job {
         let me = cx.me;
         self.look_at_limits(cx);
         self.give_up_suspects(cx);
+        self.give_up_refused(cx);
         let Some(s) = self.stewardship.steward.as_mut() else { return };
         s.seq += 1;
         s.exclusions.tidy(cx.now);

@@ -86,9 +86,8 @@ pub(crate) struct Failing {
     pub until: Timestamp,
     /// The worker was granted a single task after its pause.
     on_trial: bool,
-    /// Results of the worker were refused. It pauses even if nobody else can run the tasks, and results
-    /// that are taken do not end the pause.
-    refused: bool,
+    /// Tasks whose results by the worker were refused. If there are any, results that are taken do not end its pause.
+    pub refused: RangeSet,
 }
 
 #[derive(Clone, Debug)]
@@ -179,21 +178,29 @@ impl Exclusions {
         Verdict::Elsewhere(1)
     }
 
-    /// Keeps `w` from the step for the longest pause, because what it returned cannot be used.
-    pub fn refuse(&mut self, w: NodeId, step: u16, why: &str, now: Timestamp) {
+    /// Keeps `w` from the step for the longest pause, because what it returned cannot be used. As with
+    /// every pause, it gets single tasks if no other node could run them, so that they end.
+    pub fn refuse(&mut self, w: NodeId, step: u16, tasks: Range, why: &str, now: Timestamp) {
         let new = || StepHealth { since: now, charged: false, failing: BTreeMap::new() };
         let f = self.steps.entry(step).or_insert_with(new).failing.entry(w).or_default();
-        (f.excluded, f.sure, f.refused, f.asks) = (true, true, true, false);
+        (f.excluded, f.sure, f.asks) = (true, true, false);
+        f.refused.insert(tasks);
         why.clone_into(&mut f.why);
         f.why.truncate(f.why.floor_char_boundary(limits::MAX_REASON));
         (f.pause, f.until) = (LONGEST, now + LONGEST);
+    }
+
+    /// Returns the workers whose results were refused, with the step.
+    pub fn refused(&self) -> impl Iterator<Item = (NodeId, u16, &Failing)> {
+        let all = self.steps.iter().flat_map(|(n, g)| g.failing.iter().map(|(w, f)| (*w, *n, f)));
+        all.filter(|(.., f)| !f.refused.is_empty())
     }
 
     /// Notes a success of `w`. Returns whether another worker waits for an answer.
     pub fn succeeded(&mut self, w: NodeId, step: u16) -> bool {
         let Some(g) = self.steps.get_mut(&step) else { return false };
         g.charged = false;
-        if g.failing.get(&w).is_some_and(|f| !f.refused) {
+        if g.failing.get(&w).is_some_and(|f| f.refused.is_empty()) {
             g.failing.remove(&w);
         }
         let waits = g.failing.values().any(|f| f.asks);
@@ -289,7 +296,7 @@ impl Exclusions {
         let (mut kept, mut on_trial) = (RangeSet::default(), false);
         for (n, g) in self.steps.iter().filter(|(_, g)| !g.charged) {
             let Some(f) = g.failing.get(&w).filter(|f| f.excluded) else { continue };
-            if f.asks || (now < f.until && (f.refused || others(*n))) {
+            if f.asks || (now < f.until && others(*n)) {
                 kept.insert(spec.step_range(usize::from(*n)));
             } else {
                 on_trial = true;

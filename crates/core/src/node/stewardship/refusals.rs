@@ -1,4 +1,4 @@
-//! Attempts whose results are refused. The node that made them gets no tasks of the step for ten minutes.
+//! Attempts whose results are refused. The node that made them gets no tasks of the step for ten minutes, if others can run them.
 
 use filch_types::fact::FactBody;
 use filch_types::ranges::Range;
@@ -15,9 +15,6 @@ impl Job {
     /// As steward, counts attempts of `by` as failed by a fault of that node, as far as it holds these tasks.
     pub fn attempts_refused(&mut self, by: NodeId, tasks: Attempts<Range>, why: &str, cx: &mut Cx) {
         let (id, now) = (self.id, cx.now);
-        // A node chooses its name, and may take that of another one.
-        let name = cx.peers.hello(&by).map_or("node", |hello| &hello.name);
-        let node = format!("{name} ({})", by.short());
         let (fold, spec) = (self.facts.fold(), &self.manifest.spec);
         let Some(s) = self.stewardship.steward.as_mut() else { return };
         let mut failed = Vec::new();
@@ -29,7 +26,9 @@ impl Job {
             }
             next = tasks.hi;
             for (step, ..) in spec.by_step(tasks) {
-                s.exclusions.refuse(by, step as u16, why, now);
+                let all = spec.step_range(step);
+                let part = Range::new(tasks.lo.max(all.lo), tasks.hi.min(all.hi));
+                s.exclusions.refuse(by, step as u16, part, why, now);
             }
             for open in fold.done().gaps(tasks) {
                 let held = s.parts_of(open).into_iter();
@@ -42,7 +41,43 @@ impl Job {
             let (tasks, attempt, why) = (*tasks, *attempt, why.to_owned());
             cx.event(Event::TriedElsewhere { job: id, node: by, tasks, attempt, why });
         }
-        let mut why = format!("it has refused the result of {node}: {why}");
+        self.record_refused(by, &failed, why, cx);
+    }
+
+    /// Counts one more attempt for each refused task that only the same node could run, if that has a free slot and yet does not take it.
+    /// A node that believes in its result never does.
+    pub(super) fn give_up_refused(&mut self, cx: &mut Cx) {
+        let Some(s) = self.stewardship.steward().filter(|s| s.granting() && !s.is_at_limit())
+        else {
+            return;
+        };
+        let is_free = |w: &NodeId| cx.peers.get(w).is_some_and(|p| p.is_usable() && p.idle() > 0);
+        let mut alone = s
+            .exclusions
+            .refused()
+            .filter(|(w, n, _)| is_free(w) && !self.others_could(s, *w, *n, cx));
+        let found = alone.find_map(|(w, _, f)| {
+            let left = f.refused.iter().flat_map(|r| s.pool.overlapping(r));
+            let left = Vec::from_iter(left.take(limits::MAX_RESULT_BATCH_RUNS));
+            (!left.is_empty()).then(|| (w, left, f.why.clone()))
+        });
+        drop(alone);
+        let (Some((w, left, why)), Some(s)) = (found, &mut self.stewardship.steward) else {
+            return;
+        };
+        let failed = Vec::from_iter(left.into_iter().map(|r| {
+            let next = s.tries.overlapping(r).map(|(_, n)| *n).max().unwrap_or(0) + 1;
+            s.tries.insert(r, next);
+            (r, s.epoch.attempt(next))
+        }));
+        self.record_refused(w, &failed, &why, cx);
+    }
+
+    /// Makes the facts that say that these attempts have come to nothing.
+    fn record_refused(&mut self, by: NodeId, failed: &[(Range, u64)], why: &str, cx: &mut Cx) {
+        // A node chooses its name, and may take that of another one.
+        let name = cx.peers.hello(&by).map_or("node", |hello| &hello.name);
+        let mut why = format!("it has refused the result of {name} ({}): {why}", by.short());
         why.truncate(why.floor_char_boundary(limits::MAX_REASON));
         let run = |(tasks, attempt): &(Range, u64)| {
             let run =
