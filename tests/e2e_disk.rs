@@ -770,6 +770,24 @@ fn others_answer_with_an_output_that_is_larger_than_the_disk() {
 }
 
 #[test]
+fn a_submitter_that_has_dropped_an_output_prints_it_without_room() {
+    if !possible("a_submitter_that_has_dropped_an_output_prints_it_without_room") {
+        return;
+    }
+    let c = Cluster::of(&[NodeOptions { slots: Some(0), ..small(48) }, NodeOptions::default()]);
+    let id = job_id(&c.filch(["submit", "head -c 20M /dev/urandom"]).run().ok());
+    let all = c.filch(["wait", &id]).run().ok().out;
+    // Nobody fetches these, so the first job makes room for them.
+    for _ in 0..2 {
+        let other = job_id(&c.filch(["submit", "head -c 15M /dev/urandom"]).run().ok());
+        c.nodes[0].succeeded(&other, LONG);
+    }
+    for ask in [&["wait", &id][..], &["logs", &id, "0"]] {
+        assert!(c.filch(ask).run().ok().out == all, "{ask:?}");
+    }
+}
+
+#[test]
 fn keepers_that_are_too_small_for_the_results_drop_their_part_and_work_again() {
     if !possible("keepers_that_are_too_small_for_the_results_drop_their_part_and_work_again") {
         return;

@@ -1,6 +1,6 @@
 //! Lets another node answer for a job whose results cannot be kept here, and so not be read: the disk is full, or the bytes
 //! of a final result were lost everywhere before they came here. For jobs that were submitted here this node answers itself, because
-//! it decides what is final and writes the files.
+//! it decides what is final and writes the files; only the bytes of an output that it has no room for come from others.
 //!
 //! Such answers are not signed. So only nodes that the signed manifest names are asked, and what the manifest says is never taken
 //! from them.
@@ -53,6 +53,12 @@ async fn others(app: &App, view: &JobView, keepers: &[NodeId]) -> Vec<NodeId> {
     app.driver.read(read).await.unwrap_or_default()
 }
 
+/// Returns those of the `keepers` that are alive, full ones too: to send an output needs no room.
+async fn living(app: &App, keepers: &[NodeId]) -> Vec<NodeId> {
+    let peers = app.driver.read(Node::peers).await.unwrap_or_default();
+    keepers.iter().copied().filter(|id| peers.iter().any(|p| p.id == *id && p.alive)).collect()
+}
+
 /// Returns why this node cannot get the results of a job, and who has them.
 pub async fn hindrance(app: &App, view: &JobView) -> Option<(Fail, NodeRef)> {
     if !view.lacks_final && !app.driver.read(full::here).await.ok()? {
@@ -84,26 +90,32 @@ pub async fn relay(State(app): State<SharedApp>, request: Request, next: Next) -
     if let Some(Wanted { first, last, .. }) = job(&uri).and_then(Wanted::beginning)
         && let Ok(true) =
             app.driver.read(move |n| full::here(n) || n.lacks_final(first, last)).await
-        && let Some(answer) = pass_on(&app, &uri).await
+        && let Some(answer) = pass_on(&app, &uri, false).await
     {
         return answer;
     }
+    let is_output = uri.path().starts_with(routes::BLOBS) || uri.path().contains("/logs/");
     let own = next.run(request).await;
     // A disk that is not full may still be too small for a result.
     match own.status() {
-        StatusCode::INSUFFICIENT_STORAGE => pass_on(&app, &uri).await.unwrap_or(own),
+        StatusCode::INSUFFICIENT_STORAGE => pass_on(&app, &uri, is_output).await.unwrap_or(own),
         _ => own,
     }
 }
 
-/// Returns the answer of the first keeper that gives one.
-async fn pass_on(app: &SharedApp, uri: &Uri) -> Option<Response> {
+/// Returns the answer of the first keeper that gives one. `lacks_bytes`: this node knows the result, and has no room for its output.
+async fn pass_on(app: &SharedApp, uri: &Uri, lacks_bytes: bool) -> Option<Response> {
     let (job, mut events) = (job(uri)?, app.events.watch());
     let view = input::watched_job(app, job).await.ok()?;
     let (view, manifest) = input::with_manifest(app, view, &mut events).await.ok()?;
     let is_detail = uri.path() == format!("{}/{job}", routes::JOBS);
-    for node in others(app, &view, &manifest.replicas).await {
+    let keepers = match lacks_bytes {
+        true => living(app, &manifest.replicas).await,
+        false => others(app, &view, &manifest.replicas).await,
+    };
+    for node in keepers {
         match ask(app, node, uri).await {
+            Ok(answer) if answer.status() == StatusCode::INSUFFICIENT_STORAGE => {}
             Ok(answer) if is_detail && answer.status().is_success() => {
                 if let Ok(told) = input::json(answer.into_body()).await {
                     let own = jobs::detail_here(app, &view, &manifest.spec).await;
