@@ -177,6 +177,23 @@ fn a_put_that_fails_adds_no_version() {
 }
 
 #[test]
+fn ctrl_c_twice_cancels_a_submit_that_waits_for_copies() {
+    let options = |more: &str| NodeOptions {
+        config: format!("{more}[timing]\nsubmit = \"600s\"\n"),
+        ..NodeOptions::default()
+    };
+    let c = Cluster::of(&[options(""), options("disk = \"100MB\"\n")]);
+    c.nodes[0].shell("head -c 110000000 /dev/zero > x").run().ok();
+    let mut submit = c.filch(["submit", "--copies", "2", "--on", "nowhere", "wc x"]).start();
+    for said in ["copies", "Ctrl-C again"] {
+        submit.until(said, |_, err| err.contains(said).then_some(()));
+        submit.signal(Signal::INT);
+    }
+    submit.wait().tells(&["cancelling job"]);
+    assert!(c.filch(["ls"]).run().ok().text().contains("cancelled"));
+}
+
+#[test]
 fn a_put_that_is_interrupted_adds_no_version() {
     let config = |more: &str| format!("{more}[timing]\nsubmit = \"600s\"\n");
     let small = NodeOptions { config: config("disk = \"100MB\"\n"), ..NodeOptions::default() };

@@ -50,6 +50,8 @@ struct Watched {
     /// Exit code with which the command is to end now.
     left: watch::Sender<Option<u8>>,
     listening: OnceLock<()>,
+    /// True from the first Ctrl-C on.
+    leaving: AtomicBool,
     /// True once a signal has ended the command.
     ending: AtomicBool,
     /// True while the command has input that it has not submitted.
@@ -58,8 +60,8 @@ struct Watched {
 
 impl Signals {
     pub(crate) fn new(client: Client, quiet: bool) -> Self {
-        let (jobs, left, listening, ending, reading) = Default::default();
-        Self(Arc::new(Watched { client, quiet, jobs, left, listening, ending, reading }))
+        let (jobs, left, listening, leaving, ending, reading) = Default::default();
+        Self(Arc::new(Watched { client, quiet, jobs, left, listening, leaving, ending, reading }))
     }
 
     /// Notes whether the command has input that it has not submitted.
@@ -96,6 +98,13 @@ impl Signals {
                 Some(code) => code,
                 None => std::future::pending().await,
             }
+        }
+    }
+
+    /// Returns at once unless Ctrl-C was pressed. Then the handler of that ends the process.
+    pub(crate) async fn decided(&self) {
+        if self.0.leaving.load(Ordering::Relaxed) {
+            std::future::pending().await
         }
     }
 
@@ -160,6 +169,7 @@ impl Watched {
 
     /// Handles the first Ctrl-C: leaves the jobs, or cancels them if a second one comes in time.
     async fn leave(&self, interrupt: &mut Signal, terminate: &mut Signal) -> u8 {
+        self.leaving.store(true, Ordering::Relaxed);
         let (one, names) = match &self.names()[..] {
             [] => return code::DETACHED,
             [job] => ("the job", format!("job {job}")),

@@ -18,7 +18,7 @@ use crate::follow::capabilities;
 use crate::job_file;
 use crate::render::words;
 use crate::stdin;
-use crate::submit::{Pending, delivery_dir, submit};
+use crate::submit::{Pending, delivery_dir, is_dropped, submit};
 
 /// Submit a job and return: prints its id when enough nodes have a copy
 ///
@@ -110,16 +110,23 @@ pub(crate) async fn accepted(pending: Pending, cx: &mut Context) -> Result<u8, E
 }
 
 /// Waits for the copies. Returns the nodes that have one.
-pub(crate) async fn copied(pending: Pending, cx: &Context) -> Result<(JobId, Vec<NodeRef>), Error> {
-    let job = pending.submission.job.short();
-    Ok(copies_of(pending, cx).await.inspect_err(|_| {
-        cx.say(format_args!(
-            "job {job} is not accepted; `filch show {job}` says whether this node keeps it"
-        ));
+async fn copied(pending: Pending, cx: &Context) -> Result<(JobId, Vec<NodeRef>), Error> {
+    let first = pending.submission.job;
+    cx.signals.watch(first, true)?;
+    let copies = copies_of(pending, cx).await;
+    // A second Ctrl-C may be on its way.
+    cx.signals.decided().await;
+    cx.signals.over(first);
+    let job = first.short();
+    Ok(copies.inspect_err(|error| match is_dropped(error) {
+        true => cx.say(format_args!("job {job} is not accepted")),
+        false => cx.warn(format_args!(
+            "job {job} is not accepted, but may run all the same: look at `filch show {job}` before you submit again, which makes another job"
+        )),
     })?)
 }
 
-/// Does the same, and says nothing if the job is not accepted.
+/// Does the same, and leaves signals and a job that is not accepted to the caller.
 pub(super) async fn copies_of(
     mut pending: Pending,
     cx: &Context,

@@ -56,9 +56,9 @@ pub fn of_client(e: &ClientError) -> Problem {
     match e {
         ClientError::Spec(why) => Problem::new(Code::SpecInvalid).detail(why),
         ClientError::UnknownJob => Problem::new(Code::NoSuchJob),
-        ClientError::Copies { .. } => Problem::new(Code::TooFewCopies).detail(e).hint(
-            "nothing is lost: submit again to continue, with fewer --copies if nodes are missing",
-        ),
+        ClientError::Copies { .. } => Problem::new(Code::TooFewCopies)
+            .detail(e)
+            .hint("`filch nodes` shows who is missing; --copies asks for fewer"),
         ClientError::Refused(Refusal::Draining) => Problem::new(Code::Draining),
         ClientError::Refused(why) => Problem::new(Code::Refused).detail(why),
         ClientError::DiskFull(why) => disk_full(why),
