@@ -228,10 +228,10 @@ pub(crate) fn environment(all: bool) -> Vec<(String, String)> {
 /// Gives the tasks of a plan the exported variables that their scripts name.
 pub(crate) fn set_for_scripts(plan: &mut Plan) {
     let exported: HashMap<String, String> = environment(false).into_iter().collect();
-    for script in files_of(plan).iter().filter_map(|path| script(path)) {
-        let named = names_in(&script)
-            .chain(shell::variables(&script))
-            .filter_map(|name| exported.get_key_value(name));
+    for (path, script) in files_of(plan).iter().filter_map(|path| Some((path, script(path)?))) {
+        let computed = shell::variables(if is_for_shell(path, &script) { &script } else { "" });
+        let named =
+            names_in(&script).chain(computed).filter_map(|name| exported.get_key_value(name));
         named.for_each(|(name, value)| plan.env_of_script(name, value));
     }
 }
@@ -328,6 +328,14 @@ fn is_script(path: &Path, text: &[u8]) -> bool {
         || ["sh", "bash", "py", "pl", "R", "r", "rb", "js", "jl", "awk", "mk"].contains(&end)
 }
 
+/// Returns true if the first line of a script, or else its ending, names a shell. Only there is `((N))` a variable of the environment.
+fn is_for_shell(path: &Path, script: &str) -> bool {
+    match script.strip_prefix("#!").and_then(|rest| rest.lines().next()) {
+        Some(line) => line.split_whitespace().any(|word| word.ends_with("sh")),
+        None => path.extension().is_some_and(|end| end == "sh" || end == "bash" || end == "mk"),
+    }
+}
+
 /// Returns the words of a script that follow a dollar, a brace or a quote.
 fn names_in(script: &str) -> impl Iterator<Item = &str> {
     let begins = script.match_indices(['$', '{', '"', '\'']);
@@ -418,6 +426,9 @@ mod tests {
         let is = |path: &str, text: &str| is_script(Path::new(path), text.as_bytes());
         assert!(is("aln.sh", "echo $REF") && is("tool", "#!/bin/sh\n"));
         assert!(!is("people.csv", "\"TOKEN\",\"USER\"") && !is("notes", "$TOKEN"));
+        let is = |path: &str, text: &str| is_for_shell(Path::new(path), text);
+        assert!(is("a.sh", "((N))") && is("tool", "#!/usr/bin/env bash\n((N))"));
+        assert!(!is("a.py", "f((TOKEN, 1))") && !is("tool", "#!/usr/bin/python3\n# sh"));
     }
 
     #[test]
