@@ -1802,3 +1802,12 @@ fn nothing_happens_to_data_and_tasks_that_were_not_named() {
     transcript(&c.nodes[0], &lines);
     c.down();
 }
+
+#[test]
+fn notes_on_a_directory_that_is_input_and_output() {
+    let c = Cluster::of(&[NodeOptions::default()]);
+    let run = |line: &str| c.nodes[0].shell(line).run().ok();
+    run("mkdir d; echo 1 >d/a; filch run -i d -o d 'gzip d/a'").tells(&["stay beside the new"]);
+    let done = run("filch run -i '?d/' -o d/ 'ls d'");
+    assert!(!done.err.contains("name it as an input"), "{done:?}");
+}

@@ -145,7 +145,7 @@ impl Plan {
                 OutputKind::Pattern => to.found(path).any(|path| is_old(&path)),
                 // If it goes along, that may be only because the command says where it writes.
                 OutputKind::Directory => true,
-                _ => is_old(path),
+                _ => is_old(path) || path != "." && to.has(OutputKind::Directory, path),
             }
         })
     }
@@ -169,9 +169,12 @@ impl Plan {
     pub fn begins_empty(&self) -> Option<String> {
         let (here, mut found) = (Place::new("."), None);
         let look = &mut |task: &Task<'_>| {
-            let names = self.implicit.names(&task.cx).unwrap_or_default().into_iter();
+            let names = self.implicit.names(&task.cx).unwrap_or_default();
+            let declared = names.iter().filter(|name| name.is_declared).map(|name| &name.place);
+            let places = Vec::from_iter(declared.chain(&task.places).cloned());
             let mut filled = names
-                .filter(|name| self.fills(task, name) && !is_covered(&name.place, &task.places));
+                .into_iter()
+                .filter(|name| self.fills(task, name) && !is_covered(&name.place, &places));
             found = filled.find(|name| here.has(OutputKind::Directory, &name.text));
             Ok(false)
         };

@@ -270,8 +270,10 @@ impl Target {
         if !self.has(path) {
             return Ok(());
         }
-        let why =
-            format!("a task {done} it, but it stays here: not all files of that task were written");
+        let hint = if is_clash { "; `filch fetch --force` goes ahead" } else { "" };
+        let why = format!(
+            "a task {done} it, but it stays here: not all files of that task were written{hint}"
+        );
         let error = DeliverError::new(path, why);
         Err(if is_clash { DeliverError::Clash(error.to_string()) } else { error })
     }
