@@ -327,6 +327,16 @@ fn a_machine_of_another_cluster_is_no_member() {
 }
 
 #[test]
+fn a_machine_with_a_shared_key_stays_in_its_cluster() {
+    let Some(w) = World::new("a_machine_with_a_shared_key_stays_in_its_cluster") else { return };
+    let (_invites, line) = invite(&w);
+    let key = w.at("attic/shared.key").display().to_string();
+    w.at_machine(2, &["keygen", &key]).run().ok();
+    w.at_machine(2, &["up", "--detach", "--cluster-key", &key]).run().ok();
+    w.at_machine(2, &["join", &line]).run().expect(2).tells(&["everybody who has its key"]);
+}
+
+#[test]
 fn a_long_task_does_not_begin_again_for_an_invitation() {
     let Some(w) = World::new("a_long_task_does_not_begin_again_for_an_invitation") else { return };
     let (_invites, line) = invite(&w);
