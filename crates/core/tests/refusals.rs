@@ -48,10 +48,14 @@ fn tasks_end_that_only_a_node_can_run_whose_results_are_refused() {
         let mut w = World::with_slots(&[0, 2]);
         w.liars.insert(id(2));
         let job = w.submit(1, spec(tasks));
-        for _ in 0..300 {
-            w.pass_ms(200);
+        for second in 0..200 {
+            let failed = w.node(1).job(job).unwrap().counts.failed;
+            let may_end = second > 100 || tasks > 1;
+            assert!(may_end || failed == 0, "it may be honest, and notice the damage");
+            w.pass_ms(1000);
             w.finish_one(1_000, left_a_file());
         }
+        assert!(tasks > 1 || w.launches == 1, "it believes that the job has ended");
         let view = w.node(1).job(job).unwrap();
         assert_eq!(
             (view.state, view.counts.failed),

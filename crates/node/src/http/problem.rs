@@ -58,7 +58,7 @@ pub fn of_client(e: &ClientError) -> Problem {
         ClientError::UnknownJob => Problem::new(Code::NoSuchJob),
         ClientError::Copies { .. } => Problem::new(Code::TooFewCopies)
             .detail(e)
-            .hint("`filch nodes` shows who is missing; --copies asks for fewer"),
+            .hint("`filch nodes` shows who is away, and `filch doctor` on a node what is wrong there; --copies asks for fewer"),
         ClientError::Refused(Refusal::Draining) => Problem::new(Code::Draining),
         ClientError::Refused(why) => Problem::new(Code::Refused).detail(why),
         ClientError::DiskFull(why) => disk_full(why),

@@ -132,27 +132,15 @@ pub async fn a_modified_member_writes_only_what_a_job_declares() {
     let liar = start(liar).await;
     owner.meets(1).await;
 
-    let submit = async |n, lie: &str| {
-        let step = json!({ "name": lie, "tasks": array(1), "outputs": ["out/{}.txt", "?src/*/*.rs", "?**/*.log"],
-            "program": { "command": { "argv": ["sh", "-c", "echo $FILCH_INDEX > out/$FILCH_INDEX.txt"] } } });
-        let mut request = job(n, step);
-        request["deliver_to"] = json!(out);
-        owner.api.submit(&request).await.0
-    };
-
-    // With nobody else to run it, the task ends.
-    let (results, last) = owner.api.results(submit(99, "shell").await, "follow=true").await;
-    assert!(matches!(last, ResultLine::End { state: JobState::Failed, .. }), "{last:?}");
-    assert!(format!("{results:?}").contains("refused the result of liar"), "{results:?}");
-
-    let honest = start(config(dir.path(), "honest", &owner.addresses)).await;
-    assert_eq!(honest.api.call(Method::POST, "/v1/pause", b"{}".into()).await.0, 200);
-    owner.meets(2).await;
     let mut events = owner.api.stream(Method::GET, "/v1/events", &serde_json::Value::Null).await;
     let mut jobs = Vec::new();
     let lies = ["shell", "hook", "packed", "removed", "inside", "slashes", "deep"];
     for (n, lie) in (1..).zip(lies) {
-        jobs.push(submit(n, lie).await);
+        let step = json!({ "name": lie, "tasks": array(1), "outputs": ["out/{}.txt", "?src/*/*.rs", "?**/*.log"],
+            "program": { "command": { "argv": ["sh", "-c", "echo $FILCH_INDEX > out/$FILCH_INDEX.txt"] } } });
+        let mut request = job(n, step);
+        request["deliver_to"] = json!(out);
+        jobs.push(owner.api.submit(&request).await.0);
         let (node, why) = loop {
             let event = events.next::<Event>().await.expect("the event stream ended");
             if let EventKind::TriedElsewhere { node, why, .. } = event.event {
@@ -181,7 +169,7 @@ pub async fn a_modified_member_writes_only_what_a_job_declares() {
     }
     assert_untouched(&taken, &["out/1.txt"]);
 
-    assert_eq!(honest.api.call(Method::POST, "/v1/resume", Vec::new()).await.0, 200);
+    let honest = start(config(dir.path(), "honest", &owner.addresses)).await;
     for job in jobs {
         let (results, last) = owner.api.results(job, "follow=true").await;
         let ResultLine::End { state, delivery, .. } = last else { panic!("{last:?}") };

@@ -92,7 +92,14 @@ impl Job {
     pub fn on_submit_timer(&mut self, cx: &mut Cx) {
         let Some(s) = self.replication.submission.take() else { return };
         let have = self.replication.holders.len() as u8;
-        let why = if s.why.is_empty() { "other nodes are away or too slow".into() } else { s.why };
+        let lacking =
+            self.replication.replicas.iter().filter(|n| !self.replication.holders.contains_key(n));
+        let names =
+            lacking.map(|n| cx.peers.hello(n).map_or_else(|| n.short(), |h| h.name.clone()));
+        let why = match s.why.is_empty() {
+            true => format!("none has arrived on {}", Vec::from_iter(names).join(", ")),
+            false => s.why,
+        };
         let e = ClientError::Copies { have, want: s.want, why };
         tracing::debug!(job = ?self.id, have, want = s.want, "a submit ran out of time");
         for c in s.clients {

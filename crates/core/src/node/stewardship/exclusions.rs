@@ -32,6 +32,8 @@ const ENOUGH: usize = 2;
 const ENOUGH_WITHOUT: usize = 16;
 /// How long a task is kept from the node where it failed last, if other nodes could run it.
 const AVOID: Span = Span::secs(2);
+/// Time that an honest worker has to notice that its result is damaged, and to take the task again. It needs about 30 s.
+const REPAIR: Span = Span::secs(120);
 /// Limit on the ranges that are kept from nodes.
 const MAX_AVOIDED: usize = 1024;
 
@@ -74,7 +76,7 @@ pub(crate) struct Failing {
     sure: bool,
     /// The worker waits for an answer.
     asks: bool,
-    /// Time since which it waits.
+    /// Time since which it waits, or at which a result was last refused.
     since: Timestamp,
     /// The worker lacks the program.
     lacks: bool,
@@ -187,13 +189,16 @@ impl Exclusions {
         f.refused.insert(tasks);
         why.clone_into(&mut f.why);
         f.why.truncate(f.why.floor_char_boundary(limits::MAX_REASON));
-        (f.pause, f.until) = (LONGEST, now + LONGEST);
+        (f.pause, f.since, f.until) = (LONGEST, now, now + LONGEST);
     }
 
-    /// Returns the workers whose results were refused, with the step.
-    pub fn refused(&self) -> impl Iterator<Item = (NodeId, u16, &Failing)> {
+    /// Returns the workers whose last result of a step was refused so long ago that they would have taken its task again.
+    pub fn refused_long_ago(
+        &self,
+        now: Timestamp,
+    ) -> impl Iterator<Item = (NodeId, u16, &Failing)> {
         let all = self.steps.iter().flat_map(|(n, g)| g.failing.iter().map(|(w, f)| (*w, *n, f)));
-        all.filter(|(.., f)| !f.refused.is_empty())
+        all.filter(move |(.., f)| !f.refused.is_empty() && now.since(f.since) >= REPAIR)
     }
 
     /// Notes a success of `w`. Returns whether another worker waits for an answer.

@@ -44,17 +44,21 @@ impl Job {
         self.record_refused(by, &failed, why, cx);
     }
 
-    /// Counts one more attempt for each refused task that only the same node could run, if that has a free slot and yet does not take it.
+    /// Counts one more attempt for each refused task that only the same node could run, if that does nothing and yet does not take it.
     /// A node that believes in its result never does.
     pub(super) fn give_up_refused(&mut self, cx: &mut Cx) {
         let Some(s) = self.stewardship.steward().filter(|s| s.granting() && !s.is_at_limit())
         else {
             return;
         };
-        let is_free = |w: &NodeId| cx.peers.get(w).is_some_and(|p| p.is_usable() && p.idle() > 0);
+        let is_free = |w: &NodeId| {
+            cx.peers
+                .get(w)
+                .is_some_and(|p| p.is_usable() && usize::from(p.idle()) >= cx.slots_of(*w))
+        };
         let mut alone = s
             .exclusions
-            .refused()
+            .refused_long_ago(cx.now)
             .filter(|(w, n, _)| is_free(w) && !self.others_could(s, *w, *n, cx));
         let found = alone.find_map(|(w, _, f)| {
             let left = f.refused.iter().flat_map(|r| s.pool.overlapping(r));
