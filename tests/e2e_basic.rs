@@ -493,7 +493,7 @@ fn ctrl_c_once_detaches_and_twice_cancels() {
     // The kernel may merge two signals that arrive at once.
     running.until("it takes note", |_, err| err.contains("again to cancel").then_some(()));
     running.signal(interrupt);
-    running.wait().expect(3);
+    running.wait().expect(130);
     let id = n.jobs().unwrap()[0].job.to_string();
     n.filch(["wait", &id]).run().expect(3);
     c.down();
@@ -514,11 +514,11 @@ fn signals_work_while_nobody_takes_the_output() {
     let run = "run --live -- sh -c 'yes | head -n 200000; sleep 600'";
     let (int, term) = (rustix::process::Signal::INT, rustix::process::Signal::TERM);
     for (command, signals, code, told) in [
-        (&*map, &[int, int][..], 3, "cancelling job"),
-        (run, &[int, int], 3, "cancelling job"),
+        (&*map, &[int, int][..], 130, "cancelling job"),
+        (run, &[int, int], 130, "cancelling job"),
         (run, &[int], 130, "goes on"),
         (&*wait, &[term], 143, "goes on"),
-        (&*wait, &[int, int], 3, "cancelling job"),
+        (&*wait, &[int, int], 130, "cancelling job"),
     ] {
         let mut running = n.shell(&format!("exec {FILCH} {command} > full")).start();
         let room = || Ok(rustix::io::ioctl_fionread(&reader).unwrap());
@@ -807,4 +807,14 @@ fn rights_that_a_task_takes_away_do_not_stop_the_next_one() {
         assert_eq!(n.shell("filch run wc -c < in").run().ok().text(), "3000000\n", "{place}");
     }
     c.down();
+}
+
+/// Found by an hour of faults: the node was killed before it had answered, and the command asked again.
+#[test]
+fn to_delete_a_job_twice_is_no_error() {
+    let c = Cluster::start(1);
+    let id = job_id(&c.filch(["submit", "true"]).run().ok());
+    for _ in 0..2 {
+        assert!(c.filch(["cancel", "--delete", &id]).run().ok().text().ends_with(" deleted\n"));
+    }
 }

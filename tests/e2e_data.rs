@@ -189,7 +189,8 @@ fn ctrl_c_twice_cancels_a_submit_that_waits_for_copies() {
         submit.until(said, |_, err| err.contains(said).then_some(()));
         submit.signal(Signal::INT);
     }
-    submit.wait().tells(&["cancelling job"]);
+    let done = submit.wait().tells(&["cancelling job"]);
+    assert_eq!(done.status.code(), None, "only an end by the signal stops a script");
     assert!(c.filch(["ls"]).run().ok().text().contains("cancelled"));
 }
 

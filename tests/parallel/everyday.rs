@@ -255,7 +255,7 @@ const LINES: &[(&str, &str)] = &[
         again() { rm -f said; filch map --joblog late.log --resume 'sleep 1000; : {}' ::: a 2> said & until grep -qs 'still runs' said; do sleep 0.1; done
             for press in $1; do kill -INT $!; until grep -q 'again to cancel' said; do sleep 0.1; done; done; wait $!; echo $?; }
         again 1; grep -c 'detached: job' said; again '1 2'; filch wait -q $(cut -d' ' -f1 late.log.filch-jobs); echo $?; rm late*",
-        "130\n1\n3\n3\n",
+        "130\n1\n130\n3\n",
     ),
     // A value in the middle gives others the numbers of logged tasks.
     (

@@ -12,10 +12,10 @@ pub const EXIT_CODES: &str = "\
 Exit codes:
   run                that of the task; 1 for a failed function or a missing output file;
                      128+n for a signal, 124 for its time limit, 126/127 as in a shell; 2 usage,
-                     3 cancelled, 125 filch itself failed, 130 detached by Ctrl-C, 143 by SIGTERM
+                     3 cancelled, 125 filch itself failed, 130 ended by Ctrl-C, 143 by SIGTERM
   map submit wait retry
                      0 all succeeded, 1 some failed, 2 usage, 3 cancelled, 4 infrastructure,
-                     124 --timeout of the wait, 130 detached by Ctrl-C, 143 by SIGTERM
+                     124 --timeout of the wait, 130 ended by Ctrl-C, 143 by SIGTERM
   sim                0 as expected, 1 not as expected, 2 usage, 4 infrastructure, 130 ended by Ctrl-C
   other commands     0, 2 usage, 4 infrastructure";
 

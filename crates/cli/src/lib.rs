@@ -61,10 +61,9 @@ pub fn main() -> ExitCode {
         Err(e) => return ExitCode::from(usage::report(e, &args)),
     };
     let json = cli.global.json;
-    match dispatch(cli) {
-        Ok(code) => ExitCode::from(code),
-        Err(error) => ExitCode::from(error.report(json)),
-    }
+    let code = dispatch(cli).unwrap_or_else(|error| error.report(json));
+    signals::pass_on_ctrl_c();
+    ExitCode::from(code)
 }
 
 /// Makes the standard streams wait, as a shell does. Programs with an event loop pass on ones that fail instead.

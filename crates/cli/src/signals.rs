@@ -37,6 +37,25 @@ pub(crate) fn outlive_long_files() {
     unsafe { libc::signal(libc::SIGXFSZ, nothing as *const () as libc::sighandler_t) };
 }
 
+/// True from the first Ctrl-C on that a command has handled.
+static INTERRUPTED: AtomicBool = AtomicBool::new(false);
+
+/// Notes that a command handles a Ctrl-C.
+pub(crate) fn note_ctrl_c() {
+    INTERRUPTED.store(true, Ordering::Relaxed);
+}
+
+/// Ends the process by SIGINT if it has handled one. After any other end, bash goes on with the next line of a script.
+pub(crate) fn pass_on_ctrl_c() {
+    if INTERRUPTED.load(Ordering::Relaxed) {
+        // SAFETY: both calls take only numbers, and no handler runs.
+        unsafe {
+            libc::signal(libc::SIGINT, libc::SIG_DFL);
+            libc::raise(libc::SIGINT);
+        }
+    }
+}
+
 /// Jobs that a command follows, and what a signal does with them.
 #[derive(Debug)]
 pub(crate) struct Signals(Arc<Watched>);
@@ -50,8 +69,6 @@ struct Watched {
     /// Exit code with which the command is to end now.
     left: watch::Sender<Option<u8>>,
     listening: OnceLock<()>,
-    /// True from the first Ctrl-C on.
-    leaving: AtomicBool,
     /// True once a signal has ended the command.
     ending: AtomicBool,
     /// True while the command has input that it has not submitted.
@@ -60,8 +77,8 @@ struct Watched {
 
 impl Signals {
     pub(crate) fn new(client: Client, quiet: bool) -> Self {
-        let (jobs, left, listening, leaving, ending, reading) = Default::default();
-        Self(Arc::new(Watched { client, quiet, jobs, left, listening, leaving, ending, reading }))
+        let (jobs, left, listening, ending, reading) = Default::default();
+        Self(Arc::new(Watched { client, quiet, jobs, left, listening, ending, reading }))
     }
 
     /// Notes whether the command has input that it has not submitted.
@@ -103,7 +120,7 @@ impl Signals {
 
     /// Returns at once unless Ctrl-C was pressed. Then the handler of that ends the process.
     pub(crate) async fn decided(&self) {
-        if self.0.leaving.load(Ordering::Relaxed) {
+        if INTERRUPTED.load(Ordering::Relaxed) {
             std::future::pending().await
         }
     }
@@ -129,6 +146,7 @@ fn listen(state: Arc<Watched>) -> std::io::Result<()> {
     };
     let work = move || {
         let code = runtime.block_on(state.handle(signals));
+        pass_on_ctrl_c();
         std::process::exit(i32::from(code));
     };
     std::thread::Builder::new().name("signals".into()).spawn(work).map(drop)
@@ -169,7 +187,7 @@ impl Watched {
 
     /// Handles the first Ctrl-C: leaves the jobs, or cancels them if a second one comes in time.
     async fn leave(&self, interrupt: &mut Signal, terminate: &mut Signal) -> u8 {
-        self.leaving.store(true, Ordering::Relaxed);
+        note_ctrl_c();
         let (one, names) = match &self.names()[..] {
             [] => return code::DETACHED,
             [job] => ("the job", format!("job {job}")),

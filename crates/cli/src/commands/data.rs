@@ -331,7 +331,10 @@ async fn kept(
         (signal(SignalKind::interrupt())?, signal(SignalKind::terminate())?);
     let mut stopped = pin!(async {
         tokio::select! {
-            _ = interrupt.recv() => code::DETACHED,
+            _ = interrupt.recv() => {
+                crate::signals::note_ctrl_c();
+                code::DETACHED
+            }
             _ = terminate.recv() => code::TERMINATED,
         }
     });
