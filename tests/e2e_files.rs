@@ -1811,3 +1811,27 @@ fn notes_on_a_directory_that_is_input_and_output() {
     let done = run("filch run -i '?d/' -o d/ 'ls d'");
     assert!(!done.err.contains("name it as an input"), "{done:?}");
 }
+
+#[test]
+fn a_link_of_another_user_sends_nothing_private() {
+    if !harness::root("a_link_of_another_user_sends_nothing_private") {
+        return;
+    }
+    let c = Cluster::of(&[NodeOptions::default()]);
+    let linked = |to: &str| {
+        let line = format!("mkdir -p d; ln -sfn {to} d/x; chown -h 54321 d/x; filch run -i d true");
+        c.nodes[0].shell(&line).run()
+    };
+    c.nodes[0].shell("mkdir home; (umask 77; echo secret >home/key)").run().ok();
+    for private in ["../home/key", "../home"] {
+        linked(private).expect(2).tells(&["is private, and a link of another user"]);
+    }
+    linked("/etc/passwd").ok();
+}
+
+#[test]
+fn a_dot_as_a_command_is_no_directory() {
+    let c = Cluster::of(&[NodeOptions::default()]);
+    let line = "echo A=1 >env.sh; touch other; filch run '. ./env.sh; echo $A; ls'";
+    assert_eq!(c.nodes[0].shell(line).run().ok().text(), "1\nenv.sh\n");
+}

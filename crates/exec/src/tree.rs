@@ -136,6 +136,7 @@ pub(crate) fn pack_changes(
         above: Vec::new(),
         reach: 0o777,
         entries: 0,
+        foreign_link: None,
         // Holes take no room, but the time to read them.
         room: filch_disk::space(dir)
             .map(|disk| disk.total)
@@ -150,6 +151,12 @@ pub(crate) fn pack_changes(
     Ok(packer.entries)
 }
 
+/// Returns true if a file, or a directory above it, gives no rights to anybody but its owner.
+fn is_private(path: &Path) -> io::Result<bool> {
+    let is_closed = |part: &Path| part.metadata().is_ok_and(|meta| meta.mode() & 0o055 == 0);
+    Ok(path.canonicalize()?.ancestors().any(is_closed))
+}
+
 struct Packer<'a, W: Write> {
     top: &'a Path,
     outside: Outside<'a>,
@@ -160,6 +167,8 @@ struct Packer<'a, W: Write> {
     /// Permission bits that have an effect below directories that are not packed themselves.
     reach: u32,
     entries: usize,
+    /// The last link of another user that was followed to what is not theirs.
+    foreign_link: Option<PathBuf>,
     /// Bytes that further files may have.
     room: u64,
 }
@@ -229,7 +238,8 @@ impl<W: Write> Packer<'_, W> {
         if self.entries > limits::MAX_TREE {
             return Err(TreeError::TooMany);
         }
-        if meta.is_symlink() {
+        let is_link = meta.is_symlink();
+        if is_link {
             let target = fs::read_link(at).map_err(failed)?;
             if self.stays_link(at, inner, &target) {
                 return Ok(self.out.append_link(
@@ -251,6 +261,9 @@ impl<W: Write> Packer<'_, W> {
                 return odd(leads_out(&target));
             }
         }
+        if self.is_behind_foreign_link(at, is_link) && is_private(at).map_err(failed)? {
+            return odd("is private, and a link of another user leads to it".to_owned());
+        }
         if meta.is_dir() {
             self.out.append_data(
                 &mut self.header(&meta, EntryType::Directory),
@@ -260,6 +273,15 @@ impl<W: Write> Packer<'_, W> {
             return self.directory(at, inner, pick == Pick::Take);
         }
         self.file(at, inner, &meta)
+    }
+
+    /// Returns true if another user has chosen by a link what an entry of an input is. Asked for each entry, in their order.
+    fn is_behind_foreign_link(&mut self, at: &Path, is_link: bool) -> bool {
+        self.foreign_link.take_if(|link| !at.starts_with(link));
+        if is_link && self.outside == Outside::Follow && filch_disk::links::real(at).is_err() {
+            self.foreign_link.get_or_insert_with(|| at.to_owned());
+        }
+        self.foreign_link.is_some()
     }
 
     /// Returns true if the link `at`, which is `inner` in the archive, is packed as a link.

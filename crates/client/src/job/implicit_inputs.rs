@@ -132,7 +132,8 @@ impl Implicit {
         if word.in_home {
             return self.in_home.push(word.text);
         }
-        if word.is_written {
+        // As a command, a dot is `source`.
+        if word.is_written || word.is_program && word.text.is_text(".") {
             return;
         }
         let mut is_set = false;
