@@ -11,7 +11,7 @@ use filch_api::files::{
 };
 use filch_api::job::*;
 use filch_api::{
-    Admissions, AdmitAnswer, AdmitRequest, Data, Event, ExpelRequest, Expelled, Explanation,
+    Admissions, AdmitAnswer, AdmitRequest, Code, Data, Event, ExpelRequest, Expelled, Explanation,
     ForgetRequest, Forgotten, JobState, MemberList, NodeInfo, NodeRef, Overview, PauseAnswer,
     PauseRequest, WebAnswer, WebRequest, routes,
 };
@@ -402,8 +402,9 @@ impl Client {
             ("follow", follow.then(|| "true".to_owned())),
         ];
         let path = routes::of(routes::LOGS, job).replace("{task}", &task.to_string());
-        let response = self.send(Method::GET, &query(path, &pairs), Body::Empty).await?;
-        Ok(Chunks::new(response))
+        let path = query(path, &pairs);
+        let chunks = Chunks::new(self.send(Method::GET, &path, Body::Empty).await?);
+        Ok(Chunks { again: chunks.result.map(|_| (self.clone(), path)), ..chunks })
     }
     /// Cancels a job. Returns once the cancellation is durable on the node.
     pub async fn cancel(&self, job: JobId) -> Result<RevokeAnswer, ClientError> {
@@ -437,9 +438,14 @@ impl Client {
         let client = self.looking_for(id);
         client.json(Method::GET, &routes::of(routes::EXPLAIN, id), Body::Empty).await
     }
-    /// Deletes a job on all nodes.
+    /// Deletes a job on all nodes. One that is deleted already is no error: the answer to the first request may have been lost.
     pub async fn delete(&self, job: JobId) -> Result<RevokeAnswer, ClientError> {
-        self.json(Method::DELETE, &routes::of(routes::JOB, job), Body::Empty).await
+        match self.json(Method::DELETE, &routes::of(routes::JOB, job), Body::Empty).await {
+            Err(ClientError::Problem(p)) if p.code == Code::JobDeleted => {
+                Ok(RevokeAnswer { job, state: JobState::Deleted })
+            }
+            answer => answer,
+        }
     }
     /// Writes a job's output files into an existing directory, given by its absolute path. Those
     /// that are only for later tasks of the job are written if `all` is true. Files that have changed
@@ -575,7 +581,10 @@ impl Chunks {
                     if self.cut_at.replace(self.taken) == Some(self.taken) {
                         self.absence.outlast(client, lost).await?;
                     }
-                    *body = client.send(Method::GET, path, Body::Empty).await?.into_body();
+                    let next = Self::new(client.send(Method::GET, path, Body::Empty).await?);
+                    let same = next.body.filter(|_| next.result == self.result);
+                    *body =
+                        same.ok_or_else(|| ClientError::Lost("another attempt counts now".into()))?;
                     (self.skip, self.is_cut) = (self.taken, false);
                 }
             }

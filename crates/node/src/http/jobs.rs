@@ -318,7 +318,8 @@ async fn revoke(
     match call.next().await? {
         Reply::Revoked(job) => {
             let now = app.driver.read(move |n| n.job(job).map(|j| j.state)).await.ok().flatten();
-            Ok(Json(RevokeAnswer { job, state: now.filter(|s| s.is_over()).unwrap_or(state) }))
+            let ended = now.filter(|now| now.is_over() && state != JobState::Deleted);
+            Ok(Json(RevokeAnswer { job, state: ended.unwrap_or(state) }))
         }
         Reply::Refused(e) => Err(Fail(of_client(&e))),
         other => {
