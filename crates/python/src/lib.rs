@@ -5,6 +5,7 @@ mod arguments;
 mod calls;
 mod graph;
 mod kept;
+mod locks;
 mod news;
 mod recent;
 mod snapshot;
@@ -38,6 +39,7 @@ use recent::RecentFiles;
 use ticket::{Callee, Handle};
 
 import_exception!(filch.errors, NodeError);
+import_exception!(filch.errors, NoSuchJob);
 
 /// Calls are made in one thread and dropped in another, which takes the system's allocator twice as long.
 #[global_allocator]
@@ -68,7 +70,12 @@ fn finish<T: Send>(
 
 fn refused(e: &ClientError) -> PyErr {
     let hint = e.hint().map(|hint| format!("; {hint}")).unwrap_or_default();
-    NodeError::new_err(format!("{e}{hint}"))
+    match e {
+        ClientError::Problem(p) if p.code == Code::NoSuchJob => {
+            NoSuchJob::new_err(format!("{e}{hint}"))
+        }
+        _ => NodeError::new_err(format!("{e}{hint}")),
+    }
 }
 
 /// Begins the name of data of the cluster, in place of a path.
@@ -472,6 +479,7 @@ fn lock<T>(mutex: &Mutex<T>) -> std::sync::MutexGuard<'_, T> {
 
 #[pymodule]
 fn _filch(m: &Bound<'_, PyModule>) -> PyResult<()> {
+    m.add_function(wrap_pyfunction!(locks::read_keeping_locks, m)?)?;
     m.add_class::<Session>()?;
     m.add_class::<Calling>()
 }

@@ -430,6 +430,11 @@ class Faults(unittest.TestCase):
         self.assertTrue(made.id)
         with mock.patch.object(AsyncResult, "_place", ("ab" * 32, 0)):
             self.assertEqual(made.status, "PENDING")
+        for ask, answer in (made.logs, ""), (made.cancel, True):
+            job, made._call.job = made._call.job, "ab" * 32
+            sent_again = mock.Mock(wraps=time, sleep=lambda _: setattr(made._call, "job", job))
+            with mock.patch("filch._session.time", sent_again):
+                self.assertEqual(ask(), answer)
 
     def test_a_page_may_poll_with_get_alone(self):
         app = nodes.Node(self).app()

@@ -714,7 +714,7 @@ class Meaning(unittest.TestCase):
             """
             import asyncio, filch
             async def serve(log):
-                try: await asyncio.Event().wait()
+                try: await asyncio.sleep(3600)  # Without a timer, nothing would keep it from being collected.
                 finally: log.append("ended")
             async def start():
                 log = []

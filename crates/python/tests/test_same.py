@@ -755,6 +755,17 @@ PROGRAMS = {
         def same(x): return x
         print(call(look, Unit.KM), call(look, Unit.KM)[1] is Unit.M, [call(same, x) is x for x in (Code.OK, Level.WARN, Mode.RW, Mode.NONE)])
     """,
+    "a default that is the object of a variable": """
+        class NotGiven: pass
+        NOT_GIVEN, TABLE, OTHER = NotGiven(), {}, {}
+        def load():
+            global OTHER
+            TABLE["a"], OTHER = 1, {"a": 2}
+        def price(x=NOT_GIVEN): return x is NOT_GIVEN
+        def tax(*, x=NOT_GIVEN): return x is NOT_GIVEN
+        def look(table=TABLE, other=OTHER): return table, TABLE, other, OTHER
+        with Pool(1, initializer=load) as pool: print([pool.submit(f).result() for f in (price, tax, look) * 4])
+    """,
     "an enumeration of values whose class names it": """
         import dataclasses, enum
         @dataclasses.dataclass(frozen=True)
@@ -1776,6 +1787,103 @@ class Same(unittest.TestCase):
             print(call(File.read_bytes, *settings))
         """
         self.prints(text, "600 600 644\nb'new'\n")
+
+    def test_a_variable_that_was_missing_may_become_none(self):
+        text = """
+            def head(): return [1][:LIMIT]
+            print(type(first_pool.submit(head).exception()).__name__)
+            LIMIT = None
+            print(first_pool.submit(head).result())
+        """
+        self.prints(text, "NameError\n[1]\n")
+
+    def test_a_pool_may_be_collected_as_garbage_while_its_result_arrives(self):
+        text = """
+            import gc, threading
+            dropped = threading.Event()
+            gc.disable()
+            gc.callbacks.append(lambda *_: dropped.wait())
+            class Result:
+                def __reduce__(self): return gc.collect, ()
+            def batches():
+                with Pool() as pool: yield pool.submit(Result)
+            cycle = [batches()]
+            cycle.append(cycle)
+            future = next(cycle[0])
+            del cycle
+            dropped.set()
+            print(future.result() >= 0)
+        """
+        self.prints(text, "True\n")
+
+    def test_the_program_keeps_its_locks_on_files_that_travel(self):
+        text = """
+            import fcntl, pathlib
+            from filch import File
+            home = pathlib.Path(__file__).parent
+            (home / "locking.py").write_text("NAME = 'locked.db'")
+            held = open(home / "locked.db", "w", buffering=1)
+            print("rows", file=held)
+            fcntl.lockf(held, fcntl.LOCK_EX)
+            import locking
+            FILE = File(held.name)
+            def read(file): return {one.read_bytes() for one in (file, FILE, pathlib.Path(locking.__file__).with_name(locking.NAME))}
+            for most in None, 1:
+                with Pool(most) as pool: print(pool.submit(read, FILE).result())
+            print("POSIX" in open(f"/proc/self/fdinfo/{held.fileno()}").read())
+        """
+        self.prints(text, "{b'rows\\n'}\n" * 2 + "True\n")
+
+    def test_files_that_only_the_script_names_stay_here(self):
+        text = """
+            import multiprocessing, pathlib
+            from filch import _pack
+            pathlib.Path(__file__).with_name("credentials.json").write_text("se" + "same")
+            print(b"credentials.json" in _pack.modules().archive)
+        """
+        self.assertEqual(self.run_program(text, "filch"), "False\n")
+
+    def test_a_variable_that_changes_while_it_is_sent_arrives(self):
+        text = """
+            import ways
+            class Growing:
+                def __reduce__(self):
+                    if len(ways.A) < 5: ways.A[len(ways.A)] = 1
+                    return int, ()
+            ways.A = {0: Growing(), 1: 1}
+            print(call(lambda: len(ways.A)))
+        """
+        self.prints(text, "5\n")
+
+    def test_a_change_while_a_function_is_packed_arrives_with_the_next_call(self):
+        text = """
+            class Meanwhile:
+                def __reduce__(self):
+                    if steps := sys.steps: steps.pop()()
+                    return int, ()
+            def closure(box, last): return lambda: (box[0], last)[0]
+            def variable(): return (FIRST, RATE)[1]
+            for n in range(4):
+                FIRST, RATE, box = Meanwhile(), 0, [0]
+                for function, change in (variable, lambda: globals().update(RATE=1)), (closure(box, FIRST), lambda: box.insert(0, 1)):
+                    sys.steps = [change] + [int] * n
+                    first_pool.submit(function).result()
+                    if sys.steps: sys.steps = change()
+                    print(first_pool.submit(function).result(), end="")
+        """
+        self.prints(text, "1" * 8)
+
+    def test_a_database_that_travels_without_its_latest_rows_is_named(self):
+        text = """
+            import pathlib
+            pathlib.Path(__file__).with_name("rows.py").write_text(
+                "import pathlib, sqlite3\\ndef connect(): return sqlite3.connect(pathlib.Path(__file__).with_name('rows.db'))")
+            import rows
+            here, sys.stderr = rows.connect(), sys.stdout
+            here.executescript("pragma journal_mode=wal; create table t(x); insert into t values(7)")
+            call(abs, 1)
+        """
+        self.assertIn("without the rows in rows.db-wal", self.run_program(text, "filch"))
 
     def test_functions_may_use_joblib(self):
         text = """

@@ -218,7 +218,7 @@ class Task(_habits.OfTasks, Generic[P, R]):
         #: Names the task for functions that call it.
         self.key = os.urandom(8).hex()
         #: One for each process: at a fork, another thread may hold that of the parent.
-        self._locks: dict[int, threading.Lock] = {}
+        self._locks: dict[int, threading.RLock] = {}
 
     def __call__(self, *args: P.args, **kwargs: P.kwargs) -> R:
         """Calls the function here."""
@@ -296,7 +296,7 @@ class Task(_habits.OfTasks, Generic[P, R]):
         """Returns the function with the classes of some results, which cost its calls nothing from then on."""
         classes = [one for some in given for one in some]
         if not {*map(id, known.classes)}.issuperset(map(id, classes)):
-            with self._locks.setdefault(os.getpid(), threading.Lock()):
+            with self._locks.setdefault(os.getpid(), threading.RLock()):
                 self._given.update({(one.__module__, one.__qualname__): one for one in classes})
                 known = self._known = self.declare(known.session)
         has = {*map(id, known.classes)}
@@ -319,7 +319,7 @@ class Task(_habits.OfTasks, Generic[P, R]):
         """Returns the function as it is now. The session learns of it at the first call, and again when what it uses has changed."""
         known = self._known
         if known is None or known.session.over or not known.uses.same():
-            with self._locks.setdefault(os.getpid(), threading.Lock()):
+            with self._locks.setdefault(os.getpid(), threading.RLock()):
                 known = self._known
                 if known is None or known.session.over or not known.uses.same():
                     known = self._known = self.declare(_session.session(self.app.socket))
@@ -561,8 +561,8 @@ class AsyncResult(Generic[R]):
         """Asks the node how the call stands."""
         try:
             state = self._app.session.native.state(*self._place)
-        except errors.NodeError as error:
-            if self._found or not self._call or self._call.lost or not str(error).startswith("no such job"):
+        except errors.NoSuchJob:
+            if self._found or not self._call or self._call.lost:
                 raise
             state = "waiting"  # The node was killed before it had noted the call, and gets it again.
         if self._found and state != "waiting":
@@ -667,7 +667,7 @@ class AsyncResult(Generic[R]):
         if self._call and self._app.session.drop(self._call):
             return True
         try:
-            self._app.session.native.cancel(*self._place)
+            self._ask(self._app.session.native.cancel)
         except errors.NodeError as error:
             hint = "the node of the program that made the call can always cancel it"
             raise errors.NodeError(f"{error}; {hint}") from None
@@ -680,8 +680,12 @@ class AsyncResult(Generic[R]):
 
     def logs(self, stderr: bool = False) -> str:
         """What the function has printed so far."""
-        read = self._app.session.native.logs(*self._place, stderr)
-        return read.decode(errors="replace")
+        return self._ask(self._app.session.native.logs, stderr).decode(errors="replace")
+
+    def _ask(self, request: Callable[..., T], *more: Any) -> T:
+        """Makes a request about its job and task."""
+        place = self._place
+        return request(*place, *more) if self._found or not self._call else self._call.ask(request, *more)
 
     def __reduce__(self):
         luggage = _files.travelling.get()

@@ -210,8 +210,8 @@ class Executor(futures.Executor):
                     future.set_running_or_notify_cancel()
 
     def _wait(self) -> None:
-        """Waits until all calls have ended, and what is called then."""
-        if not getattr(_callbacks, "here", False):
+        """Waits until all calls have ended, and what is called then. The thread that hands out results cannot, as when it collects garbage."""
+        if not getattr(_callbacks, "here", False) and not _session.is_in_callback():
             with _session.waiting(), self._lock:
                 self._fewer_open.wait_for(lambda: not self._open)
 
@@ -267,9 +267,12 @@ class Executor(futures.Executor):
         self._limit = self._limit or self._find_limit()
         if self._initializer and not self._files:
             first, args = self._initializer
-            self._cells = _pickler.name_cells(Inside((first, *filter(inspect.isfunction, args))))
-            # Packed once, and unlike those of all other executors, so that their workers are others.
-            self._apply.files = self._files = [("initializer", _pack.initializer(first, args))]
+            cells = _pickler.name_cells(Inside((first, *filter(inspect.isfunction, args))))
+            # Unlike those of all other executors, so that their workers are others. So of several threads, only one counts.
+            files = [("initializer", _pack.initializer(first, args))]
+            with self._lock:
+                if not self._files:
+                    self._cells, self._apply.files, self._files = cells, files, files
         if isinstance(fn, (Task, *_FUNCTIONS)) or inspect.isbuiltin(fn) and inspect.ismodule(fn.__self__) or _pickler.offered(fn):
             return self._task_for(fn, fn.run if isinstance(fn, Task) else fn).known(), False
         inner = task_in(fn)

@@ -50,11 +50,14 @@ class Luggage:
             if not os.path.isabs(path):  # Named data.
                 continue
             room -= os.path.getsize(path)
-            if room < 0:
+            if room < 0 or not os.path.isfile(path):  # To read a pipe might never end.
                 self._seen[path] = _state(path)
                 continue
             self._copies = self._copies or remove_with(self, tempfile.mkdtemp(prefix="filch-files-"))
-            self.files[number] = place, shutil.copy(path, os.path.join(self._copies, str(number)))
+            copy = pathlib.Path(self._copies, str(number))
+            copy.write_bytes(read(path))
+            shutil.copymode(path, copy)
+            self.files[number] = place, str(copy)
 
     def has_large(self) -> bool:
         """Whether `hold` has left files where they are."""
@@ -193,7 +196,7 @@ class File(os.PathLike[str]):
 
     def _whole(self, directories: list[str], parts: list[tuple[str, str]], may_map: bool) -> tuple:
         """Reduces it to its contents."""
-        contents = [(part, _contents(file, may_map), os.access(file, os.X_OK)) for part, file in parts]
+        contents = [(part, _contents(file, may_map) if "filch_worker" in sys.modules else read(file), os.access(file, os.X_OK)) for part, file in parts]
         return _returned, (self.name, directories, contents, tuple(part for part, file in parts if _is_private(file)))
 
 
@@ -252,6 +255,15 @@ def _copy(path: str | os.PathLike[str], to: str | os.PathLike[str]) -> None:
     shutil.copyfile(path, to)
     if os.access(path, os.X_OK):
         _allow_to_run(to)
+
+
+def read(path: str | pathlib.Path) -> bytes:
+    """Returns the contents of a file on which the program may have a lock, which `open` and `close` would drop."""
+    with contextlib.suppress(ImportError, OSError):  # Workers lack the native part, and the errors of Python name the file.
+        from . import _filch
+
+        return _filch.read_keeping_locks(path)
+    return pathlib.Path(path).read_bytes()
 
 
 def _contents(path: str, may_map: bool) -> bytes | pickle.PickleBuffer:

@@ -266,9 +266,9 @@ def marks(count: int) -> frozenset[bytes]:
     return frozenset({b"_main__", b"getattr", b"memmap", b"multiprocessing.", *whole, *(top + b"." for top in tops)})
 
 
-def look(module: types.ModuleType, name: str) -> Variable:
-    """Returns a variable of one of them as it is now. Its version is another one if the program has changed it."""
-    value, known = vars(module)[name], _known[module.__name__].get(name)
+def look(module: types.ModuleType, name: str, value: Any) -> Variable:
+    """Returns a variable of one of them, which has this value now. Its version is another one if the program has changed it."""
+    known = _known[module.__name__].get(name)
     if known is None or known.value() is not value or not known.same():
         if name in _code[module.__name__]:
             is_back = known is not None and _code[module.__name__][name] is value
@@ -292,7 +292,7 @@ def is_stuck(module: types.ModuleType, name: str) -> bool:
 
 def version(module: types.ModuleType, name: str) -> int:
     """Returns the version of a variable of any module: 0 if the program has not changed it, or if that is unknown."""
-    return look(module, name).version if module.__name__ in _known else 0
+    return look(module, name, vars(module)[name]).version if module.__name__ in _known else 0
 
 
 def home(module: types.ModuleType, name: str, value: Any) -> types.ModuleType | None:
@@ -305,7 +305,7 @@ def home(module: types.ModuleType, name: str, value: Any) -> types.ModuleType | 
     found = min(places, key=lambda place: 0 if place.__name__ in _known else place.__name__.count(".") + 1, default=None)
     if found is None or found.__name__ not in _known:
         return found
-    known = look(found, name)
+    known = look(found, name, value)
     return None if known.inside.large and not known.whole else found
 
 

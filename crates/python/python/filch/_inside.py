@@ -307,6 +307,11 @@ class _Digest:
         self.hash.update(data.raw() if type(data) is pickle.PickleBuffer else data)
 
 
+def is_race(error: BaseException) -> bool:
+    """Whether pickle has failed because something has changed a container meanwhile, such as another thread."""
+    return type(error) is RuntimeError and str(error).endswith("during iteration")
+
+
 def digest(value: Any, apart: list[Any], most: int | None = None) -> bytes | None:
     """Returns short data as their pickle, others as its hash; nothing if they have more than `most` bytes, and `None` if they cannot be pickled. Adds to
     `apart` what is compared by itself."""
@@ -315,7 +320,9 @@ def digest(value: Any, apart: list[Any], most: int | None = None) -> bytes | Non
         printer = _Printer(file, 5)
         printer.apart = apart
         printer.dump(value)
-    except Exception:
+    except Exception as error:
+        if is_race(error):
+            return b"changes %d" % next(_next_number)
         return b"" if file.left is not None and file.left < 0 else None
     return file.hash.digest() if file.hash else file.first
 

@@ -26,7 +26,7 @@ PROGRAMS = 32
 programs: dict = {}
 #: While a function is unpickled: the steps that set what it shares with others, to be repeated when it has its turn again.
 arrived: "list | None" = None
-#: Key in the dictionaries, for their module, the versions of their variables, and their process.
+#: Key in the dictionaries, for their module, the versions of their variables, their process, and the objects that have arrived for the variables.
 STATE = "__filch__"
 
 # Before Python 3.12 it has a lock.
@@ -42,7 +42,7 @@ def space(program: str, name: str, attributes: dict) -> dict:
     if module is None:
         module = modules[name] = types.ModuleType(name)
         vars(module).update(attributes, __spec__=Started() if name == "__main__" else None)
-        vars(module)[STATE] = module, {}, program
+        vars(module)[STATE] = module, {}, program, {}
     return vars(module)
 
 
@@ -80,7 +80,7 @@ def with_steps(load, source) -> tuple:
 
 def take(variables: dict, versions: dict, values: dict) -> None:
     """Sets the variables of which another version arrived."""
-    module, known, _ = variables[STATE]
+    module, known, _, objects = variables[STATE]
     if module.__name__ in ("__main__", "__mp_main__"):  # The latter in processes that multiprocessing has started.
         sys.modules["__main__"] = sys.modules[module.__name__] = module
     if any(known.get(name, version) != version for name, version in versions.items()):
@@ -92,7 +92,7 @@ def take(variables: dict, versions: dict, values: dict) -> None:
                 if (module, name) in given or (module, name) in made:
                     tell_if_prepared(module, name)
                 variables[name] = values[name]
-            known[name] = version
+            known[name], objects[name] = version, values[name]
         elif name in variables:
             values[name] = variables[name]  # One copy is enough.
 
@@ -560,7 +560,15 @@ def settle(function, state: tuple) -> None:
     cloudpickle._function_setstate(function, (state, slots))
     if versions is None:  # It has the variables of an imported module.
         return _set(function.__globals__.update, {name: one for name, one in values.items() if isinstance(one, types.ModuleType)})
+    names = {id(one): name for name, one in values.items() if type(one) not in (type(None), bool, int, float, str, bytes)}
     _set(take, function.__globals__, versions, values)
+
+    def here(default):  # One that is the object of such a variable in the program is so here, too.
+        return function.__globals__[STATE][3].get(names.get(id(default)), default)
+
+    by_place, by_name = function.__defaults__, function.__kwdefaults__
+    function.__defaults__ = by_place and tuple(map(here, by_place))
+    function.__kwdefaults__ = by_name and {name: here(one) for name, one in by_name.items()}
 
 
 #: Classes that `begun` has made and functions of results, as long as they lack their attributes.

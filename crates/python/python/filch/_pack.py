@@ -30,6 +30,7 @@ import cloudpickle
 from . import _environment, _files, _imports, _main, _names, _pickler, _sharing, _surroundings, _worker
 from ._classes import Nth
 from ._imports import is_own
+from ._inside import Inside
 
 #: Own modules travel as their source. More than this is a mistake, such as a home directory on the path.
 MAX_FILES = 2000
@@ -194,7 +195,7 @@ def _sources() -> dict[str, pathlib.Path]:
         found.update((str(file.relative_to(module.parent.parent if module.name == "__init__.py" else module.parent)), file) for file in files)
 
     for name, module in sorted(sys.modules.items()):
-        if "." in name or name in ("__main__", "filch", *WORKER):
+        if "." in name or name in ("__main__", "__mp_main__", "filch", *WORKER):
             continue
         file = getattr(module, "__file__", None)
         # A package without `__init__.py` is a list of directories.
@@ -220,6 +221,8 @@ def _sources() -> dict[str, pathlib.Path]:
         lines = "\n".join(line for path in new for line in _imports.source(path).decode(errors="replace").splitlines() if "import" in line)
         for name in beside.keys() & _words(lines):
             add(beside.pop(name))
+        if main.stem in _first_names(lines):
+            add(main, with_data=False)
         # A folder without `__init__.py` may be anything, so it goes along only if such a line imports it, and if it is small.
         for name in _first_names(lines) - sys.modules.keys():
             if not os.path.exists(home / name / "__init__.py") and any(file.suffix == ".py" for file in _below(home / name) or ()):
@@ -293,6 +296,8 @@ def _named(module: pathlib.Path, changed: int) -> list[pathlib.Path]:
             found += _below(place) or []
         elif place.suffix != ".py" and place.is_file() and place.stat().st_size <= MAX_DATA:
             found.append(place)
+            if (log := _stamp(f"{place}-wal")) and log[1]:
+                _worker.tell(f"{name} travels with your modules, but without the rows in {name}-wal: if functions read it, close it before the first call")
     return found
 
 
@@ -383,7 +388,7 @@ def _modules(count: tuple[int, int], typed: float) -> Modules:
             entry = zipfile.ZipInfo(name, DATE)
             if os.access(path, os.X_OK):
                 entry.external_attr = 0o700 << 16
-            archive.writestr(entry, _imports.source(path))
+            archive.writestr(entry, _imports.source(path) if path.suffix in (".py", ".pyc") else _files.read(path))
     return Modules(out.getvalue(), frozenset(calling), frozenset().union(*map(_words, texts)), data if data.stamps else None)
 
 
@@ -406,6 +411,7 @@ def function(call: Callable[..., Any], name: str, head: Callable[[_pickler.Uses]
     """Packs a function, and returns what it uses. It travels by value if it is of the main program or a notebook, else by the name of its module,
     which travels too. `head`: what a worker must know besides, or what makes that (see `head`). `classes` go along."""
     whole, what = Nth(0, call, *_pickler.along(classes)) if classes else call, f"the function {name}()"
+    inside = Inside((call, *classes) if classes else call)
     (packed, imported), uses = _settled(lambda uses: (dumps(whole, what, uses), uses.imported(_names_in_unimported)), function=True)
     # Code may count on a submodule that another part of the program has imported.
     below = [name for name in list(sys.modules) if "." in name and uses.reaches(name)]
@@ -414,7 +420,7 @@ def function(call: Callable[..., Any], name: str, head: Callable[[_pickler.Uses]
         own.update(imported=head["imported"], seeds={**own["seeds"], **head["seeds"]})
     else:
         own["state"] = _state_of(call)
-    uses.close((call, *classes) if classes else call)
+    uses.close(inside)
     # With the classes of warnings that the program defines.
     return dumps({**(head if isinstance(head, dict) else head(uses)), **own}, "the settings of this program") + packed, uses
 

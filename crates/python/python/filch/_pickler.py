@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import builtins
 import functools
 import hashlib
 import io
@@ -26,12 +27,14 @@ from cloudpickle import cloudpickle
 from . import _frames, _imports, _main, _names, _sharing, _worker
 from ._classes import Unfinished
 from ._imports import is_own
-from ._inside import LOCAL, Inside, attribute_version, contents, is_loose, module_of, module_with, running
+from ._inside import LOCAL, Inside, attribute_version, contents, is_loose, is_race, module_of, module_with, running
 from ._main import is_random
 from ._names import Names
 
 #: Longest text of sources that travels with a function, for its tracebacks.
 MAX_SOURCES = 1 << 20
+#: How often variables are pickled while another thread changes them.
+_TRIES = 5
 _ATTRIBUTES = ("__name__", "__package__", "__path__", "__file__", "__doc__")
 # The main program in processes that multiprocessing has started, and a script under `runpy.run_path`.
 cloudpickle._PICKLE_BY_VALUE_MODULES.update(["__mp_main__", "<run_path>"])
@@ -167,7 +170,7 @@ class _Space:
         self.known, self.sent = _histories.setdefault(module.__name__, ({}, set()))
         attributes = {key: self.variables[key] for key in _ATTRIBUTES if key in self.variables}
         # A task that calls another one passes the variables of its program on as they have come: under its name, and in their versions.
-        _, self.arrived, owner = variables.get(_main.STATE) or (None, None, program())
+        _, self.arrived, owner, _ = variables.get(_main.STATE) or (None, None, program(), None)
         self.place = owner, module.__name__, attributes
 
     def __reduce__(self) -> tuple:
@@ -271,6 +274,8 @@ class Uses:
         self._checks: list[tuple[dict[str, Any], str, Any]] = []
         #: The same for attributes of their classes.
         self._of_classes: list[tuple[Mapping[str, Any], str, Any]] = []
+        #: Variables of modules, and names in the code that are not among them. `_checks` takes those for `None`.
+        self._missing: list[tuple[dict[str, Any], set[str]]] = []
         #: Names of variables that must not become more, with their number.
         self._counted: list[tuple[Collection[str], int]] = []
         self._inside = Inside(None)
@@ -328,16 +333,18 @@ class Uses:
         words, names, owners = self._at_start or (self.words, self.names, self._owners)
         return words.issuperset(above) and (name in names or not owners.isdisjoint(above))
 
-    def close(self, function: Any) -> None:
-        """Nothing more is used than what `function` has used so far."""
+    def close(self, function: Inside) -> None:
+        """Nothing more is used than what `function` has used so far. It must be from before the pickle, or a change by another thread is missed."""
         self._surroundings = _worker.most_digits(), sys.getrecursionlimit(), setlocale(LC_ALL), list(warnings.filters), dict(_ENVIRONMENT), list(sys.argv)
         named = self._settings = self.named_settings()
         self.settings = {name: _worker.SETTINGS[name][0](sys.modules[name]) for name in _ALWAYS if name in sys.modules} | named
-        self._inside = Inside(function)
+        self._inside = function
         self._checks.append((vars(_imports), "count", _imports.count))  # The user's modules travel with it, also for its arguments.
         self._checks += [(_imports.needed, place, None) for place, is_imported in self._is_imported.items() if not is_imported]
         for space, names in self._spaces.values():
             if space.own and names:
+                if missing := {name for name in names if name not in space.variables and name not in vars(builtins)}:
+                    self._missing.append((space.variables, missing))
                 for name, known in names.items():
                     self._checks.append((space.variables, name, known.value))
                     if known.origin:
@@ -369,6 +376,8 @@ class Uses:
         for variables, name, value in self._checks:
             if variables.get(name) is not value:
                 return False
+        if self._missing and any(name in variables for variables, names in self._missing for name in names):
+            return False
         if self._of_classes and not self._same_classes():
             return False
         for names, count in self._counted:
@@ -443,7 +452,9 @@ class Uses:
                     continue
                 for module in near:
                     self._watch_classes(module)
-                    self._checks += [(vars(module), name, None) for name in self.names & _imports.to_come(module)]
+                    if missing := self.names & _imports.to_come(module):
+                        self._checks += [(vars(module), name, None) for name in missing]
+                        self._missing.append((vars(module), missing))
                 return found
             seen |= new
             for place, name in sorted(new):
@@ -454,7 +465,7 @@ class Uses:
                 if _imports.is_special(name) or isinstance(value, types.ModuleType):
                     continue
                 _sharing.tell_of_variable(place, name, value)
-                known = _imports.look(module, name)
+                known = _imports.look(module, name, value)
                 self._checks.append((vars(module), name, value))
                 self._modules.add(known.inside)
                 if known.whole:
@@ -480,7 +491,9 @@ class Uses:
                         if not known.inside.large:
                             self.pickled[_changed(place, name)] = None
                     except Exception as error:
-                        if _imports.was_code(place, name):
+                        if is_race(error):
+                            warnings.warn(f"{place}.{name} changes while it is sent, so workers lack what this program has set in it: pass a copy as an argument", stacklevel=7)
+                        elif _imports.was_code(place, name):
                             warnings.warn(f"{place}.{name} was replaced, and workers have it as its file says: {error}", stacklevel=7)
                         elif (place, name) in _sent_changes:
                             warnings.warn(f"{place}.{name} cannot be pickled any more, so workers may lack what this program has set in it: {error}", stacklevel=7)
@@ -863,6 +876,7 @@ class Pickler(cloudpickle.Pickler):
         for name in named:
             self.uses.add(space, name)
         versions = {name: self.uses.add(space, name).version for name in values}
+        values.update({name: self.uses.add(space, name).value for name in values})  # Those of these versions, whatever other threads have set.
         self.shared.update(map(id, values.values()))
         for name, value in list(values.items()):
             known = self.uses.add(space, name)
@@ -881,13 +895,20 @@ class Pickler(cloudpickle.Pickler):
 
 def dumps(value: Any, protocol: int = 5, buffer_callback: Any = None, uses: Uses | None = None, shared: Iterable[Any] | None = None) -> bytes:
     """Pickles any value. With `shared` it is that of a global variable, and these parts of it count as such values, too."""
-    with io.BytesIO() as file:
-        pickler = Pickler(file, protocol, buffer_callback, uses)
-        pickler.shared.update(map(id, shared or ()))
+    shared_ids = {*map(id, shared or ())}
+    for tries_left in reversed(range(1 if buffer_callback else _TRIES)):
+        pickler = Pickler(file := io.BytesIO(), protocol, buffer_callback, uses)
+        pickler.shared |= shared_ids
         pickler.open_functions = int(shared is not None)
-        pickler.dump(value)
-        for space, names in pickler.uses._spaces.values():
-            space.sent.update(names)
+        try:
+            pickler.dump(value)
+            break
+        except RuntimeError as error:
+            if not tries_left or not is_race(error):
+                raise
+    for space, names in pickler.uses._spaces.values():
+        space.sent.update(names)
+    with file:
         return file.getvalue()
 
 

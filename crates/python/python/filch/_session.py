@@ -118,6 +118,18 @@ class Pending:
             _news.wait_for(lambda: self.job or self.future.done(), timeout)
         return self.job is not None
 
+    def ask(self, request: Callable[..., Any], *more: Any) -> Any:
+        """Makes a request about its job and task. A node that was killed before it had noted the call does not know it until it is sent again."""
+        for tries_left in reversed(range(10 * _FAREWELL)):
+            call = self if self.job else self.reason or self
+            is_last = not tries_left or call.lost or call.future.done() or is_in_callback()
+            try:
+                return request(str(call.job), call.task, *more)
+            except errors.NoSuchJob:
+                if is_last:
+                    raise
+            time.sleep(0.1)
+
 
 class Interruptible(Future):
     """A future whose waits are those of `waiting`."""
@@ -641,7 +653,7 @@ class Session:
         """Cancels every call that has no result, unless it is detached. Detached calls have jobs of their own."""
         own = [pending for pending in self.open() if not pending.detached and not self.drop(pending)]
         until = time.monotonic() + _FAREWELL
-        jobs = {pending.job for pending in own if pending.wait_sent(max(0, until - time.monotonic()))}
+        jobs = {pending.job: pending for pending in own if pending.wait_sent(max(0, until - time.monotonic()))}
         if not own or self.private or self._is_back(until):
             return self._cancel_jobs(jobs)
         _worker.tell("the node is away, so the calls may go on when it is back: `filch ls` shows them, and `filch cancel` ends them")
@@ -656,10 +668,10 @@ class Session:
                 time.sleep(_PACE / 5)
         return not self.is_away()
 
-    def _cancel_jobs(self, jobs: set[Any]) -> None:
-        for job in jobs:
+    def _cancel_jobs(self, jobs: dict[Any, Pending]) -> None:
+        for pending in jobs.values():
             with contextlib.suppress(errors.NodeError):
-                self.native.cancel(job)
+                pending.ask(lambda job, _: self.native.cancel(job))
 
     def drop(self, pending: Pending) -> bool:
         """Cancels a call that was not sent yet. Returns whether it was one."""
@@ -682,11 +694,10 @@ class Session:
         # What is called when a result comes must not wait for other news.
         if not pending.wait_sent(0 if threading.current_thread() is self.listener else _FAREWELL):
             return pending.future.cancelled()
-        place = str(pending.job), pending.task
         try:
-            if not begun and (self.native.state(*place) != "waiting" or not _worker.claim(self.gate, [number], _worker.CANCELLED)):
+            if not begun and (pending.ask(self.native.state) != "waiting" or not _worker.claim(self.gate, [number], _worker.CANCELLED)):
                 return False
-            self.native.cancel(*place)
+            pending.ask(self.native.cancel)
         except errors.NodeError:
             return False
         self._end(number, "cancelled", None, "", "")

@@ -11,6 +11,10 @@ class NodeError(FilchError):
     """The node cannot be reached, or refuses."""
 
 
+class NoSuchJob(NodeError):
+    """No node that answers knows the job of a call."""
+
+
 class TaskFailed(FilchError):
     """A task ended without a result: its worker crashed, was killed, or ran into its time limit."""
 
