@@ -1827,6 +1827,8 @@ fn a_link_of_another_user_sends_nothing_private() {
         linked(private).expect(2).tells(&["is private, and a link of another user"]);
     }
     linked("/etc/passwd").ok();
+    c.nodes[0].shell("cp -p home/key d/").run().ok();
+    linked("$PWD/d/key").ok();
 }
 
 #[test]
@@ -1834,4 +1836,6 @@ fn a_dot_as_a_command_is_no_directory() {
     let c = Cluster::of(&[NodeOptions::default()]);
     let line = "echo A=1 >env.sh; touch other; filch run '. ./env.sh; echo $A; ls'";
     assert_eq!(c.nodes[0].shell(line).run().ok().text(), "1\nenv.sh\n");
+    let all = c.nodes[0].shell("filch run 'ls $(echo -1) .'").run().ok();
+    assert_eq!(all.text(), "env.sh\nother\n");
 }

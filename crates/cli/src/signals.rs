@@ -40,6 +40,16 @@ pub(crate) fn outlive_long_files() {
 /// True from the first Ctrl-C on that a command has handled.
 static INTERRUPTED: AtomicBool = AtomicBool::new(false);
 
+/// Returns true if this process was told to ignore SIGINT, as by `&` in a script.
+pub(crate) fn is_ctrl_c_ignored() -> bool {
+    // SAFETY: zeros are a valid action, and without a new one the call only fills it in.
+    unsafe {
+        let mut now: libc::sigaction = std::mem::zeroed();
+        libc::sigaction(libc::SIGINT, std::ptr::null(), &raw mut now);
+        now.sa_sigaction == libc::SIG_IGN
+    }
+}
+
 /// Notes that a command handles a Ctrl-C.
 pub(crate) fn note_ctrl_c() {
     INTERRUPTED.store(true, Ordering::Relaxed);

@@ -278,7 +278,13 @@ impl<W: Write> Packer<'_, W> {
     /// Returns true if another user has chosen by a link what an entry of an input is. Asked for each entry, in their order.
     fn is_behind_foreign_link(&mut self, at: &Path, is_link: bool) -> bool {
         self.foreign_link.take_if(|link| !at.starts_with(link));
-        if is_link && self.outside == Outside::Follow && filch_disk::links::real(at).is_err() {
+        // The user has chosen the way to the directory, and what is in it goes along anyway.
+        let is_harmless = || {
+            let link = at.parent()?.canonicalize().ok()?.join(at.file_name()?);
+            let is_inside = at.canonicalize().ok()?.starts_with(self.top.canonicalize().ok()?);
+            Some(is_inside || filch_disk::links::real(&link).is_ok())
+        };
+        if is_link && self.outside == Outside::Follow && is_harmless() != Some(true) {
             self.foreign_link.get_or_insert_with(|| at.to_owned());
         }
         self.foreign_link.is_some()

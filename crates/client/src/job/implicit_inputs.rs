@@ -114,7 +114,9 @@ impl Implicit {
             let read = words.iter().filter(|word| !word.is_written && up(&word.text) > 0);
             all.left_above = Some(read.map(|word| word.text.clone()).collect());
         }
-        words.into_iter().for_each(|word| all.take(word));
+        // At the beginning of a line, a dot is `source`.
+        let sources = words.first().is_some_and(|word| word.text.is_text("."));
+        words.into_iter().skip(sources.into()).for_each(|word| all.take(word));
         // Shell scripts among the files may read others into themselves.
         for next in 0..MATCHES {
             let Some(name) = all.command.get(next) else { break };
@@ -132,8 +134,7 @@ impl Implicit {
         if word.in_home {
             return self.in_home.push(word.text);
         }
-        // As a command, a dot is `source`.
-        if word.is_written || word.is_program && word.text.is_text(".") {
+        if word.is_written {
             return;
         }
         let mut is_set = false;
