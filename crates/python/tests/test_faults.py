@@ -16,7 +16,7 @@ from concurrent.futures import CancelledError, wait
 from unittest import mock
 
 import nodes
-from filch import AsyncResult, Executor, Node, NodeError, _app, _install
+from filch import AsyncResult, Executor, Node, NodeError, _app, _install, _worker
 from filch._session import program as filch
 
 
@@ -286,6 +286,18 @@ class Faults(unittest.TestCase):
         self.assertIn(True, cancelled)
         self.assertEqual([call.cancelled() for call in after], cancelled)
         pathlib.Path(f"{self.file}2").touch()
+
+    def test_calls_that_max_workers_has_let_through_are_dropped_if_they_have_no_slot(self):
+        pool = Executor(4, app=nodes.Node(self, "--slots", "0").app())
+        self.addCleanup(pool.kill_workers)
+        calls = [pool.submit(abs, number) for number in range(8)]
+        pool.shutdown(wait=False, cancel_futures=True)
+        nodes.until(self, lambda: all(call.cancelled() for call in calls), "all are cancelled")
+
+    def test_half_of_the_shared_memory_is_left_to_others(self):
+        for free, fits in (510, True), (509, False):
+            with mock.patch("os.statvfs", return_value=mock.Mock(f_blocks=1000, f_bavail=free, f_frsize=1)):
+                self.assertEqual(bool(_worker.share([bytes(10)], str(self.file.parent), "value")), fits)
 
     def test_what_has_not_begun_is_dropped_with_its_pool(self):
         pool = Executor(app=nodes.Node(self, "--slots", "1").app())

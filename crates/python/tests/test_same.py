@@ -1885,6 +1885,21 @@ class Same(unittest.TestCase):
         """
         self.assertIn("without the rows in rows.db-wal", self.run_program(text, "filch"))
 
+    def test_a_database_that_gets_rows_after_it_has_travelled_is_named(self):
+        text = """
+            import pathlib, warnings
+            pathlib.Path(__file__).with_name("later.py").write_text(
+                "import pathlib, sqlite3\\ndef connect(): return sqlite3.connect(pathlib.Path(__file__).with_name('later.db'))")
+            import later
+            later.connect().executescript("pragma journal_mode=wal; create table t(x)").connection.close()
+            call(abs, 1)
+            here = later.connect().executescript("insert into t values(7)")
+            with warnings.catch_warnings(record=True) as told:
+                while not told: call(abs, 1)
+            print(told[0].message)
+        """
+        self.assertIn("later.db has changed", self.run_program(text, "filch"))
+
     def test_functions_may_use_joblib(self):
         text = """
             from joblib import Parallel, delayed

@@ -239,9 +239,9 @@ class Executor(futures.Executor):
         return self._max_workers
 
     def _drop(self, calls: Iterable[futures.Future]) -> None:
-        """Cancels those of the calls that have not started. With a limit, only what counts as started is sent."""
+        """Cancels those of the calls that have not started. Those that a limit has let through to a private node count as started: it has slots for them."""
         sent = {future for future in calls if not futures.Future.cancel(future) and not future.done()}
-        if sent and self._limit == float("inf") and not _session.exiting():
+        if sent and not _session.exiting() and (self._limit == float("inf") or not self._app.session.private):
             self._app.session.cancel_waiting(sent)
 
     def __reduce__(self):

@@ -296,7 +296,7 @@ def _named(module: pathlib.Path, changed: int) -> list[pathlib.Path]:
             found += _below(place) or []
         elif place.suffix != ".py" and place.is_file() and place.stat().st_size <= MAX_DATA:
             found.append(place)
-            if (log := _stamp(f"{place}-wal")) and log[1]:
+            if _new_rows(str(place)):
                 _worker.tell(f"{name} travels with your modules, but without the rows in {name}-wal: if functions read it, close it before the first call")
     return found
 
@@ -305,7 +305,7 @@ class DataFiles:
     """The data files of modules as they were packed. Workers keep them so: with new ones they would have to begin anew."""
 
     def __init__(self, files: Iterable[pathlib.Path]):
-        self.stamps = {file: _stamp(file) for file in map(str, files)}
+        self.stamps = {file: (_stamp(file), _new_rows(file)) for file in map(str, files)}
         self.next = 0.0
 
     def rests(self) -> bool:
@@ -317,14 +317,14 @@ class DataFiles:
         began = time.perf_counter()
         if self.rests():
             return
-        changed = [file for file, stamp in list(self.stamps.items()) if _stamp(file) != stamp]
+        changed = [file for file, stamp in list(self.stamps.items()) if (_stamp(file), _new_rows(file)) != stamp]
         self.next = began + 20 * (time.perf_counter() - began)
         for file in changed:
             self.stamps.pop(file, None)
         if changed:
             warnings.warn(
                 f"{changed[0]} has changed since it travelled with your modules, and functions may still read the old one. "
-                f"Pass filch.File({changed[0]!r}) as an argument",
+                f"Pass filch.File({changed[0]!r}) as an argument{', when it is closed' if _new_rows(changed[0]) else ''}",
                 stacklevel=5,
             )
 
@@ -335,6 +335,12 @@ def _stamp(file: str) -> tuple[int, int, int] | None:
     except OSError:
         return None
     return found.st_mtime_ns, found.st_size, found.st_ino
+
+
+def _new_rows(file: str) -> tuple[int, int, int] | None:
+    """Returns the stamp of the file in which SQLite keeps the latest rows of an open database, if there are any."""
+    log = _stamp(f"{file}-wal")
+    return log if log and log[1] else None
 
 
 class Modules(NamedTuple):

@@ -611,11 +611,12 @@ def available() -> int:
 
 def share(parts: list, directory: str, name: str):
     """Writes a packed value into a file in memory. Returns what stands for it, or `None` if it would take more than a quarter of what is
-    free."""
+    free, or fill its file system beyond the half: other programs die of SIGBUS when `/dev/shm` is full."""
     path = os.path.join(directory, name)
     try:
         disk = os.statvfs(directory)
-        if 4 * sum(map(len, parts)) > min(disk.f_bavail * disk.f_frsize, available()):
+        size, free = sum(map(len, parts)), disk.f_bavail * disk.f_frsize
+        if 4 * size > min(free, available()) or 2 * (free - size) < disk.f_blocks * disk.f_frsize:
             return None
         try:
             os.rename(spare(path), path)
