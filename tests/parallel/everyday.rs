@@ -252,10 +252,16 @@ const LINES: &[(&str, &str)] = &[
     // Ctrl-C works while --resume follows the old job.
     (
         "rm -f said; filch map --joblog late.log 'sleep 1000; : {}' ::: a 2> said & until grep -qs accepted said; do sleep 0.1; done; kill $!; wait $!
-        again() { rm -f said; filch map --joblog late.log --resume 'sleep 1000; : {}' ::: a 2> said & until grep -qs 'still runs' said; do sleep 0.1; done
+        again() { rm -f said; set -m; filch map --joblog late.log --resume 'sleep 1000; : {}' ::: a 2> said & set +m; until grep -qs 'still runs' said; do sleep 0.1; done
             for press in $1; do kill -INT $!; until grep -q 'again to cancel' said; do sleep 0.1; done; done; wait $!; echo $?; }
         again 1; grep -c 'detached: job' said; again '1 2'; filch wait -q $(cut -d' ' -f1 late.log.filch-jobs); echo $?; rm late*",
         "130\n1\n130\n3\n",
+    ),
+    // In the background of a script, Ctrl-C is for others.
+    (
+        "rm -f said; filch map 'sleep 1000; : {}' ::: a 2> said & until grep -qs accepted said; do sleep 0.1; done; kill -INT $!; kill $!; wait $!
+        echo $?; grep -c leaving said; $(grep -o 'filch cancel [0-9a-f]*' said) > /dev/null",
+        "143\n0\n",
     ),
     // A value in the middle gives others the numbers of logged tasks.
     (

@@ -40,19 +40,30 @@ pub(crate) fn outlive_long_files() {
 /// True from the first Ctrl-C on that a command has handled.
 static INTERRUPTED: AtomicBool = AtomicBool::new(false);
 
-/// Returns true if this process was told to ignore SIGINT, as by `&` in a script.
-pub(crate) fn is_ctrl_c_ignored() -> bool {
+/// Ctrl-C, which never comes if this process was told to ignore SIGINT, as by `&` in a script.
+pub(crate) struct CtrlC(Option<Signal>);
+
+impl CtrlC {
+    /// Handles it from now on.
+    pub(crate) fn new() -> std::io::Result<Self> {
+        (!is_ctrl_c_ignored()).then(|| signal(SignalKind::interrupt())).transpose().map(Self)
+    }
+
+    /// Waits for the next one, and notes that it was handled.
+    pub(crate) async fn recv(&mut self) {
+        let Some(signal) = &mut self.0 else { return std::future::pending().await };
+        signal.recv().await;
+        INTERRUPTED.store(true, Ordering::Relaxed);
+    }
+}
+
+fn is_ctrl_c_ignored() -> bool {
     // SAFETY: zeros are a valid action, and without a new one the call only fills it in.
     unsafe {
         let mut now: libc::sigaction = std::mem::zeroed();
         libc::sigaction(libc::SIGINT, std::ptr::null(), &raw mut now);
         now.sa_sigaction == libc::SIG_IGN
     }
-}
-
-/// Notes that a command handles a Ctrl-C.
-pub(crate) fn note_ctrl_c() {
-    INTERRUPTED.store(true, Ordering::Relaxed);
 }
 
 /// Ends the process by SIGINT if it has handled one. After any other end, bash goes on with the next line of a script.
@@ -152,7 +163,7 @@ fn listen(state: Arc<Watched>) -> std::io::Result<()> {
         tokio::runtime::Builder::new_current_thread().enable_io().enable_time().build()?;
     let signals = {
         let _guard = runtime.enter();
-        [signal(SignalKind::interrupt())?, signal(SignalKind::terminate())?]
+        (CtrlC::new()?, signal(SignalKind::terminate())?)
     };
     let work = move || {
         let code = runtime.block_on(state.handle(signals));
@@ -168,9 +179,9 @@ impl Watched {
     }
 
     /// Does what the signals ask for. Returns the exit code when the process has to end.
-    async fn handle(&self, [mut interrupt, mut terminate]: [Signal; 2]) -> u8 {
+    async fn handle(&self, (mut interrupt, mut terminate): (CtrlC, Signal)) -> u8 {
         let code = tokio::select! {
-            _ = interrupt.recv() => self.leave(&mut interrupt, &mut terminate).await,
+            () = interrupt.recv() => self.leave(&mut interrupt, &mut terminate).await,
             _ = terminate.recv() => code::TERMINATED,
         };
         self.ending.store(true, Ordering::Relaxed);
@@ -188,7 +199,7 @@ impl Watched {
         if self.left.receiver_count() > 0 && code != code::INFRASTRUCTURE {
             tokio::select! {
                 () = tokio::time::sleep(GRACE) => {}
-                _ = interrupt.recv() => {}
+                () = interrupt.recv() => {}
                 _ = terminate.recv() => {}
             }
         }
@@ -196,8 +207,7 @@ impl Watched {
     }
 
     /// Handles the first Ctrl-C: leaves the jobs, or cancels them if a second one comes in time.
-    async fn leave(&self, interrupt: &mut Signal, terminate: &mut Signal) -> u8 {
-        note_ctrl_c();
+    async fn leave(&self, interrupt: &mut CtrlC, terminate: &mut Signal) -> u8 {
         let (one, names) = match &self.names()[..] {
             [] => return code::DETACHED,
             [job] => ("the job", format!("job {job}")),
@@ -207,7 +217,7 @@ impl Watched {
         tokio::select! {
             () = tokio::time::sleep(SECOND) => return code::DETACHED,
             _ = terminate.recv() => return code::TERMINATED,
-            _ = interrupt.recv() => {}
+            () = interrupt.recv() => {}
         }
         self.say(&format!("cancelling {names}"));
         let jobs: Vec<JobId> = self.jobs().iter().map(|(job, _)| *job).collect();
@@ -219,7 +229,7 @@ impl Watched {
         };
         let answer = tokio::select! {
             answer = timeout(ANSWER, cancel) => answer,
-            _ = interrupt.recv() => return code::CANCELLED,
+            () = interrupt.recv() => return code::CANCELLED,
             _ = terminate.recv() => return code::CANCELLED,
         };
         let why = match answer {

@@ -328,13 +328,10 @@ async fn kept(
     cx: &Context,
 ) -> Result<ControlFlow<u8, (JobId, Vec<NodeRef>)>, Error> {
     let (mut interrupt, mut terminate) =
-        (signal(SignalKind::interrupt())?, signal(SignalKind::terminate())?);
+        (crate::signals::CtrlC::new()?, signal(SignalKind::terminate())?);
     let mut stopped = pin!(async {
         tokio::select! {
-            _ = interrupt.recv() => {
-                crate::signals::note_ctrl_c();
-                code::DETACHED
-            }
+            () = interrupt.recv() => code::DETACHED,
             _ = terminate.recv() => code::TERMINATED,
         }
     });

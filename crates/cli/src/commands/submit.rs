@@ -112,9 +112,7 @@ pub(crate) async fn accepted(pending: Pending, cx: &mut Context) -> Result<u8, E
 /// Waits for the copies. Returns the nodes that have one.
 async fn copied(pending: Pending, cx: &Context) -> Result<(JobId, Vec<NodeRef>), Error> {
     let first = pending.submission.job;
-    if !crate::signals::is_ctrl_c_ignored() {
-        cx.signals.watch(first, true)?;
-    }
+    cx.signals.watch(first, true)?;
     let copies = copies_of(pending, cx).await;
     // A second Ctrl-C may be on its way.
     cx.signals.decided().await;
