@@ -540,6 +540,19 @@ fn a_limit_on_the_size_of_files_does_not_end_the_node() {
 }
 
 #[test]
+fn a_node_that_cannot_store_an_input_holds_no_submit_up_and_says_why() {
+    let wrap = ["sh", "-c", "ulimit -f 4096; exec \"$@\"", "sh"].map(Into::into).to_vec();
+    let submitter = NodeOptions { slots: Some(0), ..NodeOptions::default() };
+    let c = Cluster::of(&[submitter, NodeOptions { wrap, ..NodeOptions::default() }]);
+    harness::write_files(&c.nodes[0].work(), [("long".to_owned(), 6_000_000)]);
+    let id = job_id(&c.filch(["submit", "-i", "long", "wc -c long"]).run().ok());
+    until("the limit is named", LONG, || {
+        let shown = c.filch(["show", &id]).run().ok().text();
+        check(shown.contains("`ulimit -f`"), shown)
+    });
+}
+
+#[test]
 fn a_result_above_the_limit_of_its_submitter_is_named_and_comes_elsewhere() {
     let wrap = ["sh", "-c", "ulimit -f 4096; exec \"$@\"", "sh"].map(Into::into).to_vec();
     let limited = NodeOptions { wrap, slots: Some(0), ..NodeOptions::default() };

@@ -86,7 +86,7 @@ pub struct Timing {
     pub batch: Span,
     /// An owner that cannot reach r replicas for so long pins with the copies there are.
     pub lonely_pin: Span,
-    /// A submit that has no k copies after so long is refused.
+    /// A submit whose copies have made no progress for so long is refused.
     pub submit: Span,
 }
 

@@ -75,6 +75,8 @@ pub enum Input {
     /// The records of the ticket are not durable and never will be: the disk is full (P2). Anything
     /// worse ends the process instead.
     CommitFailed(Ticket, String),
+    /// The same, but there is room: this blob of the ticket is missing or damaged.
+    CommitLacks(Ticket, BlobId),
     /// The whole input closure of the job is durably held here.
     ClosureHeld(JobId),
     /// The input closure of the job could not be had now: no provider, disk full. The core tries
@@ -84,7 +86,7 @@ pub enum Input {
         job: JobId,
         /// The reason, for people.
         why: String,
-        /// True if the own disk has no room for it.
+        /// True if the own disk has no room for it, or cannot be written.
         full: bool,
     },
     /// Progress of `FetchClosure`, bytes held.

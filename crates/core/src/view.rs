@@ -80,6 +80,8 @@ pub struct JobView {
     pub awaited: bool,
     /// Stores known to hold manifest and closure, except those of nodes that are gone.
     pub holders: Vec<(NodeId, StoreId)>,
+    /// Members of R that have said that they cannot store the inputs, with the reason.
+    pub unable: Vec<(NodeId, String)>,
     /// Number of copies that the job should have.
     pub k: u8,
     /// State of the job.
@@ -156,6 +158,7 @@ impl From<&Kept> for JobView {
             passed_on: false,
             awaited: false,
             holders: kept.holders.clone(),
+            unable: Vec::new(),
             k: kept.k,
             state: s.state,
             counts: kept.counts,

@@ -8,8 +8,8 @@ use filch_types::manifest::{Edge, EdgeKind, Generator, JobLimits, Step};
 use filch_types::record::Record;
 use filch_types::sign::{Keyring, Simulated};
 use filch_types::wire::{
-    Beat, Given, Hello, JobBeat, JobDigest, JobState, LeaseKind, LeaseRun, Message, Request,
-    Response,
+    Beat, Given, Hello, JobBeat, JobDigest, JobState, LeaseKind, LeaseRun, Message, Refusal,
+    Request, Response,
 };
 use filch_types::{
     BlobId, BlobRef, Epoch, JobId, JobSpec, MachineId, NodeId, Nonce, ResultRun, SignedFact,
@@ -466,6 +466,45 @@ fn s5_a_job_that_is_on_disk_is_not_forgotten_when_its_input_rots_before_the_ack(
     let out = a.give(Input::ClosureFailed { job, why: "no provider".into(), full: false });
     assert!(a.node.job(job).is_some(), "it may have results and pins");
     assert!(!out.iter().any(|o| matches!(o, Output::Reply(_, Reply::Refused(_)))));
+}
+
+#[test]
+fn p3_a_submit_waits_for_as_long_as_its_copies_grow() {
+    let mut a = Alone::new(1);
+    a.peer(2);
+    let (job, _) = a.submit(1, 2);
+    let mut is_refused_after = |bytes| {
+        a.give(Input::Message(id(2), Message::Fetching { job, bytes }));
+        a.pass(400_000).iter().any(|o| matches!(o, Output::Reply(_, Reply::Refused(_))))
+    };
+    assert_eq!([1, 2, 3, 3].map(&mut is_refused_after), [false, false, false, true]);
+}
+
+#[test]
+fn p12_a_member_that_cannot_store_the_inputs_says_so_until_it_can() {
+    let mut a = Alone::new(2);
+    a.peer(1);
+    let signed = kept_by(&[1, 2], 2, JobSpec { closure_blobs: 1, ..spec(5) });
+    let (job, _) = a.keep(1, signed.clone());
+    a.give(Input::ClosureFailed { job, why: "read-only".into(), full: true });
+    let (answer, _) = a.ask(1, Request::Replicate(signed.clone()));
+    assert_eq!(answer, Response::Refused(Refusal::Full("read-only".into())));
+    a.give(Input::ClosureHeld(job));
+    assert_eq!(a.ask(1, Request::Replicate(signed)).0, Response::Replicating);
+}
+
+#[test]
+fn p12_a_member_that_cannot_store_the_inputs_is_replaced() {
+    let mut a = Alone::new(1);
+    a.peer(2);
+    let (_, out) = a.submit(1, 2);
+    a.peer(3);
+    let refused = Response::Refused(Refusal::Full("read-only".into()));
+    let mut out = a.answer(&out, |r| matches!(r, Request::Replicate(_)), refused);
+    for _ in 0..20 {
+        out.extend([a.hear(2), a.hear(3), a.pass(500)].into_iter().flatten());
+    }
+    assert!(facts(&out).contains(&FactBody::AddReplica(id(3))));
 }
 
 #[test]

@@ -56,18 +56,16 @@ impl World {
         let full = self.hosts[h].disk.full > 0;
         // If a blob of a group was found damaged and dropped meanwhile, it cannot be synced, and
         // only that group is refused.
-        let gone =
-            |w: &Self, p: &Pending| p.blobs.iter().any(|b| w.hosts[h].blob_store.was_dropped(*b));
-        let refused: Vec<bool> = group.iter().map(|p| full || gone(self, p)).collect();
-        for (pending, _) in group.iter().zip(&refused).filter(|(_, refused)| !**refused) {
+        let dropped = |b: &&BlobId| self.hosts[h].blob_store.was_dropped(**b);
+        let gone = Vec::from_iter(group.iter().map(|p| p.blobs.iter().find(dropped).copied()));
+        for (pending, _) in group.iter().zip(&gone).filter(|(_, gone)| !full && gone.is_none()) {
             self.make_durable(h, pending);
         }
-        for (pending, refused) in group.into_iter().zip(refused) {
-            let input = if refused {
-                let why = if full { "no room" } else { "a blob is damaged" };
-                Input::CommitFailed(pending.ticket, why.into())
-            } else {
-                Input::Committed(pending.ticket)
+        for (pending, gone) in group.into_iter().zip(gone) {
+            let input = match gone {
+                _ if full => Input::CommitFailed(pending.ticket, "no room".into()),
+                Some(blob) => Input::CommitLacks(pending.ticket, blob),
+                None => Input::Committed(pending.ticket),
             };
             self.feed(h, input);
         }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use filch_types::fact::{FactBody, SignedFact};
 use filch_types::wire::{JobState, Message, Refusal, Request, Response};
-use filch_types::{FactId, JobId, NodeId};
+use filch_types::{BlobId, FactId, JobId, NodeId};
 
 use super::cx::Cx;
 use super::facts::Opened;
@@ -30,7 +30,9 @@ impl Node {
                 }
             }
             Message::Held { job, store } => self.at(job, |job, cx| job.on_held(from, store, cx)),
-            Message::Fetching { .. } => {}
+            Message::Fetching { job, bytes } => {
+                self.at(job, |job, cx| job.on_fetching(from, bytes, cx));
+            }
             Message::Left(job) => self.at(job, |job, cx| job.on_left(from, cx)),
             Message::Gift { job, epoch, runs, parts } => {
                 self.at(job, |job, cx| job.on_gift(from, epoch, runs, parts, cx));
@@ -174,6 +176,22 @@ impl Node {
         self.cx.on_disk_full(false);
         for then in self.cx.committed(ticket) {
             self.follow_failed(then, why);
+        }
+        self.cx.commit_waiting();
+    }
+
+    pub(super) fn on_commit_lacks(&mut self, ticket: Ticket, blob: BlobId) {
+        for then in self.cx.committed(ticket) {
+            let own = match &then {
+                AfterCommit::Facts { job, facts, origin: FactOrigin::ResultBatch, .. } => {
+                    Some((*job, facts.clone()))
+                }
+                _ => None,
+            };
+            self.follow_failed(then, "a stored file is missing or damaged");
+            if let Some((job, facts)) = own {
+                self.at(job, |job, cx| job.take_back(&facts, blob, cx));
+            }
         }
         self.cx.commit_waiting();
     }

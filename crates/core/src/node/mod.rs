@@ -87,6 +87,7 @@ impl Node {
             Input::Gossip(s) => self.on_summary(s, None),
             Input::Committed(t) => self.on_committed(t),
             Input::CommitFailed(t, why) => self.on_commit_failed(t, &why),
+            Input::CommitLacks(t, blob) => self.on_commit_lacks(t, blob),
             Input::ClosureHeld(j) => self.at(j, Job::on_closure_held),
             Input::ClosureFailed { job, why, full } => self.on_closure_failed(job, &why, full),
             Input::ClosureProgress(j, bytes) => {

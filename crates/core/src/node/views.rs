@@ -139,6 +139,7 @@ impl Job {
             passed_on: self.replication.passed_on(),
             awaited: self.replication.is_awaited(),
             holders: self.holders_there(cx),
+            unable: self.replication.unable(),
             k: self.manifest.k,
             state: shown_state(self),
             counts: self.counts(),

@@ -52,7 +52,7 @@ timing!(
     repair,
     /// Results become final with fewer copies when the other nodes have been gone for this long.
     lonely_pin,
-    /// A submit that does not get its copies in this time ends with an error. Its job runs all the same.
+    /// A submit whose copies make no progress for this time ends with an error. Its job runs all the same.
     submit,
 );
 

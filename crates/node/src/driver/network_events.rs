@@ -2,6 +2,7 @@
 //! waits, and so does the network.
 
 use std::collections::HashMap;
+use std::ops::Range;
 
 use filch_api::EventKind;
 use filch_core::Input;
@@ -18,7 +19,7 @@ use crate::transfer::Server;
 /// Jobs whose copies are being made while a client watches, with the number of bytes that each copy
 /// has.
 #[derive(Default)]
-pub struct Copying(Mutex<HashMap<JobId, HashMap<NodeId, u64>>>);
+pub struct Copying(Mutex<HashMap<JobId, HashMap<NodeId, Range<u64>>>>);
 
 impl Copying {
     /// Begins to keep the progress of a job.
@@ -29,15 +30,15 @@ impl Copying {
     pub fn end(&self, job: JobId) {
         self.0.lock().remove(&job);
     }
-    /// Returns the number of bytes that each replica reported.
-    pub fn bytes(&self, job: JobId) -> HashMap<NodeId, u64> {
+    /// Returns the first and the last number of bytes that each replica reported. The first includes what it had before.
+    pub fn bytes(&self, job: JobId) -> HashMap<NodeId, Range<u64>> {
         self.0.lock().get(&job).cloned().unwrap_or_default()
     }
     fn heard(&self, job: JobId, from: NodeId, bytes: u64) {
         if let Some(nodes) = self.0.lock().get_mut(&job)
             && (nodes.len() < filch_types::limits::MAX_REPLICAS || nodes.contains_key(&from))
         {
-            nodes.insert(from, bytes);
+            nodes.entry(from).or_insert(bytes..bytes).end = bytes;
         }
     }
 }

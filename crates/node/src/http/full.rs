@@ -2,7 +2,7 @@
 
 use filch_core::Node;
 use filch_core::view::{JobView, PeerView};
-use filch_types::{Load, Manifest, NodeId};
+use filch_types::{Load, NodeId};
 
 use super::App;
 use crate::process::rlimits;
@@ -21,10 +21,11 @@ pub fn there(p: &PeerView) -> bool {
     p.disk_full || is_full(p.load)
 }
 
-/// Returns whether another node has no room for the inputs of a job.
-pub fn for_job(p: &PeerView, manifest: Option<&Manifest>) -> bool {
-    let bytes = manifest.map_or(0, |m| m.spec.closure_bytes);
+/// Returns whether another node cannot store the inputs of a job.
+pub fn for_job(p: &PeerView, view: &JobView) -> bool {
+    let bytes = view.manifest.as_ref().map_or(0, |m| m.spec.closure_bytes);
     Load::lacks_room(p.load.as_ref(), p.disk_full, bytes)
+        || view.unable.iter().any(|(node, _)| *node == p.id)
 }
 
 /// Returns the node whose disk must get room before the job goes on, and the reason: this node, or
@@ -32,24 +33,30 @@ pub fn for_job(p: &PeerView, manifest: Option<&Manifest>) -> bool {
 pub async fn disk(app: &App, view: &JobView) -> Option<(NodeId, String)> {
     let c = view.counts;
     let stands = c.running == 0 && c.blocked + c.queued + c.leased > 0;
-    let (has_slots, job, manifest) = (app.config.slots > 0, view.job, view.manifest.clone());
+    let (has_slots, job, seen) = (app.config.slots > 0, view.job, view.clone());
     let read = move |n: &Node| {
         if here(n) {
-            return Some(n.id());
+            return Some((n.id(), n.load()));
         }
         let fitting = stands.then(|| n.waits(job).unwrap_or_default())?.fitting;
         let may = |id: NodeId| fitting.is_empty() || fitting.contains(&id);
         let mut able = n.peers();
         able.retain(|p| p.alive && p.slots > 0 && may(p.id));
-        let each = manifest
+        let each = seen
+            .manifest
             .as_ref()
             .map_or(0, |m| m.spec.closure_bytes / u64::from(m.spec.total().max(1)));
         let too_small = |load: Load| load.disk > 0 && load.disk_free < each;
-        let lacks = |p: &PeerView| for_job(p, manifest.as_deref()) || p.load.is_some_and(too_small);
+        let lacks = |p: &PeerView| for_job(p, &seen) || p.load.is_some_and(too_small);
         let nowhere = !(has_slots && may(n.id())) && able.iter().all(lacks);
-        able.first().map(|p| p.id).filter(|_| nowhere)
+        able.first().map(|p| (p.id, p.load)).filter(|_| nowhere)
     };
-    let node = app.driver.read(read).await.ok()??;
+    let (node, load) = app.driver.read(read).await.ok()??;
+    let bytes = view.manifest.as_ref().map_or(0, |m| m.spec.closure_bytes);
+    let has_room = load.is_none_or(|l| l.disk == 0 || !Load::lacks_room(Some(&l), true, bytes));
+    if let Some((_, why)) = view.unable.iter().find(|(n, _)| has_room && *n == node) {
+        return Some((node, format!("{why}; the job goes on when that is mended")));
+    }
     let place = match node == app.net.id() {
         true => format!("in {}", app.config.data_dir.display()),
         false => "there".to_owned(),
@@ -57,6 +64,9 @@ pub async fn disk(app: &App, view: &JobView) -> Option<(NodeId, String)> {
     let mut why = match rlimits::longest_file().filter(|_| node == app.net.id()) {
         Some(most) => format!(
             "a file has more than {most} (ulimit -f), or the disk is full: start the node without that limit, or free some space {place}"
+        ),
+        None if has_room && node == app.net.id() => format!(
+            "the disk is full for what the job needs, or cannot be written: free some space {place}, as `filch prune` does, or ask `filch doctor`; the node goes on by itself"
         ),
         None => format!(
             "the disk is full: free some space {place}, or remove finished jobs with `filch prune` on the machines that submitted them; the node goes on by itself"

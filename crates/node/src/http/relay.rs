@@ -71,7 +71,7 @@ pub async fn hindrance(app: &App, view: &JobView) -> Option<(Fail, NodeRef)> {
         let hint = format!("run the command on {}, which knows all else of the job", node.name);
         return Some((fail(Code::NoSuchBlob, why).hint(hint), node));
     }
-    let why = format!("the results of job {job} do not fit into {dir}");
+    let why = format!("the results of job {job} do not fit into {dir}, or it cannot be written");
     let hint = format!("free some space there, or run the command on {}", node.name);
     Some((fail(Code::DiskFull, why).hint(hint), node))
 }

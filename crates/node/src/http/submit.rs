@@ -300,8 +300,7 @@ async fn all_have_it(app: &App, job: JobId) -> Option<Vec<NodeId>> {
     let me = app.net.id();
     let state = move |n: &filch_core::Node| {
         let view = n.job(job)?;
-        let could =
-            |p: &PeerView| p.alive && !p.draining && !full::for_job(p, view.manifest.as_deref());
+        let could = |p: &PeerView| p.alive && !p.draining && !full::for_job(p, &view);
         let able: Vec<NodeId> = n.peers().into_iter().filter(could).map(|p| p.id).collect();
         Some((view.holders, able))
     };
@@ -342,10 +341,11 @@ async fn progress(app: &App, job: JobId, started: Instant) -> SubmitLine {
     let holders: Vec<NodeId> = view.holders.iter().map(|(n, _)| *n).collect();
     let waiting = view.replicas.iter().filter(|r| !holders.contains(r) && **r != app.net.id());
     let (mut missing, mut moved) = (0u64, 0u64);
-    for r in waiting {
-        let has = got.get(r).copied().unwrap_or(0).min(total);
+    for r in waiting.filter(|r| view.unable.iter().all(|(n, _)| n != *r)) {
+        let got = got.get(r).cloned().unwrap_or_default();
+        let has = got.end.min(total);
         missing = missing.saturating_add(total - has);
-        moved = moved.saturating_add(has);
+        moved = moved.saturating_add(has.saturating_sub(got.start));
     }
     let ms = u64::try_from(started.elapsed().as_millis()).unwrap_or(u64::MAX);
     let eta_ms = (moved > 0 && ms > 500)

@@ -112,7 +112,7 @@ impl Disk {
     pub fn with_latest(self, latest: Option<Arc<LatestFacts>>) -> Self {
         Self { latest, ..self }
     }
-    /// Commits records. The core gets `Input::Committed` or `Input::CommitFailed` as the answer.
+    /// Commits records. The core gets `Input::Committed`, `CommitFailed` or `CommitLacks` as the answer.
     pub fn commit(&self, ticket: Ticket, blobs: Vec<BlobId>, records: Vec<Record>) {
         let is_next = blobs.is_empty() && self.under_way.load(Ordering::Acquire) == 0;
         if is_next && self.latest.as_ref().is_some_and(|latest| latest.take(&records)) {
@@ -153,6 +153,7 @@ struct LedgerWriter {
 /// Reason why a group was not committed.
 enum Refusal {
     Full(String),
+    Lacks(BlobId),
     Fatal(String),
 }
 
@@ -168,7 +169,8 @@ impl From<SyncError> for Refusal {
     fn from(e: SyncError) -> Self {
         match e {
             SyncError::Fatal(_) => Refusal::Fatal(e.to_string()),
-            e => Refusal::Full(e.to_string()),
+            SyncError::Missing(blob) => Refusal::Lacks(blob),
+            SyncError::Full { .. } => Refusal::Full(e.to_string()),
         }
     }
 }
@@ -212,8 +214,12 @@ impl LedgerWriter {
             Ok(()) => groups.iter().for_each(|g| self.inbox.push(Input::Committed(g.ticket))),
             Err(Refusal::Fatal(why)) => (self.fatal)(&why),
             Err(Refusal::Full(why)) if groups.len() == 1 => self.refuse(groups, &why),
+            Err(Refusal::Lacks(blob)) if groups.len() == 1 => {
+                tracing::warn!(?blob, "a result is not kept: a blob of it is missing or damaged");
+                groups.iter().for_each(|g| self.inbox.push(Input::CommitLacks(g.ticket, blob)));
+            }
             // One big group must not make small ones fail.
-            Err(Refusal::Full(_)) => groups.into_iter().for_each(|g| self.commit_all(vec![g])),
+            Err(_) => groups.into_iter().for_each(|g| self.commit_all(vec![g])),
         }
     }
 

@@ -61,16 +61,19 @@ pub enum AnswerError {
     Own(TransferError),
 }
 
-/// Asks a provider for blobs and receives them. Fails if they cannot be kept here.
+/// Asks a provider for blobs and receives them. Calls `arrived` with about how many of their bytes are here. Fails if they cannot be kept.
 pub async fn ask(
     store: &BlobStore,
     stats: &Arc<Stats>,
     mut stream: Stream,
     (chunk, how): (Want, How),
     helpers: Option<Helpers>,
+    arrived: &mut (dyn FnMut(u64) + Send),
 ) -> Result<Tried, TransferError> {
     let own = store.clone();
-    let (mut queue, left) = blocking(move || Ok(receivers(&own, chunk)?)).await?;
+    let (mut queue, left) =
+        blocking(move || receivers(&own, chunk).map_err(TransferError::of_store)).await?;
+    let mut bytes_here: u64 = queue.iter().map(|(_, receiver)| receiver.offset()).sum();
     let blobs = queue.iter().map(|(blob, receiver)| (blob.id, receiver.offset())).collect();
     let ask = Ask { blobs, direct: how.direct, since: how.since };
     // With helpers, the stream may end in the middle of its answer.
@@ -96,7 +99,11 @@ pub async fn ask(
         let absent = error.is_none() && none_busy;
         Tried { stream: None, left, absent, hint, error, stuck }
     };
-    let count = |bytes: &[u8]| stats.bytes_fetched.add(bytes.len() as u64);
+    let count = |bytes: &[u8]| {
+        stats.bytes_fetched.add(bytes.len() as u64);
+        bytes_here += bytes.len() as u64;
+        arrived(bytes_here);
+    };
     let taken = pump::receive(&mut InspectReader::new(&mut stream, count), take).await;
     let (tried, is_well) = taken.map_err(|e| TransferError::new(Kind::Other, e))?;
     Ok(Tried {
@@ -179,7 +186,7 @@ impl Answers {
                 self.left.push(blob);
                 self.stuck = stuck_at(blob.id, &e);
                 return Some(match e {
-                    ReceiveError::Put(e) => AnswerError::Own(e.into()),
+                    ReceiveError::Put(e) => AnswerError::Own(TransferError::of_store(e)),
                     e => AnswerError::Provider(e.to_string()),
                 });
             }

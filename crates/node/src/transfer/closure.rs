@@ -80,6 +80,7 @@ impl Holder {
         let is_here: Result<bool, TransferError> =
             if is_quick { look() } else { blocking(look).await };
         if is_here? {
+            progress(super::fetch::size(&blobs));
             return Ok(());
         }
         self.fetcher.fetch(&blobs, from, progress).await?;

@@ -96,7 +96,7 @@ impl Fetcher {
     }
 
     /// Returns when all of `want` is in the store, but not necessarily durable. Calls `progress`
-    /// with the number of bytes that arrived.
+    /// with the number of bytes that arrived, or were here before.
     pub async fn fetch(
         &self,
         want: &[BlobRef],
@@ -104,16 +104,22 @@ impl Fetcher {
         progress: &(dyn Fn(u64) + Send + Sync),
     ) -> Result<(), TransferError> {
         let mut missing = self.read_again(self.missing(want).await).await?;
+        progress(size(want).saturating_sub(size(&missing)));
         let mut refusals = Refusals::default();
+        let mut by_others = in_steps(size(&missing), progress);
         // Every round fetches blobs that nobody else fetches, or waits for those who do. The loop
         // ends when a round fetched nothing.
         while !missing.is_empty() {
             let (flight, mine, theirs) = self.flights.take(missing);
             let left = if mine.is_empty() {
-                self.flights.wait(&theirs).await;
+                self.flights.wait(&theirs, &mut by_others).await;
                 Vec::new()
             } else {
-                let (left, why) = self.fetch_mine(mine, from, progress).await?;
+                let progress = |bytes| {
+                    flight.brings(bytes);
+                    progress(bytes);
+                };
+                let (left, why) = self.fetch_mine(mine, from, &progress).await?;
                 refusals.add(why);
                 left
             };
@@ -200,6 +206,8 @@ impl Fetcher {
         let how = How { direct: false, since: since.map_or(Since::Unknown, Since::Blob) };
         let all = providers.in_turn(turn);
         let mut order: VecDeque<_> = all.iter().map(|node| (*node, how)).collect();
+        let total = size(&chunk);
+        let mut reached = in_steps(total, progress);
         while let Some((provider, how)) = order.pop_front() {
             if chunk.is_empty() {
                 break;
@@ -218,10 +226,12 @@ impl Fetcher {
                     }
                 },
             };
-            let before: u64 = chunk.iter().map(|b| b.len).sum();
+            let before = total - size(&chunk);
             let others = providers.near().iter().filter(|node| !refusals.away.contains(node));
             let helpers = self.helpers(&chunk, provider, others.copied());
-            let tried = ask(&self.store, &self.stats, stream, (chunk, how), helpers).await?;
+            let arrived = &mut |bytes| reached(before + bytes);
+            let tried =
+                ask(&self.store, &self.stats, stream, (chunk, how), helpers, arrived).await?;
             let next = self.follow(tried.hint, provider, how);
             let is_asked_again = !next.is_empty();
             next.into_iter().for_each(|next| order.push_front(next));
@@ -229,7 +239,7 @@ impl Fetcher {
                 idle.lock().push((provider, stream));
             }
             chunk = tried.left;
-            progress(before.saturating_sub(chunk.iter().map(|b| b.len).sum()));
+            reached(total - size(&chunk));
             match tried.error {
                 Some(AnswerError::Own(e)) => return Err(e),
                 Some(AnswerError::Provider(why)) => {
@@ -288,6 +298,21 @@ impl Fetcher {
             stats,
             done,
         })
+    }
+}
+
+/// Returns the bytes that blobs have together.
+pub fn size(blobs: &[BlobRef]) -> u64 {
+    blobs.iter().fold(0, |sum, blob| sum.saturating_add(blob.len))
+}
+
+/// Returns a function that takes how many of `total` bytes are here, and tells `progress` by how many that is more than ever.
+fn in_steps(total: u64, progress: &(dyn Fn(u64) + Send + Sync)) -> impl FnMut(u64) + Send {
+    let mut told = 0;
+    move |bytes| {
+        let step = bytes.min(total).saturating_sub(told);
+        told += step;
+        progress(step);
     }
 }
 

@@ -23,7 +23,7 @@ const CLOSURES: usize = 4;
 /// Maximum number of sets of result blobs that are fetched at the same time.
 const SETS: usize = 16;
 /// Time between two reports about the progress of a closure.
-const PROGRESS: Duration = Duration::from_millis(250);
+pub const PROGRESS: Duration = Duration::from_millis(250);
 
 /// Results with the manifest of their job.
 type Results = (Arc<Manifest>, Vec<(FactId, Arc<Fact>)>);

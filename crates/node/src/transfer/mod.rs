@@ -54,7 +54,7 @@ pub struct TransferError {
 pub enum Kind {
     /// A blob that should be here is missing or damaged.
     Lost,
-    /// A blob does not fit: the disk is full, or the system allows no file of its length.
+    /// A blob does not fit: the disk is full or cannot be written, or the system allows no file of its length.
     Full,
     /// All nodes that were asked have answered, and none of them has a certain blob.
     Absent,
@@ -64,6 +64,14 @@ pub enum Kind {
 impl TransferError {
     fn new(kind: Kind, why: impl Display) -> Self {
         Self { why: why.to_string(), kind, away: Vec::new(), missing: None }
+    }
+
+    /// Creates the error of a store that does not take what a provider sends.
+    fn of_store(e: PutError) -> Self {
+        match e {
+            PutError::Io { .. } => Self { kind: Kind::Full, ..e.into() },
+            e => e.into(),
+        }
     }
 
     /// Names the missing blob as the job does, if it is one of these inputs.

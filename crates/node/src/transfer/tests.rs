@@ -249,6 +249,20 @@ async fn a_copy_that_always_fails_at_the_same_place_counts_as_missing() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn progress_is_told_within_a_file_and_counts_each_byte_once() {
+    let (b, blobs) = (bench(), vec![bytes(1000, 1), bytes(3_000_000, 9)]);
+    let (server, wanted) = (b.peer("a", &blobs), want(&blobs));
+    b.set(A, Peer::Dies(server.clone(), 1_000_000));
+    b.set(B, Peer::Serves(server));
+    b.fetcher.fetch(&wanted[..1], &[B], &|_| ()).await.unwrap();
+    let steps = parking_lot::Mutex::new(Vec::new());
+    b.fetcher.fetch(&wanted, &[A, B], &|n| steps.lock().push(n)).await.unwrap();
+    let steps = steps.into_inner();
+    assert_eq!(steps.iter().sum::<u64>(), 3_001_000);
+    assert!(steps.iter().all(|step| *step < 1_500_000), "{steps:?}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_provider_that_only_points_to_others_lacks_the_blob() {
     let (b, wanted) = (bench(), want(&[bytes(1000, 1)]));
     b.set(A, Peer::Points(B));

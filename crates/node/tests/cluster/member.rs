@@ -8,7 +8,7 @@ use filch_exec::{Attempt, Executor, Host, Runner, SlotInfo, Verdict};
 use filch_types::manifest::Program;
 use filch_types::ranges::{Range, RangeSet};
 use filch_types::result::OutFile;
-use filch_types::{BlobId, Content, Mode, Outcome, TaskOutput};
+use filch_types::{BlobId, BlobRef, Content, Mode, Outcome, TaskOutput};
 use hyper::Method;
 use serde_json::json;
 
@@ -52,6 +52,10 @@ impl Runner for Lying {
                 std::fs::write(&path, packed).unwrap();
                 let content = self.0.keep(&path, 0).unwrap();
                 OutFile { path: "./".into(), mode: Mode::PLAIN, content }
+            }
+            "gone" => {
+                let content = Content::Blob(BlobRef { id: BlobId([7; 32]), len: 100_000 });
+                OutFile { path: "out/2.txt".into(), mode: Mode::PLAIN, content }
             }
             other => panic!("{other}"),
         };
@@ -180,6 +184,20 @@ pub async fn a_modified_member_writes_only_what_a_job_declares() {
     for node in [honest, liar, owner] {
         node.end().await;
     }
+}
+
+pub async fn an_output_that_is_gone_before_it_is_recorded_is_no_full_disk() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut node = config(dir.path(), "node", &[]);
+    node.registry.executor(Arc::new(Liar));
+    let node = start(node).await;
+    let step = json!({ "name": "gone", "tasks": array(1), "outputs": ["out/1.txt", "out/2.txt"],
+        "program": { "command": { "argv": ["true"] } } });
+    let (job, _) = node.api.submit(&job(1, step)).await;
+    let (results, last) = node.api.results(job, "follow=true").await;
+    assert!(matches!(last, ResultLine::End { state: JobState::Failed, .. }), "{last:?}");
+    assert!(format!("{results:?}").contains("removed from the data directory"), "{results:?}");
+    node.end().await;
 }
 
 pub async fn a_member_cannot_slip_its_job_in_as_a_retry() {

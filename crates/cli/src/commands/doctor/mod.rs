@@ -67,7 +67,8 @@ pub(crate) async fn run(cx: &mut Context, global: &Global) -> Result<u8, Error> 
         Ok(node) => {
             findings.push(Finding::good("node", format!("{} runs", tame(&node.name, 80))));
             let members = cx.client.nodes().await?;
-            findings.push(place::lost(&node.data_dir).unwrap_or_else(|| disk(&node, &members)));
+            let broken = place::lost(&node.data_dir).or_else(|| place::read_only(&node.data_dir));
+            findings.push(broken.unwrap_or_else(|| disk(&node, &members)));
             findings.extend(place::noexec(&node.data_dir));
             findings.push(machine::clock());
             findings.extend(network(&node, &members).await);

@@ -38,6 +38,16 @@ pub(super) fn lost(dir: &str) -> Option<Finding> {
     }
 }
 
+/// Returns that the node cannot store files, although there is room.
+pub(super) fn read_only(dir: &str) -> Option<Finding> {
+    let blobs = Path::new(dir).join("blobs");
+    let flags = rustix::fs::statvfs(&blobs).ok()?.f_flag;
+    flags.contains(rustix::fs::StatVfsMountFlags::RDONLY).then(|| {
+        let what = format!("the disk of {} is read-only", blobs.display());
+        Finding::wrong("disk", what, "look for its errors with `dmesg`, and mount it again")
+    })
+}
+
 /// Returns that tasks cannot start the programs and scripts that go along with them.
 pub(super) fn noexec(dir: &str) -> Option<Finding> {
     let flags = rustix::fs::statvfs(dir).ok()?.f_flag;

@@ -4,11 +4,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use filch_types::fact::SignedFact;
+use filch_types::fact::{Fact, FactBody, SignedFact};
 use filch_types::record::Record;
 use filch_types::time::Span;
 use filch_types::wire::{JobState, Message};
-use filch_types::{FactId, JobId, NodeId, StoreId, Timestamp};
+use filch_types::{BlobId, FactId, JobId, NodeId, ResultRun, StoreId, Timestamp};
 
 use crate::io::Output;
 use crate::node::cx::Cx;
@@ -309,6 +309,30 @@ impl Job {
                 records,
                 AfterCommit::Facts { job: id, facts, ack: None, origin: FactOrigin::ResultBatch },
             );
+        }
+    }
+
+    /// Takes back own result batches that can never be written, because a blob of theirs is gone. Attempts that have made the blob count as
+    /// faults of this node, and parts of divided tasks run again.
+    pub fn take_back(&mut self, facts: &[(FactId, Arc<Fact>)], gone: BlobId, cx: &mut Cx) {
+        let without = |run: &ResultRun| match run.outcome.output().blobs().any(|b| b.id == gone) {
+            true => {
+                run.clone().into_fault("its output was removed from the data directory, or damaged")
+            }
+            false => run.clone(),
+        };
+        for (id, fact) in facts {
+            if !self.outbox.contains(id) || fact.closure().all(|b| b.id != gone) {
+                continue;
+            }
+            let FactBody::ResultBatch(runs) = &fact.body else {
+                self.unacked_done(id);
+                self.outbox.remove(id);
+                continue;
+            };
+            self.outbox.remove(id);
+            let runs = runs.iter().map(without).collect();
+            self.make_fact(FactBody::ResultBatch(runs), FactOrigin::ResultBatch, cx);
         }
     }
 

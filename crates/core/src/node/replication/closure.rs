@@ -25,6 +25,10 @@ impl Job {
         tracing::debug!(job = ?self.id, why, "the inputs could not be had");
         self.replication.fetching = false;
         self.replication.starved = self.replication.starved.saturating_add(1);
+        match full {
+            true => self.replication.unable.insert(cx.me, why.to_owned()),
+            false => self.replication.unable.remove(&cx.me),
+        };
         let own =
             self.manifest.owner == cx.me && !self.replication.held() && !self.facts.recorded();
         // A job that is on disk may have results and pins already: forgetting it could make a second value final (S5).
@@ -62,6 +66,7 @@ impl Job {
     /// Handles the arrival of all inputs.
     pub fn on_closure_held(&mut self, cx: &mut Cx) {
         self.replication.fetching = false;
+        self.replication.unable.remove(&cx.me);
         if !self.replication.held() {
             self.hold(cx);
         }

@@ -16,6 +16,9 @@ use crate::node::outbox::OutResultBatch;
 use crate::node::{RequestKind, Timer};
 use crate::view::Role;
 
+/// Characters that are kept of the reason that a peer gives.
+const MAX_REASON: usize = 400;
+
 impl Job {
     /// Returns whether what the ledger had of the job at start is of no use: this node is no
     /// member, and others have all that it did.
@@ -160,7 +163,11 @@ impl Job {
         self.replication.invited = now;
         tracing::debug!(job = ?self.id, peer = ?from, "asked to keep a job");
         let held = self.replication.held();
-        cx.respond(token, Response::Replicating);
+        // It tries again all the same: its disk may have been mended.
+        match self.replication.unable.get(&me).filter(|_| !held) {
+            Some(why) => cx.refuse(token, Refusal::Full(why.clone())),
+            None => cx.respond(token, Response::Replicating),
+        }
         self.refresh_state(false, cx);
         if held {
             cx.emit(Output::Send(from, Message::Held { job: self.id, store }));
@@ -221,6 +228,7 @@ impl Job {
             return;
         }
         let first = self.replication.holders.insert(from, store).is_none();
+        self.replication.unable.remove(&from);
         self.sync.may_hold(&from);
         // A result batch may have overtaken the call to keep the job: whoever keeps it only now dropped it.
         if first {
@@ -238,6 +246,7 @@ impl Job {
     /// Handles a peer that begins to keep the job. If it is no member of R by the manifest, it gets
     /// the facts that added members.
     pub fn replicating(&mut self, p: NodeId, cx: &mut Cx) {
+        self.replication.unable.remove(&p);
         if self.manifest.replicas.contains(&p) {
             return;
         }
@@ -253,6 +262,11 @@ impl Job {
         let name = cx.peers.hello(&from).map_or(String::new(), |h| h.name.clone());
         if let Some(s) = self.replication.submission.as_mut() {
             s.why = format!("{name}: {why}");
+        }
+        if let Refusal::Full(why) = why
+            && self.replication.replicas.contains(&from)
+        {
+            self.replication.unable.insert(from, why.chars().take(MAX_REASON).collect());
         }
     }
 

@@ -20,11 +20,13 @@ pub(super) use closure::MAX_GUESSES;
 const GAVE_UP: u32 = 3;
 
 /// A submit that waits for its copies (P3).
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 struct Submission {
     clients: Vec<ClientId>,
     want: u8,
     why: String,
+    /// Bytes of the inputs that have arrived at members of R.
+    arrived: BTreeMap<NodeId, u64>,
 }
 
 /// What the disk of this node has of a job's manifest and inputs.
@@ -53,6 +55,8 @@ pub(crate) struct Replication {
     starved: u32,
     /// Nodes that hold the job, and their stores (P3).
     holders: BTreeMap<NodeId, StoreId>,
+    /// Members of R that could not store the inputs at their last try, with the reason. This node may be among them.
+    unable: BTreeMap<NodeId, String>,
     /// Nodes that must be told `Held` once it is true.
     tell_held: BTreeSet<NodeId>,
     /// When this node was last asked to keep it.
@@ -82,6 +86,7 @@ impl Replication {
             fetching: false,
             starved: 0,
             holders: BTreeMap::new(),
+            unable: BTreeMap::new(),
             tell_held: BTreeSet::new(),
             invited: Timestamp::default(),
             rests_until: Timestamp::default(),
@@ -112,6 +117,11 @@ impl Replication {
     pub fn holders(&self) -> &BTreeMap<NodeId, StoreId> {
         &self.holders
     }
+    /// Returns the members of R that cannot store the inputs, with the reason.
+    pub fn unable(&self) -> Vec<(NodeId, String)> {
+        let lacking = self.unable.iter().filter(|(n, _)| !self.holders.contains_key(n));
+        lacking.map(|(n, why)| (*n, why.clone())).collect()
+    }
     /// Returns whether this replica never had the job's inputs, and has long found them nowhere: nobody
     /// should wait for such a member.
     pub fn in_name_only(&self) -> bool {
@@ -129,7 +139,7 @@ impl Replication {
     pub fn submit(&mut self, client: ClientId, want: u8) {
         debug_assert!(self.submission.is_none() && self.copy == OwnCopy::None, "a new job");
         (self.role, self.copy) = (Role::Replica, OwnCopy::New);
-        self.submission = Some(Submission { clients: vec![client], want, why: String::new() });
+        self.submission = Some(Submission { clients: vec![client], want, ..Submission::default() });
     }
     /// Notes cancelled tasks for later if the job is new, and returns whether it is. With a result before its first steward, that
     /// one would wait for a lease.

@@ -15,11 +15,10 @@ impl Job {
     /// Handles the same submit once more: its client has not heard the answer.
     pub fn resubmit(&mut self, client: ClientId, cx: &mut Cx) {
         let k = self.manifest.k;
-        let s = self.replication.submission.get_or_insert_with(|| Submission {
-            clients: Vec::new(),
-            want: k,
-            why: String::new(),
-        });
+        let s = self
+            .replication
+            .submission
+            .get_or_insert_with(|| Submission { want: k, ..Submission::default() });
         s.clients.push(client);
         cx.emit(Output::Reply(client, Reply::Submitted(self.id)));
         cx.timers.ensure(Timer::Submit(self.id), cx.now + cx.cfg.timing.submit);
@@ -85,6 +84,17 @@ impl Job {
         cx.event(Event::Copies(id, copies));
         for c in clients {
             cx.emit(Output::Reply(c, Reply::Accepted { job: id, holders: holders.clone() }));
+        }
+    }
+
+    /// Starts the time limit of a submit again if more of its inputs have arrived at a member of R.
+    pub fn on_fetching(&mut self, from: NodeId, bytes: u64, cx: &mut Cx) {
+        let is_member = self.replication.replicas.contains(&from);
+        let Some(s) = self.replication.submission.as_mut().filter(|_| is_member) else { return };
+        let arrived = s.arrived.entry(from).or_default();
+        if bytes > *arrived {
+            *arrived = bytes;
+            cx.timers.set(Timer::Submit(self.id), cx.now + cx.cfg.timing.submit);
         }
     }
 

@@ -126,7 +126,8 @@ impl Job {
         // life of this node before.
         let has_room = |n: &Cx, p: &NodeId| {
             let fits = |peer: &Peer| peer.has_room(self.manifest.spec.closure_bytes);
-            *p == n.me || n.peers.get(p).is_some_and(fits) && self.may_get(p, n)
+            let is_able = !self.replication.unable.contains_key(p);
+            *p == n.me || is_able && n.peers.get(p).is_some_and(fits) && self.may_get(p, n)
         };
         let coming = self
             .replication
