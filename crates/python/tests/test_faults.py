@@ -12,6 +12,7 @@ import textwrap
 import threading
 import time
 import unittest
+from concurrent import futures
 from concurrent.futures import CancelledError, wait
 from unittest import mock
 
@@ -293,6 +294,16 @@ class Faults(unittest.TestCase):
         calls = [pool.submit(abs, number) for number in range(8)]
         pool.shutdown(wait=False, cancel_futures=True)
         nodes.until(self, lambda: all(call.cancelled() for call in calls), "all are cancelled")
+
+    def test_a_map_runs_out_of_time_although_its_node_is_stopped(self):
+        node = nodes.Node(self, "--slots", "0")
+        pool = Executor(2, app=node.app())
+        self.addCleanup(pool.shutdown)
+        results = pool.map(abs, range(4), timeout=0)
+        nodes.until(self, lambda: all(call.job for call in pool._app.session.calls.values()), "the calls are sent")
+        node.process.send_signal(signal.SIGSTOP)
+        self.addCleanup(node.process.send_signal, signal.SIGCONT)
+        self.assertRaises(futures.TimeoutError, list, results)
 
     def test_half_of_the_shared_memory_is_left_to_others(self):
         for free, fits in (510, True), (509, False):

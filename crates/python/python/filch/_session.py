@@ -706,10 +706,10 @@ class Session:
         return pending.future.cancelled()
 
     def cancel_waiting(self, futures: set[Future]) -> None:
-        """Cancels those of these calls that no worker has begun. If the node is away, that happens when it is back."""
-        if self.private is None and self.is_away():
-            return _in_background(self._cancel_waiting, futures)
-        self._cancel_waiting(futures)
+        """Cancels those of these calls that no worker has begun. If the node is away or silent, that happens when it is back."""
+        if self.private is not None:
+            return self._cancel_waiting(futures)
+        _in_background(self._cancel_waiting, futures, patience=0 if self.is_away() else _FAREWELL)
 
     def _cancel_waiting(self, futures: set[Future]) -> None:
         own = {(one.job, one.task): one.number for one in list(self.calls.values()) if one.future in futures and one.wait_sent(_FAREWELL)}
@@ -996,10 +996,14 @@ def exiting() -> bool:
     return _exiting
 
 
-def _in_background(work: Callable[..., None], *args: Any) -> None:
-    """Does something for which the program does not wait, not even at its end."""
-    with contextlib.suppress(RuntimeError):  # No thread starts at the end of a program.
-        threading.Thread(target=work, args=args, daemon=True).start()
+def _in_background(work: Callable[..., None], *args: Any, patience: float = 0) -> None:
+    """Does something for which the program waits only so many seconds, and not at its end."""
+    thread = threading.Thread(target=work, args=args, daemon=True)
+    try:
+        thread.start()
+    except RuntimeError:  # No thread starts at the end of a program.
+        return work(*args) if patience else None
+    thread.join(patience)
 
 
 def is_interrupted() -> bool:
