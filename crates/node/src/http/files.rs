@@ -38,6 +38,11 @@ pub fn put_problem(e: &PutError, path: Option<&str>) -> Problem {
     }
     let what = path.map_or_else(|| e.to_string(), |p| format!("{p}: {e}"));
     match e {
+        PutError::Io { source, .. } if source.kind() == std::io::ErrorKind::ReadOnlyFilesystem => {
+            Problem::new(Code::Refused)
+                .detail(what)
+                .hint("the node cannot write to its disk: see `filch doctor`")
+        }
         PutError::NotAFile { .. } | PutError::Changed { .. } | PutError::Io { .. }
             if path.is_some() =>
         {

@@ -32,7 +32,7 @@ const CHUNK_BLOBS: usize = 128;
 /// Maximum number of bytes in one request, unless a single blob is longer.
 pub const CHUNK_BYTES: u64 = 8 * 1024 * 1024;
 /// Number of bytes from which on it matters how near a provider is.
-const HEAVY: u64 = 1024 * 1024;
+pub const HEAVY: u64 = 1024 * 1024;
 /// How long a provider can be silent before the next one is asked.
 pub const SILENCE: Duration = Duration::from_secs(10);
 /// Number of blobs that are looked up in the store before other tasks of the runtime get a turn.

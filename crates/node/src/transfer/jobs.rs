@@ -15,10 +15,11 @@ use tokio::sync::Semaphore;
 use tokio::task::AbortHandle;
 
 use super::closure::{Holder, blocking, item_lists};
+use super::fetch::HEAVY;
 use super::{Kind, TransferError};
 use crate::tools::Tools;
 
-/// Maximum number of closures that are fetched at the same time.
+/// Maximum number of heavy closures, and of light ones, that are fetched at the same time.
 const CLOSURES: usize = 4;
 /// Maximum number of sets of result blobs that are fetched at the same time.
 const SETS: usize = 16;
@@ -50,14 +51,15 @@ fn refused(
 pub struct Jobs {
     tools: Arc<Tools>,
     holder: Holder,
-    closures: Semaphore,
+    /// For heavy closures and for light ones, which do not wait for those.
+    closures: [Semaphore; 2],
     sets: Semaphore,
     at_work: Mutex<HashMap<JobId, AbortHandle>>,
 }
 
 impl Jobs {
     pub fn new(tools: Arc<Tools>) -> Arc<Self> {
-        let (closures, sets) = (Semaphore::new(CLOSURES), Semaphore::new(SETS));
+        let (closures, sets) = ([CLOSURES; 2].map(Semaphore::new), Semaphore::new(SETS));
         let holder = tools.holder();
         Arc::new(Self { tools, holder, closures, sets, at_work: Mutex::default() })
     }
@@ -76,7 +78,9 @@ impl Jobs {
         }
         let me = self.clone();
         let task = self.tools.runtime.spawn(async move {
-            let Ok(_permit) = me.closures.acquire().await else { return };
+            let [heavy, light] = &me.closures;
+            let turns = if manifest.spec.closure_bytes < HEAVY { light } else { heavy };
+            let Ok(_permit) = turns.acquire().await else { return };
             let result = me.holder.hold_closure(job, manifest, &from, &me.progress(job)).await;
             let mut at_work = me.at_work.lock();
             if at_work.remove(&job).is_none() {
