@@ -2,10 +2,12 @@
 
 use std::collections::BTreeSet;
 
+use filch_core::Input;
+use filch_core::io::Launch;
 use filch_types::limits::FAULT_BUDGET;
 use filch_types::ranges::Range;
 use filch_types::wire::JobState;
-use filch_types::{Cause, FactBody, JobId, Outcome, TaskOutput};
+use filch_types::{Cause, FactBody, JobId, Load, Outcome, TaskOutput};
 
 use crate::common::*;
 
@@ -83,4 +85,61 @@ fn faults_use_up_no_retries_and_hide_no_failure() {
     w.pass_ms(5000);
     assert_eq!(w.node(1).job(job).unwrap().state, JobState::Failed);
     assert_eq!(cause(&w, job), Some(Cause::Exit(3)));
+}
+
+/// Returns nodes of which the last one is large and busy, and a job whose task has had faults on the others for so many seconds.
+fn beside_a_busy_node(small: u8, seconds: u64) -> (World, JobId, Launch) {
+    let mut w = World::new(small + 1, 1);
+    let large = small + 1;
+    for n in 1..=large {
+        let memory = if n == large { 16 << 30 } else { 1 << 30 };
+        w.input(id(n), Input::Load(Load { memory, ..Load::default() }));
+    }
+    w.pass_ms(30_000);
+    w.submit(large, spec(1));
+    let (node, long) = w.launched.pop_front().unwrap();
+    assert_eq!(node, id(large));
+    let job = w.submit(1, spec(1));
+    fault_for(&mut w, seconds);
+    (w, job, long)
+}
+
+fn fault_for(w: &mut World, seconds: u64) {
+    for _ in 0..seconds {
+        w.finish_one(1000, fault());
+        w.pass_ms(1000);
+    }
+}
+
+#[test]
+fn a_task_that_is_too_large_for_the_idle_nodes_waits_for_a_busy_one() {
+    for small in [1, 6] {
+        let (mut w, job, long) = beside_a_busy_node(small, 2000);
+        assert_eq!(w.node(1).job(job).unwrap().faulted.map(|seen| seen.tries), Some(2));
+        w.launched.push_back((id(small + 1), long));
+        w.finish_one(1000, ok());
+        assert_eq!(next(&mut w, ok()), id(small + 1));
+        assert_eq!(w.node(1).job(job).unwrap().state, JobState::Succeeded);
+    }
+}
+
+#[test]
+fn a_task_does_not_wait_for_a_node_that_has_gone() {
+    let (mut w, job, long) = beside_a_busy_node(2, 60);
+    w.kill(3);
+    fault_for(&mut w, 120);
+    assert_eq!([job, long.job].map(|job| w.node(1).job(job).unwrap().state), [JobState::Failed; 2]);
+}
+
+#[test]
+fn a_disk_that_stays_full_uses_up_no_attempts() {
+    let mut w = World::new(1, 1);
+    let free = |disk_free| Input::Load(Load { disk: 1 << 30, disk_free, ..Load::default() });
+    let job = w.submit(1, spec(1));
+    w.input(id(1), free(0));
+    fault_for(&mut w, 300);
+    assert_eq!(w.launches, 1);
+    w.input(id(1), free(1 << 29));
+    next(&mut w, ok());
+    assert_eq!(w.node(1).job(job).unwrap().state, JobState::Succeeded);
 }

@@ -100,3 +100,45 @@ fn nodes_that_come_back_are_the_only_ones_that_try_again() {
     w.pass_ms(10_000);
     failed_alone(&w, job, 7);
 }
+
+#[test]
+fn suspects_of_two_jobs_share_a_node_only_if_no_other_one_is_idle() {
+    for idle in [1, 2] {
+        let mut w = World::with_slots(&[0, 2, 2, 2]);
+        [3, 4].into_iter().for_each(|n| w.kill(n));
+        w.pass_ms(10_000);
+        let jobs = [(); 2].map(|()| w.submit(1, spec(1)));
+        w.pass_ms(3000);
+        (0..idle).for_each(|n| w.restart(3 + n, 2));
+        w.pass_ms(10_000);
+        w.kill(2);
+        w.pass_ms(30_000);
+        let nodes = jobs.map(|job| w.launched.iter().rfind(|(_, l)| l.job == job).unwrap().0);
+        assert!(!nodes.contains(&id(2)));
+        assert_eq!(BTreeSet::from(nodes).len(), usize::from(idle));
+    }
+}
+
+#[test]
+fn among_long_tasks_on_busy_nodes_it_costs_three_nodes_and_no_other_task() {
+    let mut w = World::with_slots(&[0, 4, 4, 4, 4, 4]);
+    let job = w.submit(1, spec(20));
+    let mut running: Vec<(u64, NodeId, Launch)> = Vec::new();
+    for now in 0..400 {
+        for (node, launch) in std::mem::take(&mut w.launched) {
+            let takes = if launch.tasks.lo == 1 { 4 } else { 8 * u64::from(node.0[0]) };
+            running.push((now + takes, node, launch));
+        }
+        for (_, node, launch) in running.extract_if(.., |(end, ..)| *end <= now) {
+            if launch.tasks.lo == 1 {
+                w.kill(node.0[0]);
+            } else if !w.down.contains(&node) {
+                w.launched.push_front((node, launch));
+                w.finish_one(30_000_000, ok());
+            }
+        }
+        w.pass_ms(1000);
+    }
+    assert!(w.down.len() <= 3, "{:?}", w.down);
+    failed_alone(&w, job, 1);
+}

@@ -41,13 +41,15 @@ fn is_short(Memory { all, free }: Memory) -> bool {
     free < (all / 16).clamp(LEAST, MOST)
 }
 
-/// Ends the task that began last among those with much memory. Returns false if none has much.
+/// Ends the task that began last among those with much memory, and idle workers: they may keep a model. Returns false if none has much.
 fn end_one(slots: &[Arc<Slot>]) -> bool {
     let all: Vec<_> = slots.iter().filter_map(|slot| Some((slot, slot.weigh()?))).collect();
     let most = all.iter().map(|(_, (_, bytes))| *bytes).max().unwrap_or(0);
     let large = all.into_iter().filter(|(_, (_, bytes))| *bytes >= (most / 2).max(LEAST / 4));
-    let last = large.max_by_key(|(_, (began, _))| *began);
-    last.map(|(slot, (_, bytes))| slot.outgrows(bytes)).is_some()
+    let Some((last, (_, bytes))) = large.max_by_key(|(_, (began, _))| *began) else { return false };
+    slots.iter().for_each(|slot| slot.shed());
+    last.outgrows(bytes);
+    true
 }
 
 #[cfg(test)]

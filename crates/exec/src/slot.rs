@@ -66,6 +66,8 @@ struct Inner {
     grace_ms: Option<u32>,
     /// True if a runner has a task that was stopped before its turn.
     recalled: bool,
+    /// True if the machine needs the memory of runners as soon as they are idle.
+    sheds: bool,
     closing: bool,
 }
 
@@ -96,6 +98,8 @@ pub(crate) enum Next {
     Recall,
     /// Free resources that are kept only for speed, because there is no work.
     Rest,
+    /// Drop all runners, because the machine needs their memory.
+    Shed,
     /// End, because the slot is closed.
     Closed,
 }
@@ -178,6 +182,9 @@ impl Slot {
                     asks: None,
                 });
                 return Next::Batch(batch);
+            }
+            if std::mem::take(&mut inner.sheds) {
+                return Next::Shed;
             }
             let Some(woken) = self.wait(inner, rest) else { return Next::Rest };
             inner = woken;
@@ -292,6 +299,12 @@ impl Slot {
             c.outgrown = Some(bytes);
             interrupt.stop(Some(0));
         }
+    }
+
+    /// Has the slot end its worker as soon as no task waits.
+    pub(crate) fn shed(&self) {
+        lock(&self.inner).sheds = true;
+        self.wake.notify_all();
     }
 
     /// Returns the memory of the task in bytes, if it was ended for that.

@@ -378,9 +378,11 @@ impl<'a> Printer<'a> {
         }
         let label = words::tame(&self.values().await?.label(r.task), 80);
         let label = if label.is_empty() { label } else { format!(" ({label})") };
+        // The node that gives a task up has not run it.
         let place = r
             .node
             .as_ref()
+            .filter(|_| !matches!(r.cause, Some(filch_api::TaskCause::NodeLost)))
             .map_or(String::new(), |n| format!(", on {}", words::tame(&words::node(n), 30)));
         let cause = r.cause.as_ref().map_or("failed".into(), |c| words::tame(&c.to_string(), 300));
         self.line(&format!("task {}{label} failed: {cause}{place}", r.task));

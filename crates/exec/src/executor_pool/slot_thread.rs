@@ -69,6 +69,7 @@ impl SlotThread {
                         runner.take_if(|r| r.rest(usual) <= idle);
                     }
                 }
+                Next::Shed => self.runners.fill_with(|| None),
                 Next::Recall => self.recall(),
                 Next::Closed => {
                     self.recall();
@@ -177,10 +178,7 @@ impl SlotThread {
     fn unless_outgrown(&self, verdict: Verdict, step: &Step, used: &mut Usage) -> Verdict {
         let Some(bytes) = self.slot.outgrown() else { return verdict };
         used.memory_kib = used.memory_kib.max(bytes >> 10);
-        let next =
-            if step.launch.is_in_place() { "" } else { ": it runs again where there is room" };
-        let why =
-            format!("the machine had no memory left, and this task took {}{next}", size(bytes));
+        let why = format!("the machine had no memory left, and this task took {}", size(bytes));
         Stop::after_start(Fault::once(why), step).verdict(&step.program)
     }
 

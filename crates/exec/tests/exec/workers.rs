@@ -30,6 +30,7 @@ tests![
     what_breaks_the_protocol_fails_with_a_reason,
     files_are_the_tasks_own,
     an_idle_worker_ends,
+    an_idle_worker_leaves_its_memory_to_a_task,
     a_worker_that_grows_is_replaced,
     a_worker_with_the_lowest_priority_is_replaced,
     long_data_comes_in_a_file,
@@ -250,6 +251,19 @@ fn an_idle_worker_ends() {
     let mut w = World::with(|c| c.worker_rest = Duration::from_millis(50));
     let outcome = w.one(&worker(SHELL).items(&w.store, &tasks(&["echo $$"])).job());
     let process = format!("/proc/{}", value(&w, &outcome));
+    world::eventually("the worker ends", || !Path::new(&process).exists());
+}
+
+fn an_idle_worker_leaves_its_memory_to_a_task() {
+    let file = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(&file, "MemTotal: 8000000 kB\nMemAvailable: 90000 kB\n").unwrap();
+    let mut w = World::with(|c| {
+        (c.memory.meminfo, c.worker_rest) = (file.path().to_owned(), Duration::from_secs(3600));
+    });
+    let outcome = w.one(&worker(SHELL).items(&w.store, &tasks(&["echo $$"])).job());
+    let process = format!("/proc/{}", value(&w, &outcome));
+    assert!(Path::new(&process).exists());
+    w.one(&world::shell("x=$(head -c 90000000 /dev/zero | tr '\\0' a); sleep 600").job());
     world::eventually("the worker ends", || !Path::new(&process).exists());
 }
 

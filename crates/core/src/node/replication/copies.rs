@@ -6,7 +6,7 @@ use filch_types::fact::FactBody;
 use filch_types::record::Record;
 use filch_types::time::Span;
 use filch_types::wire::{JobState, Message, Refusal, Request, Response};
-use filch_types::{FactId, NodeId, StoreId};
+use filch_types::{FactId, NodeId, StoreId, limits};
 
 use crate::ClientError;
 use crate::io::{Event, Output, Token};
@@ -15,9 +15,6 @@ use crate::node::job::Job;
 use crate::node::outbox::OutResultBatch;
 use crate::node::{RequestKind, Timer};
 use crate::view::Role;
-
-/// Characters that are kept of the reason that a peer gives.
-const MAX_REASON: usize = 400;
 
 impl Job {
     /// Returns whether what the ledger had of the job at start is of no use: this node is no
@@ -266,7 +263,7 @@ impl Job {
         if let Refusal::Full(why) = why
             && self.replication.replicas.contains(&from)
         {
-            self.replication.unable.insert(from, why.chars().take(MAX_REASON).collect());
+            self.replication.unable.insert(from, why.chars().take(limits::MAX_REASON).collect());
         }
     }
 

@@ -58,6 +58,7 @@ impl Job {
         for (n, _) in spec.steps.iter().enumerate().filter(|(_, g)| !cx.suits(to, g)) {
             kept.insert(spec.step_range(n));
         }
+        self.faulted_kept_from(to, cx).into_iter().for_each(|r| kept.insert(r));
         (kept, on_trial)
     }
 

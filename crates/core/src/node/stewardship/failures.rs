@@ -129,9 +129,15 @@ impl Job {
                         awaited |= s.exclusions.succeeded(fact.by, step);
                     }
                     Outcome::Failed(Cause::NodeLost | Cause::Cancelled, _) => {}
-                    Outcome::Failed(..) => {
-                        let again = self.facts.fold().done().gaps(run.range());
-                        again.into_iter().for_each(|r| s.exclusions.avoid(r, fact.by, now));
+                    Outcome::Failed(cause, _) => {
+                        let fold = self.facts.fold();
+                        for again in fold.done().gaps(run.range()) {
+                            s.exclusions.avoid(again, fact.by, now);
+                            if matches!(cause, Cause::Fault(_)) {
+                                let note = |(task, count)| s.faults.note(task, fact.by, count, now);
+                                fold.faults_in(again).for_each(note);
+                            }
+                        }
                     }
                 }
             }

@@ -9,6 +9,7 @@ mod election;
 mod eligibility;
 mod exclusions;
 mod failures;
+mod faults;
 mod handover;
 mod job_limits;
 mod leases;
@@ -28,12 +29,14 @@ pub(super) use announce::program;
 
 pub(crate) use eligibility::{is_able, needs};
 use exclusions::Exclusions;
+use faults::Faults;
 use job_limits::RateLimit;
 pub(crate) use job_limits::SharedLimits;
 use leases::Leases;
 use locality::Locality;
 use speculation::{Speculation, TaskTimes};
 use steward::WorkerLease;
+pub(crate) use suspects::ALONE;
 use suspects::Suspects;
 
 /// Number of rounds by which an epoch cannot be ahead of a known one in honest ways.
@@ -93,6 +96,8 @@ pub(crate) struct Steward {
     exclusions: Exclusions,
     /// Tasks that a node was lost with.
     suspects: Suspects,
+    /// Tasks that came to nothing by faults of their nodes.
+    faults: Faults,
     /// Limits on the tasks that start.
     rate_limit: RateLimit,
     /// Which nodes have which large files.

@@ -11,6 +11,7 @@ use filch_types::{Epoch, NodeId, ResultRun, Timestamp, limits};
 
 use super::Steward;
 use super::exclusions::Exclusions;
+use super::faults::Faults;
 use super::job_limits::RateLimit;
 use super::leases::Leases;
 use super::locality::Locality;
@@ -58,6 +59,7 @@ impl Steward {
             speculation: Speculation::default(),
             exclusions: Exclusions::default(),
             suspects: Suspects::default(),
+            faults: Faults::default(),
             rate_limit: RateLimit::default(),
             locality: Locality::default(),
         }
@@ -252,14 +254,16 @@ impl Job {
                     None => break,
                 },
             };
-            let tried = s.tries.overlapping(first).next().map(|(r, n)| (r, *n));
             // Equal attempt numbers only within one run.
-            let (r, n) = match tried {
-                Some((r, n)) if r.lo == first.lo => (r, n),
+            let (r, n) = match s.tries.overlapping(first).next() {
+                Some((r, n)) if r.lo == first.lo => (r, *n),
                 Some((r, _)) => (Range::new(first.lo, r.lo), 0),
                 None => (first, 0),
             };
-            let tag = Tag { attempt: s.epoch.attempt(n + 1), hops: 0, kind };
+            // A worker does not know who must not steal it.
+            let stays = s.faults.restrict(r) || s.suspects.is_isolated(r.lo, self.facts.fold());
+            let hops = if stays { limits::MAX_HOPS } else { 0 };
+            let tag = Tag { attempt: s.epoch.attempt(n + 1), hops, kind };
             s.pool.remove(r);
             s.tries.insert(r, n + 1);
             s.leased.insert(r, to, tag);
@@ -398,6 +402,7 @@ impl Job {
                 s.leased.remove(done);
                 s.speculation.drop(done);
                 s.suspects.ended(done);
+                s.faults.ended(done);
             }
             for begun in self.facts.fold().tree().rooted().overlapping(*range) {
                 s.pool.remove(begun);

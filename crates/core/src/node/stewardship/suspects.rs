@@ -2,6 +2,9 @@
 //! does nothing else. If the process of that one ends as well, only these two nodes get the task again, and if neither comes back it has failed,
 //! unless its job allows retries: each of them is worth one more node.
 //!
+//! Most nodes are lost for other reasons, with many tasks. So suspects that find no idle node may run together, but only once: after
+//! that, each is isolated from the others of its job.
+//!
 //! Soft state of a steward. What it does not know costs another node.
 
 use filch_types::ranges::{Range, RangeMap, RangeSet};
@@ -9,11 +12,13 @@ use filch_types::time::Span;
 use filch_types::wire::LeaseKind;
 use filch_types::{NodeId, Timestamp};
 
+use super::Steward;
 use crate::node::cx::Cx;
+use crate::node::facts::Fold;
 use crate::node::job::{Job, Tag};
 
 /// Time for which a suspect waits for a node that does nothing else.
-const ALONE: Span = Span::secs(5);
+pub(crate) const ALONE: Span = Span::secs(5);
 /// Time for which a task that ended two nodes waits for one of them.
 const BACK: Span = Span::secs(30);
 
@@ -25,9 +30,14 @@ struct Suspect {
     first: Option<NodeId>,
     /// The node whose process ended after that, while it ran no other suspect.
     second: Option<NodeId>,
+    /// Whether the process of a node has ended while it ran as a suspect.
+    is_repeat: bool,
 }
 
 impl Suspect {
+    fn new(since: Timestamp, first: Option<NodeId>) -> Self {
+        Self { since, first, second: None, is_repeat: false }
+    }
     fn is_of(&self, n: &NodeId) -> bool {
         [self.first, self.second].contains(&Some(*n))
     }
@@ -52,7 +62,7 @@ impl Suspects {
     /// Notes that a node was lost while it executed a task.
     pub fn charge(&mut self, task: u32, now: Timestamp) {
         if self.0.get(task).is_none() {
-            let suspect = Suspect { since: now, first: None, second: None };
+            let suspect = Suspect::new(now, None);
             self.0.insert(Range::new(task, task + 1), suspect);
         }
     }
@@ -75,15 +85,22 @@ impl Suspects {
                 Some(s) if only && ran.contains(r.lo) && s.first != Some(w) => {
                     Suspect { since: now, second: Some(w), ..*s }
                 }
-                _ => Suspect { since: now, first: Some(w), second: None },
+                _ => Suspect::new(now, Some(w)),
             };
-            self.0.insert(*r, next);
+            let is_repeat = ended && alone(tag) && ran.overlapping(*r).next().is_some();
+            self.0.insert(*r, Suspect { is_repeat, ..next });
         }
     }
     /// Notes that `w` is there, and that its last process executed `ran` when it ended: that of what it held nothing else can be the reason.
     pub fn returned(&mut self, w: NodeId, ran: &RangeSet) {
         let held = self.0.iter().filter(|(_, s)| s.is_of(&w)).flat_map(|(r, _)| ran.gaps(r));
         held.collect::<Vec<_>>().into_iter().for_each(|r| self.0.remove(r));
+    }
+    /// Returns whether a task must not run beside other suspects: two nodes were lost with it, and one more for each retry.
+    /// The facts lack a first loss that came before any heartbeat.
+    pub fn is_isolated(&self, task: u32, fold: &Fold) -> bool {
+        let losses = |s: &Suspect| fold.losses(task).max(2 * u32::from(s.is_repeat));
+        self.0.get(task).is_some_and(|s| losses(s) >= 2 + u32::from(fold.retries_of(task)))
     }
     /// Forgets tasks that have ended.
     pub fn ended(&mut self, r: Range) {
@@ -107,7 +124,7 @@ impl Suspects {
     /// Lets any node have a task that ended two nodes, as if only the first of them were lost.
     fn try_elsewhere(&mut self, task: u32, now: Timestamp) {
         if let Some(s) = self.0.get(task).copied() {
-            let next = Suspect { since: now, first: s.second, second: None };
+            let next = Suspect { since: now, first: s.second, second: None, ..s };
             self.0.insert(Range::new(task, task + 1), next);
         }
     }
@@ -123,13 +140,24 @@ impl Job {
     /// Returns the suspects that `to` must not get now, which has so many idle slots. The steward itself gets none while another node does nothing:
     /// what it knows would end with it.
     pub(super) fn suspects_kept_from(&self, to: NodeId, idle: u16, cx: &Cx) -> Vec<Range> {
-        let suspects = self.stewardship.steward().map(|s| &s.suspects).filter(|s| !s.is_empty());
-        let Some(suspects) = suspects else { return Vec::new() };
+        let steward = self.stewardship.steward().filter(|s| !s.suspects.is_empty());
+        let Some(Steward { suspects, leased, .. }) = steward else { return Vec::new() };
+        let fold = self.facts.fold();
+        let mut held = leased.held_by(to);
+        held.retain(|(_, tag)| tag.kind == LeaseKind::Alone);
+        if held.iter().any(|(r, _)| suspects.is_isolated(r.lo, fold)) {
+            return suspects.iter().collect();
+        }
         let rests = |n: &NodeId, idle: u16| usize::from(idle) >= cx.slots_of(*n);
         let other =
             |n: &NodeId| cx.peers.get(n).is_some_and(|p| p.is_usable() && rests(n, p.idle()));
         let free = rests(&to, idle) && (to != cx.me || !self.another_runs(other, cx));
-        suspects.kept_from(to, free, cx.now, |n| cx.alive(n))
+        let mut kept = suspects.kept_from(to, free, cx.now, |n| cx.alive(n));
+        if !held.is_empty() {
+            let isolated = fold.lost_tasks().filter(|task| suspects.is_isolated(*task, fold));
+            kept.extend(isolated.map(|task| Range::new(task, task + 1)));
+        }
+        kept
     }
 
     /// Suspects what the last steward may have begun itself, if that one has died: the first of the tasks that nobody holds.
@@ -144,7 +172,7 @@ impl Job {
         while let Some(r) = pool.take_front(left) {
             left -= r.len();
             if !self.facts.fold().tree().divisible(r.lo) {
-                s.suspects.0.insert(r, Suspect { since: cx.now, first: Some(last), second: None });
+                s.suspects.0.insert(r, Suspect::new(cx.now, Some(last)));
             }
         }
     }

@@ -20,6 +20,11 @@ pub fn fault(run: &ResultRun) -> Option<&String> {
 }
 
 impl Job {
+    /// Returns whether the last attempt here came to nothing and the disk is still full. Further ones would only be used up.
+    pub(super) fn waits_for_disk(&self, cx: &Cx) -> bool {
+        self.work.hindered > 0 && cx.load().is_some_and(|load| load.disk_full())
+    }
+
     /// Has this node wait before it asks for tasks of the job again, twice as long as the last time: others get them first.
     pub fn hinder(&mut self, why: String, cx: &mut Cx) {
         tracing::debug!(job = ?self.id, why, "this node pauses before it asks for tasks again");

@@ -16,7 +16,7 @@ use crate::node::execution::Survey;
 use crate::node::job::{Job, Tag};
 use crate::node::room::Extra;
 use crate::node::slots::RunningBatch;
-use crate::node::stewardship::is_able;
+use crate::node::stewardship::{ALONE, is_able};
 use crate::view::Role;
 
 /// Launches that wait in a slot behind the executing one, for tasks too short to fetch one by one.
@@ -98,6 +98,10 @@ impl Job {
                 from = all.hi;
                 continue;
             }
+            if tag.kind == LeaseKind::Alone && self.waits_for_suspect(cx) {
+                from = first.hi;
+                continue;
+            }
             let (needs, others) = (self.needs_of(n, step, cx), cx.memory_of_others());
             if let Some(place) = cx.slots.find(&needs, depth, others, kept.room.as_ref()) {
                 self.launch(place, first.intersect(all), tag, batch, short, cx);
@@ -111,6 +115,16 @@ impl Job {
             from = all.hi;
         }
         false
+    }
+
+    /// Returns whether a suspect of another job has just begun here. Stewards do not know of each other's suspects, and each
+    /// would blame its own if this node ended. Meanwhile an idle node can steal that of this job.
+    fn waits_for_suspect(&self, cx: &mut Cx) -> bool {
+        let is_other = |l: &&RunningBatch| l.tag().kind == LeaseKind::Alone && l.job() != self.id;
+        let until = cx.slots.launches().filter(is_other).map(|l| l.since() + ALONE).min();
+        let Some(until) = until.filter(|until| cx.now < *until) else { return false };
+        cx.timers.sooner(Timer::Seek, until);
+        true
     }
 
     /// Returns how many tasks should go into one launch, and whether they are so short that it may wait in a slot behind another one.

@@ -45,6 +45,7 @@ impl Job {
             || self.state != JobState::Active
             || w.listening.is_some()
             || self.waits_for_a_word()
+            || self.waits_for_disk(cx)
         {
             return false;
         }

@@ -107,6 +107,10 @@ impl Fold {
     pub fn faulted(&self) -> Option<Faulted> {
         self.faults.open(&self.done)
     }
+    /// Returns the tasks in `r` that came to nothing by faults of their nodes, and how often.
+    pub fn faults_in(&self, r: Range) -> impl Iterator<Item = (u32, usize)> + '_ {
+        self.faults.of(r).map(|(task, attempts)| (task, attempts.count()))
+    }
     /// Returns the attempts at tasks in `r` that failed or were lost during execution.
     pub fn tried(&self, r: Range) -> BTreeMap<u32, BTreeSet<u64>> {
         let mut tried: BTreeMap<u32, BTreeSet<u64>> = BTreeMap::new();
