@@ -266,6 +266,29 @@ fn commands_wait_for_those_that_may_keep_the_data() {
 }
 
 #[test]
+fn commands_wait_for_a_keeper_whose_jobs_their_node_has_seen() {
+    let mut c = one_keeper();
+    let job = c.nodes[0].shell("filch submit --copies 1 --on n0 sleep 600").run().ok().text();
+    c.nodes[1].shell(&format!("filch show {job}\nfilch run --data x true")).run().ok();
+    c.nodes[0].kill();
+    until("it is missed", LONG, || {
+        let list = c.nodes[1].shell("filch data ls").run().text();
+        check(!list.contains("1/1"), list)
+    });
+    let waiting = [("data", "get x"), ("cancel", job.trim())].map(|(command, rest)| {
+        let started = c.nodes[1].shell(&format!("filch {command} {rest} 2> {command}")).start();
+        until("it waits", LONG, || {
+            let said = std::fs::read_to_string(c.nodes[1].work().join(command)).unwrap_or_default();
+            check(said.contains("n0"), said)
+        });
+        started
+    });
+    c.nodes[0].restart();
+    waiting.into_iter().for_each(|command| drop(command.wait().ok()));
+    c.down();
+}
+
+#[test]
 fn a_version_that_an_older_one_overtakes_is_named() {
     let mut c = Cluster::start(2);
     c.nodes[1].down();

@@ -2,7 +2,7 @@
 
 use std::cmp::Reverse;
 
-use filch_api::{Code, JobList, JobSummary, NodeRef, Problem};
+use filch_api::{Code, JobDetail, JobList, JobSummary, NodeRef, Problem};
 use filch_types::manifest::{InFile, NamedData};
 use filch_types::{NodeId, limits};
 
@@ -79,12 +79,30 @@ impl Client {
         .await
     }
 
+    /// Returns the job of a version, or an error that names its keepers if only nodes that are away have it.
+    async fn held(&self, version: &JobSummary) -> Result<JobDetail, ClientError> {
+        let detail = self.impatient().job(&version.job.to_string()).await?;
+        if !detail.holders.is_empty() {
+            return Ok(detail);
+        }
+        let mut away = self.named_data().await?.away;
+        away.retain(|node| detail.replicas.iter().any(|keeper| keeper.id == node.id));
+        if away.is_empty() {
+            // One may have come back just now.
+            return self.job(&version.job.to_string()).await;
+        }
+        let problem = Problem::new(Code::Unreachable)
+            .detail(format_args!("no node that answers has `{}`", version.name))
+            .hint("try again when its machines are back");
+        Err(ClientError::Problem(Box::new(problem.away(away))))
+    }
+
     /// Returns the file of a version, and the nodes that have it. `None` if no node that answers knows it.
     pub async fn file_of(
         &self,
         version: &JobSummary,
     ) -> Result<Option<(InFile, Vec<NodeId>)>, ClientError> {
-        let detail = self.job(&version.job.to_string()).await?;
+        let detail = self.persist(|| self.held(version)).await?;
         let nodes = detail.holders.iter().map(|node| node.id).collect();
         // Lists of jobs are not signed: another job could bring any files under this name.
         let spec = detail.spec.filter(|spec| spec.data == version.data);

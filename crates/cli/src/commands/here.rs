@@ -14,13 +14,16 @@ const MARKS: &str = ".filch-here-";
 const IGNORE: &str = ".gitignore";
 /// Time for which a mark stays: its job may outlive the command, and may be retried.
 const KEPT: Duration = Duration::from_secs(90 * 24 * 3600);
+/// Number of older marks that stay, too: the clock may have been set since they were made.
+const SPARED: usize = 100;
 
 /// Makes a mark with a new name below `dir`, which no earlier copy of `dir` has, and removes old ones.
 pub(super) fn mark(dir: &Path) -> Result<PathBuf, Error> {
     let make = || {
         let all = marks(dir)?;
-        let old = fs::read_dir(&all)?.flatten().filter(is_old);
-        old.for_each(|old| _ = fs::remove_file(old.path()));
+        let mut old: Vec<_> = fs::read_dir(&all)?.flatten().filter_map(|m| if_old(&m)).collect();
+        old.sort();
+        old.iter().skip(SPARED).for_each(|(_, path)| _ = fs::remove_file(path));
         // Some file systems have no links.
         let link = |at: &Path| symlink(IGNORE, at).or_else(|_| fs::File::create_new(at).map(drop));
         // Nodes take it only from this owner.
@@ -61,9 +64,10 @@ pub(super) fn zone() -> Option<String> {
     Some(name.map_or(":/etc/localtime", |(_, name)| name).to_owned())
 }
 
-fn is_old(mark: &DirEntry) -> bool {
-    let made = mark.metadata().and_then(|meta| meta.modified());
-    mark.file_name() != IGNORE && made.is_ok_and(|made| made.elapsed().is_ok_and(|age| age > KEPT))
+/// Returns the age and the path of a mark that is older than `KEPT`.
+fn if_old(mark: &DirEntry) -> Option<(Duration, PathBuf)> {
+    let age = mark.metadata().and_then(|meta| meta.modified()).ok()?.elapsed().ok()?;
+    (mark.file_name() != IGNORE && age > KEPT).then(|| (age, mark.path()))
 }
 
 #[cfg(test)]
@@ -75,14 +79,15 @@ mod tests {
     #[test]
     fn each_mark_is_new_and_old_ones_go() {
         let dir = tempfile::tempdir().unwrap();
-        let [old, young] = [(); 2].map(|()| mark(dir.path()).unwrap());
-        let at = Timespec { tv_sec: 1, tv_nsec: 0 };
-        let times = Timestamps { last_access: at, last_modification: at };
-        for path in [&old, &old.with_file_name(IGNORE)] {
+        let [young, old @ ..] = [(); SPARED + 2].map(|()| mark(dir.path()).unwrap());
+        for (day, path) in (0..).zip([young.with_file_name(IGNORE)].iter().chain(&old)) {
+            let at = Timespec { tv_sec: day * 86_400, tv_nsec: 0 };
+            let times = Timestamps { last_access: at, last_modification: at };
             utimensat(CWD, path, &times, AtFlags::SYMLINK_NOFOLLOW).unwrap();
         }
         let new = mark(dir.path()).unwrap();
-        assert_eq!([&old, &young, &new].map(|mark| mark.exists()), [false, true, true]);
+        assert!(!old[0].exists() && young.exists() && new.exists());
+        assert!(old[1..].iter().all(|mark| mark.exists()), "their jobs may have begun in 1970");
         assert_eq!(fs::read_dir(dir.path()).unwrap().count(), 1);
     }
 }

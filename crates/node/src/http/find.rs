@@ -120,7 +120,8 @@ pub fn names(nodes: &[NodeRef]) -> String {
     text
 }
 
-async fn out_of_reach(app: &App, id: JobId) -> Fail {
+/// Returns the error for a job whose keepers do not answer. It names them, so that clients wait.
+pub(super) async fn out_of_reach(app: &App, id: JobId) -> Fail {
     let view = app.driver.read(move |n| n.job(id)).await.ok().flatten();
     let all = view.map(|v| v.replicas).unwrap_or_default();
     let (removed, keepers): (Vec<_>, Vec<_>) = all.into_iter().partition(|id| is_removed(app, *id));

@@ -280,10 +280,11 @@ pub async fn cancel(
     let job = view.job;
     let Some(task) = options.task else {
         let all = move |client| Input::Revoke { client, job, delete: false };
-        return revoke(&app, JobState::Cancelled, all).await;
+        return revoke(&app, job, JobState::Cancelled, all).await;
     };
     let tasks = Range::new(task, task.saturating_add(options.count.unwrap_or(1)));
-    revoke(&app, JobState::Active, move |client| Input::RevokeTasks { client, job, tasks }).await
+    revoke(&app, job, JobState::Active, move |client| Input::RevokeTasks { client, job, tasks })
+        .await
 }
 
 /// `POST /v1/jobs/{id}/receipt`.
@@ -305,12 +306,13 @@ pub async fn delete(
     let view = input::job(&app, &id).await?;
     let job = view.job;
     let input = move |client| Input::Revoke { client, job, delete: true };
-    revoke(&app, JobState::Deleted, input).await
+    revoke(&app, job, JobState::Deleted, input).await
 }
 
 /// Passes a revocation to the core. `state` is the state of the job afterwards, if it is not over yet.
 async fn revoke(
     app: &App,
+    job: JobId,
     state: JobState,
     input: impl FnOnce(ClientId) -> Input + Send + 'static,
 ) -> Result<Json<RevokeAnswer>, Fail> {
@@ -320,6 +322,9 @@ async fn revoke(
             let now = app.driver.read(move |n| n.job(job).map(|j| j.state)).await.ok().flatten();
             let ended = now.filter(|now| now.is_over() && state != JobState::Deleted);
             Ok(Json(RevokeAnswer { job, state: ended.unwrap_or(state) }))
+        }
+        Reply::Refused(filch_core::ClientError::Unreachable) => {
+            Err(super::find::out_of_reach(app, job).await)
         }
         Reply::Refused(e) => Err(Fail(of_client(&e))),
         other => {
