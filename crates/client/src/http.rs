@@ -16,7 +16,7 @@ use http_body_util::combinators::UnsyncBoxBody;
 use http_body_util::{BodyExt, Full, Limited, StreamBody};
 use hyper::body::{Frame, Incoming};
 use hyper::client::conn::http1::{SendRequest, handshake};
-use hyper::header::HOST;
+use hyper::header::{HOST, RETRY_AFTER};
 use hyper::{Method, Request, Response};
 use hyper_util::rt::TokioIo;
 use serde::Serialize;
@@ -34,6 +34,8 @@ const HEAD_DATA: Duration = Duration::from_secs(900);
 /// Maximum number of connections that are kept, and time for which one is used again: the node closes it much later.
 const MAX_KEPT: usize = 4;
 const FRESH: Duration = Duration::from_secs(1);
+/// Time between two tries while the node has no place for a connection.
+const AGAIN: Duration = Duration::from_millis(250);
 /// Maximum length of a JSON answer.
 const MAX_ANSWER: usize = 64 * 1024 * 1024;
 
@@ -153,7 +155,7 @@ impl Client {
         };
         let kind = body.content_type();
         let header = kind.map(|kind| (CONTENT_TYPE, kind));
-        self.exchange(method, path, (header.as_slice(), body.sent()), limit).await
+        self.admitted(method, path, (header.as_slice(), body), limit).await
     }
 
     /// Sends a GET request once, with further headers.
@@ -162,7 +164,27 @@ impl Client {
         path: &str,
         headers: &[(&str, &str)],
     ) -> Result<Response<Incoming>, ClientError> {
-        self.exchange(Method::GET, path, (headers, Body::Empty.sent()), HEAD).await
+        self.admitted(Method::GET, path, (headers, Body::Empty), HEAD).await
+    }
+
+    /// Sends a request, and again while other programs have all connections of the node: it has not looked at the request then.
+    async fn admitted(
+        &self,
+        method: Method,
+        path: &str,
+        (headers, body): (&[(&str, &str)], Body),
+        limit: Duration,
+    ) -> Result<Response<Incoming>, ClientError> {
+        let began = Instant::now();
+        loop {
+            let sent = (headers, body.clone().sent());
+            let response = self.exchange(method.clone(), path, sent, limit).await?;
+            if !response.headers().contains_key(RETRY_AFTER) || began.elapsed() >= self.patience {
+                return successful(response).await;
+            }
+            drop(response);
+            tokio::time::sleep(AGAIN).await;
+        }
     }
 
     /// Sends a request whose body comes in pieces, in any number and at any speed. An error among them ends
@@ -176,7 +198,7 @@ impl Client {
         let frames = futures::stream::poll_fn(move |cx| pieces.poll_recv(cx));
         let body = StreamBody::new(frames.map_ok(Frame::data)).boxed_unsync();
         let body = (&[(CONTENT_TYPE, routes::OCTETS)][..], body);
-        decode(self.exchange(method, path, body, Duration::MAX).await?).await
+        decode(successful(self.exchange(method, path, body, Duration::MAX).await?).await?).await
     }
 
     async fn exchange(
@@ -206,10 +228,7 @@ impl Client {
             self.connections.as_ref().inspect(|all| all.add(sender));
             Ok::<_, ClientError>(response)
         };
-        let response = tokio::time::timeout(limit, work)
-            .await
-            .map_err(|_| ClientError::Silent(limit.as_secs()))??;
-        if response.status().is_success() { Ok(response) } else { Err(problem(response).await) }
+        tokio::time::timeout(limit, work).await.map_err(|_| ClientError::Silent(limit.as_secs()))?
     }
 
     /// Sends a request and decodes its JSON answer.
@@ -241,6 +260,10 @@ pub(crate) async fn collect(
     let all = tokio::time::timeout(HEAD_DATA, Limited::new(response.into_body(), max).collect());
     let all = all.await.map_err(|_| ClientError::Silent(HEAD_DATA.as_secs()))?;
     Ok(all.map_err(lost)?.to_bytes())
+}
+
+async fn successful(response: Response<Incoming>) -> Result<Response<Incoming>, ClientError> {
+    if response.status().is_success() { Ok(response) } else { Err(problem(response).await) }
 }
 
 async fn problem(response: Response<Incoming>) -> ClientError {

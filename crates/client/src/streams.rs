@@ -22,6 +22,9 @@ use crate::{Client, ClientError, Follow, Update, Updates};
 const OPEN: usize = 32;
 /// Time without news after which a job leaves its stream to another one.
 const IDLE: Duration = Duration::from_millis(20);
+/// Number of streams that stay open without news, and time after which the others close. A web server has dozens of processes.
+const KEPT: usize = 4;
+const QUIET: Duration = Duration::from_millis(500);
 /// Time after which a job is looked at although there was no event: a node that does not keep the job
 /// can get results without one. If many jobs wait, it is longer: [`EACH`] for each of them.
 const LOOK: Duration = Duration::from_secs(10);
@@ -107,7 +110,11 @@ impl Streams {
     /// Waits until a job that has no news should give up its stream.
     async fn wanted(&self) {
         sleep(IDLE).await;
-        self.0.wanted.notified().await;
+        while timeout(QUIET, self.0.wanted.notified()).await.is_err() {
+            if OPEN - self.0.free.available_permits() > KEPT {
+                return;
+            }
+        }
     }
 
     fn followed(&self) -> MutexGuard<'_, Followed> {

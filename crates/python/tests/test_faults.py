@@ -5,6 +5,7 @@ import os
 import pathlib
 import shutil
 import signal
+import socket
 import subprocess
 import sys
 import tempfile
@@ -489,11 +490,21 @@ class Faults(unittest.TestCase):
         for id in ids:  # As a page does that asks again and again.
             with self.assertRaises(TimeoutError):
                 app.result(id).get(timeout=0.001)
-        open = subprocess.run(["ss", "-xH", "src", f"unix:{node.socket}"], capture_output=True, text=True) if shutil.which("ss") else None
-        self.assertLess(open.stdout.count("ESTAB") if open else 0, 50)
+        connections = lambda: subprocess.getoutput(f"ss -xH src unix:{node.socket}").count("ESTAB")
+        self.assertLess(connections(), 50)
+        nodes.until(self, lambda: connections() < 16, "streams without news close")
         subprocess.run([filch(), "ls", "--socket", node.socket], check=True, capture_output=True)
         self.file.touch()
         self.assertEqual({app.result(id).get(timeout=nodes.LIMIT) for id in ids}, {"over"})
+
+    def test_a_call_waits_until_the_node_has_a_connection_for_it(self):
+        node, taken = nodes.Node(self, prefix=["sh", "-c", 'ulimit -n 400; exec "$@"', "sh"]), []
+        while not taken or b" 200 " in taken[-1].recv(20):
+            taken.append(socket.socket(socket.AF_UNIX))
+            taken[-1].connect(str(node.socket))
+            taken[-1].sendall(b"GET /v1/events HTTP/1.1\r\nHost: x\r\n\r\n")
+        threading.Timer(2, lambda: [one.close() for one in taken]).start()
+        self.assertEqual(node.app().task(abs).delay(-1).get(nodes.LIMIT), 1)
 
     def test_a_lost_connection_is_no_failure_of_the_call(self):
         node = nodes.Node(self, "--slots", "1")

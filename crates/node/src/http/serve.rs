@@ -84,7 +84,9 @@ pub(crate) async fn serve<P: Port>(
 
 async fn refuse() -> impl IntoResponse {
     let why = "this program has as many connections to the node as it can have beside others";
-    fail(Code::Refused, why).hint("end some of its requests")
+    // All further requests on this connection would be refused, too.
+    let headers = [("connection", "close"), ("retry-after", "1")];
+    (headers, fail(Code::Refused, why).hint("try again when fewer requests are open"))
 }
 
 /// Answers the requests of one connection.
