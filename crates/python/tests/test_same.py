@@ -54,6 +54,8 @@ FILES = {
     """,
     "logs.py": "import logging\nlog = logging.getLogger('logs')\nlog.addHandler(logging.StreamHandler())\ndef count(): return len(log.handlers)",
     "kit.py": "import random\nrng = random.Random(1)\ndef set_seed(n): rng.seed(n)",
+    "shelf.py": "MODELS, NONE = {}, object()\ndef load(): MODELS['a'] = 1\ndef get(key): return MODELS.get(key, NONE)",
+    "quiet.py": "import logging\nlog = logging.getLogger('quiet')\nlog.addHandler(logging.NullHandler())\ndef work(): log.info('works')",
     "far.py": "F = 1\ndef far(): return F",
     "ways.py": """
         import functools
@@ -754,6 +756,17 @@ PROGRAMS = {
             return unit.factor, unit.smaller, Unit.KILOMETRE, Code(204).value, Code.OK.upper(), Level.WARN + 1, ~Mode.R, Mode.R | Mode.W, list(Mode), names
         def same(x): return x
         print(call(look, Unit.KM), call(look, Unit.KM)[1] is Unit.M, [call(same, x) is x for x in (Code.OK, Level.WARN, Mode.RW, Mode.NONE)])
+    """,
+    "a cached function that calls itself deeply": """
+        import functools
+        @functools.cache
+        def depth(n): return n and depth(n - 1) + 1
+        print(call(depth, 400))
+    """,
+    "a default whose variable was swapped and restored": """
+        FIRST = CONFIG = {"rate": 1}
+        def is_usual(a=CONFIG, *, b=CONFIG): return a is CONFIG, b is CONFIG
+        for CONFIG in FIRST, {"rate": 3}, FIRST: print([call(is_usual) for _ in range(4)])
     """,
     "a default that is the object of a variable": """
         class NotGiven: pass
@@ -1899,6 +1912,94 @@ class Same(unittest.TestCase):
             print(told[0].message)
         """
         self.assertIn("later.db has changed", self.run_program(text, "filch"))
+
+    def test_the_first_map_sends_calls_together_although_workers_load_something(self):
+        text = """
+            import time
+            from filch import _executor
+            _executor._ALONE = _executor._PATIENCE = 60
+            sent, send = [], Pool._send
+            Pool._send = lambda *args: sent.append(1) or send(*args)
+            with Pool(initializer=time.sleep, initargs=(1,)) as pool: print(sum(pool.map(abs, range(5000))), len(sent) < 2500)
+        """
+        self.prints(text, "12497500 True\n")
+
+    def test_a_file_is_read_whole_whatever_length_it_claims(self):
+        from filch import _filch
+
+        for path in map(pathlib.Path, (__file__, "/proc/version", "/sys/devices/system/cpu/possible", os.devnull)):
+            if path.exists():
+                self.assertEqual(_filch.read_keeping_locks(path), path.read_bytes(), path)
+
+    def test_a_spawned_process_imports_variables_from_its_own_modules(self):
+        text = """
+            import multiprocessing, os
+            from os import environ
+            from shelf import MODELS, NONE, get, load
+            def inner(): environ["STAGE"] = "b"; return MODELS, get("b") is NONE, os.getenv("STAGE")
+            def outer():
+                with multiprocessing.get_context("spawn").Pool(1, load) as pool: return pool.apply(inner)
+            print(call(outer))
+        """
+        self.prints(text, "({'a': 1}, True, 'b')\n")
+
+    def test_a_variable_that_cannot_be_unpickled_keeps_no_spawned_pool_waiting(self):
+        text = """
+            import multiprocessing, tempfile, xml.etree.ElementTree
+            class Odd:
+                def __reduce__(self): return int, ("x",)
+            def inner(): return [xml.etree.ElementTree.fromstring(text).tag for text in ["<a/>"]]
+            def outer(make):
+                global kept; kept = make()
+                with multiprocessing.get_context("spawn").Pool(1) as pool:
+                    try: return pool.apply(inner)
+                    except TypeError as error: return "cannot be unpickled" in str(error)
+            print(call(outer, tempfile.NamedTemporaryFile), call(outer, Odd))
+        """
+        self.prints(text, "['a'] True\n")
+
+    def test_log_lines_arrive_without_basic_config(self):
+        text = """
+            import logging, quiet
+            sys.stderr = sys.stdout
+            logging.root.setLevel("INFO"), quiet.log.addHandler(logging.StreamHandler())
+            with Pool(1, initializer=quiet.work) as pool: pool.submit(quiet.work).result()
+        """
+        self.prints(text, "works\n" * 2)
+
+    def test_a_query_from_elsewhere_finds_present_values(self):
+        text = """
+            import types
+            sys.modules["pandas"] = types.ModuleType("pandas")
+            class Frame:
+                def query(self, rule): return sys._getframe(1).f_globals[rule[1:]]
+            def count(rule): return Frame().query(rule)
+            limit = 2
+            call(lambda: limit)
+            for limit in 2, 7: print(call(count, "@limit"))
+        """
+        self.prints(text, "2\n7\n")
+
+    def test_to_poll_a_call_changes_nothing(self):
+        text = """
+            import asyncio, contextlib, filch, time
+            sleep = filch.Filch().task(lambda seconds: time.sleep(seconds))
+            later = sleep.delay(first := sleep.delay(600))
+            async def poll():
+                with contextlib.suppress(asyncio.TimeoutError): await asyncio.wait_for(first, 0.01)
+                return len(first.future._done_callbacks)
+            print(asyncio.run(poll()) == asyncio.run(poll()), repr(later.logs()), "is being sent" in repr(later))
+            later.cancel(), first.cancel()
+        """
+        self.prints(text, "True '' True\n")
+
+    def test_a_returned_directory_with_a_pipe_is_an_error(self):
+        text = """
+            import filch, os
+            def work(): os.mkdir("out"); os.mkfifo("out/pipe"); return filch.File("out")
+            call(work)
+        """
+        self.assertIn("not a regular file", self.run_program(text, "filch"))
 
     def test_functions_may_use_joblib(self):
         text = """

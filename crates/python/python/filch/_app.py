@@ -680,6 +680,10 @@ class AsyncResult(Generic[R]):
 
     def logs(self, stderr: bool = False) -> str:
         """What the function has printed so far."""
+        call = self._call
+        if call and not (call.job or call.lost or call.future.done()):  # To send it now would make it wait for more than its arguments.
+            _session.let_results_come(call.future)
+            return ""
         return self._ask(self._app.session.native.logs, stderr).decode(errors="replace")
 
     def _ask(self, request: Callable[..., T], *more: Any) -> T:
@@ -701,8 +705,13 @@ class AsyncResult(Generic[R]):
 
         # Not `wrap_future`, which never ends if the function raises `StopIteration`.
         future, loop, ended = self.future, asyncio.get_running_loop(), asyncio.Event()
-        future.add_done_callback(lambda _: loop.is_closed() or loop.call_soon_threadsafe(ended.set))
-        yield from ended.wait().__await__()
+        future.add_done_callback(wake := lambda _: loop.is_closed() or loop.call_soon_threadsafe(ended.set))
+        try:
+            yield from ended.wait().__await__()
+        finally:
+            with future._condition:
+                if not future.done():  # A page may wait with a time limit again and again.
+                    future._done_callbacks.remove(wake)  # type: ignore[attr-defined]
         if future.cancelled():
             raise asyncio.CancelledError
         return (self.future if future.exception() is None else future).result()

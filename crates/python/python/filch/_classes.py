@@ -170,6 +170,10 @@ class Results(cloudpickle.Pickler):
         """Reduces a function that travels by value, from what cloudpickle makes of it."""
         if where := not self.first and filch_main.address(function):
             return filch_main.returned_function, (where, reduced[0], *reduced[1]), reduced[2], None, None, filch_main.settle_returned_function
+        slots, codes = reduced[2][1], [function.__code__]
+        for code in codes if self.first else ():  # cloudpickle misses `xml.etree` in comprehensions, lambdas and inner functions.
+            codes += [one for one in code.co_consts if type(one) is type(code)]
+            slots["_cloudpickle_submodules"] += cloudpickle._find_imported_submodules(code, slots["__globals__"].values())
         return reduced
 
 

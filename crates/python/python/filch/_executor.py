@@ -6,6 +6,7 @@ import collections
 import functools
 import inspect
 import itertools
+import operator
 import os
 import threading
 import time
@@ -28,10 +29,11 @@ _CHUNK = 4096
 _TOGETHER, _LEAST = 0.4, 0.01
 #: With fewer calls each travels alone, so that every machine gets some.
 _FEW = 64
-#: Calls that travel alone to find out how long one takes, seconds until more of them follow, and seconds from which on they follow without a pause.
+#: Calls that travel alone to find out how long one takes, and seconds until more of them follow if there are slots for them.
 _FIRST = 8
 _MORE = 0.05
-_UNKNOWN = 0.5
+#: Seconds that `map` waits for that, as workers may load something first: always, for each call that it would have to send alone, and at most.
+_UNKNOWN, _ALONE, _PATIENCE = 0.5, 0.002, 5
 #: Functions that are sent once. Others, such as methods, travel with each call.
 _FUNCTIONS = (types.FunctionType, functools._lru_cache_wrapper)
 
@@ -172,7 +174,9 @@ class Executor(futures.Executor):
         if chunksize or alone:
             sent.extend(map(send, _chunked(calls, chunksize or 1)))
         else:
-            _send_measured(sent, send, calls, min(known.slots, self._limit or 1))
+            count = min(filter(None, map(_length, iterables)), default=0)
+            patience = min(_UNKNOWN + count * _ALONE, _PATIENCE, _PATIENCE if timeout is None else timeout)
+            _send_measured(sent, send, calls, min(known.slots, self._limit or 1), time.monotonic() + patience)
         return _results(sent, until, lambda: None, self._drop)
 
     def shutdown(self, wait: bool = True, *, cancel_futures: bool = False) -> None:
@@ -419,13 +423,21 @@ def _name(fn: Callable[..., Any]) -> str:
     return getattr(fn, "__qualname__", None) or type(fn).__name__
 
 
+def _length(arguments: Iterable[Any]) -> int:
+    """Returns how many arguments there are, or 0 if that is not known."""
+    try:
+        return operator.length_hint(arguments)
+    except Exception:
+        return 0
+
+
 def _chunked(calls: Iterator[tuple], size: int) -> Iterator[list[tuple]]:
     while chunk := list(itertools.islice(calls, size)):
         yield chunk
 
 
-def _send_measured(sent: collections.deque, send: Callable[..., futures.Future], calls: Iterator[tuple], slots: float) -> None:
-    """Sends some calls alone, until one of them has told how long it takes, and the others together."""
+def _send_measured(sent: collections.deque, send: Callable[..., futures.Future], calls: Iterator[tuple], slots: float, until: float) -> None:
+    """Sends some calls alone, until one of them has told how long it takes, and the others together. From `until` on it does not wait for that."""
 
     def send_all(chunks: list[list[tuple]]) -> list[futures.Future]:
         # Large chunks take so long to pack that the first ones should begin meanwhile.
@@ -440,9 +452,8 @@ def _send_measured(sent: collections.deque, send: Callable[..., futures.Future],
     seconds: list[float] = []
     ended: set[futures.Future] = set()
     running: set[futures.Future] = set()
-    until = time.monotonic() + _UNKNOWN
     while not seconds:
-        if not ended:
+        if not ended and (len(running) < max(_FEW, 2 * slots) or time.monotonic() >= until):
             alone = send_all([[call] for call in itertools.islice(calls, max(_FIRST, len(sent)))])
             if not alone:
                 return

@@ -196,6 +196,9 @@ class File(os.PathLike[str]):
 
     def _whole(self, directories: list[str], parts: list[tuple[str, str]], may_map: bool) -> tuple:
         """Reduces it to its contents."""
+        for _, file in parts:
+            if os.path.exists(file) and not os.path.isfile(file):  # To read a pipe or a device may never end.
+                raise OSError(errno.EINVAL, "not a regular file", file)
         contents = [(part, _contents(file, may_map) if "filch_worker" in sys.modules else read(file), os.access(file, os.X_OK)) for part, file in parts]
         return _returned, (self.name, directories, contents, tuple(part for part, file in parts if _is_private(file)))
 

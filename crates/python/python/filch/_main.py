@@ -553,22 +553,24 @@ def settle(function, state: tuple) -> None:
     values, slots["__globals__"] = slots["__globals__"], {}
     if function in found_here:
         found_here.remove(function)
-        return _set(take, function.__globals__, versions, values)
-    if function in held:  # A cell that is here keeps what functions have made of it.
-        empty = types.CellType()
-        slots["__closure__"] = [sent if cell == empty else empty for cell, sent in zip(function.__closure__, slots["__closure__"])]
-    cloudpickle._function_setstate(function, (state, slots))
+    else:
+        if function in held:  # A cell that is here keeps what functions have made of it.
+            empty = types.CellType()
+            slots["__closure__"] = [sent if cell == empty else empty for cell, sent in zip(function.__closure__, slots["__closure__"])]
+        cloudpickle._function_setstate(function, (state, slots))
     if versions is None:  # It has the variables of an imported module.
         return _set(function.__globals__.update, {name: one for name, one in values.items() if isinstance(one, types.ModuleType)})
     names = {id(one): name for name, one in values.items() if type(one) not in (type(None), bool, int, float, str, bytes)}
     _set(take, function.__globals__, versions, values)
 
-    def here(default):  # One that is the object of such a variable in the program is so here, too.
-        return function.__globals__[STATE][3].get(names.get(id(default)), default)
+    def here(default, sent):  # One that is the object of such a variable in the program is so here, too.
+        return function.__globals__[STATE][3].get(names.get(id(sent)), default)
 
     by_place, by_name = function.__defaults__, function.__kwdefaults__
-    function.__defaults__ = by_place and tuple(map(here, by_place))
-    function.__kwdefaults__ = by_name and {name: here(one) for name, one in by_name.items()}
+    if by_place and len(by_place) == len(slots["__defaults__"] or ()):
+        function.__defaults__ = tuple(map(here, by_place, slots["__defaults__"]))
+    if by_name and slots["__kwdefaults__"]:
+        function.__kwdefaults__ = {name: here(one, slots["__kwdefaults__"].get(name)) for name, one in by_name.items()}
 
 
 #: Classes that `begun` has made and functions of results, as long as they lack their attributes.
@@ -1033,16 +1035,12 @@ def beside(number: int):
 
 def cached(maxsize, typed):
     """Returns the beginning of a function with `functools.lru_cache`, which may call itself."""
-
-    def call(*args, **kwargs):
-        return wrapper.__wrapped__(*args, **kwargs)
-
-    wrapper = functools.lru_cache(maxsize, typed)(call)
-    return wrapper
+    return functools.lru_cache(maxsize, typed)(functools.partial(apply))  # A function in between would count against the recursion limit.
 
 
 def settle_cached(wrapper, function) -> None:
     """Completes a function with `functools.lru_cache`."""
+    wrapper.__wrapped__.__setstate__((function, (), None, None))
     functools.update_wrapper(wrapper, function)
 
 

@@ -474,10 +474,10 @@ def _start_method() -> str | None:
 
 def _loggers() -> list[tuple[str, int, bool]]:
     """Returns the loggers that the program has set up, but not those of installed packages: name, level, and whether it has a handler."""
-    found = []
+    found = [("", logging.root.level, False)] * (logging.root.level != logging.WARNING)
     for name, logger in sorted(logging.root.manager.loggerDict.copy().items()):
         file = getattr(sys.modules.get(name.partition(".")[0]), "__file__", None)
-        if isinstance(logger, logging.Logger) and (not file or is_own(file)):
+        if isinstance(logger, logging.Logger) and (not file or is_own(file) or name in sys.stdlib_module_names):
             writes = any(not isinstance(one, logging.NullHandler) for one in logger.handlers)
             if logger.level or writes:
                 found.append((name, logger.level, writes))

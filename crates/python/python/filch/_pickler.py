@@ -758,6 +758,8 @@ class Pickler(cloudpickle.Pickler):
         elif kind is memoryview and (obj.format, obj.ndim) != ("B", 1):
             warnings.warn("a memoryview arrives as plain bytes, without its format and shape: use the array that it shows")
         _sharing.refuse(obj)
+        if kind.__module__ == "ipykernel.iostream" and obj in (sys.stdout, sys.stderr):
+            return getattr, (sys, "stdout" if obj is sys.stdout else "stderr")
         if kind is io.TextIOWrapper and obj not in (sys.stdout, sys.stderr):
             return _text_file(obj)
         if self.is_of_call and _main.is_read_only(obj) and id(obj) not in self.shared:
@@ -869,7 +871,8 @@ class Pickler(cloudpickle.Pickler):
         if space.variables.get(func.__qualname__) is func:
             values[func.__qualname__] = func
         named, unnamed = cloudpickle._extract_code_globals(func.__code__), _names.overlooked(func.__code__)
-        if space.own and not _names.INDIRECT.isdisjoint(named):  # It would find what other functions have brought, however old.
+        is_indirect = not _names.INDIRECT.isdisjoint(named) or "pandas" in sys.modules and _names.evaluates(func.__code__)
+        if space.own and is_indirect:  # It would find what other functions have brought, however old.
             unnamed |= self.uses.every(space.sent)
         for name in unnamed & space.variables.keys() - values.keys():
             values[name] = space.variables[name]

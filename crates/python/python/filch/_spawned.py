@@ -1,6 +1,7 @@
 """The main module of processes that a function starts with "spawn" or "forkserver", on its worker. It has what the worker has of the program."""
 
 import contextlib
+import copyreg
 import functools
 import hashlib
 import importlib.util
@@ -61,10 +62,23 @@ def bequest() -> tuple:
     settings = worker.functions.settings if worker and worker.functions else {}
     level = logging.root.level if logging and logging.root.handlers else None
     loggers = [(name, int(logging.getLogger(name).level), bool(handler)) for name, handler in sorted(worker.loggers.items())] if worker else []
-    return changed, dumps(found), filch_main.dumps(settings), level, loggers
+    variables = vars(sys.modules["__main__"])
+    anchor = types.FunctionType((lambda: None).__code__, variables)  # It shares its variables with the other functions there, too.
+    return changed, [*found], dumps((found, anchor, imported(variables))), filch_main.dumps(settings), level, loggers
 
 
-def inherit(changed: dict, found: bytes, settings: bytes, level, loggers: list) -> dict:
+def imported(variables: dict) -> dict:
+    """Returns the modules of the user from which the program has variables, by their names. Another process takes these from its own modules."""
+    homes = {}
+    for place, name in [*sorted(filch_main.named), ("os", "environ")]:
+        value = variables.get(name)
+        if type(value) not in (type(None), bool, int, float, str, bytes) and not filch_main.generators_in(value):
+            if getattr(sys.modules.get(place), "__dict__", {}).get(name) is value:
+                homes[name] = place
+    return homes
+
+
+def inherit(changed: dict, names: list, found: bytes, settings: bytes, level, loggers: list) -> dict:
     """Gives this process what `bequest` has returned. Returns the variables of its main module."""
     import logging
     import multiprocessing
@@ -76,7 +90,13 @@ def inherit(changed: dict, found: bytes, settings: bytes, level, loggers: list) 
     filch_worker.functions = filch_worker.Functions(os.path.dirname(__file__))
     filch_worker.functions.set(pickle.loads(settings))
     filch_main.restore({place: {name: (1, packed) for (at, name), packed in changed.items() if at == place} for place, _ in changed})
-    variables = pickle.loads(found)
+    try:
+        variables, anchor, homes = pickle.loads(found)
+        for name in homes.keys() & anchor.__globals__.keys():
+            if (value := getattr(importlib.import_module(homes[name]), name, None)) is not None:
+                anchor.__globals__[name] = value
+    except Exception as error:  # A pool would start this process again for ever.
+        variables = {name: functools.partial(refuse, name, "a global variable cannot be unpickled: %r" % error) for name in names}
     for name, own, _ in loggers:
         logging.getLogger(name).setLevel(own)
     # Loggers that write on the worker do so here, too, but only until the process gives them a handler.
@@ -103,7 +123,10 @@ def of_program(value, known) -> tuple | None:
         return filch_main.generator, (int.from_bytes(hashlib.blake2b(frozen.data, digest_size=16).digest(), "little"), frozen)
     if not isinstance(value, (type, types.FunctionType)) and type(value) not in known:
         try:
-            value.__reduce_ex__(4)
+            reduced = value.__reduce_ex__(4)
+            is_proxy = hasattr(type(value), "__getattr__") and not hasattr(type(value), "__del__")
+            if is_proxy and reduced[0] is copyreg.__newobj__ and len(reduced) > 2 and reduced[2] is not None:
+                hasattr(reduced[0](*reduced[1]), "__setstate__")  # Pickle asks so, and a proxy without its attributes fails.
         except Exception:  # Such as a connection that a function has opened. The process opens its own.
             return type(None), ()
     return filch_main.of_wrapper(value) or filch_main.of_declaration(value) or filch_main.of_attribute_dict(value) or filch_main.of_finalized(value)

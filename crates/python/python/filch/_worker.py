@@ -237,7 +237,10 @@ def set_logger(name: str, level: int, writes: bool) -> None:
     logger = logging.getLogger(name)
     logger.setLevel(level)
     loggers.setdefault(name)
-    if writes and not logger.hasHandlers():
+    above = logger
+    while above and all(isinstance(one, logging.NullHandler) for one in above.handlers):
+        above = above.propagate and above.parent
+    if writes and not above:
         loggers[name] = logging.StreamHandler()
         logger.addHandler(loggers[name])
 
@@ -285,7 +288,8 @@ def found(module: str) -> bool:
 
 def levels() -> dict:
     """Returns the levels of the loggers that have one, by their names."""
-    loggers = sys.modules["logging"].root.manager.loggerDict.copy() if "logging" in sys.modules else {}
+    root = getattr(sys.modules.get("logging"), "root", None)
+    loggers = {"": root, **root.manager.loggerDict} if root else {}
     return {name: logger.level for name, logger in loggers.items() if getattr(logger, "level", 0)}
 
 
@@ -438,9 +442,11 @@ class Functions:
             directory, self.first = os.getcwd(), first  # Its cells last as long as it does.
             caches, variables = {cache: cache.cache_info()[:2] for cache in filch_main.caches()}, dict(os.environ)
             filch_main.note_given()
+            for one in head["loggers"]:
+                set_logger(*one)
             references, logged_before = filch_main.references(), levels()
             finished(first, args, {})
-            self.levels = levels().items() - logged_before.items()
+            self.levels = levels().items() - {"": 30, **logged_before}.items()  # WARNING, if it is the first to import `logging`.
             filch_main.tell_of_copies(references)
             filch_main.tell_of_singletons()
             filch_main.note_made()
