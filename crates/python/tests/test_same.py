@@ -1951,34 +1951,29 @@ class Same(unittest.TestCase):
             def inner(): return [xml.etree.ElementTree.fromstring(text).tag for text in ["<a/>"]]
             def outer(make):
                 global kept; kept = make()
-                with multiprocessing.get_context("spawn").Pool(1) as pool:
-                    try: return pool.apply(inner)
-                    except TypeError as error: return "cannot be unpickled" in str(error)
+                with multiprocessing.get_context("spawn").Pool(1, inner) as pool: return pool.apply(inner)
             print(call(outer, tempfile.NamedTemporaryFile), call(outer, Odd))
         """
-        self.prints(text, "['a'] True\n")
+        self.prints(text, "['a'] ['a']\n")
+
+    def test_a_level_that_a_function_sets_outlasts_the_next_function(self):
+        text = """
+            import logging
+            logging.root.setLevel("ERROR")
+            print([call(lambda n=n: logging.basicConfig(level=20) or logging.root.level) for n in range(4)])
+        """
+        self.prints(text, "[20, 20, 20, 20]\n")
 
     def test_log_lines_arrive_without_basic_config(self):
         text = """
             import logging, quiet
             sys.stderr = sys.stdout
             logging.root.setLevel("INFO"), quiet.log.addHandler(logging.StreamHandler())
-            with Pool(1, initializer=quiet.work) as pool: pool.submit(quiet.work).result()
+            log = logging.getLogger("mine"); log.addHandler(logging.StreamHandler())
+            def load(): log.info("loads with %s", log.handlers)
+            with Pool(1, initializer=load) as pool: pool.submit(quiet.work).result()
         """
-        self.prints(text, "works\n" * 2)
-
-    def test_a_query_from_elsewhere_finds_present_values(self):
-        text = """
-            import types
-            sys.modules["pandas"] = types.ModuleType("pandas")
-            class Frame:
-                def query(self, rule): return sys._getframe(1).f_globals[rule[1:]]
-            def count(rule): return Frame().query(rule)
-            limit = 2
-            call(lambda: limit)
-            for limit in 2, 7: print(call(count, "@limit"))
-        """
-        self.prints(text, "2\n7\n")
+        self.prints(text, "loads with []\nworks\n")
 
     def test_to_poll_a_call_changes_nothing(self):
         text = """

@@ -166,11 +166,5 @@ def overlooked(code: types.CodeType) -> frozenset[str]:
     return frozenset(found)
 
 
-@functools.lru_cache(maxsize=4096)
-def evaluates(code: types.CodeType) -> bool:
-    """Whether a function may have pandas read the variables in a text that is made elsewhere, as with `df.query(rule)`."""
-    return any(name in one.co_names for one in (code, *inner(code)) for name in ("query", "eval"))
-
-
 def _quoted(code: types.CodeType) -> list[str]:
     return [name for text in code.co_consts if isinstance(text, str) and "@" in text for name in re.findall(r"@(\w+)", text)]

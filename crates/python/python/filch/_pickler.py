@@ -871,8 +871,7 @@ class Pickler(cloudpickle.Pickler):
         if space.variables.get(func.__qualname__) is func:
             values[func.__qualname__] = func
         named, unnamed = cloudpickle._extract_code_globals(func.__code__), _names.overlooked(func.__code__)
-        is_indirect = not _names.INDIRECT.isdisjoint(named) or "pandas" in sys.modules and _names.evaluates(func.__code__)
-        if space.own and is_indirect:  # It would find what other functions have brought, however old.
+        if space.own and not _names.INDIRECT.isdisjoint(named):  # It would find what other functions have brought, however old.
             unnamed |= self.uses.every(space.sent)
         for name in unnamed & space.variables.keys() - values.keys():
             values[name] = space.variables[name]

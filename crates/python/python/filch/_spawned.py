@@ -1,10 +1,10 @@
 """The main module of processes that a function starts with "spawn" or "forkserver", on its worker. It has what the worker has of the program."""
 
 import contextlib
-import copyreg
 import functools
 import hashlib
 import importlib.util
+import io
 import os
 import pickle
 import sys
@@ -91,20 +91,35 @@ def inherit(changed: dict, names: list, found: bytes, settings: bytes, level, lo
     filch_worker.functions.set(pickle.loads(settings))
     filch_main.restore({place: {name: (1, packed) for (at, name), packed in changed.items() if at == place} for place, _ in changed})
     try:
-        variables, anchor, homes = pickle.loads(found)
+        variables, anchor, homes = loads(found)
         for name in homes.keys() & anchor.__globals__.keys():
             if (value := getattr(importlib.import_module(homes[name]), name, None)) is not None:
                 anchor.__globals__[name] = value
     except Exception as error:  # A pool would start this process again for ever.
         variables = {name: functools.partial(refuse, name, "a global variable cannot be unpickled: %r" % error) for name in names}
-    for name, own, _ in loggers:
-        logging.getLogger(name).setLevel(own)
-    # Loggers that write on the worker do so here, too, but only until the process gives them a handler.
-    if (writers := [logging.Filter(name) for name, _, writes in loggers if writes]) and logging.lastResort:
-        logging.lastResort.setLevel(logging.NOTSET)
-        logging.lastResort.addFilter(lambda line: line.levelno >= logging.WARNING or any(one.filter(line) for one in writers))
+    filch_worker.log_without_handlers(loggers)
     filch_main.draw(zlib.crc32(repr((multiprocessing.current_process().name, multiprocessing.current_process()._identity)).encode()))
     return variables
+
+
+def loads(data: bytes):
+    """Unpickles the program. An object that cannot be made is `None`, or lacks its attributes: most processes never use it."""
+    with contextlib.suppress(Exception):
+        return pickle.loads(data)
+    reader = pickle._Unpickler(io.BytesIO(data))  # Only the one in Python has steps that can be replaced.
+
+    def reduce(_) -> None:
+        try:
+            reader.load_reduce()
+        except Exception:
+            reader.stack[-1] = None
+
+    def build(_) -> None:
+        with contextlib.suppress(Exception):
+            reader.load_build()
+
+    reader.dispatch = {**reader.dispatch, pickle.REDUCE[0]: reduce, pickle.BUILD[0]: build}
+    return reader.load()
 
 
 def refuse(name: str, why: str, /, *_, **__):
@@ -123,10 +138,7 @@ def of_program(value, known) -> tuple | None:
         return filch_main.generator, (int.from_bytes(hashlib.blake2b(frozen.data, digest_size=16).digest(), "little"), frozen)
     if not isinstance(value, (type, types.FunctionType)) and type(value) not in known:
         try:
-            reduced = value.__reduce_ex__(4)
-            is_proxy = hasattr(type(value), "__getattr__") and not hasattr(type(value), "__del__")
-            if is_proxy and reduced[0] is copyreg.__newobj__ and len(reduced) > 2 and reduced[2] is not None:
-                hasattr(reduced[0](*reduced[1]), "__setstate__")  # Pickle asks so, and a proxy without its attributes fails.
+            value.__reduce_ex__(4)
         except Exception:  # Such as a connection that a function has opened. The process opens its own.
             return type(None), ()
     return filch_main.of_wrapper(value) or filch_main.of_declaration(value) or filch_main.of_attribute_dict(value) or filch_main.of_finalized(value)

@@ -228,12 +228,19 @@ SETTINGS = {
 
 #: The loggers of the program by their names, each with the handler that stands for the program's, if it has one.
 loggers: dict = {}
+#: The level that the root logger was given last. What a function has made of it since stays: a second `basicConfig` would do nothing.
+root_level = None
 
 
 def set_logger(name: str, level: int, writes: bool) -> None:
     """Gives a logger the level that it has in the program. If it writes there, it writes to stderr here."""
     import logging
 
+    global root_level
+    if not name:
+        if level == root_level:
+            return
+        root_level = level
     logger = logging.getLogger(name)
     logger.setLevel(level)
     loggers.setdefault(name)
@@ -243,6 +250,16 @@ def set_logger(name: str, level: int, writes: bool) -> None:
     if writes and not above:
         loggers[name] = logging.StreamHandler()
         logger.addHandler(loggers[name])
+
+
+def log_without_handlers(wanted: list) -> None:
+    """Does what `set_logger` does, but so that `if not log.handlers:` still adds the real handler. A logger writes to stderr until then."""
+    for name, level, _ in wanted:
+        set_logger(name, level, False)
+    logging = sys.modules.get("logging")
+    if (writers := [logging.Filter(name) for name, _, writes in wanted if writes]) and logging.lastResort:
+        logging.lastResort.setLevel(logging.NOTSET)
+        logging.lastResort.addFilter(lambda line: line.levelno >= logging.WARNING or any(one.filter(line) for one in writers))
 
 
 def remove_handlers() -> None:
@@ -442,8 +459,7 @@ class Functions:
             directory, self.first = os.getcwd(), first  # Its cells last as long as it does.
             caches, variables = {cache: cache.cache_info()[:2] for cache in filch_main.caches()}, dict(os.environ)
             filch_main.note_given()
-            for one in head["loggers"]:
-                set_logger(*one)
+            log_without_handlers(head["loggers"])
             references, logged_before = filch_main.references(), levels()
             finished(first, args, {})
             self.levels = levels().items() - {"": 30, **logged_before}.items()  # WARNING, if it is the first to import `logging`.
