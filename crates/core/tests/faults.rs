@@ -7,7 +7,7 @@ use filch_core::io::Launch;
 use filch_types::limits::FAULT_BUDGET;
 use filch_types::ranges::Range;
 use filch_types::wire::JobState;
-use filch_types::{Cause, FactBody, JobId, Load, Outcome, TaskOutput};
+use filch_types::{Cause, FactBody, JobId, Load, NodeId, Outcome, TaskOutput};
 
 use crate::common::*;
 
@@ -17,7 +17,7 @@ fn fault() -> Outcome {
 
 /// Ends the next attempt like this, however long it takes to begin, and returns the node that made
 /// it.
-fn next(w: &mut World, outcome: Outcome) -> filch_types::NodeId {
+fn next(w: &mut World, outcome: Outcome) -> NodeId {
     for _ in 0..100 {
         if let Some((node, _)) = w.launched.front() {
             let node = *node;
@@ -87,18 +87,21 @@ fn faults_use_up_no_retries_and_hide_no_failure() {
     assert_eq!(cause(&w, job), Some(Cause::Exit(3)));
 }
 
-/// Returns nodes of which the last one is large and busy, and a job whose task has had faults on the others for so many seconds.
-fn beside_a_busy_node(small: u8, seconds: u64) -> (World, JobId, Launch) {
-    let mut w = World::new(small + 1, 1);
-    let large = small + 1;
-    for n in 1..=large {
-        let memory = if n == large { 16 << 30 } else { 1 << 30 };
-        w.input(id(n), Input::Load(Load { memory, ..Load::default() }));
+/// Returns nodes with so many GiB of memory, the long tasks that keep the last `busy` of them busy, and a job whose task has
+/// had faults on the others for so many seconds.
+fn beside_busy_nodes(
+    sizes: &[u64],
+    busy: u8,
+    seconds: u64,
+) -> (World, JobId, Vec<(NodeId, Launch)>) {
+    let last = sizes.len() as u8;
+    let mut w = World::new(last, 1);
+    for (n, gib) in (1..).zip(sizes) {
+        w.input(id(n), Input::Load(Load { memory: gib << 30, ..Load::default() }));
     }
     w.pass_ms(30_000);
-    w.submit(large, spec(1));
-    let (node, long) = w.launched.pop_front().unwrap();
-    assert_eq!(node, id(large));
+    (0..busy).for_each(|n| _ = w.submit(last - n, spec(1)));
+    let long = w.launched.drain(..).collect();
     let job = w.submit(1, spec(1));
     fault_for(&mut w, seconds);
     (w, job, long)
@@ -106,29 +109,39 @@ fn beside_a_busy_node(small: u8, seconds: u64) -> (World, JobId, Launch) {
 
 fn fault_for(w: &mut World, seconds: u64) {
     for _ in 0..seconds {
-        w.finish_one(1000, fault());
+        w.finish_one(
+            1000,
+            Outcome::Failed(Cause::Fault(Cause::NO_MEMORY.into()), TaskOutput::default()),
+        );
         w.pass_ms(1000);
     }
 }
 
+/// It waits for an equal one only with its last attempt, and goes to whichever is free first.
 #[test]
 fn a_task_that_is_too_large_for_the_idle_nodes_waits_for_a_busy_one() {
-    for small in [1, 6] {
-        let (mut w, job, long) = beside_a_busy_node(small, 2000);
-        assert_eq!(w.node(1).job(job).unwrap().faulted.map(|seen| seen.tries), Some(2));
-        w.launched.push_back((id(small + 1), long));
-        w.finish_one(1000, ok());
-        assert_eq!(next(&mut w, ok()), id(small + 1));
-        assert_eq!(w.node(1).job(job).unwrap().state, JobState::Succeeded);
+    let cases =
+        [(&[1, 9][..], 1, 2), (&[1, 1, 1, 1, 1, 1, 9], 1, 2), (&[1, 1], 1, 4), (&[1, 9, 9], 2, 2)];
+    for (sizes, busy, tries) in cases {
+        for first in 0..usize::from(busy) {
+            let (mut w, job, long) = beside_busy_nodes(sizes, busy, 2000);
+            assert_eq!(w.node(1).job(job).unwrap().faulted.map(|seen| seen.tries), Some(tries));
+            w.launched.push_back(long[first].clone());
+            w.finish_one(1000, ok());
+            assert_eq!(next(&mut w, ok()), long[first].0);
+            assert_eq!(w.node(1).job(job).unwrap().state, JobState::Succeeded);
+        }
     }
 }
 
 #[test]
-fn a_task_does_not_wait_for_a_node_that_has_gone() {
-    let (mut w, job, long) = beside_a_busy_node(2, 60);
+fn a_task_does_not_wait_for_a_node_that_is_smaller_or_has_gone() {
+    let (w, job, _) = beside_busy_nodes(&[2, 1], 1, 60);
+    assert_eq!(w.node(1).job(job).unwrap().state, JobState::Failed);
+    let (mut w, job, _) = beside_busy_nodes(&[1, 1, 9], 1, 60);
     w.kill(3);
     fault_for(&mut w, 120);
-    assert_eq!([job, long.job].map(|job| w.node(1).job(job).unwrap().state), [JobState::Failed; 2]);
+    assert_eq!(w.node(1).job(job).unwrap().state, JobState::Failed);
 }
 
 #[test]

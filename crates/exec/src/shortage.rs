@@ -5,15 +5,16 @@ use std::sync::Arc;
 use std::sync::mpsc::{Receiver, RecvTimeoutError};
 use std::time::Duration;
 
+use filch_types::Load;
+
 use crate::memory::{Memory, MemorySource};
 use crate::slot::Slot;
 
 /// Time between two looks while tasks run, while none does, and after a task was ended.
 const PAUSES: [Duration; 3] =
     [Duration::from_millis(100), Duration::from_secs(1), Duration::from_millis(500)];
-/// Limits of the memory that stays free, a sixteenth of all.
-const LEAST: u64 = 200 << 20;
-const MOST: u64 = 2 << 30;
+/// Bytes from which on a task is worth ending.
+const LARGE: u64 = 50 << 20;
 
 /// Looks after the memory until the other end of the channel is gone.
 pub(crate) fn watch(slots: &[Arc<Slot>], memory: &MemorySource, closed: &Receiver<()>) {
@@ -38,14 +39,14 @@ pub(crate) fn size(bytes: u64) -> String {
 
 /// Returns whether less memory is free than should be.
 fn is_short(Memory { all, free }: Memory) -> bool {
-    free < (all / 16).clamp(LEAST, MOST)
+    free < Load::memory_kept_free(all)
 }
 
 /// Ends the task that began last among those with much memory, and idle workers: they may keep a model. Returns false if none has much.
 fn end_one(slots: &[Arc<Slot>]) -> bool {
     let all: Vec<_> = slots.iter().filter_map(|slot| Some((slot, slot.weigh()?))).collect();
     let most = all.iter().map(|(_, (_, bytes))| *bytes).max().unwrap_or(0);
-    let large = all.into_iter().filter(|(_, (_, bytes))| *bytes >= (most / 2).max(LEAST / 4));
+    let large = all.into_iter().filter(|(_, (_, bytes))| *bytes >= (most / 2).max(LARGE));
     let Some((last, (_, bytes))) = large.max_by_key(|(_, (began, _))| *began) else { return false };
     slots.iter().for_each(|slot| slot.shed());
     last.outgrows(bytes);

@@ -182,6 +182,9 @@ pub enum Cause {
 }
 
 impl Cause {
+    /// Beginning of the reason of a fault for want of memory. Stewards look for it.
+    pub const NO_MEMORY: &str = "the machine had no memory left";
+
     /// Returns the exit code of `filch run`: the task's own code, 128+n for a signal, 124 for a
     /// time limit, 1 for a function's error or a missing output, 125 for all others. It is never 0.
     pub fn exit_code(&self) -> u8 {

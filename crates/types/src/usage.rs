@@ -163,6 +163,11 @@ impl Load {
         (disk / 10).min(1 << 30)
     }
 
+    /// Returns the bytes that a node keeps free of so much memory by ending tasks: a sixteenth, from 200 MiB to 2 GiB.
+    pub fn memory_kept_free(memory: u64) -> u64 {
+        (memory / 16).clamp(200 << 20, 2 << 30)
+    }
+
     /// Number of free bytes below which a disk counts as full.
     pub const LEAST: u64 = 1 << 20;
 }

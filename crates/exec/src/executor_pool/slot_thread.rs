@@ -178,7 +178,7 @@ impl SlotThread {
     fn unless_outgrown(&self, verdict: Verdict, step: &Step, used: &mut Usage) -> Verdict {
         let Some(bytes) = self.slot.outgrown() else { return verdict };
         used.memory_kib = used.memory_kib.max(bytes >> 10);
-        let why = format!("the machine had no memory left, and this task took {}", size(bytes));
+        let why = format!("{}, and this task took {}", filch_types::Cause::NO_MEMORY, size(bytes));
         Stop::after_start(Fault::once(why), step).verdict(&step.program)
     }
 

@@ -44,6 +44,8 @@ pub async fn waits(app: &App, view: &JobView) -> Result<Vec<Wait>, Fail> {
 /// Returns the reason why tasks that nothing else holds up do not start.
 async fn slot(app: &App, view: &JobView, waits: &Waits) -> Result<WaitsFor, Fail> {
     let peers = app.driver.read(|n| n.peers()).await?.into_iter();
+    let is_any_busy = peers.as_slice().iter().any(|p| p.alive && p.slots > 0 && p.idle == 0)
+        || !app.exec.running().is_empty();
     let mut free: Vec<NodeId> =
         peers.filter(|p| p.alive && !p.draining && p.idle > 0).map(|p| p.id).collect();
     if app.exec.running().len() < usize::from(app.config.slots) && !app.down.asked() {
@@ -60,6 +62,9 @@ async fn slot(app: &App, view: &JobView, waits: &Waits) -> Result<WaitsFor, Fail
     Ok(match free.is_empty() {
         false if free.iter().all(is_excluded) => WaitsFor::OtherNode,
         false if delay_ms > 0 => WaitsFor::Delay { ms: delay_ms },
+        false if view.faulted.as_ref().is_some_and(|f| f.tries > 1) && is_any_busy => {
+            WaitsFor::OtherNode
+        }
         _ => WaitsFor::Slot { ahead: waits.ahead as u64 },
     })
 }

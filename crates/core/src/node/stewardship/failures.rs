@@ -133,9 +133,8 @@ impl Job {
                         let fold = self.facts.fold();
                         for again in fold.done().gaps(run.range()) {
                             s.exclusions.avoid(again, fact.by, now);
-                            if matches!(cause, Cause::Fault(_)) {
-                                let note = |(task, count)| s.faults.note(task, fact.by, count, now);
-                                fold.faults_in(again).for_each(note);
+                            if let Cause::Fault(why) = cause {
+                                s.faults.note(again, fact.by, why, fold, now);
                             }
                         }
                     }

@@ -215,7 +215,15 @@ impl Job {
         let Some(s) = self.stewardship.steward.as_ref() else {
             return Vec::new();
         };
-        let others = s.leased.richest().filter(|(n, _)| *n != except && cx.alive(*n));
+        // A worker does not know which of its tasks the thief must not have.
+        let kept = [self.faulted_kept_from(except, cx), self.isolated_from(except)].concat();
+        let runs =
+            |n: &NodeId, r: Range| s.workers.get(n).is_some_and(|w| w.running.contains(r.lo));
+        let held = kept.into_iter().flat_map(|r| s.leased.overlapping(r));
+        let spared: Vec<NodeId> =
+            held.filter(|(r, (n, _))| !runs(n, *r)).map(|(_, (n, _))| *n).collect();
+        let may = |n: &NodeId| *n != except && cx.alive(*n) && !spared.contains(n);
+        let others = s.leased.richest().filter(|(n, _)| may(n));
         let rich: Vec<(NodeId, u32)> =
             others.map(|(n, queued)| (n, queued as u32)).take(4).collect();
         if rich.is_empty() { self.part_victims(except, cx) } else { rich }
@@ -260,10 +268,7 @@ impl Job {
                 Some((r, _)) => (Range::new(first.lo, r.lo), 0),
                 None => (first, 0),
             };
-            // A worker does not know who must not steal it.
-            let stays = s.faults.restrict(r) || s.suspects.is_isolated(r.lo, self.facts.fold());
-            let hops = if stays { limits::MAX_HOPS } else { 0 };
-            let tag = Tag { attempt: s.epoch.attempt(n + 1), hops, kind };
+            let tag = Tag { attempt: s.epoch.attempt(n + 1), hops: 0, kind };
             s.pool.remove(r);
             s.tries.insert(r, n + 1);
             s.leased.insert(r, to, tag);

@@ -98,7 +98,7 @@ impl Suspects {
     }
     /// Returns whether a task must not run beside other suspects: two nodes were lost with it, and one more for each retry.
     /// The facts lack a first loss that came before any heartbeat.
-    pub fn is_isolated(&self, task: u32, fold: &Fold) -> bool {
+    fn is_isolated(&self, task: u32, fold: &Fold) -> bool {
         let losses = |s: &Suspect| fold.losses(task).max(2 * u32::from(s.is_repeat));
         self.0.get(task).is_some_and(|s| losses(s) >= 2 + u32::from(fold.retries_of(task)))
     }
@@ -140,24 +140,29 @@ impl Job {
     /// Returns the suspects that `to` must not get now, which has so many idle slots. The steward itself gets none while another node does nothing:
     /// what it knows would end with it.
     pub(super) fn suspects_kept_from(&self, to: NodeId, idle: u16, cx: &Cx) -> Vec<Range> {
-        let steward = self.stewardship.steward().filter(|s| !s.suspects.is_empty());
-        let Some(Steward { suspects, leased, .. }) = steward else { return Vec::new() };
-        let fold = self.facts.fold();
-        let mut held = leased.held_by(to);
-        held.retain(|(_, tag)| tag.kind == LeaseKind::Alone);
-        if held.iter().any(|(r, _)| suspects.is_isolated(r.lo, fold)) {
-            return suspects.iter().collect();
-        }
+        let suspects = self.stewardship.steward().map(|s| &s.suspects).filter(|s| !s.is_empty());
+        let Some(suspects) = suspects else { return Vec::new() };
         let rests = |n: &NodeId, idle: u16| usize::from(idle) >= cx.slots_of(*n);
         let other =
             |n: &NodeId| cx.peers.get(n).is_some_and(|p| p.is_usable() && rests(n, p.idle()));
         let free = rests(&to, idle) && (to != cx.me || !self.another_runs(other, cx));
-        let mut kept = suspects.kept_from(to, free, cx.now, |n| cx.alive(n));
-        if !held.is_empty() {
+        [suspects.kept_from(to, free, cx.now, |n| cx.alive(n)), self.isolated_from(to)].concat()
+    }
+
+    /// Returns the suspects that must not run beside those that `to` holds.
+    pub(super) fn isolated_from(&self, to: NodeId) -> Vec<Range> {
+        let steward = self.stewardship.steward().filter(|s| !s.suspects.is_empty());
+        let Some(Steward { suspects, leased, .. }) = steward else { return Vec::new() };
+        let (fold, mut held) = (self.facts.fold(), leased.held_by(to));
+        held.retain(|(_, tag)| tag.kind == LeaseKind::Alone);
+        if held.is_empty() {
+            Vec::new()
+        } else if held.iter().any(|(r, _)| suspects.is_isolated(r.lo, fold)) {
+            suspects.iter().collect()
+        } else {
             let isolated = fold.lost_tasks().filter(|task| suspects.is_isolated(*task, fold));
-            kept.extend(isolated.map(|task| Range::new(task, task + 1)));
+            isolated.map(|task| Range::new(task, task + 1)).collect()
         }
-        kept
     }
 
     /// Suspects what the last steward may have begun itself, if that one has died: the first of the tasks that nobody holds.

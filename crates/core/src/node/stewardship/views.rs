@@ -48,7 +48,7 @@ impl Job {
             !kept.is_empty() && s.pool.iter().all(|r| kept.gaps(r).is_empty())
         };
         let choosy = self.manifest.spec.steps.iter().any(Step::is_choosy);
-        let some = choosy || !s.suspects.is_empty() || s.pool.iter().any(|r| s.faults.restrict(r));
+        let some = choosy || !s.suspects.is_empty() || !s.faults.is_empty();
         let all = cx.peers.iter().map(|(n, _)| *n).chain([cx.me]).filter(|_| some);
         let kept_out = s.exclusions.excluded().into_keys().chain(all).filter(nothing).collect();
         let told = s.workers.iter().flat_map(|(n, w)| w.running.iter().map(move |r| (r, *n)));

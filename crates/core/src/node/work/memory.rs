@@ -5,7 +5,7 @@ use std::borrow::Cow;
 use std::collections::BTreeMap;
 
 use filch_types::manifest::Step;
-use filch_types::{Resources, ResultRun};
+use filch_types::{Load, Resources, ResultRun};
 
 use super::faults::fault;
 use crate::node::cx::Cx;
@@ -43,13 +43,21 @@ impl Job {
         let more = match self.work.memory.get(&n).filter(|_| said.memory == 0) {
             Some(Takes::TooMuch) => Resources { cpus: cx.slots.has().cpus, ..said.clone() },
             Some(Takes::AtMost(bytes)) if is_much(*bytes, cx) => {
-                let most = cx.slots.has().memory.saturating_sub(cx.memory_of_others());
-                Resources { memory: (bytes + bytes / 10).min(most), ..said.clone() }
+                let memory = with_margin(*bytes, cx.slots.has().memory, cx.memory_of_others());
+                Resources { memory, ..said.clone() }
             }
             _ => return Cow::Borrowed(said),
         };
         Cow::Owned(more)
     }
+}
+
+/// Returns the memory to set aside for a task that takes so many bytes: a tenth more, or its share of what the node keeps free.
+fn with_margin(bytes: u64, all: u64, of_others: u64) -> u64 {
+    let most = all.saturating_sub(of_others);
+    let usable = most.saturating_sub(Load::memory_kept_free(all)).max(1);
+    let share = u128::from(bytes) * u128::from(most) / u128::from(usable);
+    u64::try_from(share).unwrap_or(most).max(bytes + bytes / 10).min(most)
 }
 
 /// Returns what the end of a task shows of its step, if it shows anything. `ended` says whether it was a fault of the node, and whether it was a
@@ -72,6 +80,12 @@ fn is_much(bytes: u64, cx: &Cx) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn no_more_tasks_start_than_fit_beside_what_stays_free() {
+        let at_once = |task: u64, all: u64| (all << 20) / with_margin(task << 20, all << 20, 0);
+        assert_eq!([at_once(330, 800), at_once(330, 100), at_once(1000, 16_000)], [1, 1, 14]);
+    }
 
     #[test]
     fn only_what_a_task_took_says_what_others_need() {
