@@ -1983,10 +1983,10 @@ class Same(unittest.TestCase):
             async def poll():
                 with contextlib.suppress(asyncio.TimeoutError): await asyncio.wait_for(first, 0.01)
                 return len(first.future._done_callbacks)
-            print(asyncio.run(poll()) == asyncio.run(poll()), repr(later.logs()), "is being sent" in repr(later))
+            print(asyncio.run(poll()) == asyncio.run(poll()), "is being sent" in repr(later))
             later.cancel(), first.cancel()
         """
-        self.prints(text, "True '' True\n")
+        self.prints(text, "True True\n")
 
     def test_a_returned_directory_with_a_pipe_is_an_error(self):
         text = """

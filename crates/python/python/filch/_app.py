@@ -680,10 +680,6 @@ class AsyncResult(Generic[R]):
 
     def logs(self, stderr: bool = False) -> str:
         """What the function has printed so far."""
-        call = self._call
-        if call and not (call.job or call.lost or call.future.done()):  # To send it now would make it wait for more than its arguments.
-            _session.let_results_come(call.future)
-            return ""
         return self._ask(self._app.session.native.logs, stderr).decode(errors="replace")
 
     def _ask(self, request: Callable[..., T], *more: Any) -> T:
