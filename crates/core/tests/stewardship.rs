@@ -182,6 +182,8 @@ fn what_nobody_held_when_a_steward_went_down_is_granted_by_the_next_one_at_once(
         assert!(granted(&mut a, 3, job).is_empty(), "no stewardship without its round on disk");
         a.commit_all(&out);
         a.give(handover);
+        assert!(granted(&mut a, 3, job).is_empty(), "one that stays still runs them");
+        a.drains(1);
         let got: Vec<Range> = granted(&mut a, 3, job).iter().collect();
         assert_eq!(
             got,
@@ -199,6 +201,7 @@ fn what_nobody_held_when_a_steward_went_down_is_granted_by_the_next_one_at_once(
 fn s11_what_somebody_runs_while_the_next_steward_listens_stays_with_it() {
     let epoch = Epoch::new(2, &StoreId([1; 16]));
     let (mut a, job) = member(&[4, 2, 1, 3]);
+    a.drains(1);
     a.give(Input::Message(id(1), Message::Handover { job, epoch, free: vec![Range::new(0, 2)] }));
     let (_, out) = inquires(&mut a, 1, job, epoch);
     a.commit_all(&out);
@@ -220,6 +223,7 @@ fn s11_what_somebody_runs_while_the_next_steward_listens_stays_with_it() {
 fn a_handover_says_nothing_once_somebody_else_has_been_steward() {
     let (mut a, job) = member(&[4, 2, 1, 3]);
     let epoch = Epoch::new(1, &StoreId([3; 16]));
+    a.drains(3);
     a.give(Input::Message(id(3), Message::Handover { job, epoch, free: vec![Range::new(0, 5)] }));
     let (_, out) = inquires(&mut a, 1, job, epoch);
     a.commit_all(&out);

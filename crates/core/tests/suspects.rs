@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use filch_core::io::Launch;
+use filch_core::view::Role;
 use filch_types::ranges::Range;
 use filch_types::wire::{JobState, Unfinished};
 use filch_types::{JobId, NodeId};
@@ -50,11 +51,9 @@ fn run(w: &mut World, job: JobId, poison: u32, slots: u16, back: Option<u64>) ->
 
 /// Checks that this task alone failed, as the nodes see it that are left.
 fn failed_alone(w: &World, job: JobId, task: u32) {
-    let left = w
-        .nodes
-        .iter()
-        .find(|(id, n)| !w.down.contains(id) && n.job(job).unwrap().counts.failed > 0);
-    let node = left.expect("it failed").1;
+    let keeps = |n: &filch_core::Node| n.job(job).is_some_and(|v| v.role == Role::Replica);
+    let left = w.nodes.iter().find(|(id, n)| !w.down.contains(id) && keeps(n));
+    let node = left.expect("a keeper is left").1;
     let counts = node.job(job).unwrap().counts;
     assert_eq!((counts.failed, counts.succeeded), (1, counts.total - 1));
     let winner = node.winners(job, Range::new(task, task + 1), 1);
@@ -119,18 +118,16 @@ fn suspects_of_two_jobs_share_a_node_only_if_no_other_one_is_idle() {
     }
 }
 
-#[test]
-fn among_long_tasks_on_busy_nodes_it_costs_three_nodes_and_no_other_task() {
-    let mut w = World::with_slots(&[0, 4, 4, 4, 4, 4]);
-    let job = w.submit(1, spec(20));
+/// Runs a job in which task `poison` ends its node after some seconds. The others take long, and longer on each further node.
+fn run_long(w: &mut World, poison: u32, after: u64) {
     let mut running: Vec<(u64, NodeId, Launch)> = Vec::new();
-    for now in 0..400 {
+    for now in 0..500 {
         for (node, launch) in std::mem::take(&mut w.launched) {
-            let takes = if launch.tasks.lo == 1 { 4 } else { 8 * u64::from(node.0[0]) };
+            let takes = if launch.tasks.lo == poison { after } else { 8 * u64::from(node.0[0]) };
             running.push((now + takes, node, launch));
         }
         for (_, node, launch) in running.extract_if(.., |(end, ..)| *end <= now) {
-            if launch.tasks.lo == 1 {
+            if launch.tasks.lo == poison {
                 w.kill(node.0[0]);
             } else if !w.down.contains(&node) {
                 w.launched.push_front((node, launch));
@@ -139,6 +136,24 @@ fn among_long_tasks_on_busy_nodes_it_costs_three_nodes_and_no_other_task() {
         }
         w.pass_ms(1000);
     }
-    assert!(w.down.len() <= 3, "{:?}", w.down);
-    failed_alone(&w, job, 1);
+}
+
+#[test]
+fn among_long_tasks_on_busy_nodes_it_costs_three_nodes_and_no_other_task() {
+    let clusters: [(&[u16], u32); 5] = [
+        (&[0, 4, 4, 4, 4, 4], 20),
+        (&[4; 5], 20),
+        (&[4; 6], 50),
+        (&[1; 6], 20),
+        (&[16, 2, 2, 1, 8], 60),
+    ];
+    for (slots, tasks) in clusters {
+        for (poison, after) in (0..tasks).step_by(2).flat_map(|i| [(i, 0), (i, 20), (i, 60)]) {
+            let mut w = World::with_slots(slots);
+            let job = w.submit(1, spec(tasks));
+            run_long(&mut w, poison, after);
+            assert!(w.down.len() <= 3, "{slots:?}, task {poison} after {after} s: {:?}", w.down);
+            failed_alone(&w, job, poison);
+        }
+    }
 }

@@ -381,13 +381,14 @@ pub enum Message {
         parts: Vec<GivenPart>,
     },
     /// Reports that a steward stepped down in an orderly way, so that the next one may grant
-    /// these tasks at once.
+    /// these tasks at once. From a steward that is not draining, they are those that it runs
+    /// although a node was lost with them.
     Handover {
         /// The job.
         job: JobId,
         /// The epoch of the steward that left.
         epoch: Epoch,
-        /// Tasks that no node held when the steward left.
+        /// Tasks that no node holds once the steward is gone.
         free: Vec<Range>,
     },
     /// The sender needed the room of this job, which has ended, and keeps it no longer.

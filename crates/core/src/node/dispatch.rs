@@ -38,7 +38,7 @@ impl Node {
                 self.at(job, |job, cx| job.on_gift(from, epoch, runs, parts, cx));
             }
             Message::Handover { job, epoch, free } => {
-                self.at(job, |job, cx| job.on_handover(epoch, free, cx));
+                self.at(job, |job, cx| job.on_handover(from, epoch, free, cx));
             }
             Message::Announce(list) => {
                 for s in list.into_iter().take(256) {

@@ -42,6 +42,8 @@ impl Job {
         self.choose_steward(cx);
         self.copies_changed(cx);
         self.charge_unfinished(p, cx);
+        // A handover may overtake the hello that says that its sender drains.
+        self.take_over(cx);
     }
 
     fn peer_died(&mut self, p: NodeId, cx: &mut Cx) {

@@ -52,6 +52,13 @@ impl Alone {
     }
     pub fn peer_named(&mut self, n: u8, name: String) {
         self.give(Input::PeerUp(id(n)));
+        self.hello(n, name, false);
+    }
+    /// Has a peer say that it goes down.
+    pub fn drains(&mut self, n: u8) {
+        self.hello(n, format!("n{n}"), true);
+    }
+    fn hello(&mut self, n: u8, name: String, draining: bool) {
         let hello = Hello {
             store: StoreId([n; 16]),
             machine: MachineId([n; 16]),
@@ -60,7 +67,7 @@ impl Alone {
             slots: 2,
             capabilities: vec!["handler:noop".into(), "divisible:x".into()],
             has: Default::default(),
-            draining: false,
+            draining,
             unfinished: vec![],
         };
         self.ask(n, Request::Hello(hello));

@@ -362,6 +362,11 @@ impl Cx {
         }
     }
 
+    /// Returns whether the process of a lost node has ended, as far as that shows: one that sleeps keeps its connection.
+    pub(super) fn has_ended(&self, n: NodeId) -> bool {
+        self.peers.get(&n).is_some_and(|p| !p.is_connected())
+    }
+
     /// Returns whether a node goes down in an orderly way.
     pub(super) fn drains(&self, n: NodeId) -> bool {
         if n == self.me {

@@ -73,9 +73,9 @@ impl Tried {
 
 /// Tasks with faults that have not ended.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Faults(BTreeMap<u32, Tried>);
+pub(crate) struct FaultedTasks(BTreeMap<u32, Tried>);
 
-impl Faults {
+impl FaultedTasks {
     /// Returns whether there are none.
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()

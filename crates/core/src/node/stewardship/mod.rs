@@ -29,7 +29,7 @@ pub(super) use announce::program;
 
 pub(crate) use eligibility::{is_able, needs};
 use exclusions::Exclusions;
-use faults::Faults;
+use faults::FaultedTasks;
 use job_limits::RateLimit;
 pub(crate) use job_limits::SharedLimits;
 use leases::Leases;
@@ -56,8 +56,8 @@ pub(crate) struct Stewardship {
     round: u32,
     /// State of the steward, if this node is it.
     steward: Option<Steward>,
-    /// Tasks that nobody held when the steward of this epoch left.
-    handed: Option<(Epoch, RangeSet)>,
+    /// What a steward last said of the time after it.
+    handed: Option<handover::Handed>,
     /// How long tasks of the job take.
     pace: TaskTimes,
 }
@@ -97,7 +97,7 @@ pub(crate) struct Steward {
     /// Tasks that a node was lost with.
     suspects: Suspects,
     /// Tasks that came to nothing by faults of their nodes.
-    faults: Faults,
+    faults: FaultedTasks,
     /// Limits on the tasks that start.
     rate_limit: RateLimit,
     /// Which nodes have which large files.

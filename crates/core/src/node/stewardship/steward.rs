@@ -11,7 +11,7 @@ use filch_types::{Epoch, NodeId, ResultRun, Timestamp, limits};
 
 use super::Steward;
 use super::exclusions::Exclusions;
-use super::faults::Faults;
+use super::faults::FaultedTasks;
 use super::job_limits::RateLimit;
 use super::leases::Leases;
 use super::locality::Locality;
@@ -59,7 +59,7 @@ impl Steward {
             speculation: Speculation::default(),
             exclusions: Exclusions::default(),
             suspects: Suspects::default(),
-            faults: Faults::default(),
+            faults: FaultedTasks::default(),
             rate_limit: RateLimit::default(),
             locality: Locality::default(),
         }
@@ -216,7 +216,7 @@ impl Job {
             return Vec::new();
         };
         // A worker does not know which of its tasks the thief must not have.
-        let kept = [self.faulted_kept_from(except, cx), self.isolated_from(except)].concat();
+        let kept = [self.faulted_kept_from(except, cx), self.isolated_from(except, cx)].concat();
         let runs =
             |n: &NodeId, r: Range| s.workers.get(n).is_some_and(|w| w.running.contains(r.lo));
         let held = kept.into_iter().flat_map(|r| s.leased.overlapping(r));
@@ -374,8 +374,7 @@ impl Job {
         held.retain(|(r, _)| !self.facts.fold().tree().divisible(r.lo));
         let (all, lost) = s.take_back(w, &lease.running, self.facts.fold());
         if !cx.drains(w) {
-            let ended = cx.peers.get(&w).is_some_and(|p| !p.is_connected());
-            s.suspects.lost(w, &held, &lease.running, ended, cx.now);
+            s.suspects.lost(w, &held, &lease.running, cx.has_ended(w), cx.now);
         }
         if all == 0 && lost.is_empty() {
             return;

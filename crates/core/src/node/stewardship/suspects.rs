@@ -3,9 +3,9 @@
 //! unless its job allows retries: each of them is worth one more node.
 //!
 //! Most nodes are lost for other reasons, with many tasks. So suspects that find no idle node may run together, but only once: after
-//! that, each is isolated from the others of its job.
+//! that, each is isolated from the others of its job, and from the steward.
 //!
-//! Soft state of a steward. What it does not know costs another node.
+//! Soft state of a steward. The next one learns from the facts, and from what this one has said of its own tasks (`handover.rs`).
 
 use filch_types::ranges::{Range, RangeMap, RangeSet};
 use filch_types::time::Span;
@@ -16,10 +16,11 @@ use super::Steward;
 use crate::node::cx::Cx;
 use crate::node::facts::Fold;
 use crate::node::job::{Job, Tag};
+use crate::node::peers::Peer;
 
 /// Time for which a suspect waits for a node that does nothing else.
 pub(crate) const ALONE: Span = Span::secs(5);
-/// Time for which a task that ended two nodes waits for one of them.
+/// Time for which a task that ended two nodes waits for one of them, and one that may have for any node but the steward.
 const BACK: Span = Span::secs(30);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -44,6 +45,17 @@ impl Suspect {
     fn any_is(&self, alive: impl Fn(NodeId) -> bool) -> bool {
         [self.first, self.second].into_iter().flatten().any(alive)
     }
+}
+
+/// What would be lost with a node that asks for suspects.
+#[derive(Clone, Copy)]
+enum Claimer {
+    /// Nothing: it does nothing else.
+    Idle,
+    /// Other tasks.
+    Busy,
+    /// A copy of the job, and what it knows of suspects, while another node could run them.
+    Steward,
 }
 
 /// See the module.
@@ -102,22 +114,32 @@ impl Suspects {
         let losses = |s: &Suspect| fold.losses(task).max(2 * u32::from(s.is_repeat));
         self.0.get(task).is_some_and(|s| losses(s) >= 2 + u32::from(fold.retries_of(task)))
     }
+    /// Returns the tasks that are isolated, some of them twice.
+    fn isolated<'a>(&'a self, fold: &'a Fold) -> impl Iterator<Item = u32> + 'a {
+        let repeats = self.0.iter().filter(|(_, s)| s.is_repeat).flat_map(|(r, _)| r.lo..r.hi);
+        fold.lost_tasks().chain(repeats).filter(|task| self.is_isolated(*task, fold))
+    }
     /// Forgets tasks that have ended.
     pub fn ended(&mut self, r: Range) {
         self.0.remove(r);
     }
-    /// Returns the suspects that `to` must not get now. `free` says whether it does nothing else.
+    /// Returns the suspects that `to` must not get now.
     fn kept_from(
         &self,
         to: NodeId,
-        free: bool,
+        claimer: Claimer,
         now: Timestamp,
         alive: impl Fn(NodeId) -> bool,
     ) -> Vec<Range> {
         let may = |s: &Suspect| {
             let waited = now.since(s.since);
             let waits_for_them = s.second.is_some() && (waited < BACK || !s.any_is(&alive));
-            if waits_for_them { s.is_of(&to) } else { free || waited >= ALONE }
+            match claimer {
+                _ if waits_for_them => s.is_of(&to),
+                Claimer::Idle => true,
+                Claimer::Steward if s.is_repeat => waited >= BACK,
+                Claimer::Steward | Claimer::Busy => waited >= ALONE,
+            }
         };
         self.0.iter().filter(|(_, s)| !may(s)).map(|(r, _)| r).collect()
     }
@@ -137,48 +159,61 @@ impl Suspects {
 }
 
 impl Job {
-    /// Returns the suspects that `to` must not get now, which has so many idle slots. The steward itself gets none while another node does nothing:
-    /// what it knows would end with it.
+    /// Returns the suspects that `to` must not get now, which has so many idle slots.
     pub(super) fn suspects_kept_from(&self, to: NodeId, idle: u16, cx: &Cx) -> Vec<Range> {
         let suspects = self.stewardship.steward().map(|s| &s.suspects).filter(|s| !s.is_empty());
         let Some(suspects) = suspects else { return Vec::new() };
-        let rests = |n: &NodeId, idle: u16| usize::from(idle) >= cx.slots_of(*n);
-        let other =
-            |n: &NodeId| cx.peers.get(n).is_some_and(|p| p.is_usable() && rests(n, p.idle()));
-        let free = rests(&to, idle) && (to != cx.me || !self.another_runs(other, cx));
-        [suspects.kept_from(to, free, cx.now, |n| cx.alive(n)), self.isolated_from(to)].concat()
+        let other = |n: &NodeId| cx.peers.get(n).is_some_and(Peer::is_usable);
+        let claimer = if to == cx.me && self.another_runs(other, cx) {
+            Claimer::Steward
+        } else if usize::from(idle) >= cx.slots_of(to) {
+            Claimer::Idle
+        } else {
+            Claimer::Busy
+        };
+        [suspects.kept_from(to, claimer, cx.now, |n| cx.alive(n)), self.isolated_from(to, cx)]
+            .concat()
     }
 
-    /// Returns the suspects that must not run beside those that `to` holds.
-    pub(super) fn isolated_from(&self, to: NodeId) -> Vec<Range> {
+    /// Returns the suspects that must not run beside those that `to` holds. The steward leaves isolated ones to the other workers as long as
+    /// there are any: it may be the last node that keeps the job.
+    pub(super) fn isolated_from(&self, to: NodeId, cx: &Cx) -> Vec<Range> {
         let steward = self.stewardship.steward().filter(|s| !s.suspects.is_empty());
-        let Some(Steward { suspects, leased, .. }) = steward else { return Vec::new() };
+        let Some(Steward { suspects, leased, workers, .. }) = steward else { return Vec::new() };
         let (fold, mut held) = (self.facts.fold(), leased.held_by(to));
         held.retain(|(_, tag)| tag.kind == LeaseKind::Alone);
-        if held.is_empty() {
-            Vec::new()
-        } else if held.iter().any(|(r, _)| suspects.is_isolated(r.lo, fold)) {
+        if held.iter().any(|(r, _)| suspects.is_isolated(r.lo, fold)) {
             suspects.iter().collect()
+        } else if !held.is_empty() || (to == cx.me && workers.keys().any(|n| *n != to)) {
+            suspects.isolated(fold).map(|task| Range::new(task, task + 1)).collect()
         } else {
-            let isolated = fold.lost_tasks().filter(|task| suspects.is_isolated(*task, fold));
-            isolated.map(|task| Range::new(task, task + 1)).collect()
+            Vec::new()
         }
     }
 
-    /// Suspects what the last steward may have begun itself, if that one has died: the first of the tasks that nobody holds.
+    /// Suspects what the last steward may have begun itself, if that one has died: the first of the tasks that nobody holds, and once more
+    /// the suspects that it has named.
     pub(super) fn suspect_last_steward(&mut self, cx: &Cx) {
         let Some(s) = self.stewardship.steward.as_mut() else { return };
         let Some(last) = s.before.take().filter(|n| !cx.alive(*n)) else { return };
         let mut pool = s.pool.clone();
         let step = pool.iter().next().and_then(|r| self.manifest.spec.locate(r.lo));
         let median = step.and_then(|(n, ..)| self.stewardship.pace.median(n)).unwrap_or(u64::MAX);
-        let ahead = (cx.cfg.timing.ahead.0 / median.max(1)).max(1);
+        // One more for each slot may have ended, with its result still on that node.
+        let ahead = (cx.cfg.timing.ahead.0 / median.max(1)).max(1) + 1;
         let mut left = (cx.slots_of(last) as u64).saturating_mul(ahead).min(pool.len()) as u32;
         while let Some(r) = pool.take_front(left) {
             left -= r.len();
             if !self.facts.fold().tree().divisible(r.lo) {
                 s.suspects.0.insert(r, Suspect::new(cx.now, Some(last)));
             }
+        }
+        let named = self.stewardship.handed.take().filter(|h| h.epoch == s.after);
+        let named = named.iter().flat_map(|h| h.free.iter());
+        let open = named.flat_map(|r| s.pool.overlapping(r)).flat_map(|r| r.lo..r.hi);
+        let again = Suspect { is_repeat: cx.has_ended(last), ..Suspect::new(cx.now, Some(last)) };
+        for task in open.take(cx.slots_of(last)) {
+            s.suspects.0.insert(Range::new(task, task + 1), again);
         }
     }
 
@@ -222,9 +257,9 @@ mod tests {
     #[test]
     fn suspects_go_to_nodes_that_do_nothing_else_or_wait_a_little() {
         let mut s = after_a_loss();
-        assert!(s.kept_from(node(2), true, NOW, |_| false).is_empty());
-        assert_eq!(s.kept_from(node(2), false, NOW, |_| false), [Range::new(0, 10)]);
-        assert!(s.kept_from(node(2), false, NOW + ALONE, |_| false).is_empty());
+        assert!(s.kept_from(node(2), Claimer::Idle, NOW, |_| false).is_empty());
+        assert_eq!(s.kept_from(node(2), Claimer::Busy, NOW, |_| false), [Range::new(0, 10)]);
+        assert!(s.kept_from(node(2), Claimer::Busy, NOW + ALONE, |_| false).is_empty());
         s.returned(node(1), &RangeSet::from_range(one(4)));
         assert_eq!(s.iter().collect::<Vec<_>>(), [one(4)], "it says what it executed");
         s.returned(node(1), &RangeSet::default());
@@ -235,14 +270,14 @@ mod tests {
     fn a_task_that_ended_two_nodes_costs_no_third_one() {
         let mut s = after_a_loss();
         lose(&mut s, 2, &[4], NOW);
-        assert_eq!(s.kept_from(node(3), true, NOW, |_| false), [one(4)]);
-        assert!(s.kept_from(node(1), true, NOW, |_| false).is_empty(), "it is back");
+        assert_eq!(s.kept_from(node(3), Claimer::Idle, NOW, |_| false), [one(4)]);
+        assert!(s.kept_from(node(1), Claimer::Idle, NOW, |_| false).is_empty(), "it is back");
         let later = NOW + BACK;
         assert!(s.hopeless(NOW, |_| false).is_empty());
         assert_eq!(s.hopeless(later, |_| false), [4]);
         assert!(s.hopeless(later, |n| n == node(2)).is_empty());
         assert!(
-            s.kept_from(node(3), true, later, |n| n == node(2)).is_empty(),
+            s.kept_from(node(3), Claimer::Idle, later, |n| n == node(2)).is_empty(),
             "it does not take it"
         );
     }

@@ -200,6 +200,8 @@ impl Job {
     /// Tells the steward of a task that may take this node down, as soon as it has begun.
     pub fn tell_of_suspect(&mut self, cx: &mut Cx) {
         cx.timers.sooner(Timer::Behind(self.id), cx.now + BEGUN);
+        let suspects = self.work.running.iter().filter(|(_, tag)| tag.kind == LeaseKind::Alone);
+        self.name_own_suspects(&suspects.map(|(r, _)| r).collect::<Vec<_>>(), cx);
     }
 
     /// Calls back what waits in a slot behind a task that lasts, for a free slot here or elsewhere.
