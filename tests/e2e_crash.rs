@@ -154,6 +154,9 @@ fn a_task_that_kills_its_node_at_once_fails_after_four_nodes() {
         c.nodes[0].restart();
     }
     assert_eq!(c.nodes[0].over(&id, LONG).summary.state, JobState::Failed);
+    let shown = c.filch(["show", &id, "--tasks", "failed"]).run().text();
+    let row = shown.lines().find(|line| line.starts_with("0 ")).expect(&shown);
+    assert!(!row.contains("n0"), "who gives a task up need not have run it: {row}");
     c.down();
 }
 

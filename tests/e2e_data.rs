@@ -275,7 +275,9 @@ fn commands_wait_for_a_keeper_whose_jobs_their_node_has_seen() {
         let list = c.nodes[1].shell("filch data ls").run().text();
         check(!list.contains("1/1"), list)
     });
-    let waiting = [("data", "get x"), ("cancel", job.trim())].map(|(command, rest)| {
+    let near = c.nodes[1].shell("filch submit --copies 1 sleep 600").run().ok().text();
+    let both = format!("{} {}", job.trim(), near.trim());
+    let waiting = [("data", "get x"), ("cancel", &both)].map(|(command, rest)| {
         let started = c.nodes[1].shell(&format!("filch {command} {rest} 2> {command}")).start();
         until("it waits", LONG, || {
             let said = std::fs::read_to_string(c.nodes[1].work().join(command)).unwrap_or_default();
@@ -283,6 +285,7 @@ fn commands_wait_for_a_keeper_whose_jobs_their_node_has_seen() {
         });
         started
     });
+    c.nodes[1].filch(["wait", near.trim()]).run().expect(3);
     c.nodes[0].restart();
     waiting.into_iter().for_each(|command| drop(command.wait().ok()));
     c.down();

@@ -897,3 +897,12 @@ fn fetch_writes_more_than_the_data_directory_holds() {
     assert_eq!((got.lines().count(), &got), (12, &sent));
     c.down();
 }
+
+#[test]
+fn a_stream_that_is_larger_than_the_disk_passes() {
+    let Some(c) = with_disk("a_stream_that_is_larger_than_the_disk_passes", 100) else { return };
+    let line = "seq 15000000 | filch map -k --pipe 'test {#} = 2 && sleep 5; tr 1 x' | wc -l";
+    let done = c.nodes[0].shell(line).run().ok();
+    assert_eq!(done.text(), "15000000\n", "{}", done.err);
+    c.down();
+}

@@ -91,3 +91,41 @@ fn resume_runs_anew_what_would_get_something_else() {
     assert_eq!(resumed(&index(1), ":", &index(11)), "11");
     c.down();
 }
+
+#[test]
+fn a_cancel_of_one_part_ends_the_others_and_what_has_finished_is_printed() {
+    let c = Cluster::start(2);
+    let line = r#"mkfifo values; filch map -k 'sleep {}; echo {}' < values & exec 3> values
+        give() { echo $1 >&3; until filch ls | grep -q "part $2"; do sleep 0.05; done; }
+        give 600 1; give 601 2; give 0 '3 *succeeded'
+        filch cancel $(filch ls | awk '/part 1/ {print $1}') > /dev/null; wait $!"#;
+    assert_eq!(c.nodes[0].shell(line).run().expect(3).text(), "0\n");
+    let jobs = c.nodes[0].jobs().unwrap();
+    assert!(jobs.iter().all(|job| job.state.is_over()), "{jobs:?}");
+    let last = jobs.iter().find(|job| job.name.ends_with('3')).unwrap().job.to_string();
+    for command in ["wait", "logs", "fetch", "cancel", "retry"] {
+        c.filch([command, "-q", &last]).run().tells(&["is only part 3 of an input"]);
+    }
+    c.filch(["submit", "--after", &last, "true"]).run().ok().tells(&["is only part 3"]);
+    c.down();
+}
+
+#[test]
+fn a_file_that_cannot_be_written_does_not_end_the_input() {
+    let c = Cluster::start(1);
+    let line =
+        "touch a.o; chmod 444 a.o; (echo a; until grep -qs a.o said; do sleep 0.05; done; echo b) |
+        filch map -o '{}.o' 'echo {} > {out}' 2> said; echo $?; cat b.o";
+    assert_eq!(c.nodes[0].shell(line).run().ok().text(), "4\nb\n");
+    c.down();
+}
+
+#[test]
+fn options_of_the_whole_job_have_no_placeholders() {
+    let c = Cluster::start(1);
+    for option in ["--worker 'w {%}'", "--output-dir 'r/{}' echo"] {
+        let line = format!("filch map {option} ::: a");
+        c.nodes[0].shell(&line).run().expect(2).tells(&["has no placeholders"]);
+    }
+    c.down();
+}

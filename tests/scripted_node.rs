@@ -97,6 +97,22 @@ fn run_of_a_job_that_somebody_cancels() {
 }
 
 #[test]
+fn a_command_says_that_it_waits_for_a_connection() {
+    let mut problem = filch_api::Problem::new(filch_api::Code::Refused);
+    problem.detail = Some("no connection is left".into());
+    let body = serde_json::to_string(&problem).unwrap();
+    let full = || answer("503 Service Unavailable\r\nretry-after: 1", &body);
+    let done = lines(&[result(0, "succeeded", "")]);
+    let node = Scripted::new(vec![full(), full(), submitted(), done]);
+    let mut run = Command::new(env!("CARGO_BIN_EXE_filch"));
+    run.args(["run", "--", "x"])
+        .env_clear()
+        .env("FILCH_SOCKET", node.socket())
+        .current_dir(node.dir.path());
+    check(&run.output().unwrap(), 0, "", &["no connection is left; waiting up to 1m for one"]);
+}
+
+#[test]
 fn quiet_hides_advice_but_no_errors() {
     let missing = r#","cause":{"output_missing":"x"}"#;
     let exit = r#","cause":{"exit":2}"#;

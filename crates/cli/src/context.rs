@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use filch_api::NodeRef;
+use filch_api::{Code, NodeRef};
 use filch_client::{Client, ClientError};
 use serde::Serialize;
 
@@ -36,13 +36,16 @@ struct Absence {
 
 impl Absence {
     fn left(&self, why: &str, away: &[NodeRef], limit: Duration) -> Option<String> {
-        let limit = words::span(limit.as_millis() as u64);
         let away: Vec<String> = away.iter().map(words::node).collect();
         let whom = match &away[..] {
             [] => "it to come back (`filch up` starts it)".to_owned(),
             [one] => format!("an answer from {one}"),
             some => format!("an answer from one of {}", some.join(", ")),
         };
+        self.waits(why, &whom, limit)
+    }
+    fn waits(&self, why: &str, whom: &str, limit: Duration) -> Option<String> {
+        let limit = words::span(limit.as_millis() as u64);
         let new = !self.known.swap(true, Ordering::Relaxed);
         new.then(|| format!("{why}; waiting up to {limit} for {whom}"))
     }
@@ -74,8 +77,12 @@ impl Context {
     pub(crate) fn be_patient(&mut self) {
         let (absence, quiet) = (self.absence.clone(), self.quiet);
         let tell = move |why: Option<(&ClientError, Duration)>| {
-            let left =
-                |(why, limit): (&ClientError, _)| absence.left(&why.why(), why.away(), limit);
+            let left = |(why, limit): (&ClientError, _)| match why {
+                ClientError::Problem(p) if p.code == Code::Refused && p.away.is_empty() => {
+                    absence.waits(&why.why(), "one", limit)
+                }
+                _ => absence.left(&why.why(), why.away(), limit),
+            };
             let text = why.map_or_else(|| absence.returned(), left);
             text.iter().filter(|_| !quiet).for_each(say);
         };

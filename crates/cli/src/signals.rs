@@ -10,7 +10,7 @@ use std::sync::mpsc::sync_channel;
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
 
-use filch_client::Client;
+use filch_client::{Client, ClientError};
 use filch_types::JobId;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::sync::watch;
@@ -28,6 +28,10 @@ const GRACE: Duration = Duration::from_secs(1);
 const ANSWER: Duration = Duration::from_secs(2);
 /// Time that a message may take. A stopped terminal takes none.
 const MESSAGE: Duration = Duration::from_millis(100);
+
+/// Says that a command has ended before its input.
+pub(crate) const NOT_SUBMITTED: &str =
+    "filch: the rest of the input was not submitted; with --joblog, --resume goes on with it";
 
 /// Makes a write beyond `ulimit -f` an error, which can be told. Programs start with the default again, which they would not if the signal
 /// were ignored.
@@ -127,6 +131,11 @@ impl Signals {
         self.0.jobs().retain(|(known, _)| *known != job);
     }
 
+    /// Cancels all jobs that the command has not followed to their end.
+    pub(crate) async fn cancel_all(&self) -> Result<(), ClientError> {
+        self.0.cancel_all().await
+    }
+
     /// Waits until the command is to leave its jobs. Returns its exit code.
     pub(crate) fn left(&self) -> impl Future<Output = u8> + 'static {
         let mut left = self.0.left.subscribe();
@@ -191,7 +200,7 @@ impl Watched {
                 self.say(&format!("{why} {}", self.way_back()));
             }
             if self.reading.load(Ordering::Relaxed) {
-                self.print("filch: the rest of the input was not submitted; with --joblog, --resume goes on with it");
+                self.print(NOT_SUBMITTED);
             }
             self.left.send_replace(Some(code));
         }
@@ -220,15 +229,8 @@ impl Watched {
             () = interrupt.recv() => {}
         }
         self.say(&format!("cancelling {names}"));
-        let jobs: Vec<JobId> = self.jobs().iter().map(|(job, _)| *job).collect();
-        let cancel = async {
-            for job in jobs {
-                self.client.cancel(job).await?;
-            }
-            Ok::<_, filch_client::ClientError>(())
-        };
         let answer = tokio::select! {
-            answer = timeout(ANSWER, cancel) => answer,
+            answer = timeout(ANSWER, self.cancel_all()) => answer,
             () = interrupt.recv() => return code::CANCELLED,
             _ = terminate.recv() => return code::CANCELLED,
         };
@@ -239,6 +241,14 @@ impl Watched {
         };
         self.print(&format!("not cancelled: {why}; {}", self.way_back()));
         code::INFRASTRUCTURE
+    }
+
+    async fn cancel_all(&self) -> Result<(), ClientError> {
+        let jobs: Vec<JobId> = self.jobs().iter().map(|(job, _)| *job).collect();
+        for job in jobs {
+            self.client.cancel(job).await?;
+        }
+        Ok(())
     }
 
     fn names(&self) -> Vec<String> {

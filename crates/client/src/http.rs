@@ -24,6 +24,7 @@ use serde::de::DeserializeOwned;
 use tokio::net::UnixStream;
 use tokio::sync::mpsc;
 
+use crate::reconnect::Absence;
 use crate::{Client, ClientError};
 
 const CONTENT_TYPE: &str = "content-type";
@@ -175,14 +176,20 @@ impl Client {
         (headers, body): (&[(&str, &str)], Body),
         limit: Duration,
     ) -> Result<Response<Incoming>, ClientError> {
-        let began = Instant::now();
+        let (began, mut absence) = (Instant::now(), Absence::default());
         loop {
             let sent = (headers, body.clone().sent());
             let response = self.exchange(method.clone(), path, sent, limit).await?;
-            if !response.headers().contains_key(RETRY_AFTER) || began.elapsed() >= self.patience {
+            if !response.headers().contains_key(RETRY_AFTER) {
+                absence.end(self);
                 return successful(response).await;
             }
-            drop(response);
+            let refusal = problem(response).await;
+            if began.elapsed() >= self.patience {
+                return Err(refusal);
+            } else if began.elapsed() >= AGAIN {
+                absence.begin(self, &refusal);
+            }
             tokio::time::sleep(AGAIN).await;
         }
     }

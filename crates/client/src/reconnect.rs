@@ -57,19 +57,22 @@ impl Absence {
             return Err(e);
         }
         client.absences.fetch_add(u64::from(e.away().is_empty()), Relaxed);
-        let now = Instant::now();
-        let until = *self.until.get_or_insert_with(|| {
-            let limit = client.limit(&e);
-            (client.listener.0)(Some((&e, limit)));
-            now + limit
-        });
-        if now >= until {
+        if self.begin(client, &e) <= Instant::now() {
             client.expected.store(false, Relaxed);
             let met = client.answered.load(Relaxed) && e.away().is_empty();
             return Err(if met { ClientError::Gone(e.to_string()) } else { e });
         }
         sleep(RETRY).await;
         Ok(())
+    }
+
+    /// Says once why the work waits. Returns the time at which to give up.
+    pub(crate) fn begin(&mut self, client: &Client, why: &ClientError) -> Instant {
+        *self.until.get_or_insert_with(|| {
+            let limit = client.limit(why);
+            (client.listener.0)(Some((why, limit)));
+            Instant::now() + limit
+        })
     }
 
     /// Notes that the work goes on.

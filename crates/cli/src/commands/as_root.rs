@@ -17,6 +17,13 @@ pub(super) fn is_root(pid: u32) -> bool {
     look(&Path::new("/proc").join(pid.to_string()))
 }
 
+/// Warns if the process of a node with members is root, also with `-q` and `--json`.
+pub(super) fn warn(pid: u32) {
+    if is_root(pid) {
+        crate::context::say(format_args!("{WHAT}; {MEND}"));
+    }
+}
+
 fn look(process: &Path) -> bool {
     let is_root = std::fs::metadata(process).is_ok_and(|meta| meta.uid() == 0);
     // Any other user namespace maps fewer users.

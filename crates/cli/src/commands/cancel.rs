@@ -1,6 +1,8 @@
 //! `filch cancel`.
 
 use clap::Args;
+use filch_client::Client;
+use filch_types::JobId;
 
 use super::{calls, find, split_call};
 use crate::context::Context;
@@ -37,15 +39,34 @@ pub(crate) async fn run(args: CancelArgs, cx: &mut Context) -> Result<u8, Error>
         // The newest first, because they may wait for the others.
         jobs.extend(all.iter().rev().map(|call| (call.job, None)));
     }
-    for (job, task) in jobs {
-        if let Some(task) = task {
-            let answer = cx.client.cancel_tasks(job, task, 1).await?;
-            cx.print(&answer, |a| format!("{}:{task} does not run any more\n", a.job.short()))?;
-            continue;
+    // A job whose keepers are away must not keep the others running.
+    let mut later = Vec::new();
+    for job in jobs {
+        match cancel(job, args.delete, &cx.client.impatient(), cx).await {
+            Err(Error::Client(_)) => later.push(job),
+            done => done?,
         }
-        let answer =
-            if args.delete { cx.client.delete(job).await? } else { cx.client.cancel(job).await? };
-        cx.print(&answer, |a| format!("{} {}\n", a.job.short(), a.state.word()))?;
+    }
+    for job in later {
+        cancel(job, args.delete, &cx.client, cx).await?;
+    }
+    if !args.delete {
+        super::warn_of_parts(cx, &args.jobs).await;
     }
     Ok(0)
+}
+
+/// Cancels or deletes a job, or cancels one of its tasks, and says so.
+async fn cancel(
+    (job, task): (JobId, Option<u32>),
+    delete: bool,
+    client: &Client,
+    cx: &Context,
+) -> Result<(), Error> {
+    if let Some(task) = task {
+        let answer = client.cancel_tasks(job, task, 1).await?;
+        return cx.print(&answer, |a| format!("{}:{task} does not run any more\n", a.job.short()));
+    }
+    let answer = if delete { client.delete(job).await? } else { client.cancel(job).await? };
+    cx.print(&answer, |a| format!("{} {}\n", a.job.short(), a.state.word()))
 }

@@ -45,7 +45,7 @@ pub(crate) struct DataArgs {
 impl DataArgs {
     /// Returns true if the command waits for nodes that are away.
     pub(crate) fn waits(&self) -> bool {
-        matches!(self.what, What::Get { .. })
+        matches!(self.what, What::Get { .. } | What::Rm { .. })
     }
 }
 

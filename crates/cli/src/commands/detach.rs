@@ -64,12 +64,12 @@ pub(super) fn up(config: &Config, global: &Global) -> Result<u8, Error> {
                         node.pid,
                         log.display()
                     ));
-                    if config.has_members() && as_root::is_root(node.pid) {
-                        cx.warn(format_args!("{}; {}", as_root::WHAT, as_root::MEND));
-                    }
-                    if config.mdns || !config.bootstrap.is_empty() {
-                        runtime.block_on(company(&cx));
-                    }
+                }
+                if config.has_members() {
+                    as_root::warn(node.pid);
+                }
+                if !cx.json && (config.mdns || !config.bootstrap.is_empty()) {
+                    runtime.block_on(company(&cx));
                 }
                 return Ok(0);
             }

@@ -97,6 +97,7 @@ pub(crate) async fn run(args: FetchArgs, cx: &mut Context) -> Result<u8, Error> 
         say_more(cx, detail, args.all, delivery.files + delivery.failed == 0).await;
     }
     warn_not_final(cx, job).await;
+    super::warn_of_parts(cx, &[&args.job]).await;
     Ok(if delivery.failed > 0 { code::INFRASTRUCTURE } else { 0 })
 }
 

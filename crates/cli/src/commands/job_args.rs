@@ -115,6 +115,7 @@ impl JobArgs {
         for id in &self.after {
             check(id)?;
             let detail = cx.client.job(id).await?;
+            super::warn_of_parts(cx, &self.after).await;
             let s = detail.summary;
             let halt = detail.spec.as_ref().and_then(|spec| spec.limits.as_ref()?.halt);
             if let Some(halt) = halt.filter(|halt| halt.what != Counted::Failed)

@@ -62,6 +62,7 @@ pub(crate) async fn run(args: LogsArgs, cx: &mut Context) -> Result<u8, Error> {
         }
         super::warn_not_final(cx, job).await;
     }
+    super::warn_of_parts(cx, &[job]).await;
     Ok(0)
 }
 
@@ -91,6 +92,7 @@ async fn of_job(cx: &Context, job: JobId, args: &LogsArgs) -> Result<(), Error> 
         {
             let tasks = words::count(counts.waiting, "task");
             cx.say(format_args!("without {tasks} that this node has not seen begin"));
+            warn_of_fault(cx, job).await;
         }
         if matches!(update, Update::End { state: filch_api::JobState::Deleted, .. }) {
             let what = format!("job {} was deleted while its output was printed", job.short());
@@ -120,9 +122,21 @@ async fn of_job(cx: &Context, job: JobId, args: &LogsArgs) -> Result<(), Error> 
     Ok(())
 }
 
+/// Warns if something holds up the job, such as a full disk here: tasks may have ended without this node knowing it.
+async fn warn_of_fault(cx: &Context, job: JobId) {
+    let detail = cx.client.impatient().job(&job.to_string()).await;
+    if let Some(fault) = detail.ok().and_then(|job| job.fault).filter(|f| f.task.is_none()) {
+        cx.warn(format_args!("filch: {}", words::fault(&fault)));
+    }
+}
+
 /// Prints what a task has written so far.
 async fn of_task(cx: &Context, job: JobId, task: u32, args: &LogsArgs) -> Result<(), Error> {
-    let text = one(cx, job, task, args, false).await?;
+    let text = one(cx, job, task, args, false).await;
+    if matches!(text, Err(Error::Client(_))) {
+        warn_of_fault(cx, job).await;
+    }
+    let text = text?;
     if !(cx.json || args.stderr || args.follow) {
         one(cx, job, task, &LogsArgs { stderr: true, ..args.clone() }, true).await?;
     }

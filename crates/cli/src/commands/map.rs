@@ -5,19 +5,21 @@ use std::pin::pin;
 use clap::Args;
 use filch_client::Plan;
 use filch_types::JobId;
-use futures::StreamExt;
 use futures::stream::FuturesUnordered;
+use futures::{FutureExt, StreamExt};
 use tokio::sync::mpsc::{Receiver, Sender, channel};
 
 use super::job_args::JobArgs;
 use super::output_args::OutputArgs;
 use super::planner::Planner;
+use super::read_ahead::Room;
 use super::resume_lock::ResumeLock;
 use super::review::{Review, dry_run};
 use crate::context::Context;
 use crate::error::Error;
 use crate::follow::{Advice, Options, Turns, code, follow};
 use crate::plan::Names;
+use crate::signals::NOT_SUBMITTED;
 use crate::submit::{Submitted, submit};
 
 /// Run a command for every value, distributed over the cluster
@@ -102,6 +104,14 @@ pub(crate) async fn run(
             }
         }
     };
+    let is_cut = sent.is_none() || matches!(sent, Some(Err(_)));
+    if is_cut
+        && planner.has_more()
+        && !cx.signals.is_ending()
+        && !matches!(code, Err(Error::Stdout(_)))
+    {
+        cx.warn(NOT_SUBMITTED);
+    }
     sent.unwrap_or(Ok(()))?;
     Ok(output.end(cx, &planner, code?.max(before)).await)
 }
@@ -110,7 +120,7 @@ pub(crate) async fn run(
 const WAITING: usize = 64;
 
 /// Job whose results are to be printed.
-type Sent = (Submitted, Options);
+type Sent = (Submitted, Options, Vec<Option<Room>>);
 
 /// Submits a job, and further ones as long as values arrive on stdin.
 async fn send(
@@ -137,7 +147,8 @@ async fn send(
         cx.signals.reading(planner.has_more());
         cx.signals.watch(id, true)?;
         planner.args.task.limited_with.get_or_insert(id);
-        if to.send((submitted, options)).await.is_err() {
+        if to.send((submitted, options, std::mem::take(&mut planner.room))).await.is_err() {
+            cx.client.cancel(id).await?;
             break;
         }
         next = output.next(cx, planner).await?;
@@ -170,15 +181,19 @@ async fn show(cx: &Context, mut from: Receiver<Sent>) -> Result<u8, Error> {
             Some(code) = shown.next(), if !shown.is_empty() => {
                 let code = code?;
                 worst = worst.max(code);
-                if code > code::FAILED {
+                if code > code::INFRASTRUCTURE || (code > code::FAILED && cx.signals.is_ending()) {
                     break;
+                } else if code == code::CANCELLED {
+                    // As with one job: the rest ends, too, and what has finished is printed.
+                    from.close();
+                    cx.signals.cancel_all().await?;
                 }
             }
             sent = from.recv(), if next => match sent {
-                Some((Submitted { pending, values }, options)) => {
+                Some((Submitted { pending, values }, options, room)) => {
                     ordered = options.keep_order;
                     let (job, options) = (pending.submission.job, Options { turn: turns.join(), ..options });
-                    shown.push(follow(cx, job, Some(pending), Some(values), options));
+                    shown.push(follow(cx, job, Some(pending), Some(values), options).inspect(|_| drop(room)));
                 }
                 None => more = false,
             },

@@ -30,6 +30,7 @@ pub(crate) mod pause;
 mod pipe_args;
 pub(crate) mod planner;
 pub(crate) mod prune;
+mod read_ahead;
 mod resume;
 mod resume_lock;
 pub(crate) mod retry;
@@ -50,7 +51,7 @@ pub(crate) mod watch;
 pub(crate) mod web;
 
 use filch_api::JobSummary;
-use filch_client::Client;
+use filch_client::{Client, Parts};
 use filch_types::JobId;
 
 use crate::context::Context;
@@ -129,6 +130,18 @@ fn check(id: &str) -> Result<(), Error> {
         format!("`{id}` is not a job id: expected 4 to 64 hex digits"),
         "`filch ls` lists the jobs with the first digits of their ids",
     ))
+}
+
+/// Warns if the only job that a command names is one of several that `filch map` has made.
+async fn warn_of_parts(cx: &Context, ids: &[impl AsRef<str>]) {
+    let [id] = ids else { return };
+    let Ok(job) = cx.client.impatient().job(split_call(id.as_ref()).0).await else { return };
+    if let Some(number) = Parts::number(&job.summary.name) {
+        cx.warn(format_args!(
+            "filch: job {} is only part {number} of an input that came slowly; `filch ls` lists the other parts",
+            job.summary.job.short()
+        ));
+    }
 }
 
 /// Warns if results may still change, because the node that took the job is away.

@@ -10,6 +10,7 @@ use filch_client::{Client, ClientError};
 use futures::StreamExt;
 use tokio::sync::mpsc::{Receiver, Sender, channel};
 
+use super::read_ahead::{ReadAhead, Room, SHARES};
 use super::source_args::SourceArgs;
 use super::stream_upload::{Piece, Spool, is_full};
 use crate::context::Context;
@@ -26,6 +27,9 @@ const AHEAD: usize = 4;
 const WAITING: usize = 16;
 /// Time in which pieces are collected for the first job.
 const MOMENT: Duration = Duration::from_millis(20);
+
+/// A piece in the store, with its room if that is bounded.
+pub(super) type Stored = (StoredBlob, Option<Room>);
 
 #[derive(Clone, Debug, Default, Args)]
 #[command(next_help_heading = "One stream for many tasks")]
@@ -53,7 +57,7 @@ impl PipeArgs {
         cx: &Context,
         source: &SourceArgs,
         portions: bool,
-    ) -> Result<Portions<StoredBlob>, Error> {
+    ) -> Result<Portions<Stored>, Error> {
         let files = source.files.as_slice();
         let start = self.recstart.clone().unwrap_or_default();
         let end = if start.is_empty() { b"\n".to_vec() } else { Vec::new() };
@@ -71,8 +75,15 @@ impl PipeArgs {
         let spool = Spool::find(&cx.client, portions).await;
         let pieces = read(files.to_vec(), how, spool.clone())?;
         let (to, from) = channel(WAITING);
-        tokio::spawn(store(cx.client.clone(), spool, pieces, to));
-        Ok(Portions { from, moment: portions.then_some(MOMENT), longer: 1.25, size: |_| 0 })
+        let ahead = match portions {
+            true => Some(ReadAhead::new(cx.client.node().await?.disk_free, cx.slots().await?)),
+            false => None,
+        };
+        tokio::spawn(store(cx.client.clone(), spool, ahead, pieces, to));
+        let size = |(_, room): &Stored| room.as_ref().map_or(0, Room::num_permits);
+        // Room comes back job by job.
+        let (moment, most) = (portions.then_some(MOMENT), SHARES / 8);
+        Ok(Portions { from, moment, longer: 1.25, size, most })
     }
 }
 
@@ -80,11 +91,19 @@ impl PipeArgs {
 async fn store(
     client: Client,
     spool: Spool,
+    ahead: Option<ReadAhead>,
     mut pieces: Receiver<Result<Piece, Error>>,
-    to: Sender<Result<StoredBlob, Error>>,
+    to: Sender<Result<Stored, Error>>,
 ) {
     let pieces = futures::stream::poll_fn(|cx| pieces.poll_recv(cx));
-    let put = |piece: Result<Piece, Error>| {
+    let ahead = ahead.as_ref();
+    let pieces = pieces.then(move |piece| async move {
+        match ahead.zip(piece.as_ref().ok().map(Piece::len)) {
+            Some((ahead, len)) => (piece, ahead.take(len).await),
+            None => (piece, None),
+        }
+    });
+    let put = |(piece, room): (Result<Piece, Error>, Option<Room>)| {
         let (client, spool) = (client.clone(), spool.clone());
         let put = tokio::spawn(async move {
             piece?.store(&client).await.map_err(|e| match e {
@@ -92,9 +111,9 @@ async fn store(
                 e => e.into(),
             })
         });
-        async { put.await.map_err(std::io::Error::from)? }
+        async { Ok((put.await.map_err(std::io::Error::from)??, room)) }
     };
-    let mut stored = pin!(pieces.map(put).buffered(AT_ONCE));
+    let mut stored = pin!(pieces.boxed().map(put).buffered(AT_ONCE));
     while let Some(piece) = stored.next().await {
         let failed = piece.is_err();
         if to.send(piece).await.is_err() || failed {

@@ -6,6 +6,8 @@ use filch_client::{JobBuilder, Parts, Plan, Rows};
 use filch_types::BlobId;
 
 use super::job_args::JobArgs;
+use super::pipe_args::Stored;
+use super::read_ahead::Room;
 use super::shell_context;
 use super::source_args::SourceArgs;
 use crate::context::Context;
@@ -30,6 +32,8 @@ pub(crate) struct Planner {
     attended: bool,
     input: Input,
     parts: Parts,
+    /// Room of the pieces of the last plan. Whoever prints its results keeps that until then.
+    pub(super) room: Vec<Option<Room>>,
 }
 
 /// What further jobs are made of.
@@ -42,7 +46,7 @@ enum Input {
     Whole,
     /// Values on stdin, and their header if there is one.
     Values(Portions<Vec<u8>>, Vec<u8>),
-    Pieces(Portions<StoredBlob>),
+    Pieces(Portions<Stored>),
 }
 
 impl Planner {
@@ -100,6 +104,7 @@ impl Planner {
     /// Returns the plan of the next job, if any task is left.
     pub(crate) async fn next(&mut self) -> Result<Option<(Plan, Names)>, Error> {
         loop {
+            self.room.clear();
             let pieces = match &mut self.input {
                 Input::Ended => return Ok(None),
                 Input::Whole => {
@@ -108,7 +113,11 @@ impl Planner {
                 }
                 Input::Pieces(portions) => match portions.next().await? {
                     pieces if pieces.is_empty() => return Ok(None),
-                    pieces => pieces,
+                    stored => {
+                        let pieces;
+                        (pieces, self.room) = stored.into_iter().unzip();
+                        pieces
+                    }
                 },
                 Input::Values(portions, header) => {
                     let values = [header.clone(), portions.next().await?.concat()].concat();

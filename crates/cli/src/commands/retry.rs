@@ -45,6 +45,7 @@ pub(crate) struct RetryArgs {
 
 pub(crate) async fn run(args: RetryArgs, cx: &mut Context) -> Result<u8, Error> {
     check(&args.job)?;
+    super::warn_of_parts(cx, &[&args.job]).await;
     let request = RetryRequest {
         failed: args.failed,
         directory: SeenDirectory::at(&working_dir()?),

@@ -162,6 +162,15 @@ async fn give(client: &Client, path: &Path, brief: bool) -> Result<StoredBlob, C
 }
 
 impl Piece {
+    /// Returns its number of bytes.
+    pub(super) fn len(&self) -> u64 {
+        match self {
+            Piece::Short(bytes) => bytes.len() as u64,
+            Piece::Long(file, _) => file.metadata().map_or(0, |meta| meta.len()),
+            Piece::FileSpan(header, part, _) => header.len() as u64 + part.len,
+        }
+    }
+
     /// Puts the piece into the store of the node, which computes its id. To check that here would
     /// take as long as to read the piece.
     pub(super) async fn store(self, client: &Client) -> Result<StoredBlob, ClientError> {

@@ -73,6 +73,7 @@ impl TaskArgs {
             ));
         }
         self.files.check_place(&options)?;
+        self.refuse_placeholders(options.worker.as_deref())?;
         let mut job = options.program(&words).unwrap_or_else(|| self.command(&words));
         job = self.found.iter().cloned().fold(job, |job, (file, nodes)| job.data(file, nodes));
         job =
@@ -83,6 +84,19 @@ impl TaskArgs {
             let shares = limits.at_once.is_some() || limits.delay_ms > 0 || !self.files.is_apart();
             limits.with = self.limited_with.filter(|_| shares);
         }))
+    }
+    /// Refuses placeholders in options that are the same for all tasks.
+    fn refuse_placeholders(&self, worker: Option<&str>) -> Result<(), Error> {
+        if worker.is_some_and(|line| line.contains("{%}")) {
+            let hint = "write $FILCH_SLOT, which counts from 0";
+            return Err(Error::usage("--worker has no placeholders such as {%}", hint));
+        }
+        let new = self.whole.output_dir.as_ref().filter(|dir| !dir.exists());
+        if new.is_some_and(|dir| dir.to_string_lossy().contains('{')) {
+            let hint = "put them into -o; if the name is meant as it is, make the directory first";
+            return Err(Error::usage("--output-dir has no placeholders", hint));
+        }
+        Ok(())
     }
     fn command(&self, words: &[String]) -> JobBuilder {
         let functions = shell_context::functions(words, &self.options.env);

@@ -81,6 +81,9 @@ pub(crate) async fn run(args: WaitArgs, cx: &mut Context) -> Result<u8, Error> {
             }
         }
     }
+    if worst != code::TIMEOUT {
+        super::warn_of_parts(cx, &args.jobs).await;
+    }
     Ok(worst)
 }
 

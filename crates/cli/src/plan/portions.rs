@@ -14,7 +14,7 @@ use crate::stdin::chunks;
 const MOMENT: Duration = Duration::from_millis(400);
 /// Longest time of a portion: hours of input make fewer jobs.
 const LONGEST: Duration = Duration::from_secs(5);
-/// Size of a piece of stdin, number of pieces that are read ahead, and size at which a portion ends.
+/// Size of a piece of stdin, number of pieces that are read ahead, and bytes at which a portion of values ends.
 const CHUNK: usize = 64 * 1024;
 const AHEAD: usize = 16;
 const MOST: usize = 8 << 20;
@@ -27,8 +27,10 @@ pub(crate) struct Portions<T> {
     pub(crate) moment: Option<Duration>,
     /// Factor by which each time is longer than the one before.
     pub(crate) longer: f32,
-    /// Returns the bytes of memory that one thing takes.
+    /// Returns the room that one thing takes.
     pub(crate) size: fn(&T) -> usize,
+    /// Room at which a portion ends.
+    pub(crate) most: usize,
 }
 
 impl<T> Portions<T> {
@@ -40,7 +42,9 @@ impl<T> Portions<T> {
     /// Returns the next portion, which is empty at the end. Its time begins with its first thing.
     pub(crate) async fn next(&mut self) -> Result<Vec<T>, Error> {
         let (mut all, mut bytes, mut until) = (Vec::new(), 0, None);
-        while bytes < MOST && until.is_none_or(|until| all.is_empty() || Instant::now() < until) {
+        while bytes < self.most
+            && until.is_none_or(|until| all.is_empty() || Instant::now() < until)
+        {
             let next = match until {
                 Some(until) => timeout_at(until, self.from.recv()).await.unwrap_or(None),
                 None => self.from.recv().await,
@@ -72,7 +76,7 @@ impl Portions<Vec<u8>> {
             read.as_ref().is_ok_and(Vec::is_empty) || to.blocking_send(read).is_ok()
         };
         std::thread::Builder::new().name("values".into()).spawn(|| chunks(input, CHUNK, give))?;
-        Ok(Self { from, moment: Some(MOMENT), longer: 1.02, size: Vec::len })
+        Ok(Self { from, moment: Some(MOMENT), longer: 1.02, size: Vec::len, most: MOST })
     }
 }
 

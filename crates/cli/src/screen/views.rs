@@ -117,11 +117,12 @@ fn is_missing(node: &NodeNow) -> bool {
 /// Returns a line about failures of a job, or of one of its steps.
 fn failure(of: &str, f: &FailureGroup) -> Line {
     let nodes: Vec<String> = f.nodes.iter().map(name).collect();
+    let on = if nodes.is_empty() { String::new() } else { format!(" on {}", nodes.join(", ")) };
     let title = format!("{} of {of} failed", count(f.tasks, "task"));
     Line::default()
         .add(Ink::Bad, " ! ")
         .add(Ink::Bold, title)
-        .add(Ink::Plain, format!(" on {}: {} ", nodes.join(", "), f.why))
+        .add(Ink::Plain, format!("{on}: {} ", f.why))
         .add(Ink::Soft, &f.text)
 }
 

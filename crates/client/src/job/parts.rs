@@ -9,6 +9,9 @@ use super::outputs::{Key, key};
 use super::plan::Plan;
 use super::{JobError, JobErrorKind};
 
+/// Stands between the name of such a job and its number.
+const PART: &str = ", part ";
+
 /// The jobs that a command has made so far of input that still arrives.
 #[derive(Debug, Default)]
 pub struct Parts {
@@ -28,6 +31,11 @@ impl Parts {
     /// Returns true before the first job.
     pub fn is_empty(&self) -> bool {
         self.count == 0
+    }
+
+    /// Returns which part the job with this name is, from 1, if it is one.
+    pub fn number(name: &str) -> Option<u32> {
+        name.rsplit_once(PART)?.1.parse().ok()
     }
 
     /// Adds the next job. Its name says which part it is, so that nobody takes its results for all. Fails if one of
@@ -53,7 +61,7 @@ impl Parts {
         }
         plan.of_parts = self.made.clone();
         self.count += 1;
-        let (name, ending) = (&mut plan.settings.spec.name, format!(", part {}", self.count));
+        let (name, ending) = (&mut plan.settings.spec.name, format!("{PART}{}", self.count));
         name.replace_range(name.floor_char_boundary(limits::MAX_NAME - ending.len()).., &ending);
         Ok(())
     }

@@ -83,7 +83,7 @@ pub(crate) async fn serve<P: Port>(
 }
 
 async fn refuse() -> impl IntoResponse {
-    let why = "this program has as many connections to the node as it can have beside others";
+    let why = "the node has no connection left for this program: too many requests are open";
     // All further requests on this connection would be refused, too.
     let headers = [("connection", "close"), ("retry-after", "1")];
     (headers, fail(Code::Refused, why).hint("try again when fewer requests are open"))

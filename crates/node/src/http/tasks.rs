@@ -178,7 +178,9 @@ async fn ended(
     });
     let mut rows = Vec::new();
     for (by, run, cause) in read.await.map_err(internal)?? {
-        let node = app.names.one(by).await;
+        // The node that gives a task up has not run it.
+        let node =
+            Some(app.names.one(by).await).filter(|_| cause != Some(filch_types::Cause::NodeLost));
         for piece in by_step(manifest, run) {
             for (tasks, nth, tries) in by_tries(piece.range(), piece.attempt, tried) {
                 let (step, number) = place(manifest, tasks.lo);
@@ -196,7 +198,7 @@ async fn ended(
                     wall_us: used.wall_us,
                     waited_ms: waited(manifest, used.started_ms),
                     used: (&used).into(),
-                    node: Some(node.clone()),
+                    node: node.clone(),
                 });
             }
         }

@@ -145,13 +145,14 @@ impl Counted {
         why.truncate(why.floor_char_boundary(LINE));
         let text = last_line(&tail).to_owned();
         let key = without_numbers(&format!("{why}\n{text}"));
+        // The node that gives a task up has not run it.
+        let node = Some(node).filter(|_| *cause != Cause::NodeLost);
         if let Some((_, group)) = self.groups.iter_mut().find(|(k, _)| *k == key) {
             group.tasks += tasks;
-            if !group.nodes.contains(&node) && group.nodes.len() < MAX_NAMED {
-                group.nodes.push(node);
-            }
+            let is_new = |n: &NodeId| !group.nodes.contains(n) && group.nodes.len() < MAX_NAMED;
+            group.nodes.extend(node.filter(is_new));
         } else if self.groups.len() < GROUPS {
-            let group = FailureGroup { why, text, tail, tasks, task, nodes: vec![node] };
+            let group = FailureGroup { why, text, tail, tasks, task, nodes: Vec::from_iter(node) };
             self.groups.push((key, group));
         }
     }

@@ -151,7 +151,7 @@ impl Guard {
             "<!doctype html><meta http-equiv=refresh content=\"0;url=./\"><title>filch</title>",
         );
         // A look at the headers alone does not use up the ticket.
-        if self.signed_in(request.headers()) || request.method() == Method::HEAD {
+        if request.method() == Method::HEAD {
             return on.into_response();
         }
         let query = request.uri().query().unwrap_or_default();
@@ -162,6 +162,9 @@ impl Guard {
             let at = tickets.iter().position(|(known, _)| *known == hash);
             at.map(|at| tickets.remove(at)).is_some()
         };
+        if self.signed_in(request.headers()) {
+            return on.into_response();
+        }
         if !valid {
             return refused("This address was used before or is too old.").into_response();
         }
@@ -285,6 +288,9 @@ mod tests {
         assert_eq!(enter(&ticket, "").status(), 403, "used twice");
         let session = cookie.split(';').next().unwrap();
         assert_eq!(enter(&ticket, session).status(), 200, "the same browser comes back");
+        let second = guard.ticket().unwrap();
+        assert_eq!(enter(&second, session).status(), 200);
+        assert_eq!(enter(&second, "").status(), 403, "used by a browser that was signed in");
         let signed_in =
             |cookie: &str| guard.signed_in(request("GET", "/", &[("cookie", cookie)]).headers());
         assert!(signed_in(&format!("other=1; {session}")));

@@ -20,6 +20,7 @@ use super::line::Line;
 use super::settle::{self, Guest, Settled, Welcome, guest, is_far, key, settle};
 use super::{Door, Row, as_words};
 use crate::args::Global;
+use crate::commands::as_root;
 use crate::context::say;
 use crate::error::Error;
 use crate::render::words;
@@ -174,6 +175,7 @@ pub(crate) fn invite(args: &InviteArgs, global: &Global) -> Result<u8, Error> {
     if opened && !global.quiet {
         say("the node of this machine is open to the network now, for members of its cluster");
     }
+    as_root::warn(node.pid);
     let (key, door) = (key(global)?, Door::new(!args.no_invite, global)?);
     let members = door.members()?;
     if !members.open && !members.members.iter().any(|member| member.id == node.id && member.invites)
@@ -416,6 +418,7 @@ pub(crate) fn join(args: &JoinArgs, global: &Global) -> Result<u8, Error> {
         format!("; `filch up --detach{}` starts it after a restart", as_words(&args.up))
     };
     say(format_args!("{} has joined{lasts}", node.name));
+    as_root::warn(node.pid);
     Ok(0)
 }
 

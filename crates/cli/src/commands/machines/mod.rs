@@ -124,6 +124,7 @@ pub(crate) fn add(args: &AddArgs, global: &Global) -> Result<u8, Error> {
     if opened && !global.quiet {
         say("the node of this machine is open to the network now, for members of its cluster");
     }
+    as_root::warn(node.pid);
     let (key, door) = (key(global)?, Door::new(!args.no_invite, global)?);
     for host in &args.hosts {
         let here = Here { ssh: &ssh, node: &node, key: &key, up: &args.up, door: &door };

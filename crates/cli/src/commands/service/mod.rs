@@ -104,6 +104,9 @@ fn install(args: &InstallArgs, global: &Global) -> Result<u8, Error> {
         return Err(e);
     }
     systemd.start(&config.socket)?;
+    if let Some(pid) = systemd.state()?.pid.filter(|_| config.has_members()) {
+        super::as_root::warn(pid);
+    }
     let scope = systemd.scope();
     say(format_args!("the node runs and starts with the machine: {}", path.display()));
     say(format_args!(
