@@ -906,3 +906,15 @@ fn a_stream_that_is_larger_than_the_disk_passes() {
     assert_eq!(done.text(), "15000000\n", "{}", done.err);
     c.down();
 }
+
+#[test]
+fn a_node_runs_tasks_whose_inputs_together_are_larger_than_its_disk() {
+    if !possible("a_node_runs_tasks_whose_inputs_together_are_larger_than_its_disk") {
+        return;
+    }
+    let c = Cluster::of(&[NodeOptions { slots: Some(0), ..NodeOptions::default() }, small(48)]);
+    write_files(&c.nodes[0].work(), (0..80).map(|i| (format!("{i}.in"), 1 << 20)));
+    let done = c.nodes[0].shell("filch map -k cksum ::: *.in").run().ok();
+    assert_eq!(done.text(), c.nodes[0].shell("cksum *.in").run().text());
+    c.down();
+}

@@ -6,6 +6,7 @@ use filch_blobs::BlobStore;
 use filch_exec::Exec;
 use filch_ledger::LedgerReader;
 use filch_net::Net;
+use filch_types::BlobRef;
 use tokio_util::sync::CancellationToken;
 
 use crate::driver::{DriverHandle, Inbox};
@@ -15,6 +16,7 @@ use crate::process::elapsed::Passed;
 use crate::process::stats::Stats;
 use crate::store::ledger_thread::Disk;
 use crate::store::result_batches::ResultBatches;
+use crate::store::spare_copies::{InUse, SpareCopies};
 use crate::tasks::host::StoreHost;
 use crate::transfer::closure::Holder;
 use crate::transfer::stage::HeldJobs;
@@ -37,6 +39,8 @@ pub struct Tools {
     pub lists: Arc<Lists>,
     /// Jobs whose inputs are all here.
     pub held: Arc<HeldJobs>,
+    /// Blobs that go first when room is short.
+    pub spare: SpareCopies,
     pub exec: Arc<Exec>,
     pub net: Net,
     pub names: Arc<Names>,
@@ -49,6 +53,12 @@ pub struct Tools {
 }
 
 impl Tools {
+    /// Notes that these blobs are read until the answer is dropped. Those that are fetched for that are spare copies.
+    pub async fn reads(&self, blobs: &[BlobRef]) -> InUse<'_> {
+        let missing = self.fetcher.missing(blobs).await;
+        self.spare.begin(blobs.iter().map(|b| b.id), missing.iter().map(|b| b.id))
+    }
+
     /// Returns what fetches blobs and holds them for jobs.
     pub fn holder(&self) -> Holder {
         let (store, lists) = (self.store.clone(), self.lists.clone());

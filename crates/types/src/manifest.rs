@@ -570,6 +570,14 @@ pub struct JobSpec {
 }
 
 impl JobSpec {
+    /// Returns whether so many free bytes hold the inputs of an average task and its copies of them, but not those of all tasks.
+    pub fn fits_task_by_task(&self, free: u64) -> bool {
+        let shared = self.steps.iter().flat_map(|step| &step.inputs);
+        let shared = shared.fold(0u64, |sum, file| sum.saturating_add(file.len));
+        let own = self.closure_bytes.saturating_sub(shared) / u64::from(self.total().max(1));
+        (shared + own..self.closure_bytes).contains(&(free / 2))
+    }
+
     /// Returns the named data that the job keeps, if it has an earlier version, and that.
     pub fn versions(&self) -> Option<(BlobId, BlobId)> {
         let before = self.data.as_ref()?.before?;

@@ -153,10 +153,12 @@ fn cut(
         false => PlanError::Read { path: path.to_owned(), source }.into(),
     };
     let mut pieces = Pieces::new(Input::open(path)?, how.clone());
+    let mut brake = spool.brake();
     while let Some(piece) = pieces.next_piece(|| spool.file()).map_err(failed)? {
         if to.blocking_send(Ok(spool.piece(piece).map_err(failed)?)).is_err() {
             break;
         }
+        brake();
     }
     Ok(())
 }

@@ -8,10 +8,12 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use filch_client::api::{Code, FilePart, IngestedFile, StoredBlob};
 use filch_client::{Client, ClientError};
+use filch_types::Load;
 use rustix::fs::{AtFlags, CWD, linkat};
 use tokio::sync::mpsc::{Receiver, channel};
 
@@ -25,6 +27,9 @@ const SHORT: usize = 256 << 10;
 /// Number of bytes between two looks at the free room on the disk, and the room that a node needs.
 const CHECKED: usize = 4 << 20;
 const RESERVE: u64 = 64 << 20;
+/// Time in which a node removes finished jobs for want of room, and time between two looks at that.
+const REMOVAL: Duration = Duration::from_secs(30);
+const LOOK: Duration = Duration::from_millis(50);
 
 /// Directory from which the node takes files; none if this process cannot use it, because the node
 /// runs in a container or for another user.
@@ -65,6 +70,20 @@ impl Spool {
     /// Returns an empty file for a long piece. `None` if this process cannot use the directory.
     pub(super) fn file(&self) -> io::Result<Option<File>> {
         self.dir.as_deref().map(tempfile::tempfile_in).transpose()
+    }
+
+    /// Returns a function that waits while the node removes finished jobs: as long as half of the room that it keeps free is missing, or
+    /// half of what is free now. After one wait in vain it waits no more. The function blocks.
+    pub(super) fn brake(&self) -> impl FnMut() {
+        let space = || self.dir.as_deref().filter(|_| self.brief).and_then(filch_disk::space);
+        let mut least = space().map_or(0, |s| Load::kept_free(s.total).min(s.free) / 2);
+        move || {
+            let until = Instant::now() + REMOVAL;
+            while space().is_some_and(|s| s.free < least) {
+                std::thread::sleep(LOOK);
+                least = if Instant::now() < until { least } else { 0 };
+            }
+        }
     }
 
     /// Returns the error for a disk that has no room for a piece.

@@ -127,7 +127,7 @@ async fn here(app: &SharedApp, id: &str, options: BlobQuery) -> Result<BlobRef, 
         app.keeper.touch(job);
     }
     // Its length is not known yet, and does not matter for this.
-    let _in_use = app.keeper.reads(&[BlobRef { id: blob, len: 0 }]).await;
+    let _in_use = app.tools.reads(&[BlobRef { id: blob, len: 0 }]).await;
     if app.store.len(blob).is_none() {
         let Some(job) = options.job else { return Err(missing()) };
         bring(app, blob, &job).await?;

@@ -140,7 +140,7 @@ async fn write(
         let blobs: Vec<_> = files.iter().filter_map(|left| left.file.content.blob()).collect();
         let beat = Duration::from_millis(routes::HEARTBEAT_MS);
         let mut write = std::pin::pin!(async {
-            let _in_use = app.keeper.reads(&blobs).await;
+            let _in_use = app.tools.reads(&blobs).await;
             let brought = app.fetcher.fetch(&blobs, &from, &|_| ()).await;
             let may_pass = |e: &TransferError| !e.away.is_empty() || e.kind == Kind::Full;
             missing = brought.err().filter(may_pass).or(missing.take());

@@ -42,12 +42,14 @@ pub async fn disk(app: &App, view: &JobView) -> Option<(NodeId, String)> {
         let may = |id: NodeId| fitting.is_empty() || fitting.contains(&id);
         let mut able = n.peers();
         able.retain(|p| p.alive && p.slots > 0 && may(p.id));
-        let each = seen
-            .manifest
-            .as_ref()
-            .map_or(0, |m| m.spec.closure_bytes / u64::from(m.spec.total().max(1)));
+        let spec = seen.manifest.as_ref().map(|m| &m.spec);
+        let each = spec.map_or(0, |spec| spec.closure_bytes / u64::from(spec.total().max(1)));
         let too_small = |load: Load| load.disk > 0 && load.disk_free < each;
-        let lacks = |p: &PeerView| for_job(p, &seen) || p.load.is_some_and(too_small);
+        let helps = |load: Load| spec.is_some_and(|spec| spec.fits_task_by_task(load.disk_free));
+        let lacks = |p: &PeerView| {
+            (for_job(p, &seen) && (there(p) || !p.load.is_some_and(helps)))
+                || p.load.is_some_and(too_small)
+        };
         let nowhere = !(has_slots && may(n.id())) && able.iter().all(lacks);
         able.first().map(|p| (p.id, p.load)).filter(|_| nowhere)
     };

@@ -150,7 +150,7 @@ impl WantedLog {
 
     async fn fetch(&self, app: &SharedApp, blob: BlobRef) -> Result<(), Fail> {
         let from = input::others(app, &self.view);
-        let _in_use = app.keeper.reads(&[blob]).await;
+        let _in_use = app.tools.reads(&[blob]).await;
         match app.fetcher.fetch(&[blob], &from, &|_| ()).await {
             Ok(()) => Ok(()),
             Err(e) => Err(input::not_fetched(app, "the output", &e).await),

@@ -2,7 +2,6 @@
 
 pub mod brief_ledger;
 pub mod checksum;
-mod client_copies;
 pub mod damage;
 pub mod data_dir;
 pub mod ended;
@@ -13,5 +12,6 @@ pub mod result_batches;
 pub mod retention;
 pub mod rights;
 pub mod scrub;
+pub mod spare_copies;
 pub mod successor;
 pub mod sweep;

@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 
 use filch_core::io::Providers;
 use filch_core::{FetchId, Input};
+use filch_disk::Size;
 use filch_exec::{CheckError, Checker, Host};
 use filch_types::fact::{Fact, FactBody};
 use filch_types::{BlobRef, FactId, JobId, Load, Manifest};
@@ -14,7 +15,7 @@ use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 use tokio::task::AbortHandle;
 
-use super::closure::{Holder, blocking, item_lists};
+use super::closure::{Holder, blocking, item_lists, items_have_inputs};
 use super::fetch::HEAVY;
 use super::{Kind, TransferError};
 use crate::tools::Tools;
@@ -72,6 +73,9 @@ impl Jobs {
         if nothing {
             return self.tools.inbox.push(Input::ClosureHeld(job));
         }
+        if let Some(why) = self.too_large(&manifest) {
+            return self.tools.inbox.push(Input::ClosureFailed { job, why, full: true });
+        }
         let mut at_work = self.at_work.lock();
         if at_work.contains_key(&job) {
             return;
@@ -103,6 +107,16 @@ impl Jobs {
             }
         });
         at_work.insert(job, task.abort_handle());
+    }
+
+    /// Returns the reason if the inputs of all tasks of another node's job would fill this disk, even without other jobs. A part of them is
+    /// no copy, and would leave no room to run the tasks.
+    fn too_large(&self, manifest: &Manifest) -> Option<String> {
+        let (store, bytes) = (&self.holder.store, manifest.spec.closure_bytes);
+        let space = store.space().filter(|_| manifest.owner != self.tools.net.id())?;
+        let room = (space.free + store.usage().bytes).saturating_sub(2 * store.reserve());
+        (bytes > room && manifest.spec.total() > 1 && items_have_inputs(manifest))
+            .then(|| format!("the disk has room for {} of its {}", Size(room), Size(bytes)))
     }
 
     /// Returns a function that reports progress to the core, at most once in `PROGRESS`.

@@ -336,9 +336,11 @@ impl Stager {
             })
             .await?;
             let end = number.saturating_add(count).div_ceil(BLOCK);
-            self.get(wanted, inputs).await.map_err(|e| match self.holder.lists.cached(list) {
-                Some(list) => e.naming(inputs_in(&list, number / BLOCK..end)),
-                None => e,
+            self.get_own(wanted, inputs).await.map_err(|e| {
+                match self.holder.lists.cached(list) {
+                    Some(list) => e.naming(inputs_in(&list, number / BLOCK..end)),
+                    None => e,
+                }
             })?;
         }
         if is_fed(step) { self.feed(wanted, step, number).await } else { Ok(Fed::default()) }
@@ -397,6 +399,18 @@ impl Stager {
         let files: Arc<[InFile]> = files.collect();
         self.tools.held.fed.lock().insert(key, Arc::clone(&files));
         Ok(files)
+    }
+
+    /// Fetches inputs that single tasks have. If those of all tasks do not fit on this disk, they make room for the next ones.
+    async fn get_own(&self, wanted: &Wanted<'_>, blobs: Vec<BlobRef>) -> Result<(), TransferError> {
+        let usage = self.holder.store.usage();
+        // A larger one could be removed for the sake of its own task, again and again.
+        let are_small = blobs.iter().all(|b| b.len <= (usage.free + usage.bytes) / 4);
+        if wanted.manifest.spec.closure_bytes < usage.free || !are_small {
+            return self.get(wanted, blobs).await;
+        }
+        let _read = self.tools.reads(&blobs).await;
+        self.holder.fetcher.fetch(&blobs, wanted.from, &|_| ()).await
     }
 
     async fn get(&self, wanted: &Wanted<'_>, blobs: Vec<BlobRef>) -> Result<(), TransferError> {

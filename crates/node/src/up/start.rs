@@ -80,6 +80,7 @@ fn tools(
         fetcher: Arc::new(fetcher),
         lists: kept.lists.clone(),
         held: kept.held.clone(),
+        spare: Default::default(),
         exec: kept.exec.clone(),
         net,
         events: Events::default(),

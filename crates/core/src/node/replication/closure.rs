@@ -37,6 +37,11 @@ impl Job {
             s.clients.into_iter().for_each(|c| cx.refuse_client(c, error(why.to_owned())));
             return true;
         }
+        if full
+            && cx.load().is_some_and(|load| self.manifest.spec.fits_task_by_task(load.disk_free))
+        {
+            self.set_runnable(true, cx);
+        }
         let again = self.closure_pause(cx);
         cx.timers.ensure(Timer::Resend(self.id), cx.now + again);
         self.ask_around(cx);

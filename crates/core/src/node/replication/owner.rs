@@ -136,12 +136,14 @@ impl Job {
 
 impl Cx {
     /// Chooses who keeps a new job besides the submitter: live members, on machines as different as
-    /// possible. Those that have inputs already come first.
+    /// possible. Those that have inputs already come first, those that would be filled last.
     pub fn place(&mut self, copies: Option<u8>, spec: &JobSpec) -> Vec<NodeId> {
         let mut peers = self.usable_peers();
         let start = self.below(peers.len());
         peers.rotate_left(start);
-        peers.sort_by_key(|peer| !spec.sources.contains(peer));
+        let is_tight =
+            |p: &NodeId| self.peers.get(p).is_some_and(|p| p.is_filled_by(spec.closure_bytes));
+        peers.sort_by_key(|peer| (!spec.sources.contains(peer), is_tight(peer)));
         // Full disks count only for who wants more copies than there is room for.
         let fits = |peer: &Peer| peer.has_room(spec.closure_bytes);
         let (mut peers, full): (Vec<_>, Vec<_>) =

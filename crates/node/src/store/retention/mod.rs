@@ -16,13 +16,12 @@ use filch_core::Input;
 use filch_core::io::{ClientId, Reply};
 use filch_core::view::{JobView, Role};
 use filch_ledger::LedgerError;
-use filch_types::{BlobRef, JobId, NodeId};
+use filch_types::{JobId, NodeId};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
 use self::absences::Absences;
-use super::client_copies::{ClientCopies, InUse};
 use super::ended::{self, Ended, ReaderEvent};
 use crate::clock::Clock;
 use crate::delivery::Deliveries;
@@ -68,7 +67,6 @@ pub struct Keeper {
     keep: Option<Duration>,
     ended: Mutex<Ended>,
     removed: Mutex<Removed>,
-    copies: ClientCopies,
     /// Notified when a job has ended that is not noted yet.
     news: Notify,
     /// Notified when there is less room than there should be.
@@ -105,7 +103,6 @@ impl Keeper {
             keep,
             ended: Mutex::new(ended),
             removed: Mutex::new(removed.unwrap_or_default()),
-            copies: ClientCopies::default(),
             news: Notify::new(),
             short: Notify::new(),
             making: tokio::sync::Mutex::default(),
@@ -139,12 +136,6 @@ impl Keeper {
     /// Takes note that a client reads something that the results of a job name.
     pub fn touch(&self, job: JobId) {
         self.ended.lock().touch(job);
-    }
-
-    /// Takes note that a client reads blobs, before they are fetched for it.
-    pub async fn reads(&self, blobs: &[BlobRef]) -> InUse<'_> {
-        let missing = self.tools.fetcher.missing(blobs).await;
-        self.copies.begin(blobs.iter().map(|b| b.id), missing.iter().map(|b| b.id))
     }
 
     /// Returns the finished jobs that were submitted here, the oldest first, without their sizes.
@@ -276,7 +267,7 @@ impl Keeper {
                 () = tokio::time::sleep_until(next) => {
                     self.remove_old(keep, &mut absences).await;
                     // Older ones are left to the sweep.
-                    Instant::now().checked_sub(PACE).map(|then| self.copies.take(then));
+                    Instant::now().checked_sub(PACE).map(|then| self.tools.spare.take(then));
                     next = Instant::now() + pace;
                 }
                 () = self.short.notified() => {
@@ -284,7 +275,7 @@ impl Keeper {
                         self.make_room(wanted).await;
                     }
                 }
-                () = self.copies.unused.notified() => self.short.notify_one(),
+                () = self.tools.spare.unused.notified() => self.short.notify_one(),
                 () = self.news.notified() => {
                     // Other jobs may end at the same moment.
                     let _ = tokio::time::timeout(SETTLE, ending.cancelled()).await;

@@ -82,7 +82,7 @@ impl Keeper {
         };
         // Another request may have made the room in the meantime.
         if free() < want {
-            self.remove_client_copies().await;
+            self.remove_spare_copies().await;
         }
         free() >= want || self.give_up_jobs(want).await
     }
@@ -157,11 +157,11 @@ impl Keeper {
         self.tools.driver.read(awaited).await.unwrap_or(true)
     }
 
-    /// Removes the blobs that came here only for clients which have read them.
-    async fn remove_client_copies(&self) {
-        let Some(due) = self.copies.due() else { return };
+    /// Removes the blobs that came here only for clients or tasks which have read them.
+    async fn remove_spare_copies(&self) {
+        let Some(due) = self.tools.spare.due() else { return };
         tokio::time::sleep_until(due).await;
-        let (store, ids) = (self.tools.store.clone(), self.copies.take(due));
+        let (store, ids) = (self.tools.store.clone(), self.tools.spare.take(due));
         if let Ok(Err(error)) = tokio::task::spawn_blocking(move || store.discard(ids)).await {
             tracing::warn!(%error, "blobs that clients have read cannot be removed");
         }

@@ -1,4 +1,5 @@
-//! Remembers blobs that came here only because a client has read them. Other nodes keep them, so they are the first to go when room is short.
+//! Remembers blobs that came here only because a client has read them, or a task of a job that is too large for this disk.
+//! Other nodes keep them, so they are the first to go when room is short.
 
 use std::collections::HashMap;
 use std::time::Duration;
@@ -15,7 +16,7 @@ const MAX_COPIES: usize = 1 << 17;
 
 /// Copies, each with the number of requests that use it and the time at which the last one ended.
 #[derive(Default)]
-pub struct ClientCopies {
+pub struct SpareCopies {
     all: Mutex<HashMap<BlobId, (usize, Instant)>>,
     /// Notified when a request has ended that used copies.
     pub unused: Notify,
@@ -23,11 +24,11 @@ pub struct ClientCopies {
 
 /// Keeps the copies of a request until it is dropped.
 pub struct InUse<'a> {
-    copies: &'a ClientCopies,
+    copies: &'a SpareCopies,
     ids: Vec<BlobId>,
 }
 
-impl ClientCopies {
+impl SpareCopies {
     /// Notes that a request reads these blobs. Those that are `missing` will be copies.
     pub fn begin(
         &self,
@@ -73,7 +74,7 @@ mod tests {
 
     #[test]
     fn only_a_copy_goes_and_only_after_its_last_request() {
-        let (copies, [copy, kept]) = (ClientCopies::default(), [BlobId([1; 32]), BlobId([2; 32])]);
+        let (copies, [copy, kept]) = (SpareCopies::default(), [BlobId([1; 32]), BlobId([2; 32])]);
         let began = Instant::now();
         let first = copies.begin([copy, kept].into_iter(), [copy].into_iter());
         let second = copies.begin([copy].into_iter(), [].into_iter());
