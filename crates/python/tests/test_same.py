@@ -56,6 +56,7 @@ FILES = {
     "kit.py": "import random\nrng = random.Random(1)\ndef set_seed(n): rng.seed(n)",
     "shelf.py": "MODELS, NONE = {}, object()\ndef load(): MODELS['a'] = 1\ndef get(key): return MODELS.get(key, NONE)",
     "quiet.py": "import logging\nlog = logging.getLogger('quiet')\nlog.addHandler(logging.NullHandler())\ndef work(): log.info('works')",
+    "lottery.py": "from random import randint, random\ndef whole(): return randint(0, 10**9)\ndef part(): return random()",
     "far.py": "F = 1\ndef far(): return F",
     "ways.py": """
         import functools
@@ -1955,6 +1956,83 @@ class Same(unittest.TestCase):
             print(call(outer, tempfile.NamedTemporaryFile), call(outer, Odd))
         """
         self.prints(text, "['a'] ['a']\n")
+
+    def test_a_spawned_pool_names_a_function_that_came_after_it(self):
+        text = """
+            import multiprocessing
+            def start(): global kept; kept = multiprocessing.get_context("spawn").Pool(1)
+            def late(): pass
+            def use(): return kept.apply(late)
+            with Pool(1, initializer=start) as pool: print(str(pool.submit(use).exception())[:29])
+        """
+        self.prints(text, "late came to the worker after\n")
+
+    @unittest.skipUnless(importlib.util.find_spec("scipy"), "needs SciPy")
+    def test_a_ufunc_comes_from_its_library(self):
+        text = """
+            import multiprocessing
+            from scipy.special import erf, expit
+            print(call(erf, 0), *first_pool.map(erf, [0]), call(lambda f: f(0), erf), call(lambda: expit(0)), call(lambda: expit) is expit)
+        """
+        self.prints(text, "0.0 0.0 0.0 0.5 True\n")
+
+    def test_a_spawned_process_opens_its_own_file_and_follows_the_seed(self):
+        text = """
+            import multiprocessing, os, random
+            random.seed(1)
+            def start(): global log; log = open(os.devnull, "a")
+            def inner(): print(file=log); return random.random()
+            def outer():
+                start(), random.seed(2)
+                with multiprocessing.get_context("spawn").Pool(1, start) as pool: return pool.apply(inner)
+            def on_a_new_worker(n):
+                with Pool(1, initializer=int, initargs=(n,)) as pool: return pool.submit(outer).result()
+            one, other = map(on_a_new_worker, [1, 2])
+            assert one != other
+            print(one, other)
+        """
+        self.prints(text, self.run_program(text, "filch"))
+
+    def test_a_variable_that_the_script_sets_reaches_functions_from_elsewhere(self):
+        text = """
+            import os, urllib.request
+            os.environ["gopher_proxy"] = "hole"
+            print(call(urllib.request.getproxies).get("gopher"))
+        """
+        self.prints(text, "hole\n")
+
+    def test_functions_that_a_module_imports_from_random_follow_the_seed(self):
+        text = "import lottery, random\nrandom.seed(1)\nprint(call(lottery.whole), call(lottery.part))"
+        self.prints(text, self.run_program(text, "filch"))
+
+    def test_a_script_finds_the_file_of_its_module(self):
+        self.prints("import far, os\nprint(call(lambda: os.path.isfile(far.__file__)))", "True\n")
+
+    def test_a_constant_of_a_library_is_that_of_the_worker(self):
+        self.prints("from sys import float_info\nprint(call(lambda: float_info.dig))", "15\n")
+
+    @unittest.skipUnless(os.path.exists("/usr/share/zoneinfo/America/Sao_Paulo"), "needs time zones")
+    def test_a_time_zone_travels_with_its_past(self):
+        text = """
+            import os, shutil, time
+            copy = lambda name: os.path.abspath(shutil.copy("/usr/share/zoneinfo/" + name, "."))
+            for os.environ["TZ"] in ":America/Sao_Paulo", copy("Asia/Tokyo"), copy("America/Sao_Paulo"), "UTC":
+                print(call(lambda: time.localtime(1514764800).tm_hour))
+        """
+        self.prints(text, "22\n9\n22\n0\n")
+
+    @unittest.skipIf(sys.version_info < (3, 14), "needs Python 3.14")
+    def test_annotations_that_are_computed_on_demand_travel(self):
+        text = """
+            import ctypes, dataclasses
+            class Row: a: int
+            class Raw: a: ctypes.c_int * 2
+            @dataclasses.dataclass
+            class Tree: left: Tree | None = None
+            def columns(row: Unknown = None): return Raw and Tree() and Row.__annotations__
+            print(call(columns))
+        """
+        self.prints(text, "{'a': <class 'int'>}\n")
 
     def test_a_level_that_a_function_sets_outlasts_the_next_function(self):
         text = """

@@ -110,7 +110,7 @@ def remove_with(owner: Any, path: str) -> str:
 def states(file: File) -> list[tuple]:
     """Returns what differs after a change of a file, or of one in a directory."""
     inside = [os.path.join(directory, name) for directory, _, names in os.walk(file.path) for name in names]
-    return [_state(path) for path in [str(file.path), *inside] if os.path.exists(path)]
+    return [(path, *_state(path)) for path in [str(file.path), *inside] if os.path.exists(path)]
 
 
 def _state(path: str) -> tuple:
@@ -207,8 +207,12 @@ def _inside(path: pathlib.Path) -> tuple[list[str], list[tuple[str, str]]]:
     """Returns the directories in a directory, and its files with their paths here."""
     if not path.is_dir():
         raise FileNotFoundError(errno.ENOENT, "no such file", str(path))
+
+    def refuse(error: OSError) -> None:
+        raise error
+
     directories, files = [], []
-    for directory, _, names in os.walk(path, followlinks=True):
+    for directory, _, names in os.walk(path, onerror=refuse, followlinks=True):
         directories.append(os.path.relpath(directory, path))
         files += [os.path.join(directory, name) for name in names]
         if len(files) + len(directories) > MAX_FILES:

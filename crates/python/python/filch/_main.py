@@ -676,10 +676,28 @@ def attributes(cls: type, reduced: tuple) -> tuple:
             found[keys[key]] = sent[key]  # Its copies of the names make the same bytes each time.
         elif key not in members and not key.endswith("_") and any(vars(base).get(key, found) is value for base in cls.__bases__):
             found[key] = value
+    if vars(cls).get("__annotate_func__") and "__annotations_cache__" not in found:  # From Python 3.14 on. cloudpickle drops it.
+        found["__annotations_cache__"] = annotations(cls)
     own = {name: {key: value for key, value in vars(one).items() if key not in OF_MEMBERS} for name, one in members.items()}
     # A `__new__` may give a member further values. A `Flag` notes there which ones were used so far.
     values = list(cls._value2member_map_.items()) if members and not issubclass(cls, enum.Flag) else []
     return found, own, [(value, one._name_) for value, one in values if one._name_ in members and value is not one._value_]
+
+
+def annotations(code) -> dict:
+    """Returns the annotations that a class or a function computes on demand. They are texts where they name something of the script, which
+    may be unable to travel, and if they cannot be computed, as with a name under `TYPE_CHECKING`."""
+    import annotationlib
+    from contextlib import suppress
+
+    found = {}
+    with suppress(Exception):
+        found = annotationlib.get_annotations(code, format=annotationlib.Format.STRING)
+        for name, value in code.__annotate__(1).items():
+            with suppress(Exception):
+                if b"_main__" not in pickle.dumps(value):
+                    found[name] = value
+    return found
 
 
 #: By their class: objects that were made before it had its `__setstate__`, each with its state.
@@ -922,6 +940,18 @@ def of_declaration(value) -> tuple | None:
         return new_type, (kind, key), vars(value)
     if issubclass(kind, property) and kind.__dictoffset__ and kind.__reduce__ is object.__reduce__:
         return new_property, (kind, value.fget, value.fset, value.fdel), vars(value)
+    if (kind.__module__, kind.__name__) == ("annotationlib", "ForwardRef"):  # It would bring all variables of its module.
+        return kind, (value.__forward_arg__,)
+    return of_ufunc(value)
+
+
+def of_ufunc(value) -> tuple | None:
+    """Reduces a ufunc that names no module, as those of SciPy. Pickle would take the first module that has it, which may be the program."""
+    if type(value) is not getattr(sys.modules.get("numpy"), "ufunc", None) or getattr(value, "__module__", None):
+        return None
+    for place, module in list(sys.modules.items()):
+        if type(module) is types.ModuleType and not place.endswith("main__") and vars(module).get(value.__name__) is value and vars(module).get("__spec__"):
+            return getattr, (module, value.__name__)
     return None
 
 
@@ -1015,7 +1045,7 @@ def _freezer() -> type:
                 return writable(obj)
             stays = isinstance(obj, (type, types.FunctionType, types.ModuleType, functools._lru_cache_wrapper)) or type(obj) is object
             if obj is beside or not (stays or self.is_argument and type(obj).__module__.startswith("filch.")):
-                return NotImplemented
+                return of_ufunc(obj) or NotImplemented
             self.beside.append(obj)
             return beside, (len(self.beside) - 1,)
 

@@ -11,7 +11,7 @@ import types
 from collections.abc import Iterable
 from typing import Any, NamedTuple
 
-from . import _imports, _worker
+from . import _imports, _main, _worker
 from ._inside import contents, module_of
 
 #: Functions with which code reads variables that it does not name: those of any module, and those of the one that it passes.
@@ -87,6 +87,8 @@ def in_values(*values: Any) -> tuple[Names, set[str]]:
             places.update(map(module_of, one.__mro__))
         elif kind is types.FunctionType and _imports.defines(one):
             places.add(one.__module__)
+        elif kind in (types.MethodType, types.BuiltinMethodType) and _main.is_random(one.__self__) and (home := _main.only_one(one.__self__)):
+            places.add(home[0].__name__)  # As after `from random import randint`.
         is_code = issubclass(kind, (types.CodeType, type, *_CODE))
         parts = [part for part in itertools.islice(_parts(one), None if is_code else room) if type(part) not in _worker.PLAIN]
         room -= 0 if is_code else len(parts)

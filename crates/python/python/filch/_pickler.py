@@ -81,6 +81,22 @@ def _is_of_library(home: types.ModuleType, name: str, value: Any) -> bool:
     return any(not _imports.has(place) and not place.endswith("main__") and getattr(sys.modules.get(place), "__dict__", {}).get(name) is value for place in places)
 
 
+def _library_with(name: str, value: Any, inside: Inside) -> types.ModuleType | None:
+    """Returns the library that offers a constant or something to call under this name, if pickle would try to copy that, as `sys.float_info`."""
+    is_code = type(value) is types.FunctionType or issubclass(type(value), type)
+    place = module_of(value if is_code else type(value.__self__ if type(value) is types.MethodType else value))
+    is_offered = issubclass(type(value), tuple) or callable(value) and type(value) is not types.MethodType or place.startswith("mpmath.")  # Its precision travels as a setting.
+    if not is_offered or is_code and cloudpickle._lookup_module_and_qualname(value):
+        return None
+    if place.endswith("main__") or place.partition(".")[0] in cloudpickle._PICKLE_BY_VALUE_MODULES:
+        return None
+    for module in map(sys.modules.get, (place, place.partition(".")[0])):
+        variables = getattr(module, "__dict__", {})
+        if variables.get(name) is value and variables.get("__spec__") and not ((file := variables.get("__file__")) and is_own(file)):
+            return None if any(map(is_random, inside.parts())) else module
+    return None
+
+
 class _Variables:
     """Stands for all variables of a module that workers import."""
 
@@ -217,6 +233,7 @@ _ALWAYS = ("sys", "warnings", "locale")
 _USUAL: dict[str, Callable[[Any], bool]] = {
     "decimal": lambda decimal: ((now := decimal.getcontext()).prec, now.rounding) == (28, "ROUND_HALF_EVEN"),
     "numpy": lambda numpy: numpy.geterr() == {"divide": "warn", "over": "warn", "under": "ignore", "invalid": "warn"},
+    "mpmath": lambda mpmath: mpmath.mp.prec == 53,
     "matplotlib": lambda matplotlib: True,
 }
 _unusual: set[str] = set()
@@ -386,7 +403,7 @@ class Uses:
         if self._surroundings:
             if self._surroundings != (_worker.most_digits(), sys.getrecursionlimit(), setlocale(LC_ALL), warnings.filters, _ENVIRONMENT, sys.argv):
                 return False
-            if ("numpy" in sys.modules or "decimal" in sys.modules) and self._settings != self.named_settings():
+            if ("numpy" in sys.modules or "decimal" in sys.modules or "mpmath" in sys.modules) and self._settings != self.named_settings():
                 return False
         if self.brought_by and self.brought_by != sys.modules["filch_worker"].running[0]:
             return False
@@ -845,6 +862,10 @@ class Pickler(cloudpickle.Pickler):
         return _main.sharing(self, func, super()._function_getnewargs(func))
 
     def _dynamic_function_reduce(self, func: types.FunctionType) -> tuple:
+        try:
+            func.__annotations__
+        except Exception:  # cloudpickle would fail at that.
+            func.__annotations__ = _main.annotations(func)
         space = space_with(func.__globals__)
         if self.first is None:
             self.first = func.__globals__
@@ -886,7 +907,9 @@ class Pickler(cloudpickle.Pickler):
                 self.shared.update(map(id, filter(is_random, known.inside.parts())))
             if isinstance(value, types.ModuleType) and any(name in _names.in_code(code).owners for code in (func.__code__, *_names.inner(func.__code__))):
                 self.uses.note_owner(value)  # It may have another name here.
-            if known.home:
+            if library := _library_with(name, value, known.inside):
+                values[name] = _Attribute(library, name, values.pop(name), can_travel=False)
+            elif known.home:
                 _sharing.tell_of_variable(known.home.__name__, name, value)
                 values[name] = _Attribute(known.home, name, values.pop(name), known.can_travel)  # After those that import its module.
         if values.get(func.__qualname__) is func:

@@ -8,6 +8,7 @@ import io
 import os
 import pickle
 import sys
+import threading
 import time
 import types
 import zlib
@@ -17,14 +18,20 @@ import filch_main
 
 def module() -> str:
     """Writes such a module, and returns its name."""
-    text = "import filch_spawned\nglobals().update(filch_spawned.inherit(*%r))\n" % (bequest(),)
-    name = "filch_started_" + hashlib.blake2b(text.encode(), digest_size=16).hexdigest()
-    path = os.path.join(os.path.dirname(__file__), name + ".py")
-    with open("%s.%d" % (path, os.getpid()), "w") as file:
-        file.write(text)
+    data = write(pickle.dumps(bequest(), 5), ".data")  # Python would take long to compile it.
+    seeds = {one.__name__: seed ^ filch_main.next_call for one, seed in filch_main.drawing if isinstance(one, types.ModuleType)}
+    text = "import filch_spawned\nglobals().update(filch_spawned.inherit(%a, %a))\n" % (data, seeds)
+    return os.path.basename(write(text.encode(), ".py"))[:-3]
+
+
+def write(content: bytes, ending: str) -> str:
+    """Writes a file for such processes, and returns its path."""
+    path = os.path.join(os.path.dirname(__file__), "filch_started_" + hashlib.blake2b(content, digest_size=16).hexdigest() + ending)
+    with open("%s.%d.%d" % (path, os.getpid(), threading.get_ident()), "wb") as file:
+        file.write(content)
     os.replace(file.name, path)
     tidy(path, time.monotonic())
-    return name
+    return path
 
 
 #: The files of `module`, with the time at which each was written last. The oldest one is first.
@@ -78,13 +85,15 @@ def imported(variables: dict) -> dict:
     return homes
 
 
-def inherit(changed: dict, names: list, found: bytes, settings: bytes, level, loggers: list) -> dict:
+def inherit(path: str, seeds: dict) -> dict:
     """Gives this process what `bequest` has returned. Returns the variables of its main module."""
     import logging
     import multiprocessing
 
     import filch_worker
 
+    with open(path, "rb") as file:
+        changed, names, found, settings, level, loggers = pickle.load(file)
     if level is not None:
         logging.basicConfig(level=level)
     filch_worker.functions = filch_worker.Functions(os.path.dirname(__file__))
@@ -98,8 +107,20 @@ def inherit(changed: dict, names: list, found: bytes, settings: bytes, level, lo
     except Exception as error:  # A pool would start this process again for ever.
         variables = {name: functools.partial(refuse, name, "a global variable cannot be unpickled: %r" % error) for name in names}
     filch_worker.log_without_handlers(loggers)
+    filch_main.drawing += [(importlib.import_module(name), seed) for name, seed in seeds.items() if name.partition(".")[0] in sys.modules]
     filch_main.draw(zlib.crc32(repr((multiprocessing.current_process().name, multiprocessing.current_process()._identity)).encode()))
-    return variables
+    return {"__getattr__": missing, **variables}
+
+
+def missing(name: str):
+    """Returns a stand-in for a function that a pool gets and does not know. It would wait for ever for a task that it cannot unpickle."""
+    if sys._getframe(1).f_globals.get("__name__") != "multiprocessing.queues" or name.startswith("__"):
+        raise AttributeError("module '__main__' has no attribute %r" % name)
+
+    def fail(*_, **__):
+        raise TypeError("%s came to the worker after this pool was started: name it in the function that starts the pool" % name)
+
+    return fail
 
 
 def loads(data: bytes):
@@ -136,7 +157,8 @@ def of_program(value, known) -> tuple | None:
     if any(value is one for one in filch_main.generators.values()):  # Each process draws its own numbers, which follow from those of the call.
         frozen = filch_main.Frozen(value)
         return filch_main.generator, (int.from_bytes(hashlib.blake2b(frozen.data, digest_size=16).digest(), "little"), frozen)
-    if not isinstance(value, (type, types.FunctionType)) and type(value) not in known:
+    is_written = type(value) is io.TextIOWrapper and value not in (sys.stdout, sys.stderr) and (value.closed or value.writable())
+    if is_written or not isinstance(value, (type, types.FunctionType)) and type(value) not in known:
         try:
             value.__reduce_ex__(4)
         except Exception:  # Such as a connection that a function has opened. The process opens its own.

@@ -6,10 +6,12 @@ import contextlib
 import functools
 import hashlib
 import itertools
+import linecache
 import os
 import pathlib
 import re
 import sys
+import zlib
 from collections.abc import Collection, Iterable
 
 #: Variables that each machine has for itself.
@@ -26,16 +28,28 @@ _PARENT, _FLAGS, _BEGAN, _STACK = 1, 6, 19, 25
 _FORKED = 0x40
 
 
-def _first_path() -> str | None:
-    """Returns the value of `PATH` with which this process has begun, or if that is not known, the present one."""
+def _first() -> dict[str, str]:
+    """Returns the environment with which this process has begun, or if that is not known, the present one."""
     with contextlib.suppress(OSError):
-        for line in pathlib.Path("/proc/self/environ").read_bytes().split(b"\0"):
-            if line.startswith(b"PATH="):
-                return os.fsdecode(line.removeprefix(b"PATH="))
-    return os.environ.get("PATH")
+        found = dict(line.partition("=")[::2] for line in os.fsdecode(pathlib.Path("/proc/self/environ").read_bytes()).split("\0"))
+        if "PATH" in found:
+            return found
+    return dict(os.environ)
 
 
-_FIRST_PATH = _first_path()
+_FIRST = _first()
+
+
+def script() -> str:
+    """Returns the text of this program, or of the cells that its notebook has run."""
+    main = vars(sys.modules["__main__"])
+    return "\n".join(main["_ih"]) if {"_ih", "get_ipython"} <= main.keys() else "".join(linecache.getlines(main.get("__file__") or ""))
+
+
+def _set_by_script() -> set[str]:
+    """Returns the variables of the environment that the script names and has set. Libraries may read them at their import."""
+    changed = {name for name, value in os.environ.items() if _FIRST.get(name) != value}
+    return changed and changed.intersection(re.findall(r"\w+", script()))
 
 
 def variables(names: Iterable[str]) -> dict[str, str]:
@@ -43,23 +57,32 @@ def variables(names: Iterable[str]) -> dict[str, str]:
     return {name: os.environ[name] for name in names if name not in _LOCAL and not name.startswith("FILCH_")}
 
 
-def environment(named: Collection[str] | None) -> tuple[dict[str, str], str]:
+def environment(named: Collection[str] | None) -> tuple[dict[str, str], bytes]:
     """Returns the variables that the functions of this program have on workers: all, or on nodes that serve others, too, those that its code
-    names. Also the rule of its time zone, for machines that do not know the name."""
-    found = variables(name for name in os.environ if named is None or name in named or _GENERAL.fullmatch(name))
-    if os.environ.get("PATH", _FIRST_PATH) != _FIRST_PATH:
+    names. Also the file of its time zone, for machines that do not know the name."""
+    own = _set_by_script()
+    found = variables(name for name in os.environ if named is None or name in named or name in own or _GENERAL.fullmatch(name))
+    if os.environ.get("PATH") not in (None, _FIRST.get("PATH")):
         found["PATH"] = os.environ["PATH"]
     if named is None:
-        return {"PATH": path(), **found}, ""
-    zone = os.environ.get("TZ")
-    place = _HERE if zone is None else _ZONES + zone.removeprefix(":")
+        return {"PATH": path(), **found}, b""
+    zone = os.environ.get("TZ", _HERE).removeprefix(":")
     try:
-        rule = pathlib.Path(place).read_bytes().split(b"\n")[-2].decode("ascii")
-    except (OSError, IndexError, ValueError):
-        rule = ""
-    if zone is None:
-        found["TZ"] = os.path.realpath(place).partition("/zoneinfo/")[2] or rule or "UTC"
-    return found, rule
+        rules = pathlib.Path(_ZONES, zone).read_bytes()
+    except OSError:
+        rules = b""
+    if os.path.isabs(zone):
+        found["TZ"] = _zone_name(zone) or f"file {zlib.crc32(rules)}" if rules else "UTC"
+    return found, rules
+
+
+def _zone_name(file: str) -> str:
+    """Returns the name of the zone to which a link leads, unless another file is mounted there, as by `docker run -v /etc/localtime:/etc/localtime`."""
+    file = os.path.realpath(file)
+    with contextlib.suppress(OSError):
+        if os.fsencode(f" {file} ") in pathlib.Path("/proc/self/mountinfo").read_bytes():
+            return ""
+    return file.partition("/zoneinfo/")[2]
 
 
 def near(up: str = "") -> list[tuple[str, list[str]]]:

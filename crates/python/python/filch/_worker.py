@@ -221,6 +221,7 @@ SETTINGS = {
     "warnings": (lambda warnings: [*map(Filter, warnings.filters)], _set_filters),
     "locale": (_locale, _set_locale),
     "decimal": (_decimal, lambda decimal, value: decimal.setcontext(decimal.Context(*value))),
+    "mpmath": (lambda mpmath: mpmath.mp.prec, lambda mpmath, bits: setattr(mpmath.mp, "prec", bits)),
     "numpy": (_numpy, _set_numpy),
     "matplotlib": (_is_inline, _set_inline),
 }
@@ -484,8 +485,11 @@ class Functions:
                 if self.environment.get(name) != value and name not in self.own and (name != "HOME" or os.path.isdir(value)):
                     os.environ[name] = value
             self.environment = environment
-            if head["zone"] and not os.path.exists("/usr/share/zoneinfo/" + os.environ.get("TZ", "")):
-                os.environ["TZ"] = head["zone"]
+            zone = environment.get("TZ", "").removeprefix(":")
+            if head["zone"] and "TZ" not in {*self.own, *head["env"]} and not os.path.exists("/usr/share/zoneinfo/" + zone):
+                with open(os.path.join(self.home, ".zone-" + zone.encode().hex()), "wb") as file:  # The C library reads no name twice.
+                    file.write(head["zone"])
+                os.environ["TZ"] = file.name
             time.tzset()
 
     def set(self, settings: dict) -> None:
