@@ -109,8 +109,7 @@ impl Context {
 
     /// Returns the number of slots in the cluster.
     pub(crate) async fn slots(&self) -> Result<u32, Error> {
-        let nodes = self.client.nodes().await?.nodes;
-        Ok(nodes.iter().filter(|n| n.alive).map(|n| u32::from(n.slots)).sum())
+        slots(&self.client).await
     }
 
     /// Returns true if all nodes are on one machine, so that they share its directories.
@@ -146,6 +145,12 @@ impl Context {
     pub(crate) fn watched(&self) -> bool {
         !self.quiet && !self.json && std::io::stderr().is_terminal()
     }
+}
+
+/// Returns the number of slots in the cluster of a client.
+pub(crate) async fn slots(client: &Client) -> Result<u32, Error> {
+    let nodes = client.nodes().await?.nodes;
+    Ok(nodes.iter().filter(|n| n.alive).map(|n| u32::from(n.slots)).sum())
 }
 
 /// True if the last output of a task on stderr has no line feed at its end. Belongs to the process,

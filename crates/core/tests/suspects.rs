@@ -157,3 +157,24 @@ fn among_long_tasks_on_busy_nodes_it_costs_three_nodes_and_no_other_task() {
         }
     }
 }
+
+#[test]
+fn a_steward_does_not_wait_for_ever_for_a_busy_worker() {
+    let mut w = World::with_slots(&[2, 1, 2]);
+    let job = w.submit(1, spec(5));
+    for _ in 0..2 {
+        w.pass_ms(20_000);
+        w.kill(3);
+        w.restart(3, 2);
+    }
+    w.pass_ms(20_000);
+    w.kill(3);
+    for _ in 0..700 {
+        // What runs on the other worker never ends.
+        w.launched.retain(|(node, _)| *node == id(1));
+        w.finish_one(1_000_000_000, ok());
+        w.pass_ms(1000);
+    }
+    let counts = w.nodes[&id(1)].job(job).unwrap().counts;
+    assert_eq!((counts.finals, counts.queued), (4, 0), "only the endless one is left");
+}

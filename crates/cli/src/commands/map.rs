@@ -104,12 +104,7 @@ pub(crate) async fn run(
             }
         }
     };
-    let is_cut = sent.is_none() || matches!(sent, Some(Err(_)));
-    if is_cut
-        && planner.has_more()
-        && !cx.signals.is_ending()
-        && !matches!(code, Err(Error::Stdout(_)))
-    {
+    if planner.has_more() && !cx.signals.is_ending() && !matches!(code, Err(Error::Stdout(_))) {
         cx.warn(NOT_SUBMITTED);
     }
     sent.unwrap_or(Ok(()))?;

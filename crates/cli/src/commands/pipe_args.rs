@@ -113,7 +113,11 @@ async fn store(
         });
         async { Ok((put.await.map_err(std::io::Error::from)??, room)) }
     };
-    let mut stored = pin!(pieces.boxed().map(put).buffered(AT_ONCE));
+    let count = async {
+        let Some(ahead) = ahead else { return std::future::pending().await };
+        ahead.count_slots(&client).await;
+    };
+    let mut stored = pin!(pieces.boxed().map(put).buffered(AT_ONCE).take_until(count));
     while let Some(piece) = stored.next().await {
         let failed = piece.is_err();
         if to.send(piece).await.is_err() || failed {

@@ -2,9 +2,16 @@
 //! disk that the results of earlier ones need.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
+use std::time::Duration;
 
+use filch_client::Client;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
+use crate::context::slots;
+
+/// Time between two counts of the slots.
+const LOOK: Duration = Duration::from_secs(2);
 /// Number of shares of the room.
 pub(super) const SHARES: usize = 1 << 24;
 
@@ -16,20 +23,34 @@ pub(super) type Room = OwnedSemaphorePermit;
 pub(super) struct ReadAhead {
     free: Arc<Semaphore>,
     bytes: u64,
-    pieces: usize,
+    slots: AtomicU32,
 }
 
 impl ReadAhead {
     pub(super) fn new(disk_free: u64, slots: u32) -> Self {
-        let (bytes, pieces) = ((disk_free / 8).max(1), 2 * slots.max(1) as usize);
-        Self { free: Arc::new(Semaphore::new(SHARES)), bytes, pieces }
+        Self {
+            free: Arc::new(Semaphore::new(SHARES)),
+            bytes: (disk_free / 8).max(1),
+            slots: slots.into(),
+        }
     }
 
     /// Waits until there is room for a piece of so many bytes.
     pub(super) async fn take(&self, len: u64) -> Option<Room> {
         let shares = len.saturating_mul(SHARES as u64).div_ceil(self.bytes);
-        let shares = shares.min((SHARES / self.pieces) as u64) as u32;
+        let pieces = 2 * u64::from(self.slots.load(Relaxed).max(1));
+        let shares = shares.min(SHARES as u64 / pieces) as u32;
         self.free.clone().acquire_many_owned(shares).await.ok()
+    }
+
+    /// Follows the number of slots as nodes come and go. Never returns.
+    pub(super) async fn count_slots(&self, client: &Client) {
+        loop {
+            tokio::time::sleep(LOOK).await;
+            if let Ok(slots) = slots(&client.impatient()).await {
+                self.slots.store(slots, Relaxed);
+            }
+        }
     }
 }
 

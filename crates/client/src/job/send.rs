@@ -148,15 +148,17 @@ impl Plan {
             _ => Read::Empty,
         };
         let list = self.list.as_ref().map(|list| list.bytes().clone());
+        let mut blobs: Vec<_> = files.iter().map(|file| (file.blob, file.len)).collect();
+        blobs.extend(self.settings.data.iter().map(|file| (file.blob, file.len)));
+        blobs.extend(stdin.iter().map(|piece| (piece.blob, piece.len)));
+        let count = u32::try_from(blobs.len() + list.iter().len()).unwrap_or(u32::MAX);
+        spec.closure_blobs = spec.closure_blobs.saturating_add(count);
+        // Equal files take their room once.
+        blobs.sort_unstable();
+        blobs.dedup();
         let lengths =
-            files.iter().map(|file| file.len).chain(self.settings.data.iter().map(|file| file.len));
-        for len in lengths
-            .chain(stdin.iter().map(|blob| blob.len))
-            .chain(list.iter().map(|list| list.len() as u64))
-        {
-            spec.closure_bytes = spec.closure_bytes.saturating_add(len);
-            spec.closure_blobs = spec.closure_blobs.saturating_add(1);
-        }
+            blobs.iter().map(|(_, len)| *len).chain(list.iter().map(|list| list.len() as u64));
+        spec.closure_bytes = lengths.fold(spec.closure_bytes, u64::saturating_add);
         self.step.launch.stdin = read;
         spec.steps.push(self.step);
         Ok(list)

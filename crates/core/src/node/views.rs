@@ -174,7 +174,9 @@ impl Job {
         }
         let holders =
             self.pins.fewest(self.facts.fold(), &cx.me, self.r(), RESULT_BATCHES_LOOKED_AT)?;
+        let unable = self.replication.unable();
         let why = |n: &NodeId| match cx.peers.get(n) {
+            _ if cx.alive(*n) && unable.iter().any(|(node, _)| node == n) => Missing::DiskFull,
             None if *n == cx.me && cx.disk_is_full() => Missing::DiskFull,
             None if *n == cx.me => Missing::NoWord,
             Some(p) if p.alive() && p.disk_full() => Missing::DiskFull,

@@ -74,6 +74,7 @@ impl Jobs {
             return self.tools.inbox.push(Input::ClosureHeld(job));
         }
         if let Some(why) = self.too_large(&manifest) {
+            tracing::info!(?job, why, "no copy of a job is kept here");
             return self.tools.inbox.push(Input::ClosureFailed { job, why, full: true });
         }
         let mut at_work = self.at_work.lock();

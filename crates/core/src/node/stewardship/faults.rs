@@ -18,7 +18,7 @@ use crate::node::job::Job;
 /// Faults of a task that are no chance. The first one may be due to its neighbours.
 const REPEATED: usize = 2;
 /// How long a task waits for a node that is not busy and does not take it.
-const PATIENCE: Span = Span::secs(600);
+pub(super) const PATIENCE: Span = Span::secs(600);
 /// Limit on the tasks that are remembered.
 const MAX_TASKS: usize = 4096;
 
@@ -119,7 +119,7 @@ impl Job {
     }
 }
 
-fn load(node: &NodeId, cx: &Cx) -> Load {
+pub(super) fn load(node: &NodeId, cx: &Cx) -> Load {
     cx.peers.get(node).map_or_else(|| cx.load(), |peer| peer.load()).unwrap_or_default()
 }
 

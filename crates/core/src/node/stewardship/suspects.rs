@@ -13,6 +13,7 @@ use filch_types::wire::LeaseKind;
 use filch_types::{NodeId, Timestamp};
 
 use super::Steward;
+use super::faults::{PATIENCE, load};
 use crate::node::cx::Cx;
 use crate::node::facts::Fold;
 use crate::node::job::{Job, Tag};
@@ -175,17 +176,31 @@ impl Job {
             .concat()
     }
 
-    /// Returns the suspects that must not run beside those that `to` holds. The steward leaves isolated ones to the other workers as long as
-    /// there are any: it may be the last node that keeps the job.
+    /// Returns the suspects that must not run beside those that `to` holds. The steward leaves isolated ones to the other workers for some
+    /// minutes: it may be the last node that keeps the job.
     pub(super) fn isolated_from(&self, to: NodeId, cx: &Cx) -> Vec<Range> {
         let steward = self.stewardship.steward().filter(|s| !s.suspects.is_empty());
-        let Some(Steward { suspects, leased, workers, .. }) = steward else { return Vec::new() };
+        let Some(Steward { suspects, leased, workers, exclusions, .. }) = steward else {
+            return Vec::new();
+        };
         let (fold, mut held) = (self.facts.fold(), leased.held_by(to));
         held.retain(|(_, tag)| tag.kind == LeaseKind::Alone);
+        let can_take = |n: &NodeId, task: u32| {
+            let fails = self.only_fails(*n) || exclusions.waiting().any(|w| w == *n);
+            let works = *n != to && load(n, cx).pause.is_none() && !fails;
+            works && !self.kept_from(*n, cx).0.contains(task)
+        };
+        let is_for_others = |task: &u32| {
+            suspects.0.get(*task).is_some_and(|s| cx.now.since(s.since) < PATIENCE)
+                && workers.keys().any(|n| can_take(n, *task))
+        };
+        let one = |task| Range::new(task, task + 1);
         if held.iter().any(|(r, _)| suspects.is_isolated(r.lo, fold)) {
             suspects.iter().collect()
-        } else if !held.is_empty() || (to == cx.me && workers.keys().any(|n| *n != to)) {
-            suspects.isolated(fold).map(|task| Range::new(task, task + 1)).collect()
+        } else if !held.is_empty() {
+            suspects.isolated(fold).map(one).collect()
+        } else if to == cx.me {
+            suspects.isolated(fold).filter(is_for_others).map(one).collect()
         } else {
             Vec::new()
         }
