@@ -208,7 +208,7 @@ fn who_was_put_out_comes_back_only_as_a_new_node() {
     assert!(["laptop", "desktop", "attic"].iter().all(|name| members.contains(name)), "{members}");
     let refused = w.at_machine(1, &["remove", "attic"]).run();
     assert!(refused.code() == 4 && refused.err.contains("may not let others in"), "{refused:?}");
-    let ssh = format!("ssh -F {}", w.at("ssh").display());
+    let ssh = format!("ssh -o ConnectTimeout=120 -F {}", w.at("ssh").display());
     let refused = w.at_machine(1, &["remove", "--uninstall", "--ssh", &ssh, "attic"]).run();
     refused.expect(4).tells(&["may not let others in"]);
     w.at_machine(1, &["invite"]).run().refused(2, &["may not let others in", "filch members"]);
