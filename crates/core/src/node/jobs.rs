@@ -232,6 +232,11 @@ impl Node {
         let delivered =
             self.jobs.remove(&id).map(|mut j| j.outbox.take_delivered()).unwrap_or_default();
         self.cx.registry.add_undone(id, delivered);
+        if self.cx.registry.has_left(&id) {
+            // A full disk may have refused the end of the copy here. Its blobs stay as long as the ledger says that they do.
+            let then = AfterCommit::Forgotten { askers: Vec::new(), job: id };
+            return self.cx.commit(Vec::new(), vec![Record::Drop(id)], then);
+        }
         if recorded {
             self.cx.commit(Vec::new(), vec![Record::Drop(id)], AfterCommit::Dropped(id));
         }
