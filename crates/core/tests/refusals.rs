@@ -4,13 +4,17 @@ use filch_core::{Event, Input};
 use filch_types::result::{OutFile, Outcome};
 use filch_types::sign::{Keyring, Simulated};
 use filch_types::time::Span;
-use filch_types::wire::{JobState, Request, Response};
+use filch_types::wire::{
+    Beat, JobBeatAck, JobState, LeaseKind, LeaseRun, Message, Request, Response,
+};
 use filch_types::{
-    BlobId, Cause, Fact, FactBody, JobId, ResultRun, SignedFact, TaskOutput, codec, limits,
+    BlobId, Cause, Epoch, Fact, FactBody, JobId, ResultRun, SignedFact, TaskOutput, codec, limits,
 };
 
 use crate::common::alone::{Alone, facts, fetch};
-use crate::common::{World, config, id, left_a_file, ok, printed, result_batch, sign, spec};
+use crate::common::{
+    World, config, id, kept_by, left_a_file, ok, printed, result, result_batch, sign, spec, summary,
+};
 
 #[test]
 fn a_node_whose_results_are_refused_gets_no_more_tasks() {
@@ -64,6 +68,30 @@ fn tasks_end_that_only_a_node_can_run_whose_results_are_refused() {
             view.counts
         );
     }
+}
+
+/// It had asked for more before its own result was on its disk, and never starts anything of a job that has ended.
+#[test]
+fn a_keeper_that_believes_in_its_refused_result_gives_the_task_back() {
+    let mut a = Alone::new(2);
+    a.peer(1);
+    let (job, mut out) = a.keep(1, kept_by(&[1, 2], 2, spec(1)));
+    let told = vec![summary(job, &[1, 2], Epoch::FIRST)];
+    out.extend(a.give(Input::Message(id(1), Message::Announce(told))));
+    out.extend(a.pass(100));
+    let result = a.tell(1, vec![result(job, id(2), ok())]);
+    a.commit_all(&result);
+    assert_eq!(a.node.job(job).unwrap().state, JobState::Succeeded);
+    let runs = vec![LeaseRun { lo: 0, count: 1, attempt: 2, hops: 0, kind: LeaseKind::Normal }];
+    let grant = Response::Grant { epoch: Epoch::FIRST, grant: 1, runs, parts: vec![] };
+    a.answer(&out, |r| matches!(r, Request::Claim { .. }), grant);
+
+    let holds = |b: &Beat| b.jobs.iter().any(|j| !j.held.is_empty());
+    out.extend(a.pass(1_500));
+    let jobs = vec![JobBeatAck::new(job, Some(id(1)), Epoch::FIRST, JobState::Active)];
+    a.answer(&out, |r| matches!(r, Request::Beat(_)), Response::Beat { jobs, digests: vec![] });
+    let later = a.beats(3_000);
+    assert!(!later.is_empty() && !later.iter().any(holds), "{later:?}");
 }
 
 /// Signs results without the checks of `SignedFact::sign`.

@@ -96,12 +96,18 @@ impl Job {
     }
 
     /// Drops the facts of a helper or observer by which the job has ended, if its steward goes on with it and confirms that tasks are this node's, or
-    /// became the steward later: these facts have outlived every replica that had them, and count for nothing (P4).
+    /// became the steward later: these facts have outlived every replica that had them, and count for nothing (P4). A replica keeps
+    /// its facts, which the steward may have refused, and gives back the tasks that it would never start.
     fn outlived(&mut self, later: bool, cx: &mut Cx) {
         let ended = matches!(self.state, JobState::Succeeded | JobState::Failed);
         let goes_on =
             !self.work.queue.is_empty() || (later && self.replication.role() == Role::Observer);
-        if ended && self.replication.role() != Role::Replica && self.outbox.is_empty() && goes_on {
+        if ended && self.replication.role() == Role::Replica {
+            if !self.work.queue.is_empty() {
+                self.work.dropped(cx.now);
+            }
+            self.give_up_queued(cx);
+        } else if ended && self.outbox.is_empty() && goes_on {
             self.start_over_beside(cx);
         }
     }
