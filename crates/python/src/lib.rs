@@ -113,11 +113,13 @@ impl Session {
     fn new(py: Python<'_>, socket: Option<String>, private: bool) -> PyResult<Self> {
         // A program that names no socket gets a private node if there is no other.
         let waits = socket.is_some();
-        let client = match socket {
-            Some(path) => Client::new(path),
-            None => Client::discover().map_err(|e| refused(&e))?,
+        let socket = match socket {
+            Some(path) => PathBuf::from(path),
+            None => Client::discover().map_err(|e| refused(&e))?.socket().to_owned(),
         };
-        let client = client.reusing_connections();
+        // The program may go to another directory.
+        let socket = std::path::absolute(&socket).unwrap_or(socket);
+        let client = Client::new(socket).reusing_connections();
         let patience = filch_client::patience().map_err(NodeError::new_err)?;
         let patient = client.clone().patient(if private { Duration::ZERO } else { patience });
         let mut builder = tokio::runtime::Builder::new_multi_thread();

@@ -90,11 +90,11 @@ class Environment(unittest.TestCase):
 
             import joblib
 
-            return joblib.__file__, os.readlink("/proc/self/exe"), sys.executable, shutil.which("pip")
+            return joblib.__file__, (sys.prefix, sys.version, [path for path in sys.path if "dist-packages" in path]), sys.executable, shutil.which("pip")
 
         place, python, *started = node.app().task(found).delay().get(LIMIT)
         self.assertTrue(pathlib.Path(place).is_relative_to(sys.prefix), place)
-        self.assertEqual(os.path.dirname(python), "/usr/bin")
+        self.assertEqual(python, (sys.prefix, sys.version, []), "nothing is of the node's Python")
         self.assertEqual(started, [sys.executable, os.path.join(sys.prefix, "bin/pip")], "what it starts has them, too")
 
     def test_another_machine_installs_them_once(self):

@@ -54,6 +54,34 @@ class Faults(unittest.TestCase):
             env=dict(os.environ, FILCH_SOCKET=str(node.socket), PYTHONPATH=str(pathlib.Path(__file__).parent), **env),
         )
 
+    def test_a_relative_socket_outlasts_a_change_of_the_directory(self):
+        node = nodes.Node(self)
+        text = f"""
+            import filch, os
+            os.chdir({str(node.dir)!r})
+            app = filch.Filch(socket={node.socket.name!r})
+            app.nodes()
+            os.chdir("/")
+            print(app.task(abs).delay(-4).get())
+        """
+        out, err = self.program(text, node, FILCH_RECONNECT="2s").communicate(timeout=nodes.LIMIT)
+        self.assertEqual(out, "4\n", err)
+
+    def test_a_long_data_directory_leaves_room_for_sockets(self):
+        directory = self.file.with_name("long" * 30)
+        directory.mkdir()
+        text = """
+            import filch, multiprocessing
+            app = filch.Filch()
+            @app.task
+            def double(x):
+                with multiprocessing.Manager() as manager, multiprocessing.get_context("forkserver").Pool(1) as pool:
+                    return pool.apply(sum, [manager.list([x, x])])
+            print(double.delay(double.delay(1)).get())
+        """
+        out, err = self.program(text, nodes.Node(self, directory=directory)).communicate(timeout=nodes.LIMIT)
+        self.assertEqual(out, "4\n", err)
+
     def test_nobody_else_reads_the_values_of_a_private_node(self):
         start = ["sh", "-c", 'umask 0; exec "$0" up --ephemeral', filch()]
         with subprocess.Popen(start, stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=subprocess.DEVNULL, text=True) as node:
@@ -517,7 +545,7 @@ class Faults(unittest.TestCase):
             print(call.id, flush=True)
             sys.stdin.readline()
             try:
-                call.get()
+                call.get(propagate=False)
             except NodeError as error:
                 print("lost", flush=True)
             sys.stdin.readline()

@@ -18,7 +18,7 @@ from concurrent import futures
 from unittest import mock
 
 import filch
-from filch import Executor, File, Filch, _imports, _session, _surroundings, _worker, progress
+from filch import Executor, File, Filch, TaskFailed, _imports, _session, _surroundings, _worker, progress
 from nodes import until
 
 app = Filch()
@@ -190,6 +190,14 @@ class Calls(unittest.TestCase):
         self.assertEqual(threads.delay().get(timeout=60), ("2", "2"))
         with self.assertRaisesRegex(ValueError, "memory: `many` is no size"):
             threads.apply_async(memory="many")
+
+    def test_a_call_beyond_its_memory_is_not_blamed_on_the_machine(self):
+        @app.task(memory="100MB")
+        def greedy():
+            return len(kept := b"x" * 600_000_000), __import__("time").sleep(60), kept[0]
+
+        with self.assertRaisesRegex(TaskFailed, "^its worker was ended, for it took .* its limit is 100 MB"):
+            greedy.delay().get(timeout=60)
 
     def test_workers_let_the_program_go_first(self):
         told = pathlib.Path("/proc/self/autogroup")

@@ -10,6 +10,7 @@ import tempfile
 import textwrap
 import unittest
 from concurrent import futures
+from unittest import mock
 
 import nodes
 
@@ -232,6 +233,117 @@ class Meaning(unittest.TestCase):
         )
         self.assertEqual(re.findall(r"another value than this program for (.*?):", done.stderr), ["lib.OUT, lib.settings"], done.stderr)
         self.assertIn("lost.txt", done.stderr)
+
+    def test_a_program_hears_of_large_data_tables_and_objects_that_the_import_draws(self):
+        done = self.run_program(
+            """
+            import filch, lib
+            with filch.Executor(1) as pool: pool.submit(lib.read).result()
+            """,
+            lib="""
+            import logging, numpy, polars, random, threading
+            class Net:
+                def __init__(self, weights): self.weights, self.me, self.lock, self.log = weights, self, threading.Lock(), logging.getLogger()
+            def make(draw):
+                return draw((600, 600)), polars.DataFrame({"a": draw(9), "b": ["x"] * 9}), Net(draw(3)), draw((640, 12)).tolist()
+            ARRAY, FRAME, NET, TABLE = make(numpy.random.random)
+            same_array, same_frame, same_net, same_table = make(numpy.ones)
+            same_words = {str(n) for n in range(9000)}
+            def read(): return len([ARRAY, FRAME, NET, TABLE, same_array, same_frame, same_net, same_table, same_words])
+            """,
+        )
+        self.assertEqual(re.findall(r"another value than this program for (.*?):", done.stderr), ["lib.ARRAY, lib.FRAME, lib.NET, lib.TABLE"], done.stderr)
+
+    def test_odd_files_beside_a_program_are_left_alone(self):
+        self.check(
+            """
+            import filch, os, pathlib
+            os.chdir(os.path.dirname(__file__))
+            for link in ".#program.py", "gone.py", "other/.#a.py", "other/gone.py", "used/gone.py": os.symlink("ada@laptop.42", link)
+            os.mkdir("discord.py"), os.mkfifo("pipe.py"), os.mkfifo("other/pipe.py")
+            for name in b"caf\\xe9.py", b"used/caf\\xe9.txt": open(name, "w").close()
+            import used
+            with filch.Executor(1) as pool: print(pool.submit(used.one).result())
+            """,
+            "1\n",
+            **{"other/__init__.py": "", "used/__init__.py": "def one(): return 1"},
+        )
+
+    def test_a_module_from_elsewhere_that_only_a_function_imports_is_there(self):
+        program = """
+            import filch, os, sys
+            sys.path.append(os.path.join(os.path.dirname(__file__), "lib"))
+            def best():
+                try:
+                    import quick
+                    from kit import part
+                except ImportError: return "fallback"
+                return quick.NAME + part.NAME
+            with filch.Executor(1) as pool: print(pool.submit(best).result())
+        """
+        files = {"lib/quick.py": "NAME = 'a'", "lib/kit/__init__.py": "", "lib/kit/part.py": "NAME = 'b'"}
+        for socket in None, nodes.Node(self).socket:
+            done = self.run_program(program, socket, **files)
+            self.assertEqual(done.stdout, "ab\n", done.stderr)
+
+    @unittest.skipUnless(importlib.util.find_spec("IPython"), "SKIP: needs IPython")
+    def test_a_module_that_only_a_function_of_a_notebook_imports_is_there(self):
+        self.check(
+            """
+            import os, IPython
+            os.environ["IPYTHONDIR"] = os.path.join(os.path.dirname(__file__), ".ipython")
+            shell = IPython.InteractiveShell.instance()
+            shell.run_cell("def f():\\n    import helpers\\n    return helpers.h()", store_history=True)
+            shell.run_cell("import filch\\nprint(filch.Executor().submit(f).result())", store_history=True)
+            """,
+            "7\n",
+            helpers="import deeper\ndef h(): return deeper.N",
+            deeper="N = 7",
+        )
+
+    def test_an_initializer_that_has_failed_slowly_does_not_run_for_each_call(self):
+        self.check(
+            """
+            import filch, os, time
+            count = os.path.join(os.path.dirname(__file__), "count")
+            def connect():
+                with open(count, "a") as file: file.write("x")
+                time.sleep(2)
+                raise OSError("no database")
+            with filch.Executor(1, initializer=connect) as pool: errors = {str(one.exception()) for one in [pool.submit(abs, n) for n in range(30)]}
+            print(errors, os.path.getsize(count) < 25)
+            """,
+            "{'no database'} True\n",
+        )
+
+    def test_the_seed_of_hashes_counts_with_each_node(self):
+        program = """
+            import filch
+            with filch.Executor(1) as pool: print(pool.submit(hash, "text").result() == hash("text"))
+        """
+        with mock.patch.dict(os.environ, PYTHONHASHSEED="5"):
+            self.assertEqual([self.run_program(program, socket).stdout for socket in (None, nodes.Node(self).socket)], ["True\n"] * 2)
+
+    def test_a_private_node_does_without_a_temporary_directory_that_is_gone_and_says_why_it_fails(self):
+        program = "import filch\nwith filch.Executor(1) as pool: print(pool.submit(abs, -1).result())"
+        with mock.patch.dict(os.environ, TMPDIR="/no/such/directory"):
+            self.check(program, "1\n")
+        wrong = "import os\nos.environ['XDG_CONFIG_HOME'] = os.path.join(os.path.dirname(__file__), 'home')\n" + program
+        self.assertRegex(self.run_program(wrong, **{"home/filch/config.toml": "slotz = 1"}).stderr, "(?s)did not start: .*slotz")
+
+    def test_a_returned_file_keeps_its_holes(self):
+        self.check(
+            """
+            import filch, os
+            def make():
+                with open("sparse", "wb") as file: file.seek(9_000_000), file.write(b"abc"), file.truncate(30_000_001)
+                return filch.File("sparse")
+            with filch.Executor(1) as pool: back = pool.submit(make).result()
+            for path in back.path, back.save(os.path.join(os.path.dirname(__file__), "saved")):
+                print(path.read_bytes() == bytes(9_000_000) + b"abc" + bytes(20_999_998), path.stat().st_blocks < 4000)
+            """,
+            "True True\nTrue True\n",
+        )
 
     def test_a_program_hears_of_an_array_that_differs_once_workers_import_its_module(self):
         done = self.run_program(

@@ -36,7 +36,7 @@ _NEEDS = ("cpus", "memory", "gpus", "resources", "on", "not_on")
 #: All options of a task.
 OPTIONS = ["name", "retries", "timeout", "priority", "copies", "requirements", "env", *_NEEDS]
 #: Variables of the environment that matter when Python starts.
-_AT_START = ("LD_LIBRARY_PATH", "LD_PRELOAD", "PYTHONHASHSEED", "PYTHONPATH")
+_AT_START = ("LD_LIBRARY_PATH", "LD_PRELOAD", "PYTHONPATH")
 #: What the node has last said of calls that were found by their id, once they have begun: a web handler makes a new result for each request.
 _heard: collections.OrderedDict[tuple[str, int] | None, str] = collections.OrderedDict()
 _HEARD = 10_000
@@ -353,7 +353,8 @@ class Task(_habits.OfTasks, Generic[P, R]):
         files += [("call/retries", b"")] * bool(options["retries"])
         at_start = _AT_START if private or _nested.worker else ()
         # All workers have the same hashes of texts, as processes have that were forked.
-        env = {"PYTHONHASHSEED": "0", **{name: os.environ[name] for name in at_start if name in os.environ}, **options["env"]}
+        seed = os.environ.get("PYTHONHASHSEED", "")
+        env = {"PYTHONHASHSEED": seed if seed.isdigit() else "0", **{name: os.environ[name] for name in at_start if name in os.environ}, **options["env"]}
         name, program = f"{self.app.name}.{self.name}" if self.app.name else self.name, _surroundings.program()
         handle = session.native.function(
             (self.name, name, program), [python, *_flags(), "-c", "import filch_worker; filch_worker.main()", program], sorted(env.items()), files,
@@ -614,7 +615,7 @@ class AsyncResult(Generic[R]):
 
     def get(self, timeout: float | None = None, propagate: bool = True) -> R:
         """Waits for the value and returns it; raises the function's own exception, with its remote traceback as the cause, or returns it
-        if `propagate` is false."""
+        if `propagate` is false. A `NodeError` is always raised."""
         is_new = self._call is None and not self._is_over() and self._found not in self._app.session.taken
         future = self.future
         was_done = future.done() or timeout is not None and self._is_over() and _arrives(future)
@@ -624,7 +625,8 @@ class AsyncResult(Generic[R]):
             if self._shares and future.exception(timeout) is None:
                 future = self.future
             error = None if propagate else future.exception(timeout)
-            return future.result(timeout) if error is None else error
+            is_lost = isinstance(error, errors.NodeError) and not isinstance(error.__cause__, errors.RemoteTraceback)
+            return future.result(timeout) if error is None or is_lost else error
         except CancelledError as cancelled:
             if propagate:
                 raise

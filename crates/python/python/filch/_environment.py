@@ -109,5 +109,5 @@ def here() -> dict[str, Any]:
     order, standard = [os.path.abspath(str(path)) for path in sys.path], sysconfig.get_path("stdlib")
     first = order[: order.index(standard)] if standard in order else []
     further = [path for path in order if path not in paths and os.path.basename(path) == "site-packages"]
-    sides = {"places": [*filter(first.__contains__, further), *sorted(paths, key=[*order, *sorted(paths)].index)], "last": further}
+    sides = {"first": [*filter(first.__contains__, further)], "places": sorted(paths, key=[*order, *sorted(paths)].index), "last": further}
     return {"boot": boot, **{side: [[path, os.stat(path).st_ino] for path in some if os.path.isdir(path)] for side, some in sides.items()}}

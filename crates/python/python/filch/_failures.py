@@ -6,6 +6,7 @@ import contextlib
 import itertools
 import os
 import pickle
+import re
 import signal
 import sys
 
@@ -13,6 +14,8 @@ from . import _imports, _install, errors
 
 #: With this line `faulthandler` begins.
 _STACK = "Stack (most recent call first):\n"
+#: The last line in the log of a task that has exceeded its limit of memory.
+_LIMIT = re.compile(r".*filch: the task took (.*) \(--mem\)")
 
 
 def failure(what: str, value: bytes | None, text: str, stderr: str, call: str) -> BaseException:
@@ -32,6 +35,8 @@ def _stopped(what: str, text: str, stderr: str) -> BaseException:
     last = "\n".join(lines[-5:])
     if what == "late":
         error: BaseException = errors.TaskTimeout(text)
+    elif lines and (took := _LIMIT.fullmatch(lines[-1])):
+        error = errors.TaskFailed(f"its worker was ended, for it took {took[1]} (the option `memory`)")
     else:
         why = "no node could install the packages" if _install.CANNOT in said else _crash(text)
         error = errors.TaskFailed(f"{why}: {last}" if last else why)

@@ -15,6 +15,7 @@ import shutil
 import sys
 import tempfile
 import weakref
+from collections.abc import Iterable
 from typing import Any
 
 
@@ -91,8 +92,10 @@ MAX_FILES = 4000
 MAX_COPIED = 1 << 20
 #: Least bytes of a file that is mapped and not read, and of one for which the last descriptors are spared.
 _MAPPED, _LARGE = 1 << 18, 1 << 24
+#: The piece in which returned files are written, as it is if it takes no room.
+_HOLE = bytes(1 << 18)
 #: What Python makes of bytes in a name that are not UTF-8.
-_NOT_UTF8 = re.compile("[\udc80-\udcff]")
+NOT_UTF8 = re.compile("[\udc80-\udcff]")
 
 
 def remove_with(owner: Any, path: str) -> str:
@@ -189,7 +192,7 @@ class File(os.PathLike[str]):
             return self._whole(directories, parts, protocol >= 5)
         place = luggage.place(self.name, [(part, file, _state(file)) for part, file in parts])
         files = [(os.path.normpath(f"{place}/{part}"), os.path.realpath(file, strict=True)) for part, file in parts]
-        if any(_NOT_UTF8.search(there + here) for there, here in files):  # The node takes no such names.
+        if any(NOT_UTF8.search(there + here) for there, here in files):  # The node takes no such names.
             return self._whole(directories, parts, False)
         luggage.files += files
         return _arrived, (place, directories)
@@ -259,9 +262,25 @@ def _is_private(path: str | os.PathLike[str]) -> bool:
 def _copy(path: str | os.PathLike[str], to: str | os.PathLike[str]) -> None:
     if _is_private(path):
         pathlib.Path(to).touch(0o600)
-    shutil.copyfile(path, to)
+    found = os.stat(path)
+    if found.st_blocks * 512 + len(_HOLE) <= found.st_size and (not os.path.exists(to) or os.path.isfile(to) and not os.path.samefile(path, to)):
+        with open(path, "rb") as file:
+            _write_with_holes(to, iter(lambda: file.read(len(_HOLE)), b""))
+    else:
+        shutil.copyfile(path, to)
     if os.access(path, os.X_OK):
         _allow_to_run(to)
+
+
+def _write_with_holes(path: str | os.PathLike[str], pieces: Iterable[bytes | memoryview]) -> None:
+    """Writes a file in which pieces that have only zeros take no room."""
+    with open(path, "wb") as file:
+        for piece in pieces:
+            if _HOLE.startswith(piece):
+                file.seek(len(piece), os.SEEK_CUR)
+            else:
+                file.write(piece)
+        file.truncate()
 
 
 def read(path: str | pathlib.Path) -> bytes:
@@ -327,7 +346,8 @@ def _returned(name: str, directories: list[str], parts: list[tuple[str, bytes | 
     for part in private:
         file.path.joinpath(part).touch(0o600)
     for part, contents, runs in parts:
-        file.path.joinpath(part).write_bytes(contents)
+        view = memoryview(contents)
+        _write_with_holes(file.path / part, (view[at : at + len(_HOLE)] for at in range(0, len(view), len(_HOLE))))
         if runs:
             _allow_to_run(file.path / part)
     if not worker:

@@ -290,23 +290,45 @@ def root_of(module: types.ModuleType) -> str:
 
 
 def fingerprint(module: types.ModuleType, name: str) -> "bytes | None":
-    """Returns two hashes of a small setting that are the same in each process: as it is, and without the place of the user's modules. `None` for
-    other values. They are too short to give a secret away."""
+    """Returns two hashes of data that are the same in each process: as they are, and without the place of the user's modules. Of large data only the
+    size and the beginning count. `None` for other values. They are too short to give a secret away."""
     import hashlib
 
-    room, root = iter(range(5000)), root_of(module)
+    root = root_of(module)
+    for sample in PARTS, 8:
+        try:
+            found = outline(vars(module)[name], sample, module.__name__.partition(".")[0], root)
+            both = found, found.replace(os.path.realpath(root), "").replace(root, "")
+            return None if found == "?" or " at 0x" in found else b"".join(hashlib.blake2b(one.encode(), digest_size=2).digest() for one in both)
+        except Exception:  # It is too large, or has no `__dict__`.
+            pass
+    return None
+
+
+#: Most parts of a value that `outline` looks at.
+PARTS = 5000
+
+
+def outline(value, sample: int, package: str, root: str) -> str:
+    """Returns a text for what is known of a value of a `package` in the directory `root`, with only the first `sample` parts of each list."""
+    room, inside = iter(range(PARTS)), set()
+
+    def is_own(kind: type) -> bool:
+        home = sys.modules.get(kind.__module__)
+        return kind.__module__.partition(".")[0] == package or bool(getattr(home, "__file__", None)) and root_of(home) == root
 
     def text(one) -> str:
         kind, _ = type(one), next(room)
         is_array = kind.__module__ == "numpy" and hasattr(one, "flat")  # Or one of its numbers.
         if kind is str or kind.__module__.startswith("pathlib"):
-            return str(one)
+            return str(one)[:100_000]
         if kind in (bytes, int, float, bool, type(None)) or kind.__module__ in SHOWN or kind.__name__ in ("Timestamp", "datetime64"):
-            return repr(one)
+            return repr(one[:100_000] if kind is bytes else one)
         if kind is list or issubclass(kind, tuple):
-            return "[%s]" % ",".join([text(part) for part in one])
+            return "%d[%s]" % (len(one), ",".join([text(part) for part in one[:sample]]))
         if kind in (set, frozenset, dict) or kind.__name__ in ("OrderedDict", "defaultdict"):
-            return "{%s}" % ",".join(sorted([text(part) for part in (one.items() if issubclass(kind, dict) else one)]))
+            parts = () if len(one) > 8 * sample else one.items() if issubclass(kind, dict) else one  # They have no beginning.
+            return "%d{%s}" % (len(one), ",".join(sorted([text(part) for part in parts])))
         if hasattr(kind, "__dataclass_fields__"):
             return text([getattr(one, field, None) for field in kind.__dataclass_fields__])
         if issubclass(kind, enum.Enum):
@@ -318,18 +340,24 @@ def fingerprint(module: types.ModuleType, name: str) -> "bytes | None":
             return repr((one.shape, "%.*e" % (digits, most), [round(float(number / most), digits) + 0.0 for number in first]))
         if is_array and one.dtype.kind in "biuU":
             return repr((one.shape, one.flat[:200].tolist()))
-        if kind.__name__ in ("ndarray", "DataFrame", "Series"):
-            return repr(one.shape)
+        if kind.__name__ == "ndarray":
+            return repr(one.shape) + text(one.flat[:200].tolist() if one.dtype.kind == "O" else None)
+        if kind.__name__ in ("DataFrame", "Series") and kind.__module__.startswith(("pandas", "polars")):
+            return repr(one.shape) + text(one.head(20).to_numpy() if "numpy" in sys.modules else None)
+        if kind.__name__ in ("Tensor", "Parameter") and kind.__module__.startswith("torch") and one.is_cpu:
+            return repr(one.shape) + text([round(number, 4) for number in one.detach().reshape(-1)[:8].tolist()])
         if hasattr(kind, "__pydantic_fields_set__") or kind.__name__.endswith(("Namespace", "SecretStr")):
             return text(vars(one))
+        if hasattr(kind, "named_parameters"):  # A network of PyTorch.
+            return text([vars(one).get(name) for name in ("_parameters", "_modules")])
+        if is_own(kind) and kind.__dictoffset__ and not issubclass(kind, type) and id(one) not in inside:
+            inside.add(id(one))
+            found = text(object.__getattribute__(one, "__dict__"))
+            inside.remove(id(one))
+            return found
         return "?"
 
-    try:
-        found = text(vars(module)[name])
-        both = found, found.replace(os.path.realpath(root), "").replace(root, "")
-        return None if found == "?" or " at 0x" in found else b"".join(hashlib.blake2b(one.encode(), digest_size=2).digest() for one in both)
-    except Exception:  # It is too large, or has no `__dict__`.
-        return None
+    return text(value)
 
 
 def replace(place: str, name: str, version: int, value, packed=None) -> None:

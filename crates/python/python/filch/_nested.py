@@ -92,7 +92,7 @@ def client() -> tuple[Any, str]:
         module = importlib.util.module_from_spec(spec)  # type: ignore[arg-type]
         spec.loader.exec_module(module)  # type: ignore[union-attr]
     except (ImportError, OSError) as error:
-        raise errors.NodeError(f"{_ONLY_NAMED} ({error})") from None
+        raise errors.NodeError(f"{error}; {worker.NOEXEC}" if worker.NOT_MAPPED in str(error) else f"{_ONLY_NAMED} ({error})") from None
     return module, os.environ["FILCH_SOCKET"]
 
 

@@ -37,7 +37,7 @@ MAX_FILES = 2000
 MAX_BYTES = 64 * 1024 * 1024
 #: Data files of a package travel up to this size.
 MAX_DATA = 16 * 1024 * 1024
-#: Files of linked directories in one package. They must leave room for the modules.
+#: Files of linked directories in one package, and of a package from elsewhere that only a function imports. They must leave room for the others.
 _MAX_LINKED = 250
 #: A file of a fixed date, so that equal modules are equal bytes: a worker is then used again.
 DATE = (1980, 1, 1, 0, 0, 0)
@@ -184,7 +184,7 @@ def _sources() -> dict[str, pathlib.Path]:
     found: dict[str, pathlib.Path] = {}
 
     def add(module: pathlib.Path, with_data: bool = True) -> None:
-        if _hides_another(module):
+        if os.path.lexists(module) and not _can_travel(module) or _hides_another(module):
             return
         if module.name == "__init__.py":
             files = _below(module.parent) if with_data else None
@@ -192,7 +192,12 @@ def _sources() -> dict[str, pathlib.Path]:
                 files = sorted(pathlib.Path(place, name) for place, _, names in _walk(module.parent) for name in names if name.endswith(".py"))
         else:
             files = [module, *filter(pathlib.Path.is_file, _named(module, module.stat().st_mtime_ns) if with_data else ())]
-        found.update((str(file.relative_to(module.parent.parent if module.name == "__init__.py" else module.parent)), file) for file in files)
+        for file in files:
+            place = str(file.relative_to(module.parent.parent if module.name == "__init__.py" else module.parent))
+            if _can_travel(file) and not _files.NOT_UTF8.search(place):
+                found[place] = file
+            elif with_data and _can_travel(file):
+                _worker.tell(f"{str(file)!a} does not go along with your modules, for its name is not UTF-8. Pass it as `filch.File`")
 
     for name, module in sorted(sys.modules.items()):
         if "." in name or name in ("__main__", "__mp_main__", "filch", *WORKER):
@@ -208,6 +213,13 @@ def _sources() -> dict[str, pathlib.Path]:
     program = sys.modules.get("__main__")
     main = pathlib.Path(getattr(program, "__file__", None) or "").resolve()
     if not main.is_file() or not is_own(main):
+        # A notebook has what its cells import, also in their functions.
+        names, seen_names = _first_names(_surroundings.script() if "IPython" in sys.modules else ""), set(sys.modules)
+        while names := names - seen_names:
+            seen_names |= names
+            for module in filter(None, map(_on_path, sorted(names))):
+                add(module)
+            names = _first_names("\n".join(_imports.source(path).decode(errors="replace") for path in found.values() if path.suffix == ".py"))
         return found
     home = main.parent
     # With `python -m shop.report` it is what lies beside `shop`.
@@ -227,9 +239,25 @@ def _sources() -> dict[str, pathlib.Path]:
         for name in _first_names(lines) - sys.modules.keys():
             if not os.path.exists(home / name / "__init__.py") and any(file.suffix == ".py" for file in _below(home / name) or ()):
                 add(home / name / "__init__.py")
+            elif (module := _on_path(name)) and module.resolve() != main:
+                add(module)
     for path in beside.values():
         add(path, with_data=False)
     return found
+
+
+def _can_travel(file: pathlib.Path) -> bool:
+    """Whether a file is a regular one that can be read, and not hidden: editors leave links such as `.#main.py`, which lead nowhere."""
+    return not file.name.startswith(".") and os.path.isfile(file) and os.access(file, os.R_OK)
+
+
+def _on_path(name: str) -> pathlib.Path | None:
+    """Returns the file of a module of the user that `import` would find, unless it is a large package or one with compiled parts."""
+    file = pathlib.Path(getattr(PathFinder.find_spec(name), "origin", None) or "")
+    if file.suffix != ".py" or not is_own(file):
+        return None
+    files = _within_limits(file.parent, all_links=False) if file.name == "__init__.py" else [file]
+    return file if files and len(files) <= _MAX_LINKED and all(one.suffix != ".so" for one in files) else None
 
 
 def _first_names(lines: str) -> set[str]:
@@ -409,7 +437,7 @@ def setup(packages: _environment.Packages, requirements: Iterable[str], wheels: 
 
     It names the run, too. Nodes start another worker when these bytes differ, so nothing that a run has left in one reaches the next."""
     level = logging.root.level if logging.root.handlers else None
-    known = {"packages": packages.exact, "requirements": sorted({*packages.wanted, *requirements}), "here": _environment.here(), "python": sys.executable or ""}
+    known = {"packages": packages.exact, "requirements": sorted({*packages.wanted, *requirements}), "here": _environment.here(), "python": sys.executable or "", "prefix": sys.prefix}
     return json.dumps({**known, "wheels": wheels, "unpack": unpack, "log": level, "memory": memory, "run": _surroundings.run()}).encode()
 
 

@@ -31,7 +31,7 @@ class Node(http.client.HTTPConnection):
 
     def connect(self) -> None:
         self.sock = socket.socket(socket.AF_UNIX)
-        self.sock.connect(os.environ["FILCH_SOCKET"])
+        worker.connect(self.sock, os.environ["FILCH_SOCKET"])
 
     def ask(self, path: str) -> http.client.HTTPResponse:
         """Returns an answer to read."""

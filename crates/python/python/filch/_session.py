@@ -592,11 +592,11 @@ class Session:
         try:
             with socket.socket(socket.AF_UNIX) as probe:
                 probe.settimeout(1)
-                probe.connect(str(self.native.socket()))
+                _worker.connect(probe, str(self.native.socket()))
         except (FileNotFoundError, ConnectionRefusedError):
             return True
         except OSError:
-            pass  # The path is too long, or the node is busy.
+            pass  # The node is busy.
         return False
 
     def busy(self) -> bool:
@@ -965,14 +965,17 @@ def _private_node() -> tuple[subprocess.Popen, str]:
     if _is_in_task():
         options = ["--config", os.devnull]  # The file is that of the node which runs the task.
         _output.show("filch: this program runs in a task, so it has a node of its own, without the cluster's machines, data and jobs; `Filch(socket=…)` names another\n", sys.stderr)
-    node = subprocess.Popen(
-        [program(), "up", "--ephemeral", *options],
-        stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=subprocess.DEVNULL,
-        env=dict(os.environ, PATH=_surroundings.path()), start_new_session=True, text=True,
-    )
+    line, env = [program(), "up", "--ephemeral", *options], dict(os.environ, PATH=_surroundings.path())
+    if not os.access(env.get("TMPDIR", "/tmp"), os.W_OK):  # `tempfile` does without it, too.
+        env.pop("TMPDIR", None)
+    node = subprocess.Popen(line, stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=subprocess.DEVNULL, env=env, start_new_session=True, text=True)
     socket = node.stdout.readline().strip() if node.stdout else ""
     if not socket:
-        raise errors.NodeError("no node runs here, and a private one did not start: `filch up` says why")
+        node.communicate()
+        # Its log went nowhere, for nobody would read it. Without an input, one that does start ends at once.
+        again = subprocess.run(line, stdin=subprocess.DEVNULL, capture_output=True, env=env, text=True, errors="replace")
+        why = again.stderr.rpartition("error: ")[2].strip() if again.returncode else ""
+        raise errors.NodeError(f"no node runs here, and a private one did not start: {why or f'it ended with {node.returncode}'}")
     return node, socket
 
 

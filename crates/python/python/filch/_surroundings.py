@@ -99,7 +99,7 @@ def program() -> str:
     name = os.path.basename(sys.argv[0]) if sys.argv else ""
     if "ipykernel" in sys.modules:
         return "a notebook"
-    return name if name and not name.startswith("-") else "Python"
+    return name.encode(errors="replace").decode() if name and not name.startswith("-") else "Python"
 
 
 #: In the command lines of processes that multiprocessing or joblib has started.

@@ -85,6 +85,11 @@ INSTANT = 3e-6
 CLEARED = 10**18
 #: On a worker, the directory for its temporary files.
 TEMPORARY = os.environb.get(b"TMPDIR", b"")
+#: What the loader of the system says of a library that must not run, and what to do about it.
+NOT_MAPPED = "failed to map segment"
+NOEXEC = "if the disk of that file is mounted with `noexec`, give the node another one: `filch up --data-dir`, or TMPDIR for a private node"
+#: Most bytes of the path of a socket.
+MAX_ADDRESS = 107
 #: Begins the traceback at the end of a call's log.
 RAISED = "filch: an exception ended "
 #: Ends the error of a call that other nodes should try.
@@ -111,7 +116,7 @@ cancelled: set = set()
 asked: list = []
 
 
-def look_here(boot: str, places: list, last: list) -> bool:
+def look_here(boot: str, places: list, last: list, first: tuple = ()) -> bool:
     """Uses the packages of the calling program if it runs on this machine. Returns whether all of them are here."""
     import site
 
@@ -122,15 +127,33 @@ def look_here(boot: str, places: list, last: list) -> bool:
     def is_new(place: str, number: int) -> bool:
         return place not in sys.path and os.access(place, os.R_OK | os.X_OK) and os.stat(place).st_ino == number
 
-    known = len(sys.path)
-    for place, number in places:
-        if is_new(place, number):
-            site.addsitedir(place)
-    # Before those of the node's Python.
-    sys.path[1:1] = found = sys.path[known:]
-    del sys.path[known + len(found) :]
+    # Before those of the node's Python, but behind the standard library: old packages bring modules such as `pathlib`.
+    standard = next((at for at, place in enumerate(sys.path) if place == os.path.dirname(os.__file__)), 0)
+    own = next((at for at, place in enumerate(sys.path) if at > standard and place.endswith("-packages")), len(sys.path))
+    for at, some in (own, places), (1, first):
+        known = len(sys.path)
+        for place, number in some:
+            if is_new(place, number):
+                site.addsitedir(place)
+        sys.path[at:at] = found = sys.path[known:]
+        del sys.path[known + len(found) :]
     sys.path += [place for place, number in last if is_new(place, number)]
-    return bool(places) and all(place in sys.path for place, _ in places)
+    return bool(places) and all(place in sys.path for place, _ in (*first, *places))
+
+
+def become(python: str, prefix: str, installs: bool) -> None:
+    """Starts anew in the Python of the calling program, unless this is the same one, or that does not start here. Else functions would have the
+    libraries and further packages of the node's Python. `installs`: it needs pip."""
+    if sys.prefix == prefix or sys.orig_argv[0] == python or not os.path.basename(python).startswith("python"):
+        return
+    check = "import sys, importlib.util as u; sys.exit(sys.prefix != sys.argv[1] or sys.version_info[1] != %d or %r and not u.find_spec('pip'))"
+    quiet = [(os.POSIX_SPAWN_OPEN, number, os.devnull, os.O_RDWR, 0) for number in range(3)]
+    try:
+        tried = os.posix_spawn(python, [python, "-c", check % (sys.version_info[1], installs), prefix], os.environ, file_actions=quiet)
+        if not os.waitpid(tried, 0)[1]:
+            os.execv(python, [python, *sys.orig_argv[1:]])
+    except OSError:
+        pass
 
 
 def start_with(python: str) -> None:
@@ -337,6 +360,8 @@ class Functions:
         #: The `PATH` of functions whose program sends none.
         self.path = os.environ.get("PATH", os.defpath)
         self.initializer = first if os.path.exists(first) else None
+        #: The time until which the last failure of the initializer counts for all calls, with its exception and traceback.
+        self.failure = 0.0, None, None
 
     def get(self, place: str):
         """Returns a function, with its surroundings and the variables that it uses as they were when it was called."""
@@ -447,6 +472,9 @@ class Functions:
         self.set_environment(head, {})
         self.set(head["settings"])
         if self.initializer:
+            until, error, trace = self.failure
+            if error is not None and time.monotonic() < until and not filch_main.earlier_attempts:
+                raise error.with_traceback(trace)
             with open(self.initializer, "rb") as file:
                 _, imported, settings, environment, may_seed = pickle.load(file)
                 filch_main.restore({place: {name: one for name, one in variables.items() if one[0]} for place, variables in imported.items()})
@@ -462,7 +490,12 @@ class Functions:
             filch_main.note_given()
             log_without_handlers(head["loggers"])
             references, logged_before = filch_main.references(), levels()
-            finished(first, args, {})
+            began = time.monotonic()
+            try:
+                finished(first, args, {})
+            except Exception as error:  # It rests as long as it has taken: else each of thousands of calls would wait for its time limit.
+                self.failure = 2 * time.monotonic() - began, error, error.__traceback__.tb_next
+                raise
             self.levels = levels().items() - {"": 30, **logged_before}.items()  # WARNING, if it is the first to import `logging`.
             filch_main.tell_of_copies(references)
             filch_main.tell_of_singletons()
@@ -524,6 +557,8 @@ def hinted(error: BaseException) -> BaseException:
             name = error.filename
         error.add_note(hint % name)
         sought.paths.clear()
+    if isinstance(error, (OSError, ImportError)) and NOT_MAPPED in text_of(error) and hasattr(error, "add_note"):
+        error.add_note(NOEXEC)
     if isinstance(error, (AttributeError, pickle.UnpicklingError)) and "'__main__'" in str(error) and hasattr(error, "add_note"):
         error.add_note(
             "workers have only those classes and functions of your program that a function names: name this one in it, too. "
@@ -1103,8 +1138,8 @@ def serve(tasks, answers, functions, main, memory) -> None:
             if data[:8] == GATED:
                 data = enter(data)
             os.chdir(task["dir"])
-            function = functions.get(task["call"])
             main.earlier_attempts = task["attempt"] - 1 if task["attempt"] > 1 and os.path.exists(task["call"] + "/retries") else 0
+            function = functions.get(task["call"])
             given = read(task["file"]) if "file" in task else unpack(data)
             parts = pack_result(call(function, given, task["dir"], dumps, draw), dumps)
             if functions.versions:
@@ -1153,6 +1188,24 @@ def serve(tasks, answers, functions, main, memory) -> None:
             retire(lent)
 
 
+def connect(socket, path: str) -> None:
+    """Connects a Unix socket to a path of any length."""
+    if len(os.fsencode(path)) <= MAX_ADDRESS:
+        return socket.connect(path)
+    directory = os.open(os.path.dirname(path), os.O_PATH)
+    try:
+        socket.connect("/proc/self/fd/%d/%s" % (directory, os.path.basename(path)))
+    finally:
+        os.close(directory)
+
+
+def shorten_sockets() -> None:
+    """Gives `multiprocessing` a short way to the temporary directory, if the sockets of its managers and servers need one."""
+    if len(TEMPORARY + b"/pymp-12345678/listener-12345678") > MAX_ADDRESS:
+        short = "%s/fd/%d" % (os.path.realpath("/proc/self"), os.open(TEMPORARY, os.O_PATH))
+        __import__("multiprocessing").current_process()._config["tempdir"] = short
+
+
 def keep_last_words() -> None:
     """Sees to it that the log has each line at once, and the stack if the worker crashes or is ended."""
     sys.stdout.reconfigure(line_buffering=True)
@@ -1166,10 +1219,13 @@ def main() -> None:
     home = sys.path[0] = os.getcwd()  # `python -c` would look for modules where a function runs.
     with open(os.path.join(home, "setup.json")) as file:
         setup = json.load(file)
+    is_here = look_here(**setup["here"])
+    if is_here:
+        become(setup["python"], setup["prefix"], bool(setup["packages"] or setup["requirements"]))
     answers = open(os.environ["FILCH_ANSWERS"], "wb")
     tasks = os.fdopen(os.dup(0), "rb")
     os.dup2(os.open(os.devnull, os.O_RDONLY), 0)
-    is_here = look_here(**setup["here"])
+    shorten_sockets()
     if setup["packages"] or setup["requirements"]:
         import filch_install
 
