@@ -155,6 +155,85 @@ fn a_node_with_a_full_disk_lets_others_answer() {
 }
 
 #[test]
+fn a_submitter_with_a_full_disk_prints_what_others_have() {
+    if !possible("a_submitter_with_a_full_disk_prints_what_others_have") {
+        return;
+    }
+    let worker = NodeOptions { slots: Some(5), ..NodeOptions::default() };
+    let c = Cluster::of(&[NodeOptions { slots: Some(0), ..small(24) }, worker]);
+    let (full, n, go) = (&c.nodes[0], &c.nodes[1], c.path("go"));
+    let task = format!("until test -e {}; do sleep 0.05; done; seq {{}} 90000", go.display());
+    let id = job_id(&full.filch(["submit", "--array", "1-2", &task]).run().ok());
+    let writes = format!("{task} | tee out");
+    let with_file = job_id(&full.filch(["submit", "-o", "out", &writes, ":::", "3"]).run().ok());
+    let never = format!("{task}; test {{}} = 1 || sleep 1000");
+    let half = job_id(&full.filch(["submit", "--array", "1-2", &never]).run().ok());
+    let mut early = full.filch(["wait", "-k", &id]).start();
+    early.until("it follows the job", |_, err| err.contains(" running").then_some(()));
+    let ballast = full.data().join("ballast");
+    disk::fill(&ballast);
+    std::fs::write(&go, "").unwrap();
+
+    let all = n.filch(["wait", "-k", &id]).run().ok().text();
+    assert!(early.wait().ok().text() == all);
+    for ask in [&["wait", "-k", &id][..], &["logs", &id]] {
+        let done = full.filch(ask).run().ok();
+        assert!(done.text() == all, "{ask:?}");
+        done.tells(&["2 results are not final"]);
+    }
+    assert_eq!(full.filch(["logs", &id, "0"]).run().ok().text().lines().count(), 90000);
+    full.filch(["wait", "--timeout", "0s", &id]).run().ok();
+    full.filch(["watch", &id]).run().ok();
+    let shown = full.filch(["show", &id]).run().ok().text();
+    assert!(shown.contains("2 succeeded; 0 final") && shown.contains("is full"), "{shown}");
+
+    until("a task has ended", LONG, || {
+        let printed = n.filch(["logs", &half]).run().ok();
+        printed.out.first().copied().ok_or(printed.err)
+    });
+    full.filch(["cancel", &half]).run().ok();
+    assert_eq!(full.filch(["logs", &half]).run().ok().text().lines().count(), 90000);
+
+    let mut quiet = full.filch(["wait", "-q", &with_file]).start();
+    quiet.until("it says what it waits for", |_, err| err.contains("is full").then_some(()));
+    drop(quiet);
+
+    // Exit 0 of `wait` promises the files.
+    let printed = n.filch(["wait", &with_file]).run().ok().out;
+    assert!(full.filch(["logs", &with_file]).run().ok().out == printed);
+    full.filch(["fetch", "--now", &with_file]).run().ok().tells(&["is full"]);
+    for limit in ["0s", "2s"] {
+        full.filch(["wait", "--timeout", limit, &with_file]).run().expect(124);
+    }
+    std::fs::remove_file(&ballast).unwrap();
+    full.filch(["wait", &with_file]).run().ok();
+    assert!(std::fs::read(full.work().join("out")).unwrap() == printed);
+    c.down();
+}
+
+#[test]
+fn a_result_that_is_too_large_for_the_submitter_holds_up_nothing_else() {
+    if !possible("a_result_that_is_too_large_for_the_submitter_holds_up_nothing_else") {
+        return;
+    }
+    let c = Cluster::of(&[NodeOptions { slots: Some(0), ..small(24) }, NodeOptions::default()]);
+    let (small, n) = (&c.nodes[0], &c.nodes[1]);
+    let task = "test {} = 2 || head -c 30000000 /dev/zero | tr '\\0' x; test {} = 3";
+    let id = job_id(&small.filch(["submit", "-j1", "--array", "1-3", task]).run().ok());
+    let all = n.filch(["wait", "-k", &id]).run().expect(1).out;
+    assert_eq!(all.len(), 60_000_000, "the tasks behind the first one have run");
+
+    let waited = small.filch(["wait", "-k", &id]).run().expect(1);
+    assert!(waited.out == all);
+    waited.tells(&["not final"]);
+    // It knows of one failure, and there are two.
+    small.filch(["retry", &id]).run().expect(4).tells(&["do not fit"]);
+    let other = small.filch(["map", "sleep 2; echo {}", ":::", "1"]).run().ok();
+    assert!(!other.err.contains("disk"), "{}", other.err);
+    c.down();
+}
+
+#[test]
 fn output_through_a_node_that_falls_silent_goes_on() {
     if !possible("output_through_a_node_that_falls_silent_goes_on") {
         return;

@@ -1839,3 +1839,19 @@ fn a_dot_as_a_command_is_no_directory() {
     let all = c.nodes[0].shell("filch run 'ls $(echo -1) .'").run().ok();
     assert_eq!(all.text(), "env.sh\nother\n");
 }
+
+#[test]
+fn a_fetch_makes_up_for_files_that_could_not_be_written() {
+    let c = Cluster::of(&[NodeOptions::default()]);
+    let n = &c.nodes[0];
+    let in_the_way = n.work().join("out/sub");
+    std::fs::create_dir_all(&in_the_way).unwrap();
+    let id = job_id(&n.filch(["submit", "-o", "out", "echo 1 > out"]).run().ok());
+    n.filch(["wait", &id]).run().expect(4);
+    std::fs::remove_dir_all(n.work().join("out")).unwrap();
+    n.filch(["fetch", &id, "elsewhere"]).run().ok();
+    n.filch(["wait", &id]).run().expect(4);
+    n.filch(["fetch", &id]).run().ok();
+    n.filch(["wait", &id]).run().ok();
+    c.down();
+}

@@ -79,6 +79,9 @@ pub const WITHOUT_FILES: (&str, &str) = ("prefer", "return=minimal");
 /// Header of a request for `RESULTS` that count as fetched only after a [`RECEIPT`], with its value. The answer stays open
 /// after its last line, and the client closes it after the receipt.
 pub const WITH_RECEIPT: (&str, &str) = ("prefer", "receipt");
+/// Header of a question about a job that was submitted to this node, with its value: if the disk is too full to make results final,
+/// another node that has them may answer.
+pub const RELAYED: (&str, &str) = ("prefer", "relayed");
 /// Header of `LOGS` for a running task: the attempt that writes the output.
 pub const ATTEMPT: &str = "filch-attempt";
 /// Header of `LOGS` for a task that has ended: the attempt that wrote the output.

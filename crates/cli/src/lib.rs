@@ -125,6 +125,10 @@ async fn talk(command: Command, mut cx: Context, global: &Global) -> Result<u8, 
     if command.waits() {
         cx.be_patient();
     }
+    if matches!(command, Command::Show(_) | Command::Wait(_) | Command::Logs(_) | Command::Watch(_))
+    {
+        cx.client = cx.client.clone().accepting_relays();
+    }
     match command {
         Command::Run(args) => commands::run::run(args, cx).await,
         Command::Map(args) => commands::map::run(args, cx).await,

@@ -227,7 +227,9 @@ impl Client {
                 }
             };
             let mut request = Request::builder().method(method).uri(path).header(HOST, "localhost");
-            for &(name, value) in headers {
+            for &(name, value) in
+                headers.iter().chain(self.accepts_relays.then_some(&routes::RELAYED))
+            {
                 request = request.header(name, value);
             }
             let request = request.body(body).map_err(|e| ClientError::Protocol(e.to_string()))?;

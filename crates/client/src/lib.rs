@@ -81,6 +81,8 @@ pub struct Client {
     patience: Duration,
     /// True if the id in a request may be mistyped.
     shortened: bool,
+    /// See [`Client::accepting_relays`].
+    accepts_relays: bool,
     listener: reconnect::Listener,
     connections: Option<Arc<http::Connections>>,
 }
@@ -95,6 +97,7 @@ impl Client {
             absences: Arc::default(),
             patience: Duration::ZERO,
             shortened: false,
+            accepts_relays: false,
             listener: reconnect::Listener::default(),
             connections: None,
         }
@@ -103,6 +106,11 @@ impl Client {
     #[must_use]
     pub fn reusing_connections(self) -> Self {
         Self { connections: Some(Arc::default()), ..self }
+    }
+    /// Returns a client that only looks at jobs. If their node is too full to make results final, it gets those of other nodes.
+    #[must_use]
+    pub fn accepting_relays(self) -> Self {
+        Self { accepts_relays: true, ..self }
     }
     /// Creates a client of this user's node. `filch_api::paths` describes how the socket is found.
     pub fn discover() -> Result<Self, ClientError> {

@@ -212,6 +212,32 @@ fn keepers_without_room_for_the_results_leave_once_these_are_final_elsewhere() {
 }
 
 #[test]
+fn an_owner_without_room_for_the_results_lets_another_node_hand_out_the_tasks() {
+    let mut w = World::new(3, 2);
+    let mut one_by_one = spec(4);
+    one_by_one.limits.get_or_insert_default().at_once = Some(1);
+    let job = w.submit(1, one_by_one);
+    w.small.insert(id(1));
+    let go_on = |w: &mut World| {
+        for _ in 0..30 {
+            w.small
+                .clone()
+                .into_iter()
+                .for_each(|n| w.input(n, Input::DiskFull { tasks_fit: false }));
+            w.finish_one(1000, left_a_file());
+            w.pass_ms(3000);
+        }
+    };
+    go_on(&mut w);
+    assert_eq!(w.node(2).job(job).unwrap().counts.succeeded, 4);
+    assert!(w.node(1).job(job).unwrap().counts.finals < 4);
+    w.small.clear();
+    go_on(&mut w);
+    assert_eq!(w.node(1).job(job).unwrap().counts.finals, 4);
+    assert!(w.executed.values().all(|times| *times == 1), "{:?}", w.executed);
+}
+
+#[test]
 fn a_steward_without_room_for_the_results_makes_way_and_the_job_goes_on() {
     let mut w = World::new(3, 2);
     let mut one_by_one = spec(4);

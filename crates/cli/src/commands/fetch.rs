@@ -7,7 +7,7 @@ use filch_api::{Delivery, FetchLine, JobDetail};
 use filch_client::{ClientError, Lines};
 use filch_types::JobId;
 
-use super::{find, warn_not_final};
+use super::{find, warn_not_final, warn_of_fault};
 use crate::context::Context;
 use crate::error::Error;
 use crate::follow::{code, unwritten};
@@ -83,7 +83,7 @@ pub(crate) async fn run(args: FetchArgs, cx: &mut Context) -> Result<u8, Error> 
     let (client, dir) = (cx.client.impatient(), dir.as_ref());
     // What is written already stays when the request is repeated.
     let fetch = || async {
-        written(cx, client.fetch(job, dir, args.now, args.all, args.force).await?).await
+        written(cx, job, client.fetch(job, dir, args.now, args.all, args.force).await?).await
     };
     let delivery = cx.client.persist(fetch).await?;
     unwritten(job, &delivery).iter().for_each(|line| cx.warn(line));
@@ -96,6 +96,7 @@ pub(crate) async fn run(args: FetchArgs, cx: &mut Context) -> Result<u8, Error> 
         }
         say_more(cx, detail, args.all, delivery.files + delivery.failed == 0).await;
     }
+    warn_of_fault(cx, job).await;
     warn_not_final(cx, job).await;
     super::warn_of_parts(cx, &[&args.job]).await;
     Ok(if delivery.failed > 0 { code::INFRASTRUCTURE } else { 0 })
@@ -104,6 +105,7 @@ pub(crate) async fn run(args: FetchArgs, cx: &mut Context) -> Result<u8, Error> 
 /// Waits until all files are written.
 pub(super) async fn written(
     cx: &Context,
+    job: JobId,
     mut lines: Lines<FetchLine>,
 ) -> Result<Delivery, ClientError> {
     let mut told = false;
@@ -115,6 +117,7 @@ pub(super) async fn written(
                     let open = counts.waiting + counts.running;
                     let text = "tasks have not ended yet; waiting for them (--now writes the files so far)";
                     cx.say(format_args!("{open} of {} {text}", counts.total));
+                    warn_of_fault(cx, job).await;
                 }
             }
             Some(FetchLine::Done(delivery)) => return Ok(delivery),

@@ -4,11 +4,11 @@ use std::io::Write;
 use std::time::Duration;
 
 use clap::Args;
-use filch_api::{Code, TaskState};
-use filch_client::{Chunks, ClientError, Follow, Update};
+use filch_api::{Code, Counts, TaskState};
+use filch_client::{Chunks, ClientError, Follow, Stage, Update};
 use filch_types::JobId;
 
-use super::{find, find_all, split_call};
+use super::{find, find_all, split_call, warn_of_fault};
 use crate::context::Context;
 use crate::error::Error;
 use crate::follow::{Printer, Progress, behind, whole};
@@ -68,31 +68,19 @@ pub(crate) async fn run(args: LogsArgs, cx: &mut Context) -> Result<u8, Error> {
 
 /// Prints what the tasks of a job that have ended wrote to stdout and stderr.
 async fn of_job(cx: &Context, job: JobId, args: &LogsArgs) -> Result<(), Error> {
-    let how = Follow { ordered: true, with_receipt: true, ..Follow::default() };
+    let how =
+        Follow { stage: Stage::Visible, ordered: true, with_receipt: true, ..Follow::default() };
     let mut updates = cx.client.results(job, &how).await?;
     let mut printer = Printer::new(cx, job, None, args.tag.then(whole), Progress::silent());
-    let mut cancelled = 0;
+    let (mut printed, mut cancelled) = (0, 0);
     while let Some(update) = updates.next().await? {
         if let Update::Away { why, away } = &update
             && let Some(line) = cx.left(why, away)
         {
             cx.say(format_args!("{line}"));
         }
-        if let Update::End { counts, .. } = &update
-            && counts.running > 0
-        {
-            let (tasks, job) = (words::count(counts.running, "running task"), job.short());
-            let task = if counts.total == 1 { "0" } else { "TASK" };
-            cx.say(format_args!(
-                "without {tasks}: `filch logs -f {job} {task}` prints what one writes"
-            ));
-        }
-        if let Update::End { counts, .. } = &update
-            && counts.waiting > 0
-        {
-            let tasks = words::count(counts.waiting, "task");
-            cx.say(format_args!("without {tasks} that this node has not seen begin"));
-            warn_of_fault(cx, job).await;
+        if let Update::End { counts, .. } = &update {
+            say_left_out(cx, job, counts, printed).await;
         }
         if matches!(update, Update::End { state: filch_api::JobState::Deleted, .. }) {
             let what = format!("job {} was deleted while its output was printed", job.short());
@@ -102,8 +90,9 @@ async fn of_job(cx: &Context, job: JobId, args: &LogsArgs) -> Result<(), Error> 
             printer.give_receipt().await;
         }
         if let Update::Result(result) = update {
-            if result.state == TaskState::Cancelled {
-                cancelled += u64::from(result.count);
+            match result.state {
+                TaskState::Cancelled => cancelled += u64::from(result.count),
+                _ => printed += u64::from(result.count),
             }
             if cx.json {
                 printer.result(&result, [0; 2]).await?;
@@ -122,11 +111,23 @@ async fn of_job(cx: &Context, job: JobId, args: &LogsArgs) -> Result<(), Error> 
     Ok(())
 }
 
-/// Warns if something holds up the job, such as a full disk here: tasks may have ended without this node knowing it.
-async fn warn_of_fault(cx: &Context, job: JobId) {
-    let detail = cx.client.impatient().job(&job.to_string()).await;
-    if let Some(fault) = detail.ok().and_then(|job| job.fault).filter(|f| f.task.is_none()) {
-        cx.warn(format_args!("filch: {}", words::fault(&fault)));
+/// Says which tasks of a job are not among those that were `printed`.
+async fn say_left_out(cx: &Context, job: JobId, counts: &Counts, printed: u64) {
+    if counts.running > 0 {
+        let (tasks, job) = (words::count(counts.running, "running task"), job.short());
+        let task = if counts.total == 1 { "0" } else { "TASK" };
+        cx.say(format_args!(
+            "without {tasks}: `filch logs -f {job} {task}` prints what one writes"
+        ));
+    }
+    let late = counts.succeeded.saturating_add(counts.failed).saturating_sub(printed);
+    if late > 0 {
+        cx.say(format_args!("without {} that ended just now", words::count(late, "task")));
+    }
+    if counts.waiting > 0 {
+        let tasks = words::count(counts.waiting, "task");
+        cx.say(format_args!("without {tasks} that this node has not seen begin"));
+        warn_of_fault(cx, job).await;
     }
 }
 

@@ -144,20 +144,38 @@ async fn warn_of_parts(cx: &Context, ids: &[impl AsRef<str>]) {
     }
 }
 
-/// Warns if results may still change, because the node that took the job is away.
+/// Warns if something holds up the job, such as a full disk here: tasks may have ended without this node knowing it.
+async fn warn_of_fault(cx: &Context, job: JobId) {
+    let detail = cx.client.impatient().job(&job.to_string()).await;
+    if let Some(fault) = detail.ok().and_then(|job| job.fault).filter(|f| f.task.is_none()) {
+        cx.warn(format_args!("filch: {}", words::fault(&fault)));
+    }
+}
+
+/// Warns if results may still change, because the node that took the job is away or cannot store them.
 async fn warn_not_final(cx: &Context, job: JobId) {
     let Ok(job) = cx.client.job(&job.to_string()).await else { return };
     let Ok(all) = cx.client.nodes().await else { return };
     let (counts, owner) = (&job.summary.counts, &job.summary.owner);
     let open = (counts.succeeded + counts.failed).saturating_sub(counts.finals);
-    if open > 0 && !all.nodes.iter().any(|n| n.id == owner.id && (n.alive || n.this)) {
+    let results = if open == 1 { "1 result is".to_owned() } else { format!("{open} results are") };
+    let them = if open == 1 { "it" } else { "them" };
+    let there = all.nodes.iter().find(|n| n.id == owner.id && (n.alive || n.this));
+    // A disk that is not full may be too small for one result.
+    let is_held_up = job.fault.is_some_and(|f| f.task.is_none() && f.node.id == owner.id);
+    if open > 0 && there.is_some_and(|n| n.disk == filch_api::Disk::Full || n.this && is_held_up) {
+        let owner = words::node(owner);
+        cx.warn(format_args!(
+            "{results} not final: {owner}, where the job was submitted, has no room; until it has, a task that runs again may replace {them}"
+        ));
+    } else if open > 0 && there.is_none() {
         let members = cx.client.members().await;
         let is_out =
             members.is_ok_and(|all| !all.open && all.members.iter().all(|m| m.id != owner.id));
         let how = if is_out { "was removed;" } else { "is away; until it is back," };
         let owner = words::node(owner);
         cx.warn(format_args!(
-            "{open} results are not final: {owner}, where the job was submitted, {how} a task that runs again may replace them"
+            "{results} not final: {owner}, where the job was submitted, {how} a task that runs again may replace {them}"
         ));
     }
 }

@@ -174,7 +174,7 @@ impl OutputArgs {
         }
         let dir = delivery_dir(Some(Path::new(&d.dir)))?;
         let lines = cx.client.fetch(job, dir.as_ref(), false, false, false).await?;
-        let last = written(cx, lines).await?;
+        let last = written(cx, job, lines).await?;
         if last.failed > 0 {
             not_written(job, &last).iter().for_each(|line| cx.warn(line));
             return Ok(code::INFRASTRUCTURE);

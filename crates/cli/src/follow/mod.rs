@@ -331,7 +331,13 @@ impl Following<'_> {
     async fn update(&mut self, update: Update) -> Result<Option<u8>, Error> {
         for text in self.faults.news(self.cx, &update) {
             self.flush()?;
-            self.note(text);
+            match &update {
+                // Somebody has to do something, such as to free some space.
+                Update::Progress { fault: Some(fault), .. } if fault.task.is_none() => {
+                    self.printer.progress.suspend(|| self.cx.warn(text));
+                }
+                _ => self.note(text),
+            }
         }
         match update {
             Update::Result(mut result) => {

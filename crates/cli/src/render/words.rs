@@ -45,7 +45,7 @@ pub(crate) fn delay(delay: &Delay) -> String {
 
 /// Returns a text like `task 3 came back from attic (try 2 of 5): the disk is full`.
 pub(crate) fn fault(t: &NodeFault) -> String {
-    let (node, why) = (tame(&node(&t.node), 30), tame(&t.why, 300));
+    let (node, why) = (tame(&node(&t.node), 30), tame(&t.why, 500));
     match (t.task, t.limit) {
         (Some(task), Some(limit)) => {
             format!("task {task} came back from {node} (try {} of {limit}): {why}", t.tries)

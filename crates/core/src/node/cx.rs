@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use filch_types::sign::Keyring;
+use filch_types::time::Span;
 use filch_types::usage::Pause;
 use filch_types::{Load, NodeId, Timestamp};
 use rand_chacha::ChaCha8Rng;
@@ -23,6 +24,9 @@ use super::timers::{Timer, Timers};
 use crate::Config;
 use crate::io::{Deadline, Output, ReqId};
 use crate::view::Counters;
+
+/// Time for which the disk counts as full after it has refused a write.
+pub(super) const FULL_FOR: Span = Span::secs(10);
 
 /// Phase in the life of a node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -166,6 +170,10 @@ impl Cx {
     pub fn disk_is_full(&self) -> bool {
         self.now < self.disk_full_until
     }
+    /// Returns whether the disk had no room even for tasks a moment ago.
+    pub fn is_too_full_for_tasks(&self) -> bool {
+        self.now < self.no_tasks_until
+    }
     /// Returns whether the disk was full at any time since this process began.
     pub fn disk_was_ever_full(&self) -> bool {
         self.disk_full_until != Timestamp::default()
@@ -176,7 +184,7 @@ impl Cx {
     }
     /// Returns whether the disk had no room for tasks a moment ago. If so, this node looks for work again when it may have.
     pub fn waits_for_room(&mut self) -> bool {
-        let waits = self.now < self.no_tasks_until;
+        let waits = self.is_too_full_for_tasks();
         if waits {
             self.timers.sooner(Timer::Seek, self.no_tasks_until);
         }
@@ -213,7 +221,7 @@ impl Cx {
 
     /// Notes that a write was refused. A copy that is too large is asked for again and again, and must not keep all tasks away.
     pub fn on_disk_full(&mut self, tasks_fit: bool) {
-        self.disk_full_until = self.now + filch_types::time::Span::secs(10);
+        self.disk_full_until = self.now + FULL_FOR;
         if !tasks_fit {
             if self.no_tasks_until <= self.now {
                 tracing::warn!("the disk is full: nothing new is taken for a while");

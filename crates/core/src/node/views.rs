@@ -240,6 +240,21 @@ impl Node {
         self.cx.disk_is_full()
     }
 
+    /// Returns whether the disk holds up this job. What it has refused may be much larger, and belong to another one.
+    pub fn lacks_room_for(&self, id: JobId) -> bool {
+        let was_refused = |job: &Job| {
+            job.facts.found_no_room(self.cx.now)
+                || job.replication.unable().iter().any(|(n, _)| *n == self.cx.me)
+        };
+        self.cx.is_too_full_for_tasks()
+            || self.cx.disk_is_full() && self.jobs.get(&id).is_none_or(|job| was_refused(job))
+    }
+
+    /// Returns whether results of this job have found no room here a moment ago.
+    pub fn has_refused_results(&self, id: JobId) -> bool {
+        self.jobs.get(&id).is_some_and(|job| job.facts.found_no_room(self.cx.now))
+    }
+
     /// Returns whether a member has not yet heard the last thing that this node said of itself, such as
     /// that it goes down.
     pub fn is_introducing(&self) -> bool {

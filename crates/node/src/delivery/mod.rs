@@ -245,6 +245,18 @@ impl Deliveries {
         Some(self.find(id)?.progress.lock().kept.to.clone())
     }
 
+    /// Forgets the files of a job that could not be written: a fetch has written all of them, with this `outcome`.
+    pub fn made_up_for(self: &Arc<Self>, id: JobId, outcome: &Note) {
+        let Some(job) = self.find(id) else { return };
+        let mut progress = job.progress.lock();
+        if progress.idle() && progress.kept.view().failed > 0 {
+            progress.kept = outcome.clone().with_destination(progress.kept.to.clone());
+            if progress.plan_note() {
+                self.note_soon(id, job.clone());
+            }
+        }
+    }
+
     /// Returns true if everything that is final is delivered.
     pub fn idle(&self, id: JobId) -> bool {
         self.find(id).is_none_or(|job| job.progress.lock().idle())

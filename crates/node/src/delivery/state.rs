@@ -37,6 +37,10 @@ impl Note {
     pub fn new(to: Destination) -> Self {
         Self { to, ..Self::default() }
     }
+    /// Returns the same figures for another destination.
+    pub fn with_destination(self, to: Destination) -> Self {
+        Self { to, ..self }
+    }
     pub fn encode(&self) -> Vec<u8> {
         codec::encode(&(self, self.to.clock, &self.to.owners), NOTE_BYTES).unwrap_or_default()
     }

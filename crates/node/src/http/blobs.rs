@@ -138,12 +138,26 @@ async fn here(app: &SharedApp, id: &str, options: BlobQuery) -> Result<BlobRef, 
 /// Fetches the blob from the nodes that keep the job. Its length is in the results or inputs of the
 /// job.
 async fn bring(app: &SharedApp, blob: BlobId, job: &str) -> Result<(), Fail> {
-    let (mut view, _) = input::current_job(app, job).await?;
+    let look = async || {
+        // A full node would wait in vain for the results that others have.
+        if !app.driver.read(super::full::here).await? {
+            return Ok::<_, Fail>((input::current_job(app, job).await?.0, false));
+        }
+        let mut events = app.events.watch();
+        let view = input::watched_job(app, job).await?;
+        Ok((input::with_manifest(app, view, &mut events).await?.0, true))
+    };
+    let (mut view, mut is_full) = look().await?;
     // Whoever asks may have seen the result on another node, a moment before it arrives here.
     let (until, mut pause) = (Instant::now() + RESULT_ON_ITS_WAY, Duration::from_millis(5));
     let len = loop {
         match length(app, &view, blob).await? {
             Some(len) => break len,
+            // The result cannot come here, so a node that has it answers.
+            None if is_full => {
+                let keepers = app.names.of(&input::others(app, &view)).await;
+                return Err(super::relay::no_room(app, &view, "another node").away(keepers));
+            }
             None if view.state.is_over() || Instant::now() >= until => {
                 return Err(fail(
                     Code::NoSuchBlob,
@@ -153,7 +167,7 @@ async fn bring(app: &SharedApp, blob: BlobId, job: &str) -> Result<(), Fail> {
             None => tokio::time::sleep(pause).await,
         }
         pause = (pause * 2).min(input::LOOK);
-        view = input::current_job(app, job).await?.0;
+        (view, is_full) = look().await?;
     };
     let from = input::others(app, &view);
     match app.fetcher.fetch(&[BlobRef { id: blob, len }], &from, &|_| ()).await {

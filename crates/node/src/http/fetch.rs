@@ -163,6 +163,10 @@ async fn write(
         // All others are written. The same request goes on here once those nodes are back.
         return Err(input::not_fetched(app, "output files", &why).await.into());
     }
+    let is_home = app.deliveries.destination(view.job).is_some_and(|own| own.dir == to.dir);
+    if is_home && view.state.is_over() && done.view().failed == 0 {
+        app.deliveries.made_up_for(view.job, &done);
+    }
     let done = done.view();
     // Without files, what the tasks have printed is the result, and nobody has got that.
     if done.files > 0 && done.failed == 0 && view.state.is_over() {

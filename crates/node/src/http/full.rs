@@ -35,7 +35,7 @@ pub async fn disk(app: &App, view: &JobView) -> Option<(NodeId, String)> {
     let stands = c.running == 0 && c.blocked + c.queued + c.leased > 0;
     let (has_slots, job, seen) = (app.config.slots > 0, view.job, view.clone());
     let read = move |n: &Node| {
-        if here(n) {
+        if n.lacks_room_for(job) || is_full(n.load()) {
             return Some((n.id(), n.load()));
         }
         let fitting = stands.then(|| n.waits(job).unwrap_or_default())?.fitting;
@@ -77,7 +77,7 @@ pub async fn disk(app: &App, view: &JobView) -> Option<(NodeId, String)> {
     if node == app.net.id() && view.replicas.len() > 1 {
         let job = view.job.short();
         why += &format!(
-            ". If the results are too large for it, `filch fetch {job}` on another node gets them"
+            ". If the results are too large for it, `filch fetch {job}` on another node gets the files, `filch logs {job}` the output"
         );
     }
     Some((node, why))

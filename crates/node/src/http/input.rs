@@ -34,6 +34,11 @@ pub async fn json<T: DeserializeOwned>(body: Body) -> Result<T, Fail> {
     serde_json::from_slice(if bytes.is_empty() { b"{}" } else { &bytes }).map_err(bad)
 }
 
+/// Returns whether a request has this header with this value.
+pub fn has(headers: &axum::http::HeaderMap, (name, value): (&str, &str)) -> bool {
+    headers.get_all(name).iter().any(|given| given == value)
+}
+
 /// The query of a request. Errors name the field.
 pub struct Query<T>(pub T);
 

@@ -77,7 +77,7 @@ pub fn disk_full(why: &str) -> Problem {
         why.split_once(&problem.title).map_or(why, |(_, rest)| rest.trim_start_matches(": "));
     problem
         .detail(detail)
-        .hint("`filch prune` removes finished jobs; or free some space there in another way: the node goes on by itself")
+        .hint("`filch prune` removes finished jobs, and `filch cancel --delete JOB` one whose results do not fit; or free some space there in another way: the node goes on by itself")
 }
 
 /// Logs an internal error and returns the problem that a client is told.

@@ -1,6 +1,6 @@
 //! Lets another node answer for a job whose results cannot be kept here, and so not be read: the disk is full, or the bytes
-//! of a final result were lost everywhere before they came here. For jobs that were submitted here this node answers itself, because
-//! it decides what is final and writes the files; only the bytes of an output that it has no room for come from others.
+//! of a final result were lost everywhere before they came here. For jobs that were submitted here this node decides what is final and
+//! writes the files, so others answer only clients that accept that ([`routes::RELAYED`]), or with the bytes of an output.
 //!
 //! Such answers are not signed. So only nodes that the signed manifest names are asked, and what the manifest says is never taken
 //! from them.
@@ -14,7 +14,7 @@ use axum::extract::{Extension, Request, State};
 use axum::http::{StatusCode, Uri, header};
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
-use filch_api::{Code, JobDetail, JobSummary, NodeRef, routes};
+use filch_api::{Code, Counts, JobDetail, JobSummary, NodeRef, Role, routes};
 use filch_core::Node;
 use filch_core::view::{JobView, PeerView};
 use filch_net::BlobStream;
@@ -31,6 +31,8 @@ use crate::transfer::Patient;
 const PATIENCE: Duration = Duration::from_secs(120);
 /// How long the node that asks may take nothing: its client may write to a pager.
 const PAUSE: Duration = Duration::from_secs(3600);
+/// How long a node may take to say how far a job is.
+const PROGRESS: Duration = Duration::from_secs(5);
 
 /// Marks a request that another node has passed on.
 #[derive(Clone, Copy)]
@@ -65,15 +67,63 @@ pub async fn hindrance(app: &App, view: &JobView) -> Option<(Fail, NodeRef)> {
         return None;
     }
     let node = app.names.one(*others(app, view, &view.replicas).await.first()?).await;
-    let (job, dir) = (view.job.short(), app.config.data_dir.display());
+    let job = view.job.short();
     if view.lacks_final {
         let why = format!("an output of job {job} is damaged on every node that had it");
         let hint = format!("run the command on {}, which knows all else of the job", node.name);
         return Some((fail(Code::NoSuchBlob, why).hint(hint), node));
     }
+    Some((no_room(app, view, &node.name), node))
+}
+
+/// Returns the problem of results that only an `other` node can have.
+pub fn no_room(app: &App, view: &JobView, other: &str) -> Fail {
+    let (job, dir) = (view.job.short(), app.config.data_dir.display());
     let why = format!("the results of job {job} do not fit into {dir}, or it cannot be written");
-    let hint = format!("free some space there, or run the command on {}", node.name);
-    Some((fail(Code::DiskFull, why).hint(hint), node))
+    fail(Code::DiskFull, why).hint(format!("free some space there, or run the command on {other}"))
+}
+
+/// Returns the keeper that has most results of a job that was submitted here, if a full disk keeps some of them from becoming final.
+/// `to_the_end`: the client waits for the job, so it must have ended there, and have no files that are to be written here.
+async fn ahead(app: &SharedApp, view: &JobView, to_the_end: bool) -> Option<NodeId> {
+    let own = view.counts;
+    if own.finals == own.total
+        || to_the_end && app.deliveries.destination(view.job).is_some()
+        || !app.driver.read(full::here).await.ok()?
+    {
+        return None;
+    }
+    let uri: Uri = routes::of(routes::JOB, view.job).parse().ok()?;
+    let progress = async |node| {
+        let told: JobDetail =
+            input::json(ask(app, node, &uri).await.ok()?.into_body()).await.ok()?;
+        let JobSummary { state, counts, .. } = told.summary;
+        let ended = counts.succeeded.saturating_add(counts.failed);
+        let knows_as_much = counts.finals >= own.finals && ended >= own.succeeded + own.failed;
+        (knows_as_much && ended > own.finals && (!to_the_end || state.is_over()))
+            .then_some((ended, node))
+    };
+    let keepers = living(app, &view.manifest.as_ref()?.replicas).await;
+    let asked = keepers.into_iter().map(|node| tokio::time::timeout(PROGRESS, progress(node)));
+    let told = futures::future::join_all(asked).await;
+    told.into_iter().flatten().flatten().max().map(|(_, node)| node)
+}
+
+/// Returns what [`hindrance`] does, for a client that waits for a job that was submitted here.
+pub async fn ended_elsewhere(app: &SharedApp, view: &JobView) -> Option<(Fail, NodeRef)> {
+    let node = app.names.one(ahead(app, view, true).await?).await;
+    Some((no_room(app, view, &node.name), node))
+}
+
+/// Nodes that may answer a request.
+#[derive(Clone, Copy)]
+enum Whom {
+    /// Keepers with room, unless the job was submitted here.
+    Others,
+    /// The same, or the one that is [`ahead`].
+    OthersOrAhead,
+    /// All keepers: the request is for the bytes of an output.
+    Living,
 }
 
 /// Returns the job that a request is about.
@@ -87,31 +137,39 @@ fn job(uri: &Uri) -> Option<&str> {
 /// Passes a request on to another node if that can answer better.
 pub async fn relay(State(app): State<SharedApp>, request: Request, next: Next) -> Response {
     let uri = request.uri().clone();
+    let is_blob = uri.path().starts_with(routes::BLOBS);
+    let accepts = input::has(request.headers(), routes::RELAYED) && !is_blob;
+    let whom = if accepts { Whom::OthersOrAhead } else { Whom::Others };
     if let Some(Wanted { first, last, .. }) = job(&uri).and_then(Wanted::beginning)
         && let Ok(true) =
             app.driver.read(move |n| full::here(n) || n.lacks_final(first, last)).await
-        && let Some(answer) = pass_on(&app, &uri, false).await
+        && let Some(answer) = pass_on(&app, &uri, whom).await
     {
         return answer;
     }
-    let is_output = uri.path().starts_with(routes::BLOBS) || uri.path().contains("/logs/");
+    let whom = if is_blob || uri.path().contains("/logs/") { Whom::Living } else { whom };
     let own = next.run(request).await;
     // A disk that is not full may still be too small for a result.
     match own.status() {
-        StatusCode::INSUFFICIENT_STORAGE => pass_on(&app, &uri, is_output).await.unwrap_or(own),
+        StatusCode::INSUFFICIENT_STORAGE => pass_on(&app, &uri, whom).await.unwrap_or(own),
         _ => own,
     }
 }
 
-/// Returns the answer of the first keeper that gives one. `lacks_bytes`: this node knows the result, and has no room for its output.
-async fn pass_on(app: &SharedApp, uri: &Uri, lacks_bytes: bool) -> Option<Response> {
+/// Returns the answer of the first keeper that gives one.
+async fn pass_on(app: &SharedApp, uri: &Uri, whom: Whom) -> Option<Response> {
     let (job, mut events) = (job(uri)?, app.events.watch());
     let view = input::watched_job(app, job).await.ok()?;
     let (view, manifest) = input::with_manifest(app, view, &mut events).await.ok()?;
     let is_detail = uri.path() == format!("{}/{job}", routes::JOBS);
-    let keepers = match lacks_bytes {
-        true => living(app, &manifest.replicas).await,
-        false => others(app, &view, &manifest.replicas).await,
+    let keepers = match whom {
+        Whom::Living => living(app, &manifest.replicas).await,
+        Whom::OthersOrAhead if view.owner == app.net.id() => {
+            let follows =
+                uri.query().is_some_and(|all| all.split('&').any(|pair| pair == "follow=true"));
+            Vec::from_iter(ahead(app, &view, follows && uri.path().ends_with("/results")).await)
+        }
+        Whom::Others | Whom::OthersOrAhead => others(app, &view, &manifest.replicas).await,
     };
     for node in keepers {
         match ask(app, node, uri).await {
@@ -133,6 +191,16 @@ async fn pass_on(app: &SharedApp, uri: &Uri, lacks_bytes: bool) -> Option<Respon
 /// go stays as it is known here.
 fn with_progress(own: JobDetail, told: JobDetail) -> JobDetail {
     let JobSummary { state, counts, copies, wall_us, used, .. } = told.summary;
+    if own.summary.role == Role::Owner {
+        // A job with files ends when they are written.
+        let (state, complete) = match own.delivery {
+            Some(_) => (own.summary.state, own.complete),
+            None => (state, told.complete),
+        };
+        let counts = Counts { finals: own.summary.counts.finals, ..counts };
+        let summary = JobSummary { state, counts, wall_us, used, ..own.summary };
+        return JobDetail { summary, complete, ..own };
+    }
     let summary = JobSummary { state, counts, copies, wall_us, used, ..own.summary };
     let JobDetail { steward, replicas, holders, complete, after, delay, fault, excluded, .. } =
         told;

@@ -26,6 +26,8 @@ const CLOSURES: usize = 4;
 const SETS: usize = 16;
 /// Time between two reports about the progress of a closure.
 pub const PROGRESS: Duration = Duration::from_millis(250);
+/// Time between two lines of the log about results that do not fit.
+const SAY_FULL: Duration = Duration::from_secs(60);
 
 /// Results with the manifest of their job.
 type Results = (Arc<Manifest>, Vec<(FactId, Arc<Fact>)>);
@@ -56,13 +58,21 @@ pub struct Jobs {
     closures: [Semaphore; 2],
     sets: Semaphore,
     at_work: Mutex<HashMap<JobId, AbortHandle>>,
+    said_full: Mutex<Option<Instant>>,
 }
 
 impl Jobs {
     pub fn new(tools: Arc<Tools>) -> Arc<Self> {
         let (closures, sets) = ([CLOSURES; 2].map(Semaphore::new), Semaphore::new(SETS));
         let holder = tools.holder();
-        Arc::new(Self { tools, holder, closures, sets, at_work: Mutex::default() })
+        Arc::new(Self {
+            tools,
+            holder,
+            closures,
+            sets,
+            at_work: Mutex::default(),
+            said_full: Mutex::default(),
+        })
     }
 
     /// Fetches the closure of a job. Answers with `ClosureHeld` or `ClosureFailed`. A second
@@ -158,7 +168,10 @@ impl Jobs {
                 Ok(refused) if refused.is_empty() => Input::Fetched(fetch),
                 Ok(refused) => Input::Refused(fetch, refused),
                 Err(e) => {
-                    tracing::info!(?job, %e, "the blobs of results cannot be held now");
+                    // They come again and again, and the log is on the same disk.
+                    if !is_full || me.is_time_to_say_full() {
+                        tracing::info!(?job, %e, "the blobs of results cannot be held now");
+                    }
                     me.full(&e);
                     match e.kind {
                         Kind::Absent => Input::Absent(fetch),
@@ -183,6 +196,16 @@ impl Jobs {
         let sizes = blocking(move || Ok(store.sizes(&[job])?)).await;
         let much = Load::kept_free(space.total).saturating_add(inputs);
         sizes.is_ok_and(|sizes| sizes.iter().any(|bytes| *bytes >= much))
+    }
+
+    /// Returns true at most once in `SAY_FULL`.
+    fn is_time_to_say_full(&self) -> bool {
+        let mut said = self.said_full.lock();
+        let is_time = said.is_none_or(|at| at.elapsed() >= SAY_FULL);
+        if is_time {
+            *said = Some(Instant::now());
+        }
+        is_time
     }
 
     fn full(&self, e: &TransferError) {

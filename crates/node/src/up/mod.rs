@@ -66,6 +66,7 @@ impl std::fmt::Display for Ready {
 
 /// Runs a node until it is told to shut down by SIGTERM, SIGINT, SIGHUP or `POST /v1/down`. A
 /// second request ends running tasks at once. Blocks. Calls `ready` once, when clients can connect.
+/// The process is to end when it returns.
 pub fn up(config: Config, ready: impl FnOnce(&Ready)) -> Result<(), UpError> {
     crate::process::huge_pages::small();
     let runtime = tokio::runtime::Builder::new_multi_thread()
@@ -84,6 +85,8 @@ pub fn up(config: Config, ready: impl FnOnce(&Ready)) -> Result<(), UpError> {
         node.run().await;
         Ok(())
     });
+    // tokio ends a thread that still waits for one of its timers with a panic. Such work is of no use any more.
+    std::panic::set_hook(Box::new(|info| tracing::debug!("{info}")));
     runtime.shutdown_timeout(Duration::from_millis(200));
     result
 }

@@ -11,7 +11,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use filch_types::fact::{Fact, SignedFact};
 use filch_types::record::Record;
-use filch_types::{FactId, JobId, JobSpec, NodeId, SignedManifest};
+use filch_types::{FactId, JobId, JobSpec, NodeId, SignedManifest, Timestamp};
 
 pub(crate) use damage::MissingBlobs;
 pub(crate) use fact_set::bits_of;
@@ -35,6 +35,8 @@ pub(crate) struct Facts {
     refused: BTreeSet<FactId>,
     /// Facts that their authors sent once in a form that breaks a rule, or with a wrong signature.
     bad: BTreeSet<FactId>,
+    /// Time until which the disk counts as too full for the results.
+    full_until: Timestamp,
     /// The manifest record is on its way to the disk or there.
     recorded: bool,
     /// The manifest record is on the disk.
@@ -51,6 +53,7 @@ impl Facts {
             missing: MissingBlobs::default(),
             refused: BTreeSet::new(),
             bad: BTreeSet::new(),
+            full_until: Timestamp::default(),
             recorded: false,
             written: false,
         }
@@ -58,6 +61,10 @@ impl Facts {
     /// Returns whether a final result cannot come here, because no node has its blobs.
     pub fn lacks_final(&self) -> bool {
         self.missing.lacks_final()
+    }
+    /// Returns whether results have found no room here a moment ago.
+    pub fn found_no_room(&self, now: Timestamp) -> bool {
+        now < self.full_until
     }
     /// Returns the state of the job as the facts say it.
     pub fn fold(&self) -> &Fold {

@@ -12,7 +12,7 @@ use filch_types::wire::{JobState, Message};
 use filch_types::{BlobId, BlobRef, FactId, JobId, NodeId, PartId};
 
 use crate::io::{Event, FetchId, Output};
-use crate::node::cx::Cx;
+use crate::node::cx::{Cx, FULL_FOR};
 use crate::node::job::Job;
 use crate::node::outbox::OutResultBatch;
 use crate::node::{AfterCommit, FactOrigin, Fetch, Timer};
@@ -119,8 +119,11 @@ impl Job {
             self.fetch_for_facts(f.from, f.facts, cx);
             return self.fetch_for_facts(f.from, rest, cx);
         }
-        if !wanted && self.state == JobState::Active {
-            self.hand_over_for_lack_of_room(cx);
+        if !wanted {
+            self.facts.full_until = cx.now + FULL_FOR;
+            if self.state == JobState::Active {
+                self.hand_over_for_lack_of_room(cx);
+            }
         }
         // The sender, or anti-entropy, comes again.
         for (id, _, fact) in f.facts {

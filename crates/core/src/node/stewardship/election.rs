@@ -58,14 +58,14 @@ impl Job {
         }
     }
 
-    /// Hands over the stewardship because results do not fit here: it would never count them, nor grant what waits for them. The owner keeps
-    /// it, for nothing becomes final without room there.
+    /// Hands over the stewardship because results do not fit here: it would never count them, nor grant what waits for them. Jobs that share
+    /// their limits stay with their owner, because only one steward can count for all of them.
     pub fn hand_over_for_lack_of_room(&mut self, cx: &mut Cx) {
         let is_fit = |n: &NodeId| {
             !cx.is_full(*n) && !cx.drains(*n) && self.replication.holders().contains_key(n)
         };
         if self.stewardship.is_steward()
-            && self.manifest.owner != cx.me
+            && !(self.manifest.owner == cx.me && self.shares_limits(cx))
             && let Some(next) = self.candidate(cx).filter(is_fit)
         {
             self.pass_stewardship(next, cx);

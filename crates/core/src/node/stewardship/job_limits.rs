@@ -151,6 +151,11 @@ impl Job {
         self.manifest.spec.limits.as_ref().and_then(|l| l.with).unwrap_or(self.id)
     }
 
+    /// Returns whether other jobs of this steward count for the same limits.
+    pub(super) fn shares_limits(&self, cx: &Cx) -> bool {
+        cx.shared_limits.0.contains_key(&self.family())
+    }
+
     /// Returns what this job takes of limits that it shares with others; `None` if it has ended.
     pub fn share(&self) -> Option<Share> {
         let share = |s: &Steward| Share { granted: s.granted(), waits: !s.pool.is_empty() };

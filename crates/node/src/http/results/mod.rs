@@ -48,6 +48,9 @@ pub struct ResultsQuery {
     /// See [`routes::WITH_RECEIPT`].
     #[serde(skip)]
     with_receipt: bool,
+    /// See [`routes::RELAYED`].
+    #[serde(skip)]
+    accepts_relay: bool,
     /// True if another node asks. Whether its client gets the results is not known here, so they do not count as fetched.
     #[serde(skip)]
     is_relayed: bool,
@@ -68,8 +71,8 @@ pub async fn results(
     relayed: Option<Extension<relay::Relayed>>,
 ) -> Result<Response, Fail> {
     options.is_relayed = relayed.is_some();
-    let has =
-        |(name, value): (&str, &str)| headers.get_all(name).iter().any(|given| given == value);
+    let has = |header| input::has(&headers, header);
+    options.accepts_relay = has(routes::RELAYED);
     options.without_files = has(routes::WITHOUT_FILES);
     options.with_receipt = has(routes::WITH_RECEIPT) && !options.is_relayed;
     // A client that follows sees new results as they come. Other clients want all results that any
@@ -155,6 +158,7 @@ struct Reader {
     follow: bool,
     ordered: bool,
     is_relayed: bool,
+    accepts_relay: bool,
     without_files: bool,
     with_receipt: bool,
     sent: RangeSet,
@@ -200,6 +204,7 @@ impl Reader {
             without_files: options.without_files,
             with_receipt: options.with_receipt,
             is_relayed: options.is_relayed,
+            accepts_relay: options.accepts_relay,
             sent,
             todo,
             absent: None,
@@ -214,7 +219,7 @@ impl Reader {
 
     async fn run(&mut self, lines: &mut Lines) -> Result<(), Stop> {
         loop {
-            if self.stage == Stage::Visible {
+            if self.stage == Stage::Visible && self.follow {
                 // These results are sent in any state of the job, so nothing else needs to be known.
                 self.look(false, lines).await?;
                 lines.flush().await?;
@@ -258,7 +263,11 @@ impl Reader {
             }
             if self.told.elapsed() >= PACE {
                 self.told = Instant::now();
-                if let Some((fail, node)) = relay::hindrance(&self.app, &view).await {
+                let hindrance = match self.owner && self.accepts_relay {
+                    true => relay::ended_elsewhere(&self.app, &view).await,
+                    false => relay::hindrance(&self.app, &view).await,
+                };
+                if let Some((fail, node)) = hindrance {
                     // The client asks again, and the other node answers.
                     return Err(fail.away(vec![node]).into());
                 }

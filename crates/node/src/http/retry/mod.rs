@@ -225,6 +225,12 @@ async fn unsuccessful(
     failed: bool,
 ) -> Result<RangeSet, Fail> {
     let (job, total) = (view.job, manifest.spec.total());
+    // Other nodes may have results of which this one knows nothing.
+    if view.counts.finals < view.counts.total
+        && app.driver.read(move |n| n.has_refused_results(job)).await?
+    {
+        return Err(super::relay::no_room(app, view, "another node"));
+    }
     let cancelled = view.state.is_over() && !failed;
     let read = move |n: &filch_core::Node| {
         if cancelled {
