@@ -72,10 +72,17 @@ class Environment(unittest.TestCase):
         file = self.dir / "requirements.txt"
         file.write_text("# tools\n\nnumpy>=2  # arrays\n--index-url https://example.org/simple\n")
         self.assertEqual(_environment.packages(file).wanted, ("numpy>=2", "--index-url https://example.org/simple"))
+        (self.dir / "base.txt").write_text("six==1 \\\n    --hash=sha256:ab\n    # via a\n-r base.txt\n")
+        file.write_text("numpy\n-r base.txt\n")
+        self.assertEqual(_environment.packages(file).wanted, ("numpy", "six==1 --hash=sha256:ab"))
+        file.write_text("-c base.txt\n")
+        self.assertRaisesRegex(ValueError, "nodes lack", _environment.packages, file)
         if sys.version_info >= (3, 11):
             project = self.dir / "pyproject.toml"
             project.write_text('[project]\nname = "a"\ndependencies = ["polars"]\n')
             self.assertEqual(_environment.packages(project).wanted, ("polars",))
+            project.write_text('[tool.poetry.dependencies]\npolars = "1"\n')
+            self.assertRaisesRegex(ValueError, "no `dependencies`", _environment.packages, project)
         with self.assertRaisesRegex(FileNotFoundError, 'it is "same" or names one'):
             Filch(environment="similar")
 
@@ -105,8 +112,12 @@ class Environment(unittest.TestCase):
         elsewhere = {"boot": "another", "places": [], "last": []}
 
         def version():
+            import subprocess
+            import sys
+
             import filchtest
 
+            subprocess.run([sys.executable, "-c", "import filchtest"], check=True)
             return filchtest.__version__
 
         with mock.patch.object(_environment, "here", lambda: elsewhere):

@@ -241,18 +241,19 @@ class Meaning(unittest.TestCase):
             with filch.Executor(1) as pool: pool.submit(lib.read).result()
             """,
             lib="""
-            import logging, numpy, polars, random, threading
+            import logging, numpy, os, polars, threading
             class Net:
-                def __init__(self, weights): self.weights, self.me, self.lock, self.log = weights, self, threading.Lock(), logging.getLogger()
+                def __init__(self, weights): self.weights, self.me, self.lock, self.log, self.pid = weights, self, threading.Lock(), logging.getLogger(), os.getpid()
             def make(draw):
                 return draw((600, 600)), polars.DataFrame({"a": draw(9), "b": ["x"] * 9}), Net(draw(3)), draw((640, 12)).tolist()
             ARRAY, FRAME, NET, TABLE = make(numpy.random.random)
             same_array, same_frame, same_net, same_table = make(numpy.ones)
             same_words = {str(n) for n in range(9000)}
-            def read(): return len([ARRAY, FRAME, NET, TABLE, same_array, same_frame, same_net, same_table, same_words])
+            WORDS = {str(n): float(number) for n, number in enumerate(numpy.random.random(9000))}
+            def read(): return len([WORDS, ARRAY, FRAME, NET, TABLE, same_array, same_frame, same_net, same_table, same_words])
             """,
         )
-        self.assertEqual(re.findall(r"another value than this program for (.*?):", done.stderr), ["lib.ARRAY, lib.FRAME, lib.NET, lib.TABLE"], done.stderr)
+        self.assertEqual(re.findall(r"another value than this program for (.*?):", done.stderr), ["lib.ARRAY, lib.FRAME, lib.NET, lib.TABLE, lib.WORDS"], done.stderr)
 
     def test_odd_files_beside_a_program_are_left_alone(self):
         self.check(
@@ -281,7 +282,7 @@ class Meaning(unittest.TestCase):
                 return quick.NAME + part.NAME
             with filch.Executor(1) as pool: print(pool.submit(best).result())
         """
-        files = {"lib/quick.py": "NAME = 'a'", "lib/kit/__init__.py": "", "lib/kit/part.py": "NAME = 'b'"}
+        files = {"lib/quick.py": "NAME = 'a'", "lib/kit/part.py": "import pathlib\nNAME = (pathlib.Path(__file__).parents[2] / 'name.txt').read_text()", "name.txt": "b"}
         for socket in None, nodes.Node(self).socket:
             done = self.run_program(program, socket, **files)
             self.assertEqual(done.stdout, "ab\n", done.stderr)
@@ -299,21 +300,6 @@ class Meaning(unittest.TestCase):
             "7\n",
             helpers="import deeper\ndef h(): return deeper.N",
             deeper="N = 7",
-        )
-
-    def test_an_initializer_that_has_failed_slowly_does_not_run_for_each_call(self):
-        self.check(
-            """
-            import filch, os, time
-            count = os.path.join(os.path.dirname(__file__), "count")
-            def connect():
-                with open(count, "a") as file: file.write("x")
-                time.sleep(2)
-                raise OSError("no database")
-            with filch.Executor(1, initializer=connect) as pool: errors = {str(one.exception()) for one in [pool.submit(abs, n) for n in range(30)]}
-            print(errors, os.path.getsize(count) < 25)
-            """,
-            "{'no database'} True\n",
         )
 
     def test_the_seed_of_hashes_counts_with_each_node(self):

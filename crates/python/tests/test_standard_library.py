@@ -6,6 +6,7 @@ They come with Python (Debian: libpython3-testsuite). Only how the executor is m
 """
 
 import unittest
+from concurrent import futures
 
 import filch
 
@@ -25,6 +26,12 @@ def load_tests(loader, tests, pattern):
 
     class Mixin(standard.ExecutorMixin):
         executor_type = filch.Executor
+
+        def setUp(self):
+            super().setUp()
+            if isinstance(self, standard.WaitTests):
+                # They take a call for quicker than a sleep, so the workers must have imported its module.
+                futures.wait([self.executor.submit(standard.sleep_and_raise, 0.1) for _ in range(self.worker_count)])
 
     for tests in ("ExecutorTest", "ExecutorShutdownTest", "WaitTests", "AsCompletedTests"):
         case = type(f"Filch{tests}", (Mixin, getattr(standard, tests), unittest.TestCase), {})

@@ -353,8 +353,7 @@ class Task(_habits.OfTasks, Generic[P, R]):
         files += [("call/retries", b"")] * bool(options["retries"])
         at_start = _AT_START if private or _nested.worker else ()
         # All workers have the same hashes of texts, as processes have that were forked.
-        seed = os.environ.get("PYTHONHASHSEED", "")
-        env = {"PYTHONHASHSEED": seed if seed.isdigit() else "0", **{name: os.environ[name] for name in at_start if name in os.environ}, **options["env"]}
+        env = {"PYTHONHASHSEED": _surroundings.hash_seed(), **{name: os.environ[name] for name in at_start if name in os.environ}, **options["env"]}
         name, program = f"{self.app.name}.{self.name}" if self.app.name else self.name, _surroundings.program()
         handle = session.native.function(
             (self.name, name, program), [python, *_flags(), "-c", "import filch_worker; filch_worker.main()", program], sorted(env.items()), files,
@@ -438,7 +437,7 @@ def _python(nodes: list[Node]) -> str:
     if lacking:
         text = f"this program runs with {wanted}; {'; '.join(lacking[:8])}{'; …' if len(lacking) > 8 else ''}"
         if len(lacking) == len(nodes):
-            raise errors.NodeError(f"no node can run this function: {text}. Install {wanted} on a node, or use another Python here")
+            raise errors.NodeError(f"no node can run this function: {text}. Install {wanted} on a node, start `filch up` with it on the PATH, as from this environment, or use another Python here")
         warnings.warn(f"not all nodes take part: {text}", stacklevel=2)
     return wanted
 

@@ -6,14 +6,16 @@ import functools
 import json
 import os
 import pathlib
+import re
 import shutil
 import site
 import subprocess
 import sys
 import sysconfig
+from collections.abc import Iterator
 from typing import Any, NamedTuple
 
-from . import errors
+from . import _imports, errors
 
 #: Packages that each Python has for itself, and this one, which travels.
 _TOOLS = ("pip", "setuptools", "wheel", "uv", "filch")
@@ -43,9 +45,21 @@ def packages(environment: str | os.PathLike[str] | None) -> Packages:
         text = "\n".join(_declared(path))
     else:
         text = path.read_text()
-    lines = (line.partition(" #")[0].strip() for line in text.splitlines())
-    found = tuple(line for line in lines if line and not line.startswith("#"))
+    found = tuple(_lines(text, path, ()))
     return Packages(exact=found) if path.name == "uv.lock" else Packages(wanted=found)
+
+
+def _lines(text: str, path: pathlib.Path, outer: tuple[pathlib.Path, ...]) -> Iterator[str]:
+    """Yields the lines of a file for pip, and those of the files that it includes, which nodes lack. `outer` are those that include it."""
+    for line in re.sub(r"(?m)(^|\s)#.*", "", text).replace("\\\n", " ").splitlines():
+        line = " ".join(line.split())
+        named = "://" not in line and re.fullmatch(r"(-r|--requirement|-c|--constraint)[ =]?(.+)", line)
+        if not named:
+            yield from filter(None, [line])
+        elif named[1] in ("-c", "--constraint"):
+            raise ValueError(f"{path}: `{line}` names a file that nodes lack: write the versions beside the packages, as `pip-compile` does")
+        elif (inner := (path.parent / named[2]).resolve()) not in outer:
+            yield from _lines(inner.read_text(), inner, (*outer, inner))
 
 
 @functools.lru_cache(maxsize=1)
@@ -94,7 +108,11 @@ def _declared(path: pathlib.Path) -> list[str]:
         import tomllib
     except ImportError:
         raise errors.FilchError("Python 3.10 cannot read pyproject.toml: name a requirements.txt") from None
-    return tomllib.loads(path.read_text()).get("project", {}).get("dependencies", [])
+    whole = tomllib.loads(path.read_text())
+    project = whole.get("project", {})
+    if "dependencies" not in project and ("dependencies" in project.get("dynamic", ()) or "poetry" in whole.get("tool", {})):
+        raise ValueError(f'{path} has no `dependencies` in `[project]`: name a requirements.txt, or say environment="same"')
+    return project.get("dependencies", [])
 
 
 @functools.lru_cache(maxsize=1)
@@ -110,4 +128,9 @@ def here() -> dict[str, Any]:
     first = order[: order.index(standard)] if standard in order else []
     further = [path for path in order if path not in paths and os.path.basename(path) == "site-packages"]
     sides = {"first": [*filter(first.__contains__, further)], "places": sorted(paths, key=[*order, *sorted(paths)].index), "last": further}
+    # So do directories of the user, for modules that only a function imports. What is beside the program travels.
+    main = getattr(sys.modules["__main__"], "__file__", None)
+    home = main and os.path.dirname(os.path.realpath(main))
+    own = [path for path in order if os.path.realpath(path) != home and _imports.is_own(os.path.join(path, "module"))]
+    sides.update(before=[*filter(first.__contains__, own)], last=[*further, *own])
     return {"boot": boot, **{side: [[path, os.stat(path).st_ino] for path in some if os.path.isdir(path)] for side, some in sides.items()}}

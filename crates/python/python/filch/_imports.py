@@ -71,6 +71,8 @@ _texts: dict[str, bytes] = {}
 _global: dict[str, list[str]] = {}
 #: What `past` says of them.
 _past: dict[str, tuple[bool, list[str], dict[tuple[str, str], bytes]]] = {}
+#: What `fingerprint_of` has found, by module and name.
+_fingerprints: dict[tuple[str, str], tuple[Variable, bytes | None]] = {}
 #: Those that workers import, because a pickle has named them. Tasks and closures of the others travel without their module.
 needed: dict[str, bool] = {}
 #: How often one was imported or reloaded.
@@ -123,6 +125,8 @@ def advice(module: str) -> str:
     lacking = set(known.get(module, [module]))
     using = {name for one in _imported() for name in known.get(one, ()) if not needs(name).isdisjoint(map(plain, lacking))}
     packages = ", ".join(f'"{name}"' for name in sorted(using or lacking))
+    if not here and module not in sys.modules and module not in known:
+        return f"your program lacks this module, and so does the Python of this worker: install it for your program, or add requirements=[{packages}] to the task or the Executor"
     return (
         f"the node lacks this module: add requirements=[{packages}] to the task or the Executor, or environment=\"same\" to Filch or the Executor for "
         "all packages of this program"
@@ -276,6 +280,14 @@ def look(module: types.ModuleType, name: str, value: Any) -> Variable:
             is_back = _is_named(module.__name__, name, value)
         known = _known[module.__name__][name] = _variable(0 if is_back else next(_versions), value)
     return known
+
+
+def fingerprint_of(module: types.ModuleType, name: str, known: Variable) -> bytes | None:
+    """Returns the fingerprint of a variable that the program has not changed. It is made once, for that may take long."""
+    key = module.__name__, name
+    if key not in _fingerprints or _fingerprints[key][0] is not known:
+        _fingerprints[key] = known, fingerprint(module, name)
+    return _fingerprints[key][1]
 
 
 def need(place: str) -> None:

@@ -18,16 +18,30 @@ LACKS = 127
 ENVIRONMENTS = 16
 #: Longest text for packages, in characters.
 LINE = 80
+#: The Python whose pip installs.
+installer = sys.executable
 
 
-def provide(setup: dict) -> None:
+def provide(setup: dict, node_python: str) -> None:
     """Makes the packages that the program asks for importable, or ends the worker."""
+    from importlib.util import find_spec
+
+    global installer
+    if not find_spec("pip"):  # uv makes environments without it.
+        installer = node_python
     options = [line for line in setup["packages"] if line.startswith("-")]
     lacking = [line for line in setup["packages"] if not is_there(line)]
     if lacking:
-        sys.path.insert(0, environment(options + lacking, True, setup["wheels"]))
+        add(environment(options + lacking, True, setup["wheels"]))
     if not all(map(is_there, setup["requirements"])):
-        sys.path.insert(0, environment(setup["requirements"], False, setup["wheels"]))
+        add(environment(setup["requirements"], False, setup["wheels"]))
+
+
+def add(place: str) -> None:
+    """Gives installed packages to functions, and to the programs that these start."""
+    sys.modules["filch_worker"].add_packages([place])
+    for name, directory in ("PYTHONPATH", place), ("PATH", os.path.join(place, "bin")):
+        os.environ[name] = os.pathsep.join(filter(None, [directory, os.environ.get(name)]))
 
 
 def plain(requirement: str) -> str:
@@ -45,6 +59,8 @@ def is_there(requirement: str) -> bool:
         name, same, wanted = requirement.partition("==")
         if same and wanted.replace(".", "").isalnum():
             return version(name) == wanted
+        if re.fullmatch(r"[\w.-]+", requirement):
+            return bool(version(requirement))
         from pip._vendor.packaging.requirements import Requirement
 
         wanted = Requirement(requirement)
@@ -154,7 +170,7 @@ def pip(options: list, home: str) -> bool:
     import subprocess
 
     uv = shutil.which("uv")
-    line = [uv, "pip", "install", "--python", sys.executable] if uv else [sys.executable, "-m", "pip", "install", "--no-input"]
+    line = [uv, "pip", "install", "--python", installer] if uv else [installer, "-m", "pip", "install", "--no-input"]
     # Whoever runs the node may have another source of packages. A node without any should say so soon: others may have one.
     own = os.path.join(pwd.getpwuid(os.getuid()).pw_dir, ".config/pip/pip.conf")
     env = {"PIP_RETRIES": "1", **({"PIP_CONFIG_FILE": own} if os.path.exists(own) else {}), **os.environ}

@@ -295,11 +295,13 @@ def fingerprint(module: types.ModuleType, name: str) -> "bytes | None":
     import hashlib
 
     root = root_of(module)
-    for sample in PARTS, 8:
+    # What is too large is looked at without its objects, and then only in part.
+    for sample, has_objects in (PARTS, True), (PARTS, False), (8, True), (8, False):
         try:
-            found = outline(vars(module)[name], sample, module.__name__.partition(".")[0], root)
+            found = outline(vars(module)[name], sample, module.__name__.partition(".")[0] if has_objects else None, root)
             both = found, found.replace(os.path.realpath(root), "").replace(root, "")
-            return None if found == "?" or " at 0x" in found else b"".join(hashlib.blake2b(one.encode(), digest_size=2).digest() for one in both)
+            if found != "?" or has_objects:
+                return None if found == "?" or " at 0x" in found else b"".join(hashlib.blake2b(one.encode(), digest_size=2).digest() for one in both)
         except Exception:  # It is too large, or has no `__dict__`.
             pass
     return None
@@ -309,8 +311,11 @@ def fingerprint(module: types.ModuleType, name: str) -> "bytes | None":
 PARTS = 5000
 
 
-def outline(value, sample: int, package: str, root: str) -> str:
-    """Returns a text for what is known of a value of a `package` in the directory `root`, with only the first `sample` parts of each list."""
+def outline(value, sample: int, package: "str | None", root: str) -> str:
+    """Returns a text for what is known of a value of a `package` in the directory `root`, with only the first `sample` parts of each list. Without
+    `package` it leaves out objects of the user's classes."""
+    import heapq
+
     room, inside = iter(range(PARTS)), set()
 
     def is_own(kind: type) -> bool:
@@ -321,18 +326,24 @@ def outline(value, sample: int, package: str, root: str) -> str:
         kind, _ = type(one), next(room)
         is_array = kind.__module__ == "numpy" and hasattr(one, "flat")  # Or one of its numbers.
         if kind is str or kind.__module__.startswith("pathlib"):
-            return str(one)[:100_000]
+            return str(one)[: 20 * sample + 5000]
         if kind in (bytes, int, float, bool, type(None)) or kind.__module__ in SHOWN or kind.__name__ in ("Timestamp", "datetime64"):
-            return repr(one[:100_000] if kind is bytes else one)
+            return repr(one[: 20 * sample + 5000] if kind is bytes else one)
         if kind is list or issubclass(kind, tuple):
             return "%d[%s]" % (len(one), ",".join([text(part) for part in one[:sample]]))
         if kind in (set, frozenset, dict) or kind.__name__ in ("OrderedDict", "defaultdict"):
-            parts = () if len(one) > 8 * sample else one.items() if issubclass(kind, dict) else one  # They have no beginning.
+            keys = one
+            if len(one) > 8 * sample:  # Their order may be another one in each process.
+                keys = [key for plain in (str, int) for key in heapq.nsmallest(8, (key for key in one if type(key) is plain))]
+            parts = ((key, one[key]) for key in keys) if issubclass(kind, dict) and keys is not one else one.items() if issubclass(kind, dict) else keys
             return "%d{%s}" % (len(one), ",".join(sorted([text(part) for part in parts])))
         if hasattr(kind, "__dataclass_fields__"):
             return text([getattr(one, field, None) for field in kind.__dataclass_fields__])
         if issubclass(kind, enum.Enum):
             return str(one._name_)
+        if is_array:  # It takes as long as many parts.
+            for _ in range(min(one.size, 200) // 10):
+                next(room)
         if is_array and one.dtype.kind == "f":  # Their last digits may differ with the processor.
             first = one.flat[:200].tolist()
             most = max([abs(number) for number in first if 0 < abs(number) < 1e308], default=1)
@@ -343,16 +354,18 @@ def outline(value, sample: int, package: str, root: str) -> str:
         if kind.__name__ == "ndarray":
             return repr(one.shape) + text(one.flat[:200].tolist() if one.dtype.kind == "O" else None)
         if kind.__name__ in ("DataFrame", "Series") and kind.__module__.startswith(("pandas", "polars")):
-            return repr(one.shape) + text(one.head(20).to_numpy() if "numpy" in sys.modules else None)
+            labels = [[*map(str, getattr(one, name, ())[:20])] for name in ("columns", "index") if hasattr(kind, name)]
+            return repr((one.shape, labels)) + text(one.head(20).to_numpy() if "numpy" in sys.modules else None)
         if kind.__name__ in ("Tensor", "Parameter") and kind.__module__.startswith("torch") and one.is_cpu:
-            return repr(one.shape) + text([round(number, 4) for number in one.detach().reshape(-1)[:8].tolist()])
+            return repr(one.shape) + text([round(number, 4) for number in one.detach()[(0,) * (one.dim() - 1)].reshape(-1)[:8].tolist()])
         if hasattr(kind, "__pydantic_fields_set__") or kind.__name__.endswith(("Namespace", "SecretStr")):
             return text(vars(one))
-        if hasattr(kind, "named_parameters"):  # A network of PyTorch.
+        if any((base.__module__, base.__name__) == ("torch.nn.modules.module", "Module") for base in kind.__mro__):
             return text([vars(one).get(name) for name in ("_parameters", "_modules")])
-        if is_own(kind) and kind.__dictoffset__ and not issubclass(kind, type) and id(one) not in inside:
+        if package and is_own(kind) and kind.__dictoffset__ and not issubclass(kind, type) and id(one) not in inside:
             inside.add(id(one))
-            found = text(object.__getattribute__(one, "__dict__"))
+            # Single numbers and texts are often meant to be those of each process, such as its id or a time.
+            found = text({name: part for name, part in object.__getattribute__(one, "__dict__").items() if not issubclass(type(part), (int, float, str))})
             inside.remove(id(one))
             return found
         return "?"

@@ -37,7 +37,7 @@ MAX_FILES = 2000
 MAX_BYTES = 64 * 1024 * 1024
 #: Data files of a package travel up to this size.
 MAX_DATA = 16 * 1024 * 1024
-#: Files of linked directories in one package, and of a package from elsewhere that only a function imports. They must leave room for the others.
+#: Files of linked directories in one package. They must leave room for the modules.
 _MAX_LINKED = 250
 #: A file of a fixed date, so that equal modules are equal bytes: a worker is then used again.
 DATE = (1980, 1, 1, 0, 0, 0)
@@ -213,11 +213,11 @@ def _sources() -> dict[str, pathlib.Path]:
     program = sys.modules.get("__main__")
     main = pathlib.Path(getattr(program, "__file__", None) or "").resolve()
     if not main.is_file() or not is_own(main):
-        # A notebook has what its cells import, also in their functions.
+        # A notebook has what is beside it and its cells import, also in their functions.
         names, seen_names = _first_names(_surroundings.script() if "IPython" in sys.modules else ""), set(sys.modules)
         while names := names - seen_names:
             seen_names |= names
-            for module in filter(None, map(_on_path, sorted(names))):
+            for module in filter(None, map(_beside_notebook, sorted(names))):
                 add(module)
             names = _first_names("\n".join(_imports.source(path).decode(errors="replace") for path in found.values() if path.suffix == ".py"))
         return found
@@ -239,8 +239,6 @@ def _sources() -> dict[str, pathlib.Path]:
         for name in _first_names(lines) - sys.modules.keys():
             if not os.path.exists(home / name / "__init__.py") and any(file.suffix == ".py" for file in _below(home / name) or ()):
                 add(home / name / "__init__.py")
-            elif (module := _on_path(name)) and module.resolve() != main:
-                add(module)
     for path in beside.values():
         add(path, with_data=False)
     return found
@@ -251,18 +249,17 @@ def _can_travel(file: pathlib.Path) -> bool:
     return not file.name.startswith(".") and os.path.isfile(file) and os.access(file, os.R_OK)
 
 
-def _on_path(name: str) -> pathlib.Path | None:
-    """Returns the file of a module of the user that `import` would find, unless it is a large package or one with compiled parts."""
+def _beside_notebook(name: str) -> pathlib.Path | None:
+    """Returns the file of a module in the working directory that `import` would find, unless it is a large package."""
     file = pathlib.Path(getattr(PathFinder.find_spec(name), "origin", None) or "")
-    if file.suffix != ".py" or not is_own(file):
+    if not file.is_file() or not is_own(file) or file not in (pathlib.Path(f"{name}.py").absolute(), pathlib.Path(name, "__init__.py").absolute()):
         return None
-    files = _within_limits(file.parent, all_links=False) if file.name == "__init__.py" else [file]
-    return file if files and len(files) <= _MAX_LINKED and all(one.suffix != ".so" for one in files) else None
+    return file if file.name != "__init__.py" or _within_limits(file.parent, all_links=False) else None
 
 
 def _first_names(lines: str) -> set[str]:
     """Returns the modules that lines import, without their submodules."""
-    found = re.findall(r"(?m)^\s*(?:from +(\w+)|import +([\w., ]+))", lines)
+    found = re.findall(r"(?m)^\s*(?:(?:try|def .*\)): *)?(?:from +(\w+)|import +([\w., ]+))", lines)
     return {name for one, many in found for name in re.findall(r"(?:^|,) *(\w+)", one or many)}
 
 
@@ -437,7 +434,8 @@ def setup(packages: _environment.Packages, requirements: Iterable[str], wheels: 
 
     It names the run, too. Nodes start another worker when these bytes differ, so nothing that a run has left in one reaches the next."""
     level = logging.root.level if logging.root.handlers else None
-    known = {"packages": packages.exact, "requirements": sorted({*packages.wanted, *requirements}), "here": _environment.here(), "python": sys.executable or "", "prefix": sys.prefix}
+    known = {"packages": packages.exact, "requirements": sorted({*packages.wanted, *requirements}), "here": _environment.here()}
+    known.update(python=sys.executable or "", prefix=os.path.realpath(sys.prefix), libraries=_surroundings.at_start("LD_LIBRARY_PATH"))
     return json.dumps({**known, "wheels": wheels, "unpack": unpack, "log": level, "memory": memory, "run": _surroundings.run()}).encode()
 
 

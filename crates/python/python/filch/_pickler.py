@@ -530,7 +530,7 @@ class Uses:
         generators = [one for one in parts if is_random(one) and type(one) not in LOCAL]
         self.note_modules(*(home[0].__name__ for home in map(_main.only_one, generators) if home))
         if not generators:
-            return _main.fingerprint(module, name)
+            return _imports.fingerprint_of(module, name, known)
         self.draws = True
         seeding = [one for one in self.names & vars(module).keys() if "seed" in one and callable(vars(module)[one])]
         if seeding and is_random(value) and vars(sys.modules["__main__"]).get(name) is value:

@@ -40,6 +40,17 @@ def _first() -> dict[str, str]:
 _FIRST = _first()
 
 
+def at_start(name: str) -> str:
+    """Returns a variable of the environment with which this program has started, or an empty text."""
+    return _FIRST.get(name, "")
+
+
+def hash_seed() -> str:
+    """Returns the seed for hashes of texts that this program has started with; 0 without one."""
+    seed = at_start("PYTHONHASHSEED")
+    return seed if seed.isdecimal() and int(seed) < 1 << 32 else "0"
+
+
 def script() -> str:
     """Returns the text of this program, or of the cells that its notebook has run."""
     main = vars(sys.modules["__main__"])

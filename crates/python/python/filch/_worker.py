@@ -88,6 +88,8 @@ TEMPORARY = os.environb.get(b"TMPDIR", b"")
 #: What the loader of the system says of a library that must not run, and what to do about it.
 NOT_MAPPED = "failed to map segment"
 NOEXEC = "if the disk of that file is mounted with `noexec`, give the node another one: `filch up --data-dir`, or TMPDIR for a private node"
+#: Variable in which a worker that has started anew finds the Python of its node.
+NODE_PYTHON = "FILCH_NODE_PYTHON"
 #: Most bytes of the path of a socket.
 MAX_ADDRESS = 107
 #: Begins the traceback at the end of a call's log.
@@ -116,10 +118,23 @@ cancelled: set = set()
 asked: list = []
 
 
-def look_here(boot: str, places: list, last: list, first: tuple = ()) -> bool:
-    """Uses the packages of the calling program if it runs on this machine. Returns whether all of them are here."""
+def add_packages(places: list, at: "int | None" = None) -> None:
+    """Adds directories of packages to `sys.path`. Without `at` they come before all others, but behind the standard library: old packages bring
+    modules such as `pathlib`."""
     import site
 
+    if at is None:
+        standard = os.path.dirname(os.__file__)
+        at = 1 + max([n for n, place in enumerate(sys.path) if place in (standard, os.path.join(standard, "lib-dynload"))], default=0)
+    known = len(sys.path)
+    for place in places:
+        site.addsitedir(place)
+    sys.path[at:at] = found = sys.path[known:]
+    del sys.path[known + len(found) :]
+
+
+def look_here(boot: str, places: list, last: list, first: tuple = (), before: tuple = ()) -> bool:
+    """Uses the packages of the calling program if it runs on this machine. Returns whether all of them are here."""
     with open("/proc/sys/kernel/random/boot_id") as file:
         if file.read() != boot:
             return False
@@ -127,31 +142,29 @@ def look_here(boot: str, places: list, last: list, first: tuple = ()) -> bool:
     def is_new(place: str, number: int) -> bool:
         return place not in sys.path and os.access(place, os.R_OK | os.X_OK) and os.stat(place).st_ino == number
 
-    # Before those of the node's Python, but behind the standard library: old packages bring modules such as `pathlib`.
-    standard = next((at for at, place in enumerate(sys.path) if place == os.path.dirname(os.__file__)), 0)
-    own = next((at for at, place in enumerate(sys.path) if at > standard and place.endswith("-packages")), len(sys.path))
-    for at, some in (own, places), (1, first):
-        known = len(sys.path)
-        for place, number in some:
-            if is_new(place, number):
-                site.addsitedir(place)
-        sys.path[at:at] = found = sys.path[known:]
-        del sys.path[known + len(found) :]
+    at = None
+    for place, number in places:  # In their order, also if this Python has some of them.
+        if is_new(place, number):
+            add_packages([place], at)
+        if place in sys.path:
+            at = sys.path.index(place) + 1
+    add_packages([place for place, number in first if is_new(place, number)], 1)
+    sys.path[1:1] = [place for place, number in before if is_new(place, number)]
     sys.path += [place for place, number in last if is_new(place, number)]
     return bool(places) and all(place in sys.path for place, _ in (*first, *places))
 
 
-def become(python: str, prefix: str, installs: bool) -> None:
+def become(python: str, prefix: str, libraries: "str | None") -> None:
     """Starts anew in the Python of the calling program, unless this is the same one, or that does not start here. Else functions would have the
-    libraries and further packages of the node's Python. `installs`: it needs pip."""
-    if sys.prefix == prefix or sys.orig_argv[0] == python or not os.path.basename(python).startswith("python"):
+    libraries and further packages of the node's Python. `prefix` is the real path of its environment, `libraries` its `LD_LIBRARY_PATH`."""
+    if os.path.realpath(sys.prefix) == prefix or NODE_PYTHON in os.environ or not os.path.basename(python).startswith("python"):
         return
-    check = "import sys, importlib.util as u; sys.exit(sys.prefix != sys.argv[1] or sys.version_info[1] != %d or %r and not u.find_spec('pip'))"
+    check = "import os, sys; sys.exit(os.path.realpath(sys.prefix) != sys.argv[1] or sys.version_info[1] != %d)" % sys.version_info[1]
     quiet = [(os.POSIX_SPAWN_OPEN, number, os.devnull, os.O_RDWR, 0) for number in range(3)]
+    env = {**({"LD_LIBRARY_PATH": libraries} if libraries else {}), **os.environ, NODE_PYTHON: sys.executable}
     try:
-        tried = os.posix_spawn(python, [python, "-c", check % (sys.version_info[1], installs), prefix], os.environ, file_actions=quiet)
-        if not os.waitpid(tried, 0)[1]:
-            os.execv(python, [python, *sys.orig_argv[1:]])
+        if not os.waitpid(os.posix_spawn(python, [python, "-c", check, prefix], env, file_actions=quiet), 0)[1]:
+            os.execve(python, [python, *sys.orig_argv[1:]], env)
     except OSError:
         pass
 
@@ -360,8 +373,6 @@ class Functions:
         #: The `PATH` of functions whose program sends none.
         self.path = os.environ.get("PATH", os.defpath)
         self.initializer = first if os.path.exists(first) else None
-        #: The time until which the last failure of the initializer counts for all calls, with its exception and traceback.
-        self.failure = 0.0, None, None
 
     def get(self, place: str):
         """Returns a function, with its surroundings and the variables that it uses as they were when it was called."""
@@ -472,9 +483,6 @@ class Functions:
         self.set_environment(head, {})
         self.set(head["settings"])
         if self.initializer:
-            until, error, trace = self.failure
-            if error is not None and time.monotonic() < until and not filch_main.earlier_attempts:
-                raise error.with_traceback(trace)
             with open(self.initializer, "rb") as file:
                 _, imported, settings, environment, may_seed = pickle.load(file)
                 filch_main.restore({place: {name: one for name, one in variables.items() if one[0]} for place, variables in imported.items()})
@@ -490,12 +498,7 @@ class Functions:
             filch_main.note_given()
             log_without_handlers(head["loggers"])
             references, logged_before = filch_main.references(), levels()
-            began = time.monotonic()
-            try:
-                finished(first, args, {})
-            except Exception as error:  # It rests as long as it has taken: else each of thousands of calls would wait for its time limit.
-                self.failure = 2 * time.monotonic() - began, error, error.__traceback__.tb_next
-                raise
+            finished(first, args, {})
             self.levels = levels().items() - {"": 30, **logged_before}.items()  # WARNING, if it is the first to import `logging`.
             filch_main.tell_of_copies(references)
             filch_main.tell_of_singletons()
@@ -1138,8 +1141,8 @@ def serve(tasks, answers, functions, main, memory) -> None:
             if data[:8] == GATED:
                 data = enter(data)
             os.chdir(task["dir"])
-            main.earlier_attempts = task["attempt"] - 1 if task["attempt"] > 1 and os.path.exists(task["call"] + "/retries") else 0
             function = functions.get(task["call"])
+            main.earlier_attempts = task["attempt"] - 1 if task["attempt"] > 1 and os.path.exists(task["call"] + "/retries") else 0
             given = read(task["file"]) if "file" in task else unpack(data)
             parts = pack_result(call(function, given, task["dir"], dumps, draw), dumps)
             if functions.versions:
@@ -1221,17 +1224,18 @@ def main() -> None:
         setup = json.load(file)
     is_here = look_here(**setup["here"])
     if is_here:
-        become(setup["python"], setup["prefix"], bool(setup["packages"] or setup["requirements"]))
+        become(setup["python"], setup["prefix"], setup["libraries"])
+    node_python = os.environ.pop(NODE_PYTHON, sys.executable)
     answers = open(os.environ["FILCH_ANSWERS"], "wb")
     tasks = os.fdopen(os.dup(0), "rb")
     os.dup2(os.open(os.devnull, os.O_RDONLY), 0)
     shorten_sockets()
+    if is_here:
+        start_with(setup["python"])
     if setup["packages"] or setup["requirements"]:
         import filch_install
 
-        filch_install.provide(setup)
-    if is_here:
-        start_with(setup["python"])
+        filch_install.provide(setup, node_python)
     modules = os.path.join(home, "modules.zip")
     if setup["unpack"]:
         import zipfile
