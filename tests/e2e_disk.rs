@@ -159,7 +159,7 @@ fn a_submitter_with_a_full_disk_prints_what_others_have() {
     if !possible("a_submitter_with_a_full_disk_prints_what_others_have") {
         return;
     }
-    let worker = NodeOptions { slots: Some(5), ..NodeOptions::default() };
+    let worker = NodeOptions { slots: Some(6), ..NodeOptions::default() };
     let c = Cluster::of(&[NodeOptions { slots: Some(0), ..small(24) }, worker]);
     let (full, n, go) = (&c.nodes[0], &c.nodes[1], c.path("go"));
     let task = format!("until test -e {}; do sleep 0.05; done; seq {{}} 90000", go.display());
@@ -168,6 +168,10 @@ fn a_submitter_with_a_full_disk_prints_what_others_have() {
     let with_file = job_id(&full.filch(["submit", "-o", "out", &writes, ":::", "3"]).run().ok());
     let never = format!("{task}; test {{}} = 1 || sleep 1000");
     let half = job_id(&full.filch(["submit", "--array", "1-2", &never]).run().ok());
+    let first = format!("{task} > first{{}}");
+    let halts =
+        ["submit", "--halt", "now,success=1", "-j1", "-o", "first{}", &first, ":::", "4", "5"];
+    let halted = job_id(&full.filch(halts).run().ok());
     let mut early = full.filch(["wait", "-k", &id]).start();
     early.until("it follows the job", |_, err| err.contains(" running").then_some(()));
     let ballast = full.data().join("ballast");
@@ -205,9 +209,33 @@ fn a_submitter_with_a_full_disk_prints_what_others_have() {
     for limit in ["0s", "2s"] {
         full.filch(["wait", "--timeout", limit, &with_file]).run().expect(124);
     }
+    n.filch(["wait", &halted]).run().ok();
+    full.filch(["wait", "--timeout", "0s", &halted]).run().expect(124);
     std::fs::remove_file(&ballast).unwrap();
+    full.filch(["wait", &halted]).run().ok();
+    assert!(full.work().join("first4").exists());
     full.filch(["wait", &with_file]).run().ok();
     assert!(std::fs::read(full.work().join("out")).unwrap() == printed);
+    c.down();
+}
+
+#[test]
+fn short_results_do_not_stop_a_job_whose_submitter_is_full() {
+    if !possible("short_results_do_not_stop_a_job_whose_submitter_is_full") {
+        return;
+    }
+    let c = Cluster::of(&[NodeOptions { slots: Some(0), ..small(24) }, NodeOptions::default()]);
+    let (full, n, go) = (&c.nodes[0], &c.nodes[1], c.path("go"));
+    // They are kept in the ledger, and are more than its reserve.
+    let task =
+        format!("until test -e {}; do sleep 0.05; done; seq {{}} 1000 | head -c 950", go.display());
+    let id = job_id(&full.filch(["submit", "-j2", "--array", "1-600", &task]).run().ok());
+    let ballast = full.data().join("ballast");
+    disk::fill(&ballast);
+    std::fs::write(&go, "").unwrap();
+    let all = n.filch(["wait", "-k", &id]).run().ok().out;
+    std::fs::remove_file(&ballast).unwrap();
+    assert!(full.filch(["wait", "-k", &id]).run().ok().out == all);
     c.down();
 }
 

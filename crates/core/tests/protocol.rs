@@ -374,6 +374,18 @@ fn time_passes_between_two_tasks_of_a_job_with_a_delay() {
 }
 
 #[test]
+fn a_new_steward_keeps_to_the_delay() {
+    let mut w = World::with_slots(&[0, 4]);
+    w.submit(1, limited(5, |l| l.delay_ms = 40_000));
+    w.pass_ms(1000);
+    w.kill(1);
+    w.pass_ms(38_000);
+    assert_eq!(running(&w), 1);
+    w.pass_ms(10_000);
+    assert_eq!(running(&w), 2);
+}
+
+#[test]
 fn a_job_ends_early_and_lets_running_tasks_end() {
     for (soon, want) in [(true, 1), (false, 0)] {
         let mut w = World::new(1, 2);

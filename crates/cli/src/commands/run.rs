@@ -154,7 +154,10 @@ async fn to_its_end(
             live = Running::alone(&cx.client, job, wanted);
         }
         let news = update.iter().flat_map(|update| faults.news(cx, update));
-        news.for_each(|text| cx.say(text));
+        match update.as_ref().is_some_and(crate::follow::is_urgent) {
+            true => news.for_each(|text| cx.warn(text)),
+            false => news.for_each(|text| cx.say(text)),
+        }
         match update {
             Some(Update::Result(result)) => {
                 match print(&mut printer, &mut live, &result, cx.json).await {

@@ -20,6 +20,11 @@ pub(crate) struct Faults {
     excluded: BTreeSet<NodeId>,
 }
 
+/// Returns whether the news of an update are for quiet commands, too: somebody has to do something, such as to free some space.
+pub(crate) fn is_urgent(update: &Update) -> bool {
+    matches!(update, Update::Progress { fault: Some(fault), .. } if fault.task.is_none())
+}
+
 impl Faults {
     /// Returns what an update says about nodes, if that is new.
     pub(crate) fn news(&mut self, cx: &Context, update: &Update) -> Vec<String> {

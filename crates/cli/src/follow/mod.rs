@@ -33,7 +33,7 @@ use crate::submit::{Pending, explain_missing_job};
 pub(crate) use advice::Advice;
 use ending::exit;
 pub(crate) use ending::{HALTED, code, halted, not_written, outcome, undelivered, unwritten};
-pub(crate) use faults::Faults;
+pub(crate) use faults::{Faults, is_urgent};
 pub(crate) use job_order::{Turn, Turns};
 pub(crate) use joblog::{Joblog, Logged, Unshown};
 pub(crate) use keep::{Keep, ResultsDir, Written};
@@ -331,12 +331,9 @@ impl Following<'_> {
     async fn update(&mut self, update: Update) -> Result<Option<u8>, Error> {
         for text in self.faults.news(self.cx, &update) {
             self.flush()?;
-            match &update {
-                // Somebody has to do something, such as to free some space.
-                Update::Progress { fault: Some(fault), .. } if fault.task.is_none() => {
-                    self.printer.progress.suspend(|| self.cx.warn(text));
-                }
-                _ => self.note(text),
+            match is_urgent(&update) {
+                true => self.printer.progress.suspend(|| self.cx.warn(text)),
+                false => self.note(text),
             }
         }
         match update {

@@ -9,7 +9,11 @@ use super::{App, find, full, input};
 
 /// Returns the reason why nodes tried tasks of a job in vain, if they did.
 pub async fn fault(app: &App, view: &JobView) -> Option<NodeFault> {
-    if view.state != JobState::Active {
+    let job = view.job;
+    // A job that was cancelled or has halted may still lack results here.
+    if view.state != JobState::Active
+        && !app.driver.read(move |n| n.has_refused_results(job)).await.ok()?
+    {
         return None;
     }
     if let Some((node, why)) = full::disk(app, view).await {

@@ -161,6 +161,11 @@ pub async fn not_here_yet(app: &App, view: &JobView, what: &str) -> Fail {
     let is_full = app.driver.read(super::full::here).await.unwrap_or_default();
     let reason = if is_full { ", and its disk is full" } else { "" };
     let why = format!("this node does not have {what} of job {} yet{reason}", view.job.short());
+    let job = view.job;
+    if app.driver.read(move |n| n.has_refused_results(job)).await.unwrap_or_default() {
+        let hint = "free some space on this machine, or run the command on another one";
+        return fail(Code::DiskFull, why).hint(hint).away(keepers);
+    }
     fail(Code::Unreachable, why)
         .hint("ask again in a moment, or ask a node that keeps it")
         .away(keepers)

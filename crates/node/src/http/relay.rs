@@ -194,7 +194,10 @@ fn with_progress(own: JobDetail, told: JobDetail) -> JobDetail {
     if own.summary.role == Role::Owner {
         // A job with files ends when they are written.
         let (state, complete) = match own.delivery {
-            Some(_) => (own.summary.state, own.complete),
+            Some(_) => {
+                let ended = counts.succeeded.saturating_add(counts.failed);
+                (own.summary.state, own.complete && own.summary.counts.finals >= ended)
+            }
             None => (state, told.complete),
         };
         let counts = Counts { finals: own.summary.counts.finals, ..counts };

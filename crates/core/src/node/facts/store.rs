@@ -120,10 +120,7 @@ impl Job {
             return self.fetch_for_facts(f.from, rest, cx);
         }
         if !wanted {
-            self.facts.full_until = cx.now + FULL_FOR;
-            if self.state == JobState::Active {
-                self.hand_over_for_lack_of_room(cx);
-            }
+            self.results_find_no_room(cx);
         }
         // The sender, or anti-entropy, comes again.
         for (id, _, fact) in f.facts {
@@ -137,6 +134,14 @@ impl Job {
                 self.attempts_refused(fact.by, tasks_of(&fact.body).0, why, cx);
             }
             self.result_came(&fact, cx);
+        }
+    }
+
+    /// Notes that results of other nodes do not fit here, so that another node has to count them.
+    fn results_find_no_room(&mut self, cx: &mut Cx) {
+        self.facts.full_until = cx.now + FULL_FOR;
+        if self.state == JobState::Active {
+            self.hand_over_for_lack_of_room(cx);
         }
     }
 
@@ -192,6 +197,9 @@ impl Job {
         }
         // The manifest may have been in the same group: the next one has it again.
         self.facts.recorded = self.facts.written;
+        if origin == FactOrigin::Elsewhere {
+            self.results_find_no_room(cx);
+        }
         match origin {
             FactOrigin::Pin => self.pins.ended(),
             FactOrigin::ResultBatch => {

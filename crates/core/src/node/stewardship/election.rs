@@ -249,6 +249,9 @@ impl Job {
         let mut s = Steward::new(epoch, self.stewardship.epoch);
         s.before = Some(self.stewardship.steward_id).filter(|n| *n != me);
         s.rate_limit = RateLimit::new(&self.manifest.spec);
+        if !fresh {
+            s.rate_limit.take_over(cx.now);
+        }
         s.locality = Locality::new(&self.manifest.spec);
         if let Some(first) = self.manifest.spec.limits.as_ref().and_then(|l| l.with) {
             cx.shared_limits.join(first, id);

@@ -56,6 +56,11 @@ impl RateLimit {
         }
     }
 
+    /// Has the next task wait as if one had just started, which it may have under an earlier steward.
+    pub fn take_over(&mut self, now: Timestamp) {
+        self.pause = (self.delay > Span(0)).then(|| now + self.delay);
+    }
+
     /// Returns the tasks of each step, in the order of their priority; nothing if all have the same.
     pub fn order(&self) -> &[Range] {
         &self.order
