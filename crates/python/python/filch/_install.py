@@ -39,9 +39,9 @@ def provide(setup: dict, node_python: str) -> None:
 
 def add(place: str) -> None:
     """Gives installed packages to functions, and to the programs that these start."""
-    sys.modules["filch_worker"].add_packages([place])
-    for name, directory in ("PYTHONPATH", place), ("PATH", os.path.join(place, "bin")):
-        os.environ[name] = os.pathsep.join(filter(None, [directory, os.environ.get(name)]))
+    worker = sys.modules["filch_worker"]
+    worker.add_packages([place])
+    worker.installed += ("PYTHONPATH", place), ("PATH", os.path.join(place, "bin"))
 
 
 def plain(requirement: str) -> str:

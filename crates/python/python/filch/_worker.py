@@ -118,6 +118,10 @@ cancelled: set = set()
 asked: list = []
 
 
+#: Directories of the packages that were installed for this worker, each with the variable of the environment that leads programs there.
+installed: list = []
+
+
 def add_packages(places: list, at: "int | None" = None) -> None:
     """Adds directories of packages to `sys.path`. Without `at` they come before all others, but behind the standard library: old packages bring
     modules such as `pathlib`."""
@@ -514,6 +518,9 @@ class Functions:
     def set_environment(self, head: dict, further: dict) -> None:
         """Sets the variables of the environment that a function has, and further ones."""
         environment = {"PATH": self.path, **further, **head["environment"], **head["env"]}
+        for name, directory in installed:
+            if directory not in environment.get(name, ""):
+                environment[name] = os.pathsep.join(filter(None, [directory, environment.get(name)]))
         if environment != self.environment:
             for name in self.environment.keys() - environment.keys() - self.own:
                 os.environ.pop(name, None)
