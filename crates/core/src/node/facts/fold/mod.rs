@@ -88,7 +88,10 @@ pub(crate) struct Fold {
     cancels: BTreeSet<FactId>,
     deleted: bool,
     added: BTreeSet<(FactId, NodeId)>,
+    /// Tasks with a success, unless a failure of theirs is final.
     succeeded: RangeSet,
+    /// Tasks of which any attempt has failed.
+    ever_failed: RangeSet,
     done: RangeSet,
     /// Tasks whose predecessors are not there yet, and those that can never run.
     waiting: RangeSet,
@@ -141,6 +144,7 @@ impl Fold {
             deleted: false,
             added: BTreeSet::new(),
             succeeded: RangeSet::default(),
+            ever_failed: RangeSet::default(),
             done: RangeSet::default(),
             waiting: RangeSet::default(),
             skipped: RangeSet::default(),
@@ -227,10 +231,34 @@ impl Fold {
                 change.ready = true;
             }
         }
+        for (tasks, _) in &change.touched {
+            change.ready |= self.follow_pins(*tasks);
+        }
         if change.ready && !(self.edges.is_empty() && self.awaited.is_empty()) {
             self.recompute_ready();
         }
         change
+    }
+
+    /// Counts tasks that have both failed and succeeded as their pins say: a success from behind a split does not undo a final failure (P9).
+    /// Returns whether that has changed anything.
+    fn follow_pins(&mut self, tasks: Range) -> bool {
+        let failed = self.ever_failed.overlapping(tasks);
+        let both = failed.flat_map(|r| self.best.overlapping(r)).filter(|(_, best)| !best.failed);
+        let pinned: Vec<(Range, FactId)> =
+            both.flat_map(|(r, _)| self.pins.overlapping(r)).map(|(r, id)| (r, *id)).collect();
+        let mut has_changed = false;
+        for (r, id) in pinned {
+            let before = self.succeeded.len();
+            self.succeeded.insert(r);
+            let runs = self.result_batches.get(&id).map(|batch| batch.runs.as_slice());
+            let failures = runs.unwrap_or_default().iter().filter(|(_, best)| best.failed);
+            for overruled in failures.map(|(run, _)| run.intersect(r)).filter(|r| !r.is_empty()) {
+                self.succeeded.remove(overruled);
+            }
+            has_changed |= self.succeeded.len() != before;
+        }
+        has_changed
     }
 
     /// Lists the fact no more, as if it had never been here. What it said stays in force until the fold is made again.
@@ -252,6 +280,9 @@ impl Fold {
         self.cancelled |= old.cancelled;
         self.awaited.hear_all(&old.awaited);
         self.added.extend(&old.added);
+        if self.follow_pins(Range::new(0, self.total)) {
+            self.recompute_ready();
+        }
     }
 
     /// Has as facts of its own what `old` says besides results: cancels, ends of other jobs, and who joined R.
@@ -314,6 +345,9 @@ impl Fold {
             self.best.insert(part, new);
         }
         change.touched.push((r, run.attempt));
+        if new.failed {
+            self.ever_failed.insert(r);
+        }
         match &run.outcome {
             Outcome::Success(_) => {
                 self.succeeded.insert(r);

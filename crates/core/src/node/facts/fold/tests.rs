@@ -42,12 +42,40 @@ fn any_fact() -> impl Strategy<Value = Fact> {
     })
 }
 
+#[test]
+fn a_late_success_does_not_undo_a_final_failure() {
+    let fact = |body| Fact { job: JobId([0; 32]), by: NodeId([1; 32]), body };
+    let result = |attempt, outcome| {
+        fact(FactBody::ResultBatch(vec![ResultRun::one(0, attempt, 5, outcome)]))
+    };
+    let pin = PinRun { lo: 0, count: 1, result_batch: FactId([0; 32]) };
+    let facts = [
+        result(1, Outcome::Failed(Cause::Exit(1), TaskOutput::default())),
+        fact(FactBody::Pin(vec![pin])),
+        result(2, Outcome::Success(TaskOutput::default())),
+    ];
+    for order in [[0, 1, 2], [0, 2, 1], [1, 0, 2], [1, 2, 0], [2, 0, 1], [2, 1, 0]] {
+        let mut fold = Fold::new(&spec());
+        order.into_iter().for_each(|n| _ = fold.apply(FactId([n; 32]), &facts[usize::from(n)]));
+        assert_eq!((fold.succeeded(), fold.failed()), (0, 1), "{order:?}");
+        assert!(fold.skipped().contains(6), "what waits for it does not run: {order:?}");
+    }
+}
+
 proptest! {
     /// S4: equal fact sets fold to equal bytes in any order, however often a fact comes.
     #[test]
     fn order_and_repetition_do_not_matter(facts in prop::collection::vec(any_fact(), 0..20), seed in any::<u64>()) {
-        let named: Vec<(FactId, Fact)> =
-            facts.into_iter().map(|f| (FactId::of(format!("{f:?}").as_bytes()), f)).collect();
+        let mut named: Vec<(FactId, Fact)> = Vec::new();
+        for mut fact in facts {
+            // Most pins name a fact that is there.
+            if let FactBody::Pin(runs) = &mut fact.body
+                && let Some((id, _)) = named.get(usize::from(runs[0].result_batch.0[0]) % (named.len() + 1))
+            {
+                runs[0].result_batch = *id;
+            }
+            named.push((FactId::of(format!("{fact:?}").as_bytes()), fact));
+        }
         let mut a = Fold::new(&spec());
         named.iter().for_each(|(id, f)| { a.apply(*id, f); });
         let mut shuffled = named.clone();
