@@ -1855,3 +1855,15 @@ fn a_fetch_makes_up_for_files_that_could_not_be_written() {
     n.filch(["wait", &id]).run().ok();
     c.down();
 }
+
+#[test]
+fn a_fetch_leaves_the_inputs_of_a_job_with_another_directory_alone() {
+    let c = Cluster::start(1);
+    let submit =
+        "job=$(filch submit --output-dir res -i {} -o {} 'sed -i s/old/new/ {}' ::: a.txt)";
+    let line = format!(
+        "echo old > a.txt; {submit}; filch wait $job; rm -r res; filch fetch $job >&2; cat a.txt res/a.txt"
+    );
+    transcript(&c.nodes[0], &[(&line, "old\nnew\n")]);
+    c.down();
+}

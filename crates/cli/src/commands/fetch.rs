@@ -29,7 +29,7 @@ Examples:
 pub(crate) struct FetchArgs {
     /// Id of the job, or its first 4 or more digits
     job: String,
-    /// Directory for the files [default: the working directory]
+    /// Directory for the files [default: the working directory, or the job's own one if that is below it]
     dir: Option<PathBuf>,
     /// Write the files that exist now; do not wait for the job to end
     #[arg(long)]
@@ -76,9 +76,23 @@ async fn say_more(cx: &Context, detail: JobDetail, all: bool, none: bool) {
     }
 }
 
+/// Returns the directory for the files of a job if none is named. Those that `--output-dir` has kept apart must not replace the inputs here.
+async fn usual_dir(cx: &Context, job: JobId) -> Result<String, Error> {
+    let here = delivery_dir(None)?;
+    let detail = cx.client.impatient().job(&job.to_string()).await;
+    let own = detail.ok().and_then(|job| job.delivery).map(|delivery| PathBuf::from(delivery.dir));
+    match own.filter(|own| own.starts_with(&here)) {
+        Some(own) => delivery_dir(Some(&own)),
+        None => Ok(here),
+    }
+}
+
 pub(crate) async fn run(args: FetchArgs, cx: &mut Context) -> Result<u8, Error> {
     let job = find(cx, &args.job).await?;
-    let dir = delivery_dir(args.dir.as_deref())?;
+    let dir = match &args.dir {
+        Some(dir) => delivery_dir(Some(dir))?,
+        None => usual_dir(cx, job).await?,
+    };
     let had_files = std::fs::read_dir(&dir).is_ok_and(|mut all| all.next().is_some());
     let (client, dir) = (cx.client.impatient(), dir.as_ref());
     // What is written already stays when the request is repeated.

@@ -153,11 +153,7 @@ async fn to_its_end(
             printer.rename(job);
             live = Running::alone(&cx.client, job, wanted);
         }
-        let news = update.iter().flat_map(|update| faults.news(cx, update));
-        match update.as_ref().is_some_and(crate::follow::is_urgent) {
-            true => news.for_each(|text| cx.warn(text)),
-            false => news.for_each(|text| cx.say(text)),
-        }
+        update.iter().for_each(|update| faults.tell(cx, update));
         match update {
             Some(Update::Result(result)) => {
                 match print(&mut printer, &mut live, &result, cx.json).await {

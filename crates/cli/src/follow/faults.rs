@@ -21,7 +21,7 @@ pub(crate) struct Faults {
 }
 
 /// Returns whether the news of an update are for quiet commands, too: somebody has to do something, such as to free some space.
-pub(crate) fn is_urgent(update: &Update) -> bool {
+pub(super) fn is_urgent(update: &Update) -> bool {
     matches!(update, Update::Progress { fault: Some(fault), .. } if fault.task.is_none())
 }
 
@@ -39,6 +39,13 @@ impl Faults {
             Update::Away { why, away } => cx.left(why, away).into_iter().collect(),
             Update::Back => cx.returned().into_iter().collect(),
             Update::Result(_) | Update::End { .. } | Update::Problem(_) => Vec::new(),
+        }
+    }
+
+    /// Prints those news.
+    pub(crate) fn tell(&mut self, cx: &Context, update: &Update) {
+        for text in self.news(cx, update) {
+            if is_urgent(update) { cx.warn(text) } else { cx.say(text) }
         }
     }
 

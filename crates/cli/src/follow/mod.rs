@@ -33,7 +33,7 @@ use crate::submit::{Pending, explain_missing_job};
 pub(crate) use advice::Advice;
 use ending::exit;
 pub(crate) use ending::{HALTED, code, halted, not_written, outcome, undelivered, unwritten};
-pub(crate) use faults::{Faults, is_urgent};
+pub(crate) use faults::Faults;
 pub(crate) use job_order::{Turn, Turns};
 pub(crate) use joblog::{Joblog, Logged, Unshown};
 pub(crate) use keep::{Keep, ResultsDir, Written};
@@ -331,7 +331,7 @@ impl Following<'_> {
     async fn update(&mut self, update: Update) -> Result<Option<u8>, Error> {
         for text in self.faults.news(self.cx, &update) {
             self.flush()?;
-            match is_urgent(&update) {
+            match faults::is_urgent(&update) {
                 true => self.printer.progress.suspend(|| self.cx.warn(text)),
                 false => self.note(text),
             }

@@ -146,7 +146,7 @@ impl Job {
             used: self.facts.fold().used(),
             running_here: self.work.running(),
             faulted: self.facts.fold().faulted(),
-            blocked_by: self.work.blocked_by().cloned(),
+            blocked_by: self.work.blocked_by(cx.now).cloned(),
             priority: self.manifest.spec.priority,
             after: self.facts.fold().awaited().iter().collect(),
             delay: self.delay(cx),

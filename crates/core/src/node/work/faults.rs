@@ -10,6 +10,8 @@ use crate::node::job::Job;
 
 /// The first pause, and the longest.
 const PAUSE: (Span, Span) = (Span::millis(500), Span::secs(10));
+/// Time after a pause for which its reason is shown. One that lasts comes again before that.
+pub(super) const RECENT: Span = Span::secs(10);
 
 /// Returns why the attempt came to nothing, if that was a fault of its node.
 pub fn fault(run: &ResultRun) -> Option<&String> {

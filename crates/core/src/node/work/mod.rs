@@ -123,8 +123,8 @@ impl Work {
         self.launches.iter()
     }
     /// Returns why tasks of the job could not be run here, if the last ones could not.
-    pub fn blocked_by(&self) -> Option<&String> {
-        self.blocked_by.as_ref()
+    pub fn blocked_by(&self, now: Timestamp) -> Option<&String> {
+        self.blocked_by.as_ref().filter(|_| now < self.hindered_until + faults::RECENT)
     }
     /// Returns whether failures wait for a decision of the steward.
     pub fn has_open_failures(&self) -> bool {
