@@ -231,9 +231,7 @@ impl Fold {
                 change.ready = true;
             }
         }
-        for (tasks, _) in &change.touched {
-            change.ready |= self.follow_pins(*tasks);
-        }
+        change.touched.iter().for_each(|(tasks, _)| change.ready |= self.follow_pins(*tasks));
         if change.ready && !(self.edges.is_empty() && self.awaited.is_empty()) {
             self.recompute_ready();
         }
