@@ -40,7 +40,8 @@ def provide(setup: dict, node_python: str) -> None:
 def add(place: str) -> None:
     """Gives installed packages to functions, and to the programs that these start."""
     worker = sys.modules["filch_worker"]
-    worker.add_packages([place])
+    # Others may be before the standard library, as after `module load`.
+    worker.add_packages([place], next((at for at, other in enumerate(sys.path) if other.endswith("-packages")), None))
     worker.installed += ("PYTHONPATH", place), ("PATH", os.path.join(place, "bin"))
 
 
