@@ -1,7 +1,8 @@
 //! S4: equal sets of facts fold to equal bytes, in whatever order the facts came. Nodes with equal
 //! facts of a job have the same fingerprint of it. Besides, the fold of a node equals the result of
 //! a second, simple implementation of the rule: the pin if there is one, else the minimum by
-//! (success before failure, first successful or last failed attempt, fact id).
+//! (success before failure, first successful or last failed attempt, fact id). The node's
+//! counts and the state of the job, which exit codes tell, agree with those results.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -9,6 +10,7 @@ use filch_core::view::{Role, Winner};
 use filch_types::fact::PinRun;
 use filch_types::part::{Child, PartOutcome, TaskRef};
 use filch_types::ranges::Range;
+use filch_types::wire::JobState;
 use filch_types::{FactBody, FactId, JobId, PartId};
 
 use super::Oracle;
@@ -128,6 +130,15 @@ fn agrees(world: &World, h: usize, job: JobId) -> Result<(), String> {
     let sure = plain.values().filter(|((failed, ..), _)| !failed).count() as u64;
     if won < sure {
         return Err(format!("n{h} sees {won} winners of {job:?}, its facts have {sure} successes"));
+    }
+    let Some(view) = node.job(job).filter(|view| view.role == Role::Replica) else { return Ok(()) };
+    let (counts, state) = (view.counts, view.state);
+    let is_success = state == JobState::Succeeded;
+    if (counts.succeeded, counts.failed) != (sure, won - sure) || is_success && sure < counts.total
+    {
+        return Err(format!(
+            "n{h} has {sure} successes among {won} winners of {job:?}, but says {state:?}, {counts:?}"
+        ));
     }
     Ok(())
 }
