@@ -1867,3 +1867,37 @@ fn a_fetch_leaves_the_inputs_of_a_job_with_another_directory_alone() {
     transcript(&c.nodes[0], &[(&line, "old\nnew\n")]);
     c.down();
 }
+
+#[test]
+fn a_fetch_into_another_directory_replaces_only_what_filch_has_written() {
+    let c = Cluster::start(1);
+    let submit = |to: &str| {
+        format!(
+            "job=$(filch submit --output-dir ../res -i {{}} -o {{}} 'sed -i s/old/{to}/ {{}}' ::: a.txt); filch wait $job"
+        )
+    };
+    let (first, second) = (submit("new"), submit("newer"));
+    let line = format!(
+        "mkdir in; cd in; echo old > a.txt; {first}; filch fetch $job >&2; echo $?; cat a.txt a.txt.filch-*
+        filch fetch $job copy >&2; {second}; filch fetch $job copy >&2; cat copy/a.txt"
+    );
+    transcript(&c.nodes[0], &[(&line, "4\nold\nnew\nnewer\n")]);
+    c.down();
+}
+
+#[test]
+fn a_retry_names_files_of_the_old_job_that_are_still_missing() {
+    let c = Cluster::start(1);
+    let (n, mended) = (&c.nodes[0], c.path("mended"));
+    std::fs::create_dir_all(n.work().join("o1/sub")).unwrap();
+    let task = format!("echo > o{{}}; test {{}} = 1 -o -e {}", mended.display());
+    let id = job_id(&n.filch(["submit", "-o", "o{}", &task, ":::", "1", "2"]).run().ok());
+    n.filch(["wait", &id]).run().expect(1);
+    std::fs::remove_dir_all(n.work().join("o1")).unwrap();
+    std::fs::write(mended, "").unwrap();
+    n.filch(["retry", &id]).run().expect(4).tells(&["old job, 1 file could not", "filch fetch"]);
+    n.filch(["fetch", &id]).run().ok();
+    n.filch(["retry", &id]).run().ok();
+    assert!(n.work().join("o1").is_file() && n.work().join("o2").is_file());
+    c.down();
+}

@@ -18,8 +18,8 @@ use crate::submit::delivery_dir;
 ///
 /// Works on every node. Waits until the job ends, unless --now is given. Replaces existing files, but not
 /// those that have changed here since the job was submitted: the file of the job gets a name beside them.
-/// Where the job was submitted, files that its tasks have removed go, too. Elsewhere it replaces only
-/// what it has written itself.
+/// In the job's own directory, files that its tasks have removed go, too. In any other one, and on other
+/// machines, it replaces only what filch has written.
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:

@@ -6,7 +6,7 @@ use filch_api::{RetryRequest, SeenDirectory};
 use super::check;
 use crate::context::Context;
 use crate::error::Error;
-use crate::follow::{Options, follow, whole};
+use crate::follow::{Options, code, follow, still_missing, whole};
 use crate::submit::{Pending, working_dir};
 
 /// Run the failed and cancelled tasks of a job again, as a new job
@@ -65,5 +65,14 @@ pub(crate) async fn run(args: RetryArgs, cx: &mut Context) -> Result<u8, Error> 
         of_program: super::is_call(&cx.client, &args.job).await,
         ..Options::default()
     };
-    follow(cx, job, (!known).then_some(pending), None, options).await
+    let ended = follow(cx, job, (!known).then_some(pending), None, options).await?;
+    let lacks_files = code::ENDED.contains(&ended) && warn_of_old_files(cx, &args.job).await;
+    Ok(if lacks_files && ended == 0 { code::INFRASTRUCTURE } else { ended })
+}
+
+/// Warns of files of the old job that could not be written, and returns whether there are any. Their tasks have succeeded, and do not run again.
+async fn warn_of_old_files(cx: &Context, id: &str) -> bool {
+    let Ok(old) = cx.client.impatient().job(id).await else { return false };
+    let line = old.delivery.and_then(|delivery| still_missing(old.summary.job, &delivery));
+    line.inspect(|line| cx.warn(format_args!("of the old job, {line}"))).is_some()
 }

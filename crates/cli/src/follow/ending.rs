@@ -35,12 +35,15 @@ pub(crate) fn undelivered(job: JobId) -> String {
 /// Returns which output files of a job were not written, and what to do about it.
 pub(crate) fn not_written(job: JobId, d: &Delivery) -> Vec<String> {
     let mut lines = unwritten(job, d);
-    let rest = d.failed.saturating_sub(d.clashes + d.changed);
-    if rest > 0 {
-        let (files, fetch) = (words::count(rest, "file"), fetch("", job, d));
-        lines.push(format!("{files} could not be written; try again with `{fetch}`"));
-    }
+    lines.extend(still_missing(job, d));
     lines
+}
+
+/// Returns how many output files of a job are nowhere in its directory, also under no other name, and how to get them.
+pub(crate) fn still_missing(job: JobId, d: &Delivery) -> Option<String> {
+    let rest = d.failed.saturating_sub(d.clashes + d.changed);
+    let (files, fetch) = (words::count(rest, "file"), fetch("", job, d));
+    (rest > 0).then(|| format!("{files} could not be written; try again with `{fetch}`"))
 }
 
 /// Returns which output files of a job were not written, and what to do about those that will not be

@@ -32,7 +32,9 @@ use crate::submit::{Pending, explain_missing_job};
 
 pub(crate) use advice::Advice;
 use ending::exit;
-pub(crate) use ending::{HALTED, code, halted, not_written, outcome, undelivered, unwritten};
+pub(crate) use ending::{
+    HALTED, code, halted, not_written, outcome, still_missing, undelivered, unwritten,
+};
 pub(crate) use faults::Faults;
 pub(crate) use job_order::{Turn, Turns};
 pub(crate) use joblog::{Joblog, Logged, Unshown};

@@ -34,6 +34,9 @@ pub struct Destination {
     /// True if the directory had nothing in it when it was named. A restart forgets that.
     #[serde(skip)]
     pub was_empty: bool,
+    /// True if the job has another directory than this one, and so no claim on what is here.
+    #[serde(skip)]
+    pub is_other: bool,
 }
 
 impl Destination {

@@ -55,8 +55,9 @@ pub async fn fetch(
         to.owners.clone_from(&own.owners);
     }
     // Elsewhere are other files than those that the tasks got and removed.
-    let only_adds = own.is_none_or(|own| own.only_adds || own.dir != to.dir);
-    let to = Destination { only_adds, ..to };
+    let is_other = own.as_ref().is_none_or(|own| own.dir != to.dir);
+    let only_adds = is_other || own.is_some_and(|own| own.only_adds);
+    let to = Destination { only_adds, is_other, ..to };
     let watched = app.clone();
     Ok(ndjson::stream(&app, move |mut lines| async move {
         let ended = async |lines: &mut Lines| {

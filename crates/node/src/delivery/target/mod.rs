@@ -68,6 +68,8 @@ pub struct Target {
     /// See [`Destination::read_by_now_ms`]. Times of files are compared with this, and the job is known by the other.
     pub(super) read_by_now_ms: u64,
     only_adds: bool,
+    /// True if the job comes from elsewhere or has another directory: it replaces only what jobs have written.
+    is_guest: bool,
     expected: Expected,
     /// See [`Stamp::first`](super::stamps::Stamp::first).
     pub(super) first: u64,
@@ -101,6 +103,7 @@ impl Target {
             read_ms,
             read_by_now_ms,
             only_adds,
+            is_guest: read_ms == 0 || to.is_other && read_ms != Destination::FORCE,
             expected,
             continues,
             task,

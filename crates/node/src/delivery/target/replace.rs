@@ -99,9 +99,9 @@ impl Target {
         }
     }
 
-    /// Returns true if no job has written the file, and this one has said nothing of it or comes from elsewhere.
+    /// Returns true if no job has written the file, and this one has said nothing of it or is a guest here.
     fn is_foreign(&self, stat: &Stat) -> bool {
-        let has_no_claim = matches!(self.expected, Expected::Addition) || self.read_ms == 0;
+        let has_no_claim = matches!(self.expected, Expected::Addition) || self.is_guest;
         has_no_claim && self.shared.stamps.last(stat).is_none()
     }
 
@@ -148,7 +148,7 @@ impl Target {
         if self.changed(place, &stat, true) {
             return Some(match self.expected {
                 Expected::Addition => "was here, and the job neither got nor named it",
-                _ if self.read_ms == 0 => "was here already",
+                _ if self.is_guest => "was here already",
                 _ if changed_ms(&stat) > Clock.wall_ms() => {
                     "may have changed here since the job was submitted (its time is in the future)"
                 }
