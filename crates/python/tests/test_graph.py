@@ -24,7 +24,7 @@ from concurrent import futures
 from unittest import mock
 
 import nodes
-from filch import Executor, File, Filch, NodeError, TaskTimeout, _pack, _worker, as_completed
+from filch import Executor, File, Filch, NodeError, NoSuchJob, TaskTimeout, _pack, _worker, as_completed
 
 app = Filch()
 LIMIT = 60
@@ -420,7 +420,7 @@ class ById(unittest.TestCase):
             list(app.as_completed([waits], 0.1, progress=True))
 
     def test_an_id_that_nobody_knows_is_no_lost_connection(self):
-        with self.assertRaisesRegex(NodeError, "^no such job"):
+        with self.assertRaisesRegex(NoSuchJob, "^no such job"):
             app.result("0" * 64 + ":0").get(LIMIT)
 
 

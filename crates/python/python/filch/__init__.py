@@ -16,11 +16,11 @@ from ._app import AsyncResult, Filch, Node, Task
 from ._executor import Executor
 from ._files import File, data
 from ._progress import as_completed, progress
-from .errors import FilchError, NodeError, RemoteTraceback, TaskFailed, TaskTimeout
+from .errors import FilchError, NodeError, NoSuchJob, RemoteTraceback, TaskFailed, TaskTimeout
 
 __all__ = [
-    "AsyncResult", "Executor", "File", "Filch", "FilchError", "Node", "NodeError", "RemoteTraceback", "Task",
-    "TaskFailed", "TaskTimeout", "as_completed", "data", "progress",
+    "AsyncResult", "Executor", "File", "Filch", "FilchError", "Node", "NodeError", "NoSuchJob", "RemoteTraceback",
+    "Task", "TaskFailed", "TaskTimeout", "as_completed", "data", "progress",
 ]
 
 if not _TYPE_CHECKING:

@@ -25,7 +25,7 @@ def failure(what: str, value: bytes | None, text: str, stderr: str, call: str) -
         return raised(error, *texts, text=text, call=call)
     if what in ("late", "crashed"):
         return _noted(_stopped(what, text, stderr), call and f"the call was {call}")
-    return errors.NodeError(text)
+    return (errors.NoSuchJob if text.startswith("no such job") else errors.NodeError)(text)
 
 
 def _stopped(what: str, text: str, stderr: str) -> BaseException:
