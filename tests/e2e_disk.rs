@@ -856,6 +856,12 @@ fn results_that_do_not_fit_are_not_taken_for_cancelled() {
     c.nodes[0].restart();
     c.nodes[0].over(&id, LONG);
     c.filch(["retry", &id]).env("FILCH_RECONNECT", "1s").run().expect(4).tells(&["all results"]);
+    let mut waits = c.filch(["wait", &id]).start();
+    let said = waits.until("it has counted twice", |_, err| {
+        (err.matches("2 tasks: ").count() > 1 && err.contains("is full")).then(|| err.to_owned())
+    });
+    assert!(said.contains("2 tasks: 2 waiting") && !said.contains("cancelled"), "{said}");
+    drop(waits);
     c.down();
 }
 

@@ -251,7 +251,7 @@ impl Node {
     }
 
     /// Returns whether results of this job have found no room here a moment ago.
-    pub fn has_refused_results(&self, id: JobId) -> bool {
+    pub fn lacks_room_for_results(&self, id: JobId) -> bool {
         self.jobs.get(&id).is_some_and(|job| job.facts.found_no_room(self.cx.now))
     }
 

@@ -12,7 +12,7 @@ pub async fn fault(app: &App, view: &JobView) -> Option<NodeFault> {
     let job = view.job;
     // A job that was cancelled or has halted may still lack results here.
     if view.state != JobState::Active
-        && !app.driver.read(move |n| n.has_refused_results(job)).await.ok()?
+        && !app.driver.read(move |n| n.lacks_room_for_results(job)).await.ok()?
     {
         return None;
     }

@@ -162,7 +162,7 @@ pub async fn not_here_yet(app: &App, view: &JobView, what: &str) -> Fail {
     let reason = if is_full { ", and its disk is full" } else { "" };
     let why = format!("this node does not have {what} of job {} yet{reason}", view.job.short());
     let job = view.job;
-    if app.driver.read(move |n| n.has_refused_results(job)).await.unwrap_or_default() {
+    if app.driver.read(move |n| n.lacks_room_for_results(job)).await.unwrap_or_default() {
         let hint = "free some space on this machine, or run the command on another one";
         return fail(Code::DiskFull, why).hint(hint).away(keepers);
     }

@@ -86,7 +86,11 @@ pub fn up(config: Config, ready: impl FnOnce(&Ready)) -> Result<(), UpError> {
         Ok(())
     });
     // tokio ends a thread that still waits for one of its timers with a panic. Such work is of no use any more.
-    std::panic::set_hook(Box::new(|info| tracing::debug!("{info}")));
+    let usual = std::panic::take_hook();
+    std::panic::set_hook(Box::new(move |info| match info.payload_as_str() {
+        Some(text) if text.contains("it is being shutdown") => tracing::debug!("{info}"),
+        _ => usual(info),
+    }));
     runtime.shutdown_timeout(Duration::from_millis(200));
     result
 }

@@ -250,7 +250,7 @@ impl Job {
         s.before = Some(self.stewardship.steward_id).filter(|n| *n != me);
         s.rate_limit = RateLimit::new(&self.manifest.spec);
         if !fresh {
-            s.rate_limit.take_over(cx.now);
+            s.rate_limit.assume_a_start(cx.now);
         }
         s.locality = Locality::new(&self.manifest.spec);
         if let Some(first) = self.manifest.spec.limits.as_ref().and_then(|l| l.with) {

@@ -57,7 +57,7 @@ impl RateLimit {
     }
 
     /// Has the next task wait as if one had just started, which it may have under an earlier steward.
-    pub fn take_over(&mut self, now: Timestamp) {
+    pub fn assume_a_start(&mut self, now: Timestamp) {
         self.pause = (self.delay > Span(0)).then(|| now + self.delay);
     }
 

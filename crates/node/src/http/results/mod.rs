@@ -290,9 +290,14 @@ impl Reader {
     async fn progress(&self, view: &JobView) -> ResultLine {
         let delivery = self.app.deliveries.view(self.job);
         let delay = delayed(&self.app, view).await;
+        let (mut counts, mut state) = (counts(&view.counts), view.state);
+        if state == JobState::Cancelled && self.waits_for_room(view).await {
+            // Which of them were cancelled is not known here yet.
+            (counts.waiting, counts.cancelled, state) = (counts.cancelled, 0, JobState::Active);
+        }
         ResultLine::Progress {
-            counts: counts(&view.counts),
-            state: view.state,
+            counts,
+            state,
             delivery,
             delay,
             fault: fault::fault(&self.app, view).await,
@@ -334,10 +339,26 @@ impl Reader {
         let are_overdue = waited.is_some_and(|waited| waited >= input::CATCH_UP);
         // Who cancels a job wants its commands to end, and their exit code says that results are missing.
         let are_missed = are_overdue && self.manifest.spec.halts();
+        if self.waits_for_room(view).await {
+            return Ok(true);
+        }
         if self.app.driver.read(move |n| n.lacks_last_results(job, are_missed)).await? {
             return Err(input::not_here_yet(&self.app, view, "all results").await);
         }
         Ok(view.behind && !are_overdue)
+    }
+
+    /// Returns true if `--halt` may have ended the job for results that do not fit here. They are waited for like those of a job that runs.
+    async fn waits_for_room(&self, view: &JobView) -> bool {
+        let job = self.job;
+        view.behind
+            && self.manifest.spec.halts()
+            && self
+                .app
+                .driver
+                .read(move |n| n.lacks_room_for_results(job))
+                .await
+                .unwrap_or_default()
     }
 
     /// Returns true if no further result is to be expected: the job has ended and all its results were

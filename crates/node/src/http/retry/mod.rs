@@ -227,7 +227,7 @@ async fn unsuccessful(
     let (job, total) = (view.job, manifest.spec.total());
     // Other nodes may have results of which this one knows nothing.
     if view.counts.finals < view.counts.total
-        && app.driver.read(move |n| n.has_refused_results(job)).await?
+        && app.driver.read(move |n| n.lacks_room_for_results(job)).await?
     {
         return Err(super::relay::no_room(app, view, "another node"));
     }
