@@ -1,6 +1,6 @@
 //! Requests to the node of this machine that change who is a member.
 
-use filch_api::{Admissions, AdmitRequest, Code, Expelled, JobState, routes};
+use filch_api::{Admissions, AdmitRequest, Admitted, Code, Expelled, JobState, routes};
 use filch_client::{Client, ClientError};
 use tokio::runtime::Runtime;
 
@@ -37,6 +37,13 @@ impl Door {
             anew: guest.successor.map(|successor| successor.id),
         };
         let admitted = self.runtime.block_on(self.client.admit(&request))?;
+        let differs = |m: &Admitted| m.id == guest.id && m.invites;
+        if !self.invites && !admitted.new && self.members()?.members.iter().any(differs) {
+            let name = words::tame(&guest.name, 200);
+            say(format_args!(
+                "{name} is a member already, and may still add and remove others: `filch remove` it first"
+            ));
+        }
         let successor = guest.successor.filter(|_| admitted.anew);
         let (key, admitted) = (key.to_owned(), Some(admitted));
         Ok(Welcome { key, bootstrap, admitted, successor, refused: None })

@@ -67,7 +67,7 @@ pub(crate) struct AddArgs {
 /// Put machines out of the cluster
 ///
 /// No member talks to them from now on, also not to copies of their data. Members that are away do so once they hear of it.
-/// Their jobs are cancelled. This is for good: a machine that is added again is a new node, without its old jobs and files.
+/// Their jobs are cancelled, and their nodes pause. This is for good: a machine that is added again is a new node, without its old jobs and files.
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:

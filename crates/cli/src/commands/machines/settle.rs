@@ -198,7 +198,7 @@ pub(super) fn filch(global: &Global, args: &[&str]) -> Result<String, Error> {
 pub(super) fn filch_with(
     global: &Global,
     args: &[&str],
-    variables: &[(&str, Option<OsString>)],
+    variables: &[(String, Option<OsString>)],
 ) -> Result<String, Error> {
     let mut program = Command::new(std::env::current_exe()?);
     for (name, value) in variables {
@@ -290,7 +290,9 @@ pub(super) fn settle(
     let closed = before.as_ref().is_none_or(|node| !node.addresses.iter().any(|a| is_far(a)));
     if let Some(node) = before.filter(|_| !old && !closed && moves.is_none() && up.is_empty()) {
         let root = as_root::is_root(node.pid);
-        return Ok(Settled { node, opened: false, lasts: true, root, aside });
+        let lasts = start.map_or(Ok(true), |start| start.make_last(global))?;
+        let node = self::node(global).unwrap_or(node);
+        return Ok(Settled { node, opened: false, lasts, root, aside });
     }
     let mut start = start?;
     if moves.is_some() && !up.iter().any(|word| word.starts_with("--bootstrap")) {

@@ -6,6 +6,8 @@ use std::fs;
 use std::os::unix::ffi::OsStrExt;
 use std::process::{Command, Stdio};
 
+use serde::{Deserialize, Serialize};
+
 use super::settle::{config, filch, filch_with, is_far, node};
 use crate::args::Global;
 use crate::commands::service::{self, FOR_TASKS, check, lingers, places, starts_with_user};
@@ -15,21 +17,40 @@ use crate::error::Error;
 const MARK: &str = "# filch add";
 /// File in the data directory that says that this user's services run without a login because of `filch add`.
 const LINGERS: &str = "lingers";
+/// File in the data directory with the last [`Started`].
+const STARTED: &str = "started";
+
+/// How `filch add` has started the node. It holds for the next time if no node runs then.
+#[derive(Serialize, Deserialize)]
+struct Started {
+    start: Start,
+    /// True if it starts with the machine.
+    lasts: bool,
+}
+
+impl Started {
+    fn read(global: &Global) -> Option<Self> {
+        serde_json::from_slice(&fs::read(config(global).ok()?.data_dir.join(STARTED)).ok()?).ok()
+    }
+}
 
 /// How a node is to be started.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(super) struct Start {
     /// Options of `filch up`.
     options: Vec<String>,
     /// Variables that are not taken from this process; without a value, they are not set.
-    variables: Vec<(&'static str, Option<OsString>)>,
+    variables: Vec<(String, Option<OsString>)>,
 }
 
 impl Start {
-    /// Returns how to start the node so that others reach it. What the person has chosen for a running node stays, except
+    /// Returns how to start the node so that others reach it. What the person has chosen for a running node, or else the last time, stays, except
     /// for the options that `up` names anew. Fails if it could not start so.
     pub(super) fn new(up: &[String], global: &Global) -> Result<Self, Error> {
-        let old = node(global).map(|node| Self::of_process(node.pid)).unwrap_or_default();
+        let old = node(global).map(|node| Self::of_process(node.pid));
+        let old = old.or_else(|| Some(Started::read(global)?.start)).unwrap_or_default();
+        // It keeps its places and its key by itself.
+        let old = old.without(&["--data-dir", "--socket", "--cluster-key"]);
         let named = up.iter().filter(|word| word.starts_with('-'));
         let mut start =
             old.without(&named.filter_map(|word| word.split('=').next()).collect::<Vec<_>>());
@@ -55,20 +76,17 @@ impl Start {
         Ok(start)
     }
 
-    /// Returns how a running node was started, without its places and its key, which it keeps.
+    /// Returns how a running node was started.
     fn of_process(pid: u32) -> Self {
         let line = fs::read_to_string(format!("/proc/{pid}/cmdline")).unwrap_or_default();
         let words = line.split_terminator('\0').skip_while(|word| *word != "up").skip(1);
         let words: Vec<String> = words.filter(|w| *w != "--background").map(Into::into).collect();
         let dir = fs::read_link(format!("/proc/{pid}/cwd")).unwrap_or_default();
         let environment = fs::read(format!("/proc/{pid}/environ"));
-        let variables = environment.iter().flat_map(|all| FOR_TASKS.map(|n| (n, value(all, n))));
+        let variables =
+            environment.iter().flat_map(|all| FOR_TASKS.map(|n| (n.to_owned(), value(all, n))));
         let options = service::absolute(&words, &dir);
-        Self { options, variables: variables.collect() }.without(&[
-            "--data-dir",
-            "--socket",
-            "--cluster-key",
-        ])
+        Self { options, variables: variables.collect() }
     }
 
     /// Returns whether it has an option.
@@ -98,8 +116,34 @@ impl Start {
         }
     }
 
-    /// Starts the node anew, by systemd if that serves users here. Returns whether it starts with the machine.
+    /// Starts the node anew. Returns whether it starts with the machine.
     pub(super) fn run(&self, global: &Global) -> Result<bool, Error> {
+        self.start(global).inspect(|lasts| self.note(*lasts, global))
+    }
+
+    /// Tries once more to let a node that runs start with the machine, if that was in vain the last time. Returns false if it does not.
+    pub(super) fn make_last(&self, global: &Global) -> Result<bool, Error> {
+        if Started::read(global).is_none_or(|started| started.lasts) {
+            return Ok(true);
+        }
+        if starts_with_user() && lingers() {
+            return self.run(global);
+        }
+        let lasts = cron(Some(&self.cron_line(global)?));
+        self.note(lasts, global);
+        Ok(lasts)
+    }
+
+    /// Writes down how the node was started. It runs also if there is no room for that.
+    fn note(&self, lasts: bool, global: &Global) {
+        let started = serde_json::to_vec(&Started { start: self.clone(), lasts });
+        if let (Ok(config), Ok(started)) = (config(global), started) {
+            let _ = fs::write(config.data_dir.join(STARTED), started);
+        }
+    }
+
+    /// Starts the node, by systemd if that serves users here.
+    fn start(&self, global: &Global) -> Result<bool, Error> {
         let options: Vec<&str> = self.options.iter().map(String::as_str).collect();
         end(global)?;
         // Otherwise the node ends when the person logs out. Where polkit is missing, only root may allow it.
@@ -115,10 +159,10 @@ impl Start {
         }
         let up = [&["up", "--detach"], &options[..]].concat();
         filch_with(global, &up, &self.variables)?;
-        Ok(cron(Some(&self.cron_line(&up, global)?)))
+        Ok(cron(Some(&self.cron_line(global)?)))
     }
 
-    fn cron_line(&self, up: &[&str], global: &Global) -> Result<String, Error> {
+    fn cron_line(&self, global: &Global) -> Result<String, Error> {
         let variable = |name: &str| match self.variables.iter().find(|(own, _)| *own == name) {
             Some((_, value)) => value.clone(),
             None => std::env::var_os(name),
@@ -126,7 +170,8 @@ impl Start {
         let mut words = vec!["env".to_owned()];
         words.extend(service::variables(true, variable));
         words.push(std::env::current_exe()?.display().to_string());
-        words.extend(places(global).into_iter().chain(up.iter().map(|word| (*word).to_owned())));
+        words.extend(places(global).into_iter().chain(["up", "--detach"].map(str::to_owned)));
+        words.extend_from_slice(&self.options);
         let line = words.iter().map(|word| super::quoted(word)).collect::<Vec<_>>().join(" ");
         // For cron, `%` ends the command.
         Ok(format!("@reboot {} {MARK}", line.replace('%', "\\%")))
@@ -155,6 +200,7 @@ fn end(global: &Global) -> Result<(), Error> {
 pub(super) fn undo(global: &Global) -> Result<(), Error> {
     end(global)?;
     cron(None);
+    let _ = fs::remove_file(config(global)?.data_dir.join(STARTED));
     if fs::remove_file(config(global)?.data_dir.join(LINGERS)).is_ok() {
         loginctl("disable-linger");
     }
