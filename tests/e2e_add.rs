@@ -154,9 +154,17 @@ fn machines_that_have_only_ssh_join_and_leave() {
     // Once more: nothing is copied, and the node goes on.
     let again = w.with_ssh(&["add", "--json", "attic"]);
     assert!(again.text().contains(r#""state":"joined""#), "{again:?}");
+    let is_brief = |done: &Done| done.err.contains("does not start with the machine");
+    assert_eq!(is_brief(&again), is_brief(&added), "{again:?}");
 
     // One option more leaves the others.
     w.with_ssh(&["add", "attic", "--", "--label", "cold"]).ok();
+    let there = w.at_machine(2, &["nodes", "--this", "--json"]).run().ok().text();
+    assert!(there.contains(r#""slots":3"#) && there.contains("cold"), "{there}");
+
+    // They stay also if the node is down. So do the rights of a member, and that is said.
+    w.at_machine(2, &["down"]).run().ok();
+    w.with_ssh(&["add", "--no-invite", "attic"]).ok().tells(&["may still add and remove"]);
     let there = w.at_machine(2, &["nodes", "--this", "--json"]).run().ok().text();
     assert!(there.contains(r#""slots":3"#) && there.contains("cold"), "{there}");
 
@@ -570,4 +578,30 @@ fn a_full_disk_does_not_cost_the_configuration() {
     disk::unmount(&dir);
     said.tells(&["cannot write", "config.toml"]);
     assert_eq!(left.unwrap(), text);
+}
+
+#[test]
+fn a_removed_machine_does_not_run_the_rest_of_a_job_once_more() {
+    let Some(w) = World::new("a_removed_machine_does_not_run_the_rest_of_a_job_once_more") else {
+        return;
+    };
+    join(&w, 1);
+    let (go, ran) = (w.at("go"), w.at("ran"));
+    let task = format!(
+        "until test -e {}; do sleep 0.05; done; hostname >> {}",
+        go.display(),
+        ran.display()
+    );
+    let job = job_id(&w.filch(&["submit", "--array", "1-200", &task]).ok());
+    w.filch(&["remove", "desktop"]).ok();
+    let own = || w.at_machine(1, &["nodes"]).run().ok().text();
+    until("it has paused", LONG, || check(own().contains("paused"), own()));
+    fs::write(go, "").unwrap();
+    w.filch(&["wait", &job]).ok();
+    let this = w.at_machine(1, &["nodes", "--this", "--json"]).run().ok().json();
+    let there = fs::read_to_string(ran).unwrap().matches("desktop").count() as u64;
+    assert!(Some(there) <= this["slots"].as_u64(), "only what had begun: {there}");
+
+    w.at_machine(1, &["resume"]).run().ok();
+    assert_eq!(w.at_machine(1, &["run", "echo alone"]).run().ok().text(), "alone\n");
 }

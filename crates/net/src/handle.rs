@@ -92,6 +92,8 @@ pub struct OtherKey {
     pub came: bool,
     /// True if the keys are the same, but this node is no member of the other one's cluster.
     pub outside: bool,
+    /// True if the other node is a member and says that this one was put out.
+    pub removed: bool,
 }
 
 /// An address that a person gave, at which this node is connected to nobody.

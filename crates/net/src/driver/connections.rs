@@ -227,7 +227,8 @@ impl Driver {
         let why = error.to_string();
         let other_key = error.other_key();
         let outside = error.is_outside();
-        let other_key = other_key.map(|node| OtherKey { node, address, came, outside });
+        let removed = matches!(error, HandshakeError::Removed { .. });
+        let other_key = other_key.map(|node| OtherKey { node, address, came, outside, removed });
         self.refuse(who, why.clone(), other_key, now);
         why
     }

@@ -63,9 +63,13 @@ impl Pump {
         match event {
             NetEvent::Up(peer) => {
                 self.app.strangers.joined(peer);
+                self.app.owner.on_link(&self.app, peer, true);
                 self.app.inbox.push(Input::PeerUp(peer));
             }
-            NetEvent::Down(peer) => self.app.inbox.push(Input::PeerDown(peer)),
+            NetEvent::Down(peer) => {
+                self.app.owner.on_link(&self.app, peer, false);
+                self.app.inbox.push(Input::PeerDown(peer));
+            }
             NetEvent::Message(from, message) => {
                 if let Message::Fetching { job, bytes } = message {
                     self.app.copying.heard(job, from, bytes);
@@ -115,14 +119,20 @@ impl Pump {
                 http::members::tell_core(&self.app);
                 tokio::spawn(http::members::keep_at_last(self.app.clone()));
             }
-            NetEvent::Refused { who, why, other_key } => {
-                let address = other_key.as_ref().map(|k| k.address.as_str());
-                tracing::warn!(who, address, why, "refused");
-                if let Some(stranger) = other_key {
-                    self.app.strangers.met(stranger, self.app.passed.now_ms());
-                }
-                self.app.events.tell(Happening::Node(None, EventKind::NodeRefused { who, why }));
-            }
+            NetEvent::Refused { who, why, other_key } => self.refused(who, why, other_key),
         }
+    }
+
+    /// Takes note of a node that this one has refused, or that has refused this one.
+    fn refused(&self, who: String, why: String, other_key: Option<filch_net::OtherKey>) {
+        let address = other_key.as_ref().map(|k| k.address.as_str());
+        tracing::warn!(who, address, why, "refused");
+        if let Some(stranger) = other_key {
+            if stranger.removed {
+                self.app.owner.on_removal(&self.app);
+            }
+            self.app.strangers.met(stranger, self.app.passed.now_ms());
+        }
+        self.app.events.tell(Happening::Node(None, EventKind::NodeRefused { who, why }));
     }
 }

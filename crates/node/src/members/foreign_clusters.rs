@@ -56,6 +56,7 @@ mod tests {
                     address: String::new(),
                     came: true,
                     outside: false,
+                    removed: false,
                 },
                 at,
             );

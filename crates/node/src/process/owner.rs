@@ -1,6 +1,7 @@
 //! The person to whom the machine belongs. The node takes no tasks while it is paused by hand or, with `when_idle`, while somebody uses the
 //! machine, and runs them at low priority otherwise.
 
+use std::collections::HashSet;
 use std::fs;
 use std::path::Path;
 use std::process::{Command, Stdio};
@@ -11,6 +12,8 @@ use filch_core::Input;
 use filch_types::Load;
 use filch_types::usage::Pause;
 use parking_lot::Mutex;
+
+use filch_types::NodeId;
 
 use crate::clock::Clock;
 use crate::tools::Tools;
@@ -37,12 +40,19 @@ struct PauseState {
     seen: Option<Pause>,
     /// Last time at which somebody used the machine.
     used: Option<Instant>,
+    /// Members to which there is a connection.
+    links: HashSet<NodeId>,
+    /// True if a member has said that this node was removed, and none has let it in since.
+    is_removed: bool,
+    /// True if somebody wants it to work all the same.
+    works_alone: bool,
 }
 
 impl PauseState {
     fn pause(&self, now: Instant) -> Option<Pause> {
         let asked = self.asked.filter(|until| until.is_none_or(|until| now < until));
-        asked.map(|_| Pause::Asked).or(self.seen)
+        let is_out = self.is_removed && self.links.is_empty() && !self.works_alone;
+        (asked.is_some() || is_out).then_some(Pause::Asked).or(self.seen)
     }
 }
 
@@ -81,8 +91,32 @@ impl Owner {
     /// Takes tasks again, unless somebody uses the machine and that matters.
     pub fn resume(&self, tools: &Tools) {
         tools.disk.note(KEY, None);
-        self.0.lock().asked = None;
+        self.change(tools, |state| (state.asked, state.works_alone) = (None, state.is_removed));
+        // A pause with a time limit may have just ended.
         self.tell(tools);
+    }
+
+    /// Takes no tasks while no member talks to this node. It would take the others for lost, and run all that is left of their jobs once more.
+    pub fn on_removal(&self, tools: &Tools) {
+        self.change(tools, |state| state.is_removed = true);
+    }
+
+    /// Takes note that a connection to a member has come or gone.
+    pub fn on_link(&self, tools: &Tools, peer: NodeId, is_up: bool) {
+        self.change(tools, |state| {
+            state.is_removed &= !is_up;
+            _ = if is_up { state.links.insert(peer) } else { state.links.remove(&peer) };
+        });
+    }
+
+    /// Changes the state, and tells the core if the pause is another one.
+    fn change(&self, tools: &Tools, edit: impl FnOnce(&mut PauseState)) {
+        let (mut state, now) = (self.0.lock(), Instant::now());
+        let before = state.pause(now);
+        edit(&mut state);
+        if state.pause(now) != before {
+            tools.inbox.push(Input::Pause(state.pause(now)));
+        }
     }
 
     fn tell(&self, tools: &Tools) {
