@@ -507,3 +507,16 @@ fn a_node_that_gets_no_more_threads_still_writes_outputs() {
     c.filch(["wait", &id]).run().ok();
     assert!(c.nodes[0].work().join("out").exists());
 }
+
+#[test]
+fn a_cancel_names_the_keepers_that_it_does_not_reach() {
+    let mut c = Cluster::start(2);
+    let [first, second] = [(); 2].map(|()| job_id(&c.filch(["submit", "sleep 1000"]).run().ok()));
+    assert_eq!(c.filch(["cancel", &first]).run().ok().err, "");
+    c.nodes[1].kill();
+    until("it is missed", LONG, || {
+        c.nodes[0].sees().and_then(|others| check(others.is_empty(), others))
+    });
+    c.filch(["cancel", "-q", &second]).run().ok().tells(&["n1 did not answer", "may go on there"]);
+    assert_eq!(c.filch(["cancel", "--delete", &first]).run().ok().err, "", "it had ended");
+}

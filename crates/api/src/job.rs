@@ -510,6 +510,16 @@ pub struct TaskRow {
     pub node: Option<NodeRef>,
 }
 
+/// Who will ask for results later.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum Wanter {
+    /// The program that has made the calls, as long as it attends.
+    Program,
+    /// Anybody who was given the id.
+    Anybody,
+}
+
 /// The answer to `POST …/cancel` and `DELETE …`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct RevokeAnswer {
@@ -518,6 +528,9 @@ pub struct RevokeAnswer {
     /// State of the job after the request. A job that had ended before it was cancelled keeps its
     /// state.
     pub state: JobState,
+    /// Nodes that keep the job and are away, if it had not ended. It goes on there until they hear of this.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub away: Vec<NodeRef>,
 }
 
 /// The body of `POST /v1/jobs/{id}/fetch`.

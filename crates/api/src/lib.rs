@@ -37,7 +37,7 @@ pub use job::{
     Awaited, CallsRequest, Counts, Delay, Delivery, DownAnswer, DownRequest, ExcludedNode,
     FetchLine, FetchRequest, JobDetail, JobList, JobSummary, Missing, MissingCopy, NodeFault,
     Prunable, PruneList, Removed, RetryRequest, RevokeAnswer, Role, Spared, SubmitLine,
-    SubmitRequest, TaskPage, TaskRow, TaskState,
+    SubmitRequest, TaskPage, TaskRow, TaskState, Wanter,
 };
 pub use node::{
     Disk, ExcludedFrom, ForgetRequest, Forgotten, Member, MemberList, MemberState, NodeInfo,

@@ -132,6 +132,12 @@ fn cancel() {}
     responses((status = 204), (status = 400, body = Problem, content_type = "application/problem+json")))]
 fn receipt() {}
 
+/// Says that results of a job will be asked for later. They do not count as fetched then, and go only if nothing else makes room for a write.
+#[utoipa::path(post, path = "/v1/jobs/{id}/wanted", tag = "jobs", params(("id" = String, Path, description = "whole job id"),
+    ("by" = Wanter, Query, description = "who will ask")),
+    responses((status = 204), (status = 400, body = Problem, content_type = "application/problem+json")))]
+fn wanted() {}
+
 /// Says why tasks of a job do not run: how many wait, and for what.
 #[utoipa::path(get, path = "/v1/jobs/{id}/explain", tag = "jobs", params(("id" = String, Path, description = "job id or prefix")),
     responses((status = 200, body = Explanation), (status = 404, body = Problem, content_type = "application/problem+json")))]
@@ -286,6 +292,7 @@ fn metrics() {}
         delete_job,
         cancel,
         receipt,
+        wanted,
         explain,
         tasks,
         task,

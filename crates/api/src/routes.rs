@@ -48,6 +48,8 @@ pub const LOGS: &str = "/v1/jobs/{id}/logs/{task}";
 pub const CANCEL: &str = "/v1/jobs/{id}/cancel";
 /// `POST`: says that results which came [`WITH_RECEIPT`] have reached somebody.
 pub const RECEIPT: &str = "/v1/jobs/{id}/receipt";
+/// `POST`: says that results will be asked for later, so that they do not count as fetched.
+pub const WANTED: &str = "/v1/jobs/{id}/wanted";
 /// `POST`: writes the output files of a job into a directory.
 pub const FETCH: &str = "/v1/jobs/{id}/fetch";
 /// `GET`: streams the events of this node.

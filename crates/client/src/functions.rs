@@ -421,7 +421,7 @@ async fn follow(
 ) {
     let end = async {
         let mut updates = updates?;
-        let mut job = updates.job();
+        let (mut job, mut has_left) = (updates.job(), false);
         while !open.is_empty() {
             match updates.next().await? {
                 Some(Update::Result(result)) => {
@@ -435,6 +435,11 @@ async fn follow(
                             ending(client, job, &result, || leaves(id)).await
                         };
                         let ending = ending.await.unwrap_or_else(|e| Ending::Lost(e.to_string()));
+                        if matches!(ending, Ending::Left(..)) && !has_left {
+                            has_left = true;
+                            // An older node does not know this request.
+                            let _ = client.want(job, filch_api::Wanter::Program).await;
+                        }
                         if news.send(News::Done { id, ending }).await.is_err() {
                             return Ok(());
                         }

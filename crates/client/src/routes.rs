@@ -414,6 +414,12 @@ impl Client {
     pub async fn receipt(&self, job: JobId) -> Result<(), ClientError> {
         self.send_once(Method::POST, &routes::of(routes::RECEIPT, job), Body::Empty).await.map(drop)
     }
+    /// Tells the node that results will be asked for later, although they were followed to their end.
+    pub async fn want(&self, job: JobId, by: filch_api::Wanter) -> Result<(), ClientError> {
+        let by = if by == filch_api::Wanter::Program { "program" } else { "anybody" };
+        let path = format!("{}?by={by}", routes::of(routes::WANTED, job));
+        self.send_once(Method::POST, &path, Body::Empty).await.map(drop)
+    }
     /// Cancels `count` tasks of a job. The other tasks go on.
     pub async fn cancel_tasks(
         &self,
@@ -442,7 +448,7 @@ impl Client {
     pub async fn delete(&self, job: JobId) -> Result<RevokeAnswer, ClientError> {
         match self.json(Method::DELETE, &routes::of(routes::JOB, job), Body::Empty).await {
             Err(ClientError::Problem(p)) if p.code == Code::JobDeleted => {
-                Ok(RevokeAnswer { job, state: JobState::Deleted })
+                Ok(RevokeAnswer { job, state: JobState::Deleted, away: Vec::new() })
             }
             answer => answer,
         }

@@ -41,6 +41,8 @@ pub struct Tools {
     pub held: Arc<HeldJobs>,
     /// Blobs that go first when room is short.
     pub spare: SpareCopies,
+    /// Programs that are there.
+    pub attending: crate::http::attend::Attending,
     pub exec: Arc<Exec>,
     pub net: Net,
     pub names: Arc<Names>,

@@ -323,6 +323,11 @@ impl Session {
         }
     }
 
+    /// Tells the node that somebody has the id of a call, and may ask for its result later.
+    fn want(&self, py: Python<'_>, job: &str) -> PyResult<()> {
+        finish(py, &self.runtime, self.client.want(id(job)?, filch_client::api::Wanter::Anybody))
+    }
+
     /// Returns whether a job is on as many disks as it should be, or on `most`, or on those of all nodes that are there and have room.
     fn has_copies(&self, py: Python<'_>, job: &str, most: u8) -> PyResult<bool> {
         finish(py, &self.runtime, async {

@@ -423,6 +423,17 @@ class ById(unittest.TestCase):
         with self.assertRaisesRegex(NoSuchJob, "^no such job"):
             app.result("0" * 64 + ":0").get(LIMIT)
 
+    def test_a_short_result_is_found_by_its_id_after_it_was_an_argument(self):
+        first = app.task(lambda: time.sleep(0.3) or 42).delay()
+        name = first.id
+        self.assertEqual(add.delay(first, b=2).get(LIMIT), 44)
+        self.assertEqual(app.result(name).get(LIMIT), 42)
+
+    def test_an_exception_may_be_longer_than_a_frame(self):
+        broken = app.task(lambda: (b"a" * 70_000_000 + b"\xff").decode()).delay()
+        for result in broken, add.delay(broken):
+            self.assertRaises(UnicodeDecodeError, result.get, LIMIT)
+
 
 class Ends(unittest.TestCase):
     """With a node that stays."""
@@ -477,6 +488,41 @@ class Ends(unittest.TestCase):
 
     def test_what_the_program_does_to_a_result_stays_there(self):
         stays_here(self, self.node.app())
+
+    def test_prune_leaves_what_a_program_may_use_and_what_has_an_id(self):
+        prune = [nodes.program(), "prune", "--yes", "--socket", str(self.node.socket)]
+        (kept,) = self.program("""
+            import subprocess
+            got = add.delay(b"x" * 100_000, b"")
+            got.get()
+            subprocess.run(%r, check=True, capture_output=True)
+            assert len(add.delay(got, b"y").get()) == 100_001
+            named = add.delay(1)
+            print(named.id)
+            named.get()
+        """ % prune)
+
+        def has_only_one_job():
+            subprocess.run(prune, check=True, capture_output=True)
+            return len(self.node.app().session.ask("ls", "--calls", "--json").splitlines()) == 1
+
+        nodes.until(self, has_only_one_job, "the others go when the program has ended")
+        self.assertEqual(self.node.app().result(kept).get(LIMIT), 1)
+
+    def test_results_that_were_fetched_make_room_before_those_that_have_stayed_on_the_node(self):
+        config = self.node.dir / "small.toml"
+        config.write_text('disk = "100MiB"')
+        app = nodes.Node(self, "--slots", "2", "--config", config, name="small").app()
+        made, length = app.task(lambda n: time.sleep(0.2) or os.urandom(n)), app.task(lambda data: len(data))
+        stays = made.delay(10_000_000)
+        self.assertEqual(length.delay(stays).get(LIMIT), 10_000_000)
+        for _ in range(12):
+            made.delay(10_000_000).get(LIMIT)
+        self.assertEqual(len(stays.get(LIMIT)), 10_000_000)
+
+    def test_a_path_among_the_variables_is_for_the_function_only(self):
+        path = self.node.app().task(lambda: os.environ["PATH"], env={"PATH": "/opt/tools/bin"})
+        self.assertIn("/opt/tools/bin", path.delay().get(LIMIT).split(":"))
 
     def test_a_large_graph_outlives_its_program(self):
         subprocess.run([nodes.program(), "pause", "--socket", self.node.socket], check=True, capture_output=True)

@@ -1,12 +1,14 @@
 //! `filch cancel`.
 
 use clap::Args;
+use filch_api::RevokeAnswer;
 use filch_client::Client;
 use filch_types::JobId;
 
 use super::{calls, find, split_call};
 use crate::context::Context;
 use crate::error::Error;
+use crate::render::words;
 
 /// Cancel jobs: running tasks end, and no more start
 ///
@@ -65,8 +67,21 @@ async fn cancel(
 ) -> Result<(), Error> {
     if let Some(task) = task {
         let answer = client.cancel_tasks(job, task, 1).await?;
+        warn_of_absent(cx, &answer);
         return cx.print(&answer, |a| format!("{}:{task} does not run any more\n", a.job.short()));
     }
     let answer = if delete { client.delete(job).await? } else { client.cancel(job).await? };
+    warn_of_absent(cx, &answer);
     cx.print(&answer, |a| format!("{} {}\n", a.job.short(), a.state.word()))
+}
+
+/// Warns of nodes that may run the job still.
+fn warn_of_absent(cx: &Context, answer: &RevokeAnswer) {
+    if !answer.away.is_empty() {
+        let (job, away) = (answer.job.short(), Vec::from_iter(answer.away.iter().map(words::node)));
+        cx.warn(format_args!(
+            "{} did not answer: job {job} may go on there until a node that knows of this is reached",
+            away.join(", ")
+        ));
+    }
 }

@@ -68,7 +68,7 @@ fn spared(s: &Spared) -> Option<String> {
     let all = [
         (s.failed, "failed"),
         (s.cancelled, "cancelled"),
-        (s.unfetched, "with results that nobody has fetched"),
+        (s.unfetched, "with results that nobody has fetched, or that a program may still use"),
         (s.retries, "with the retry of a job that stays"),
     ];
     let some = all.iter().filter(|(n, _)| *n > 0).map(|(n, why)| format!("{n} {why}"));

@@ -43,7 +43,7 @@ impl Drop for Attendance {
             let runtime = app.runtime.clone();
             runtime.spawn(async move {
                 tokio::time::sleep(GRACE).await;
-                if !app.attending.0.lock().contains_key(&account) {
+                if !app.attending.has(&account) {
                     cancel(&app, account).await;
                 }
             });
@@ -52,6 +52,11 @@ impl Drop for Attendance {
 }
 
 impl Attending {
+    /// Returns true if the program with this account is there.
+    pub fn has(&self, account: &str) -> bool {
+        self.0.lock().contains_key(account)
+    }
+
     /// Returns true if no request of this account is left.
     fn leave(&self, account: &str) -> bool {
         let mut all = self.0.lock();

@@ -269,7 +269,7 @@ pub async fn cancel(
         input::check_task(manifest, task)?;
     }
     if view.state.is_over() {
-        return Ok(Json(RevokeAnswer { job: view.job, state: view.state }));
+        return Ok(Json(RevokeAnswer { job: view.job, state: view.state, away: Vec::new() }));
     }
     // It may have ended long ago, which this node never learns.
     if view.lacks_final
@@ -280,10 +280,10 @@ pub async fn cancel(
     let job = view.job;
     let Some(task) = options.task else {
         let all = move |client| Input::Revoke { client, job, delete: false };
-        return revoke(&app, job, JobState::Cancelled, all).await;
+        return revoke(&app, &view, JobState::Cancelled, all).await;
     };
     let tasks = Range::new(task, task.saturating_add(options.count.unwrap_or(1)));
-    revoke(&app, job, JobState::Active, move |client| Input::RevokeTasks { client, job, tasks })
+    revoke(&app, &view, JobState::Active, move |client| Input::RevokeTasks { client, job, tasks })
         .await
 }
 
@@ -298,6 +298,24 @@ pub async fn receipt(
     Ok(axum::http::StatusCode::NO_CONTENT)
 }
 
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct WantedQuery {
+    by: filch_api::Wanter,
+}
+
+/// `POST /v1/jobs/{id}/wanted`.
+pub async fn wanted(
+    State(app): State<SharedApp>,
+    Path(id): Path<String>,
+    Query(WantedQuery { by }): Query<WantedQuery>,
+) -> Result<axum::http::StatusCode, Fail> {
+    let job =
+        id.parse().map_err(|e| fail(Code::BadId, format_args!("`{id}` is no job id: {e}")))?;
+    app.keeper.want(input::known_job(&app, job).await?.job, by);
+    Ok(axum::http::StatusCode::NO_CONTENT)
+}
+
 /// `DELETE /v1/jobs/{id}`.
 pub async fn delete(
     State(app): State<SharedApp>,
@@ -306,13 +324,23 @@ pub async fn delete(
     let view = input::job(&app, &id).await?;
     let job = view.job;
     let input = move |client| Input::Revoke { client, job, delete: true };
-    revoke(&app, job, JobState::Deleted, input).await
+    revoke(&app, &view, JobState::Deleted, input).await
+}
+
+/// Returns the members that keep a job which has not ended, and are away. Only a keeper is connected to all the others.
+async fn keepers_away(app: &App, view: &JobView) -> Vec<NodeRef> {
+    if view.state.is_over() || view.role != view::Role::Replica {
+        return Vec::new();
+    }
+    let members = app.missing.members(app).await.unwrap_or_default().into_iter();
+    let away = members.filter(|p| !p.alive && view.replicas.contains(&p.id));
+    away.map(|p| NodeRef { id: p.id, name: p.name }).collect()
 }
 
 /// Passes a revocation to the core. `state` is the state of the job afterwards, if it is not over yet.
 async fn revoke(
     app: &App,
-    job: JobId,
+    view: &JobView,
     state: JobState,
     input: impl FnOnce(ClientId) -> Input + Send + 'static,
 ) -> Result<Json<RevokeAnswer>, Fail> {
@@ -321,10 +349,11 @@ async fn revoke(
         Reply::Revoked(job) => {
             let now = app.driver.read(move |n| n.job(job).map(|j| j.state)).await.ok().flatten();
             let ended = now.filter(|now| now.is_over() && state != JobState::Deleted);
-            Ok(Json(RevokeAnswer { job, state: ended.unwrap_or(state) }))
+            let away = keepers_away(app, view).await;
+            Ok(Json(RevokeAnswer { job, state: ended.unwrap_or(state), away }))
         }
         Reply::Refused(filch_core::ClientError::Unreachable) => {
-            Err(super::find::out_of_reach(app, job).await)
+            Err(super::find::out_of_reach(app, view.job).await)
         }
         Reply::Refused(e) => Err(Fail(of_client(&e))),
         other => {

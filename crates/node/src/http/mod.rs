@@ -1,6 +1,6 @@
 //! The local API over a Unix socket. `filch_api::openapi` describes the routes.
 
-mod attend;
+pub mod attend;
 mod blobs;
 mod divide;
 mod events;
@@ -97,8 +97,6 @@ pub struct App {
     pub down: Down,
     /// Reasons why the node takes no tasks.
     pub owner: Owner,
-    /// Programs that are there.
-    pub attending: attend::Attending,
 }
 
 impl Deref for App {
@@ -151,6 +149,7 @@ pub fn router(app: SharedApp) -> Router {
         .route(routes::JOB, delete(jobs::delete))
         .route(routes::CANCEL, post(jobs::cancel))
         .route(routes::RECEIPT, post(jobs::receipt))
+        .route(routes::WANTED, post(jobs::wanted))
         .route(routes::RETRY, post(retry::retry))
         .route(routes::OVERVIEW, get(overview::overview))
         .route(routes::WEB, post(web::open))

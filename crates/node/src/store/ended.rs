@@ -4,6 +4,7 @@
 use std::collections::{HashMap, HashSet};
 use std::time::Duration;
 
+use filch_api::Wanter;
 use filch_types::JobId;
 use tokio::time::Instant;
 
@@ -91,6 +92,8 @@ type Note = Box<dyn Fn(String, Option<Vec<u8>>) + Send>;
 pub struct Ended {
     marks: HashMap<JobId, Mark>,
     readers: HashMap<JobId, Readers>,
+    /// Who will ask for the results of a job later. That may be said before it has ended, and is noted behind its mark.
+    wanters: HashMap<JobId, Wanter>,
     /// Jobs that had not ended when this node started, with the time until which their submits may come back.
     restored: HashMap<JobId, Instant>,
     note: Note,
@@ -102,7 +105,12 @@ impl Ended {
         let marks = notes.iter().filter_map(|(key, note)| {
             Some((key.strip_prefix(PREFIX)?.parse().ok()?, Mark::from_note(note, now_ms)?))
         });
-        Self { marks: marks.collect(), readers: HashMap::new(), restored: HashMap::new(), note }
+        let wanters = notes.iter().filter_map(|(key, note)| {
+            let by = *[Wanter::Program, Wanter::Anybody].get(usize::from(*note.get(10)?))?;
+            Some((key.strip_prefix(PREFIX)?.parse().ok()?, by))
+        });
+        let (readers, restored) = Default::default();
+        Self { marks: marks.collect(), wanters: wanters.collect(), readers, restored, note }
     }
 
     /// Takes note of the jobs that this node has at its start. A submit that came back after one of them is gone would run it anew.
@@ -128,9 +136,10 @@ impl Ended {
 
     /// Makes the note of a job agree with its mark.
     fn write(&mut self, job: JobId) {
+        let wanter = self.wanters.get(&job).map(|by| u8::from(*by == Wanter::Anybody));
         let note = self.marks.get_mut(&job).map(|mark| {
             mark.noted = true;
-            mark.to_note()
+            mark.to_note().into_iter().chain(wanter).collect()
         });
         (self.note)(format!("{PREFIX}{job}"), note);
     }
@@ -140,6 +149,26 @@ impl Ended {
         // Whoever was waited for after a restart is back.
         self.add(job, now_ms).in_use = Instant::now();
         self.set_seen(job, true);
+    }
+
+    /// Takes note that somebody will ask for the results of a job later, whoever has read them.
+    pub fn want(&mut self, job: JobId, by: Wanter) {
+        if self.wanter(job) < Some(by) {
+            self.wanters.insert(job, by);
+            if self.marks.contains_key(&job) {
+                self.write(job);
+            }
+        }
+    }
+
+    /// Returns whether somebody has said that of any job.
+    pub fn has_wanters(&self) -> bool {
+        !self.wanters.is_empty()
+    }
+
+    /// Returns who has said that.
+    pub fn wanter(&self, job: JobId) -> Option<Wanter> {
+        self.wanters.get(&job).copied()
     }
 
     /// Takes note of what has happened to a reader. Results are fetched if all were sent and there is a receipt.
@@ -200,6 +229,7 @@ impl Ended {
 
     /// Drops the mark of a job that is deleted.
     pub fn remove(&mut self, job: JobId) {
+        self.wanters.remove(&job);
         if self.marks.remove(&job).is_some() {
             self.write(job);
         }
@@ -207,6 +237,7 @@ impl Ended {
 
     /// Drops the marks of jobs that are not `known`. That of a job which this node has left stays until `remembered` after its end.
     pub fn retain(&mut self, known: &HashSet<JobId>, remembered: Duration, now_ms: u64) {
+        self.wanters.retain(|job, _| known.contains(job) || self.marks.contains_key(job));
         let stays =
             |job, mark: &Mark| known.contains(job) || mark.left && mark.age(now_ms) < remembered;
         let gone = self.marks.iter().filter(|(job, mark)| !stays(*job, mark)).map(|(job, _)| *job);
@@ -253,6 +284,18 @@ mod tests {
         assert_eq!(ledger.start(10).add(JOB, 10).seen, Some(true));
         assert_eq!(ledger.start(3).add(JOB, 4).at, 3, "the count of time has begun anew");
         assert!(Mark::from_note(b"short", 0).is_none());
+    }
+
+    #[test]
+    fn who_wants_results_later_outlasts_a_restart() {
+        let ledger = Ledger::default();
+        let mut ended = ledger.start(0);
+        ended.want(JOB, Wanter::Anybody);
+        ended.want(JOB, Wanter::Program);
+        ended.fetched(JOB, 1);
+        assert_eq!(ledger.start(2).wanter(JOB), Some(Wanter::Anybody));
+        ended.retain(&HashSet::new(), DAY, 3);
+        assert_eq!((ended.wanter(JOB), ledger.0.lock().len()), (None, 0));
     }
 
     #[test]

@@ -81,6 +81,7 @@ fn tools(
         lists: kept.lists.clone(),
         held: kept.held.clone(),
         spare: Default::default(),
+        attending: Default::default(),
         exec: kept.exec.clone(),
         net,
         events: Events::default(),
@@ -179,7 +180,6 @@ impl RunningNode {
             copying: Default::default(),
             down: down.clone(),
             owner,
-            attending: Default::default(),
         });
         let server = Server::new(kept.store, tools.stats.clone(), kept.lost);
         let pump = fatal::vital_task(Pump { app: app.clone(), server }.run(net_events));

@@ -354,6 +354,8 @@ class Task(_habits.OfTasks, Generic[P, R]):
         at_start = _AT_START if private or _nested.worker else ()
         # All workers have the same hashes of texts, as processes have that were forked.
         env = {"PYTHONHASHSEED": _surroundings.hash_seed(), **{name: os.environ[name] for name in at_start if name in os.environ}, **options["env"]}
+        if "PATH" in options["env"]:  # The node finds Python by its own one.
+            env[_worker.TASK_PATH] = env.pop("PATH")
         name, program = f"{self.app.name}.{self.name}" if self.app.name else self.name, _surroundings.program()
         handle = session.native.function(
             (self.name, name, program), [python, *_flags(), "-c", "import filch_worker; filch_worker.main()", program], sorted(env.items()), files,
@@ -530,6 +532,7 @@ class AsyncResult(Generic[R]):
         if self._place and self._call and not self._found:
             if lasts:
                 _copies.wait_for_one(self._origin[1], self._call)
+                _copies.keep_result(self._origin[1], self._call)
             self._origin[1].share(self._call)
         return "%s:%d" % self._place
 

@@ -3,6 +3,7 @@ count on it until then."""
 
 from __future__ import annotations
 
+import contextlib
 import itertools
 import time
 from collections.abc import Iterator
@@ -44,6 +45,14 @@ def wait_for_one(session: Session, call: Pending) -> None:
         if job in (call.on_disk, session.on_disk) or _has(session, job, 1):
             call.on_disk = session.on_disk = job
             return
+
+
+def keep_result(session: Session, call: Pending) -> None:
+    """Tells the node that somebody has the id of a call. Its result comes to this program, and would else count as fetched."""
+    if session.private is None and not call.lost and call.job != session.wanted:
+        with contextlib.suppress(errors.NodeError):  # An older node does not know the request.
+            session.native.want(str(call.job))
+            session.wanted = call.job
 
 
 def wait_in_task(session: Session, calls: list[Pending]) -> None:

@@ -306,6 +306,8 @@ class Session:
         self.taken: weakref.WeakValueDictionary[tuple[str, int], Pending] = weakref.WeakValueDictionary()
         #: The job that was last seen on the node's disk.
         self.on_disk: str | None = None
+        #: The job of which the node was last told that somebody has an id.
+        self.wanted: str | None = None
         #: Jobs that were seen with all their copies at the end of the program.
         self.copied: set[str] = set()
         self.listener = threading.Thread(target=self._collect, name=_LISTENER, daemon=True)
@@ -637,7 +639,7 @@ class Session:
         if call.future.cancelled() or call.future.exception() is not None or vars(call).pop("is_unseen", False):
             return call
         packed = call.packed
-        if not packed and not isinstance(call.kept, dict):  # Nothing can change it.
+        if not packed and (not isinstance(call.kept, dict) or "base64" in call.kept):  # Nothing can change it.
             return call
         copy = Call()
         copy.job, copy.task, copy.made, copy.is_here = call.job, call.task, call.made, call.is_here

@@ -90,6 +90,8 @@ NOT_MAPPED = "failed to map segment"
 NOEXEC = "if the disk of that file is mounted with `noexec`, give the node another one: `filch up --data-dir`, or TMPDIR for a private node"
 #: Variable in which a worker that has started anew finds the Python of its node.
 NODE_PYTHON = "FILCH_NODE_PYTHON"
+#: Variable with the `PATH` that the options of a task name.
+TASK_PATH = "FILCH_TASK_PATH"
 #: Most bytes of the path of a socket.
 MAX_ADDRESS = 107
 #: Begins the traceback at the end of a call's log.
@@ -1177,6 +1179,12 @@ def serve(tasks, answers, functions, main, memory) -> None:
                 parts, kind = [dumps(logged(described(hinted(error), dumps, function, *(given or ())[:2])))], type(error).__name__ + ": "
             why = (kind + text_of(error))[:400].encode(errors="backslashreplace").decode()  # The node takes no surrogates.
             answer.update(ok=False, error=why + MISSING * isinstance(error, ModuleNotFoundError))
+        if "error" in answer and len(parts[0]) > LONG:  # A `UnicodeDecodeError` has all that was read.
+            try:
+                write(parts, os.path.join(task["dir"], ".result"))
+                parts, answer["file"] = [b""], ".result"
+            except OSError:
+                pass
         if before_result:
             before_result()
         for stream in (sys.stdout, sys.stderr, sys.__stdout__, sys.__stderr__, of_c):
@@ -1232,6 +1240,8 @@ def main() -> None:
     is_here = look_here(**setup["here"])
     if is_here:
         become(setup["python"], setup["prefix"], setup["libraries"])
+    if TASK_PATH in os.environ:
+        os.environ["PATH"] = os.environ.pop(TASK_PATH)
     node_python = os.environ.pop(NODE_PYTHON, sys.executable)
     answers = open(os.environ["FILCH_ANSWERS"], "wb")
     tasks = os.fdopen(os.dup(0), "rb")

@@ -11,7 +11,7 @@ use std::collections::HashSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use filch_api::{JobState, Prunable, Removed};
+use filch_api::{JobState, Prunable, Removed, Wanter};
 use filch_core::Input;
 use filch_core::io::{ClientId, Reply};
 use filch_core::view::{JobView, Role};
@@ -53,6 +53,10 @@ struct Finished {
     elsewhere: bool,
     /// Time until which a client may still read it.
     in_use: Instant,
+    /// True if its results were read, but will be asked for again: they do not count as fetched.
+    is_wanted: bool,
+    /// True if it has calls of a program that still runs.
+    is_attended: bool,
     /// Time since its end.
     age: Duration,
     job: Prunable,
@@ -128,6 +132,11 @@ impl Keeper {
         self.ended.lock().fetched(job, self.tools.passed.now_ms());
     }
 
+    /// Takes note that somebody will ask for the results of a job later.
+    pub fn want(&self, job: JobId, by: Wanter) {
+        self.ended.lock().want(job, by);
+    }
+
     /// Takes note of what has happened to a client that gives a receipt.
     pub fn on_reader(&self, job: JobId, event: ReaderEvent) {
         self.ended.lock().on_reader(job, event, self.tools.passed.now_ms());
@@ -171,18 +180,35 @@ impl Keeper {
                 let ended = *all.add(j.job, now_ms);
                 let (own, passed_on) = (j.owner == me, j.passed_on);
                 let elsewhere = j.holders.iter().any(|(n, _)| *n != me);
+                let is_attended = own
+                    && j.manifest
+                        .as_ref()
+                        .is_some_and(|m| self.tools.attending.has(&m.spec.account));
+                let is_read = !all.has_readers(j.job)
+                    && (passed_on || ended.seen.unwrap_or_else(|| self.has_delivered(&j)));
+                let is_wanted = is_read
+                    && all.wanter(j.job).is_some_and(|by| by == Wanter::Anybody || is_attended);
                 let job = Prunable {
                     job: j.job,
                     state: j.state,
                     ended_ms: passed.wall_ms(ended.at),
                     bytes: 0,
-                    fetched: !all.has_readers(j.job)
-                        && (passed_on || ended.seen.unwrap_or_else(|| self.has_delivered(&j))),
+                    fetched: is_read && !is_wanted,
                     name: j.name,
                 };
                 let (age, in_use) = (ended.age(now_ms), ended.in_use);
                 let absent = (!own && !passed_on).then_some(j.owner);
-                Finished { own, passed_on, absent, elsewhere, in_use, age, job }
+                Finished {
+                    own,
+                    passed_on,
+                    absent,
+                    elsewhere,
+                    in_use,
+                    is_wanted,
+                    is_attended,
+                    age,
+                    job,
+                }
             })
             .collect();
         all.note_news();
@@ -190,10 +216,11 @@ impl Keeper {
         found
     }
 
-    /// Returns the jobs that ended at least `age` ago.
+    /// Returns the jobs that ended at least `age` ago. A program that runs may give each of its results to another call, so they are not fetched yet.
     pub async fn prunable(&self, age: Duration) -> Vec<Prunable> {
         let found = self.finished().await.into_iter();
-        found.filter(|f| f.age >= age).map(|f| f.job).collect()
+        let job = |f: Finished| Prunable { fetched: f.job.fetched && !f.is_attended, ..f.job };
+        found.filter(|f| f.age >= age).map(job).collect()
     }
 
     /// Adds the sizes that removing these jobs would free.
@@ -272,7 +299,7 @@ impl Keeper {
                 }
                 () = self.short.notified() => {
                     if let Some((_, wanted)) = self.room() {
-                        self.make_room(wanted).await;
+                        self.make_room(wanted, false).await;
                     }
                 }
                 () = self.tools.spare.unused.notified() => self.short.notify_one(),

@@ -53,24 +53,26 @@ impl Keeper {
         Err(format!("{} has {free} free, and a new job needs {least}", dir.display()))
     }
 
-    /// Makes `want` bytes free for a write that is refused otherwise: by finished jobs, and then by what no job holds. Returns whether it did.
+    /// Makes `want` bytes free for a write that is refused otherwise: by finished jobs, by what no job holds, and last by results that were read
+    /// and may be asked for again. Returns whether it did.
     pub async fn needs(&self, want: u64) -> bool {
-        if self.make_room(want).await {
+        if self.make_room(want, false).await {
             return true;
         }
-        {
+        let is_due = {
             let mut swept = self.swept.lock();
-            if swept.is_some_and(|at| at.elapsed() < SWEEP) {
-                return false;
-            }
-            *swept = Some(Instant::now());
+            let is_due = swept.is_none_or(|at| at.elapsed() >= SWEEP);
+            *swept = if is_due { Some(Instant::now()) } else { *swept };
+            is_due
+        };
+        if is_due {
+            sweep(&self.tools, MINUTES_IN_NEED).await;
         }
-        sweep(&self.tools, MINUTES_IN_NEED).await;
-        self.make_room(want).await
+        (is_due || self.ended.lock().has_wanters()) && self.make_room(want, true).await
     }
 
     /// Makes `want` bytes free on the disk, for one caller at a time. Returns whether they are.
-    pub(super) async fn make_room(&self, want: u64) -> bool {
+    pub(super) async fn make_room(&self, want: u64, with_wanted: bool) -> bool {
         let free = || self.tools.store.usage().free;
         let _one = loop {
             match tokio::time::timeout(LOOK, self.making.lock()).await {
@@ -84,17 +86,17 @@ impl Keeper {
         if free() < want {
             self.remove_spare_copies().await;
         }
-        free() >= want || self.give_up_jobs(want).await
+        free() >= want || self.give_up_jobs(want, with_wanted).await
     }
 
     /// Gives up copies of finished jobs whose results were fetched until `want` bytes are free on the disk: first those that nobody
     /// has used for the longest time, those that can be retried last, and small ones only if the others are not enough. Gives up none if
     /// that cannot be reached.
-    async fn give_up_jobs(&self, want: u64) -> bool {
+    async fn give_up_jobs(&self, want: u64, with_wanted: bool) -> bool {
         let free = || self.tools.store.usage().free;
         let now = free();
         let mut found = self.all_finished().await;
-        found.retain(|f| (f.own || f.passed_on) && f.job.fetched);
+        found.retain(|f| (f.own || f.passed_on) && (f.job.fetched || with_wanted && f.is_wanted));
         // What somebody still reads goes in a moment; after a restart it stays for longer.
         let soon = Instant::now() + READING;
         found.retain(|f| f.in_use <= soon);
@@ -108,7 +110,7 @@ impl Keeper {
             elsewhere.into_iter().chain(of_others.iter().map(|job| job.job)).collect();
         jobs.extend(of_others);
         let mut jobs = self.with_sizes(jobs).await;
-        jobs.sort_by_key(|job| job.bytes < want.saturating_sub(now) / MANY);
+        jobs.sort_by_key(|job| (!job.fetched, job.bytes < want.saturating_sub(now) / MANY));
         let all: u64 = jobs.iter().map(|job| job.bytes).sum();
         if now.saturating_add(all) < want {
             return false;
