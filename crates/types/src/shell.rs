@@ -96,6 +96,8 @@ enum Inside {
     Backquotes,
     Double,
     Single,
+    /// Single quotes in which backslashes count: `$'…'`.
+    Escaping,
     /// Arithmetic: `$((…))`.
     Sum {
         open: u32,
@@ -148,6 +150,8 @@ struct Reader {
     line: String,
     /// True behind the first character of a word.
     in_word: bool,
+    /// True behind an unquoted `{` of this word, until it is closed.
+    in_braces: bool,
     /// True behind the first word of a command.
     has_program: bool,
 }
@@ -176,6 +180,19 @@ impl Reader {
         }
         let begins_word = !self.in_word;
         let role = match (self.inside.last_mut(), c) {
+            (Some(Inside::Here { quoted: false, .. }), '\\' | '`' | '$')
+                if c != '$' || rest.starts_with('(') =>
+            {
+                self.line.push(c);
+                match c {
+                    '`' => self.enter(Inside::Backquotes, 0),
+                    '$' => self.dollar(rest, false),
+                    _ => {
+                        self.skip = usize::from(rest.starts_with(['\\', '`', '$']));
+                        return CharRole::Skipped;
+                    }
+                }
+            }
             (Some(Inside::Here { end, .. }), _) => {
                 if c != '\n' {
                     self.line.push(c);
@@ -186,7 +203,7 @@ impl Reader {
                 }
                 CharRole::End
             }
-            (Some(Inside::Single), '\'') | (Some(Inside::Double), '"') => {
+            (Some(Inside::Single | Inside::Escaping), '\'') | (Some(Inside::Double), '"') => {
                 self.inside.pop();
                 CharRole::Syntax
             }
@@ -195,6 +212,7 @@ impl Reader {
                 self.escaped = true;
                 CharRole::Syntax
             }
+            (Some(Inside::Escaping), _) => CharRole::Text { quoted: true },
             (Some(Inside::Backquotes), '`') => self.leave(),
             (_, '`') => self.enter(Inside::Backquotes, 0),
             (_, '$') => self.dollar(rest, begins_word),
@@ -220,6 +238,7 @@ impl Reader {
             CharRole::Syntax => self.in_word,
             _ => true,
         };
+        self.in_braces &= self.in_word;
         role
     }
 
@@ -262,7 +281,10 @@ impl Reader {
                 }
                 return CharRole::End;
             }
-            _ => return CharRole::Text { quoted: false },
+            _ => {
+                self.in_braces = c == '{' || self.in_braces && c != '}';
+                return CharRole::Text { quoted: false };
+            }
         }
         CharRole::Syntax
     }
@@ -275,6 +297,10 @@ impl Reader {
         }
         if rest.starts_with('(') {
             return self.enter(Inside::Commands { open: 1 }, 1);
+        }
+        if rest.starts_with('\'') && self.inside.last() != Some(&Inside::Double) {
+            self.enter(Inside::Escaping, 1);
+            return CharRole::Unknown;
         }
         let in_braces = rest.strip_prefix('{');
         let text = in_braces.unwrap_or(rest);
@@ -308,6 +334,9 @@ impl Reader {
                 out.push_str(variable);
             }
             Some(Inside::Single) => out.extend(["'\"", variable, "\"'"]),
+            Some(Inside::Escaping) => out.extend(["'\"", variable, "\"$'"]),
+            // A shell counts from `{1..9}` before it looks at variables.
+            _ if self.in_braces && is_bound(value) => out.push_str(value),
             Some(Inside::Commands { .. } | Inside::Backquotes) | None => {
                 out.extend(["\"", variable, "\""]);
             }
@@ -334,6 +363,9 @@ impl Reader {
                 }
             }
             Some(Inside::Single) => out.push_str(&value.replace('\'', r"'\''")),
+            Some(Inside::Escaping) if !value.contains(['\'', '\\']) => out.push_str(value),
+            // Not all shells know these quotes.
+            Some(Inside::Escaping) => out.extend(["'", &quote(value), "$'"]),
             Some(Inside::Double | Inside::Sum { .. }) => escape(out, "\\\"$`"),
             Some(Inside::Here { end, quoted }) => {
                 escape(out, if *quoted { "" } else { "\\$`" });
@@ -363,6 +395,13 @@ fn name(text: &str) -> (&str, &str) {
 /// Returns true for a value that means nothing to a shell, and is no part of the line that ends a here-document.
 fn is_only_text(value: &str, end: &str) -> bool {
     value.chars().all(|c| c.is_alphanumeric() || "_-./:,".contains(c)) && !end.contains(value)
+}
+
+/// Returns true for a whole number or a single letter, with which a range in braces can begin or end.
+fn is_bound(value: &str) -> bool {
+    let digits = value.strip_prefix('-').unwrap_or(value).as_bytes();
+    matches!(value.as_bytes(), [one] if one.is_ascii_alphabetic())
+        || !digits.is_empty() && digits.iter().all(u8::is_ascii_digit)
 }
 
 fn is_number(value: &str) -> bool {
@@ -417,13 +456,42 @@ mod tests {
         clippy::disallowed_methods,
         reason = "a real shell must agree"
     )]
-    fn printed(line: &str, values: &[&str]) -> String {
+    fn printed_by(shell: &str, line: &str, values: &[&str]) -> String {
         let values: Vec<String> = values.iter().map(|v| (*v).to_owned()).collect();
         let cx = Context { values: &values, ..Context::default() };
         let (line, variables) = runnable(&Template::parse(line).unwrap(), &cx);
-        let mut sh = std::process::Command::new("sh");
+        let mut sh = std::process::Command::new(shell);
         let out = sh.args(["-c", &line]).envs(variables).output().unwrap();
         String::from_utf8(out.stdout).unwrap()
+    }
+
+    fn printed(line: &str, values: &[&str]) -> String {
+        printed_by("sh", line, values)
+    }
+
+    #[test]
+    fn bash_does_what_the_line_that_is_shown_does() {
+        for (line, value, want) in [
+            ("echo run{1..{}}", "3", "run1 run2 run3"),
+            ("echo {{{}..e} {x,{}}", "d", "d e x d"),
+            ("echo {1..{}}", "$(echo 2)", "{1..$(echo 2)}"),
+            ("{ echo {}; }", "3", "3"),
+            (r"echo $'{}\tdone'", r"a\t'b", "a\\t'b\tdone"),
+            (r"echo $'it\'s' {}", "a  b", "it's a  b"),
+            (r#"echo "$'" {}"#, "a  b", "$' a  b"),
+            ("cat <<E\n$(basename {}) `basename {}` '{}'\nE", "d/a b", "a b a b 'd/a b'"),
+            (
+                "cat <<E\n$(basename '{}') \\$( \\` $((1 + 1))\nE\necho {}",
+                "d/a  b",
+                "a  b $( ` 2\nd/a  b",
+            ),
+        ] {
+            let shown = expanded(line, &[value]);
+            assert_eq!(printed_by("bash", line, &[value]).trim_end(), want, "{line}");
+            if !shown.contains('{') {
+                assert_eq!(printed_by("bash", &shown, &[]).trim_end(), want, "{shown}");
+            }
+        }
     }
 
     #[test]
@@ -474,13 +542,16 @@ mod tests {
             "echo \"$(case a in a) echo {};; esac)\"",
             "cat <<'THE END'\n{}\nTHE END\necho {}",
             "cat <<A; cat <<'B'\n{}\nA\n{}\nB\n",
+            "cat <<E\n$(( {} )) $(echo {}) `echo {}`\nE\n",
+            "echo $'\\'{}' {1..{}}",
             "x=$((1 << 2))\necho {}",
             "echo 1 # {} isn't it\necho {}",
             "echo ${x%'}'} {} \"${x:-\"a } b\"}\" {}",
             "echo `echo \\`echo {}\\`` \\{}",
         ] {
             for value in values {
-                let out = printed(line, &[value]).replace(value, "").replace(value.trim(), "");
+                let out = printed(line, &[value]) + &printed_by("bash", line, &[value]);
+                let out = out.replace(value, "").replace(value.trim(), "");
                 assert!(!out.lines().any(|line| line.trim() == "RAN"), "{line} {value}: {out}");
             }
         }

@@ -25,7 +25,7 @@ pub(crate) struct OutputArgs {
     /// Begin each output line with the values of its task and a tab
     #[arg(long, help_heading = EVERYDAY)]
     tag: bool,
-    /// Begin each output line with this text and a tab; it may have placeholders
+    /// Begin each output line with this text and a tab; it may have placeholders, and \t for a tab
     #[arg(long, value_name = "TEXT", overrides_with = "tag")]
     tagstring: Option<String>,
     /// Print output while the tasks run, in whole lines, and not when each task has ended
@@ -97,7 +97,10 @@ impl Deref for LogFile {
 impl OutputArgs {
     /// Returns the text in front of each line of output, with placeholders.
     pub(crate) fn tag(&self, names: &Names) -> Result<Option<Template>, Error> {
-        let text = self.tagstring.as_deref().map(|text| names.template(text)).transpose()?;
+        let plain =
+            |text: &str| text.replace(r"\t", "\t").replace(r"\n", "\n").replace(r"\r", "\r");
+        let text =
+            self.tagstring.as_deref().map(|text| names.template(&plain(text))).transpose()?;
         Ok(text.or_else(|| self.tag.then(whole)))
     }
 

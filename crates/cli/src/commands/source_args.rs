@@ -63,7 +63,7 @@ pub(crate) struct SourceArgs {
     /// Remove white space from values: l(eft), r(ight), lr or n(one) [default: n, with --colsep lr]
     #[arg(long, value_name = "SIDES", value_parser = ["n", "l", "r", "lr", "rl"])]
     trim: Option<String>,
-    /// Leave out empty values
+    /// Leave out values that are empty or blank
     #[arg(short = 'r', long)]
     no_run_if_empty: bool,
     /// Run the tasks in a random order

@@ -45,6 +45,15 @@ impl Names {
             out.push_str(before);
             let of_shell = before.ends_with('$');
             let double = from.starts_with("{{");
+            // A range of the shell that begins with a value: `{{1}..9}`.
+            let behind = from
+                .trim_start_matches('{')
+                .trim_start_matches(|c: char| c.is_ascii_digit() || c == '#');
+            if double && !of_shell && !from.starts_with("{{{") && behind.starts_with("}..") {
+                out.push_str("{{");
+                rest = &from[1..];
+                continue;
+            }
             let close = from.find('}').filter(|_| !of_shell && !double);
             if let Some(end) = from.find("=}").filter(|_| !of_shell && from.starts_with("{=")) {
                 return Err(PlanError::Perl(from[..end + 2].to_owned()));

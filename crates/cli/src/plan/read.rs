@@ -22,7 +22,7 @@ pub(crate) struct Reading {
     pub(crate) header: bool,
     /// Sides on which white space is removed: left, right.
     pub(crate) trim: [bool; 2],
-    /// True if empty values of files are left out.
+    /// True if values are left out that are empty, or only white space.
     pub(crate) skip_empty: bool,
     /// True if all sources are linked, and shorter ones begin again.
     pub(crate) link: bool,
@@ -54,6 +54,11 @@ impl Reading {
         let is_first = sources.first()?.kind == Kind::Lines("-".into());
         let [end] = *self.delimiter else { return None };
         (is_first && is_alone && !self.shuffle).then_some(end)
+    }
+
+    /// Returns whether a value is left out.
+    pub(super) fn skips(&self, value: &[u8]) -> bool {
+        self.skip_empty && value.trim_ascii().is_empty()
     }
 
     /// Returns what cuts values into columns and calls `take` with them.
@@ -156,7 +161,7 @@ pub(super) fn lines(
                 "the line contains a NUL byte; -0 reads values that end with one",
             ));
         }
-        if !(line.is_empty() && how.skip_empty) {
+        if !how.skips(&line) {
             take(&text::from_bytes(&line))?;
         }
     }

@@ -67,8 +67,9 @@ pub(crate) fn split(words: Vec<String>) -> (Vec<String>, Vec<Source>) {
             }
             "::::" | "::::+" => files = Some(word.ends_with('+') && !sources.is_empty()),
             _ => match (files, sources.last_mut()) {
-                (Some(linked), _) => sources
-                    .push(Source { kind: Kind::Lines(text::to_path(&word).into_owned()), linked }),
+                (Some(linked), _) => {
+                    sources.push(Source { kind: Kind::Lines(word.into()), linked })
+                }
                 (None, Some(Source { kind: Kind::Values(values), .. })) => values.push(word),
                 _ => command.push(word),
             },
@@ -195,7 +196,10 @@ impl Source {
         };
         match &self.kind {
             Kind::Lines(path) => lines(path, how, &mut |line| columns.value(line))?,
-            Kind::Values(values) => values.iter().try_for_each(|v| columns.value(v))?,
+            Kind::Values(values) => values
+                .iter()
+                .filter(|v| !how.skips(v.as_bytes()))
+                .try_for_each(|v| columns.value(v))?,
             _ => {}
         }
         Ok(columns.names.unwrap_or_else(|| vec![String::new(); columns.width]))
