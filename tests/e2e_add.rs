@@ -605,3 +605,22 @@ fn a_removed_machine_does_not_run_the_rest_of_a_job_once_more() {
     w.at_machine(1, &["resume"]).run().ok();
     assert_eq!(w.at_machine(1, &["run", "echo alone"]).run().ok().text(), "alone\n");
 }
+
+#[test]
+fn a_long_task_does_not_begin_again_for_other_options() {
+    let Some(w) = World::new("a_long_task_does_not_begin_again_for_other_options") else { return };
+    fs::create_dir_all(w.at("desktop/.config/filch")).unwrap();
+    fs::write(w.at("desktop/.config/filch/config.toml"), "grace = '10ms'").unwrap();
+    until("sshd answers", LONG, || {
+        let plan = w.with_ssh(&["add", "--dry-run", "desktop"]);
+        check(plan.code() == 0, &plan)
+    });
+    w.with_ssh(&["add", "desktop"]).ok();
+    let runs = w.at("runs");
+    let task = format!("sleep 0.1; echo >> {}; sleep 1000", runs.display());
+    w.filch(&["submit", "--on", "desktop", &task]).ok();
+    until("it runs", LONG, || check(runs.exists(), "no line"));
+    w.with_ssh(&["add", "desktop", "--", "--slots", "1"]).expect(4).tells(&["would begin again"]);
+    w.with_ssh(&["add", "desktop"]).ok();
+    assert_eq!(fs::read_to_string(runs).unwrap(), "\n");
+}

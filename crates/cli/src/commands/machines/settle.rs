@@ -168,7 +168,9 @@ pub(super) fn guest(up: &[String], global: &Global) -> Result<Guest, Error> {
     key_file(global)?;
     let (id, name) = match node(global) {
         Some(node) => {
-            may_open(&node, global)?;
+            if !up.is_empty() || !runs_this(node.pid) || is_closed(&node) {
+                may_restart(&node, global)?;
+            }
             Start::new(up, global)?;
             (node.id, node.name)
         }
@@ -232,9 +234,14 @@ pub(super) fn node(global: &Global) -> Option<NodeInfo> {
     ask(global, async |client| client.node().await.ok())
 }
 
-/// Fails if a node has to start anew to be reached, and a task has run there for longer than it would get to end.
-fn may_open(node: &NodeInfo, global: &Global) -> Result<(), Error> {
-    if node.running == 0 || node.addresses.iter().any(|a| is_far(a)) {
+/// Returns true if no other machine can reach a node.
+fn is_closed(node: &NodeInfo) -> bool {
+    !node.addresses.iter().any(|a| is_far(a))
+}
+
+/// Fails if a task has run on a node for longer than it would get to end.
+fn may_restart(node: &NodeInfo, global: &Global) -> Result<(), Error> {
+    if node.running == 0 {
         return Ok(());
     }
     let longest = ask(global, async |client| {
@@ -247,7 +254,12 @@ fn may_open(node: &NodeInfo, global: &Global) -> Result<(), Error> {
         None => Ok(()),
         Some((ms, job)) => Err(Error::usage(
             format!(
-                "the node has to start anew to be reached by others, and a task of job {} would begin again that has run for {}",
+                "the node has to start anew {}, and a task of job {} would begin again that has run for {}",
+                if is_closed(node) {
+                    "to be reached by others"
+                } else {
+                    "for another program or other options"
+                },
                 job.short(),
                 words::span(ms)
             ),
@@ -264,7 +276,7 @@ pub(super) fn settle(
 ) -> Result<Settled, Error> {
     // A guest was asked before it became a member.
     if welcome.is_none() {
-        node(global).iter().try_for_each(|node| may_open(node, global))?;
+        node(global).filter(is_closed).iter().try_for_each(|node| may_restart(node, global))?;
     }
     let file = key_file(global)?;
     let own = fs::read_to_string(&file).ok();
@@ -285,9 +297,10 @@ pub(super) fn settle(
         open(global)?;
     }
     let before = node(global);
-    // A program that was replaced goes on until its end.
-    let old = before.as_ref().is_some_and(|node| !runs_this(node.pid));
-    let closed = before.as_ref().is_none_or(|node| !node.addresses.iter().any(|a| is_far(a)));
+    // A program that was replaced goes on until its end. The machine that lets others in keeps it for its long tasks.
+    let may_end = |node| welcome.is_some() || may_restart(node, global).is_ok();
+    let old = before.as_ref().is_some_and(|node| !runs_this(node.pid) && may_end(node));
+    let closed = before.as_ref().is_none_or(is_closed);
     if let Some(node) = before.filter(|_| !old && !closed && moves.is_none() && up.is_empty()) {
         let root = as_root::is_root(node.pid);
         let lasts = start.map_or(Ok(true), |start| start.make_last(global))?;
