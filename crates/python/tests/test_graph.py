@@ -520,6 +520,48 @@ class Ends(unittest.TestCase):
             made.delay(10_000_000).get(LIMIT)
         self.assertEqual(len(stays.get(LIMIT)), 10_000_000)
 
+    def test_a_result_of_another_session_is_an_argument_or_refused(self):
+        go = self.node.dir / "go"
+
+        def waits():
+            while not go.exists():
+                time.sleep(0.01)
+            return 1
+
+        first = self.node.app().task(waits).delay()
+        second = Filch(socket=f"{self.node.dir}/./{self.node.socket.name}").task(lambda n: n + 1).delay(first)
+        self.assertRaisesRegex(ValueError, "from another node", add.delay, first)
+        go.touch()
+        self.assertEqual(second.get(LIMIT), 2)
+
+    def test_a_callback_cannot_wait_for_results_as_they_end(self):
+        self.assertEqual(["RuntimeError"], self.program("""
+            import filch, queue
+            said = queue.Queue()
+            def waits(_):
+                try:
+                    list(filch.as_completed([add.delay(2)]))
+                except RuntimeError as error:
+                    said.put(type(error).__name__)
+            add.delay(add.delay(add.delay(1))).future.add_done_callback(waits)
+            print(said.get())
+        """))
+
+    def test_a_table_of_tasks_in_a_module_is_the_same_on_workers(self):
+        self.assertEqual(["2"], self.program("""
+            import os, pathlib
+            pathlib.Path(__file__).with_name("steps.py").write_text(
+                "import filch\\napp = filch.Filch()\\nsame = app.task(abs)\\nTABLE = {1: same}\\ndef handle(n): return TABLE[1](n)")
+            import steps
+            print(app.task(lambda n: steps.handle(n)).delay(2).get())
+        """))
+
+    def test_a_file_is_a_path_for_a_memory_map(self):
+        numbers = self.node.dir / "numbers"
+        numbers.write_bytes(b"abc")
+        whole = self.node.app().task(lambda file: file.resolve().read_bytes())
+        self.assertEqual(whole.delay(File(numbers)).get(LIMIT), b"abc")
+
     def test_a_path_among_the_variables_is_for_the_function_only(self):
         path = self.node.app().task(lambda: os.environ["PATH"], env={"PATH": "/opt/tools/bin"})
         self.assertIn("/opt/tools/bin", path.delay().get(LIMIT).split(":"))

@@ -676,6 +676,8 @@ class AsyncResult(Generic[R]):
             hint = "the node of the program that made the call can always cancel it"
             raise errors.NodeError(f"{error}; {hint}") from None
         self._cancelled = True
+        with contextlib.suppress(errors.NodeError):
+            return self._state() != "succeeded"  # Its result may have been on its way.
         return True
 
     def revoke(self, terminate: bool = True) -> bool:

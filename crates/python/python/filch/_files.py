@@ -160,6 +160,10 @@ class File(os.PathLike[str]):
         """The last component of the path; it is the same on all sides."""
         return os.path.basename(os.path.realpath(self._path)) if self._path.name in ("", "..") else self._path.name
 
+    def resolve(self) -> pathlib.Path:
+        """Returns the absolute path. `numpy.memmap` asks every path for that."""
+        return self.path.resolve()
+
     def read_bytes(self) -> bytes:
         """Returns the contents."""
         return self._path.read_bytes()

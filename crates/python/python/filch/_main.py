@@ -320,7 +320,8 @@ def outline(value, sample: int, package: "str | None", root: str) -> str:
 
     def is_own(kind: type) -> bool:
         home = sys.modules.get(kind.__module__)
-        return kind.__module__.partition(".")[0] == package or bool(getattr(home, "__file__", None)) and root_of(home) == root
+        top = kind.__module__.partition(".")[0]  # On a worker, filch lies beside the user's modules.
+        return top == package or top != "filch" and bool(getattr(home, "__file__", None)) and root_of(home) == root
 
     def text(one) -> str:
         kind, _ = type(one), next(room)

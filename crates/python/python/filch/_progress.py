@@ -21,6 +21,8 @@ def as_completed(results: Iterable[Any], timeout: float | None = None) -> Iterat
     owners: dict[Any, list[Any]] = {}
     for item in dict.fromkeys(results):
         owners.setdefault(getattr(item, "future", item), []).append(item)
+    if _session.is_in_callback() and not all(future.done() for future in owners):
+        _session.refuse_in_callback()
     with _session.waiting():
         for future in futures.as_completed(owners, timeout):
             yield from owners[future]

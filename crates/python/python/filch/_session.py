@@ -351,7 +351,13 @@ class Session:
     def _source(self, result: Any) -> Any:
         """Returns the call of an `AsyncResult` if its value comes to this program, or only this one has it. Else job and task."""
         if result._call and not result._call.lost:
-            return result._call
+            home = result._app.session if result._found else result._origin[1]
+            if home is self or result._call.future.done():
+                return result._call
+            # Its end is told to the other session only.
+            if os.path.realpath(home.native.socket()) != os.path.realpath(self.native.socket()):
+                raise ValueError(f"{result!r} is still to come from another node than that of this call: pass `r.get()`, or give both the same `socket`")
+            return result._place
         if result._call:
             result._call.refuse_in_child()
         taken = self.taken.get(result._place)
@@ -927,15 +933,17 @@ _unread: collections.deque[Pending] = collections.deque(maxlen=100)
 
 def tell_unread(remark: str = "and nobody has looked at the result") -> None:
     """Prints the errors of calls whose results nobody wanted, at the end of the program. Else nothing would tell of them."""
-    errors: collections.Counter[tuple[str, str]] = collections.Counter()
+    errors: collections.Counter[tuple[str, str, bool]] = collections.Counter()
     for pending in () if is_interrupted() else list(_unread):
         if pending.unread:
             error = pending.future.exception()
             text = str(error.__cause__).strip() if error is not None and error.__cause__ else f"{type(error).__name__}: {error}"
-            errors[pending.unread, text] += 1
+            errors[pending.unread, text, pending.lost] += 1
             pending.unread = None
-    for (name, text), count in errors.most_common(5):
+    for (name, text, lost), count in errors.most_common(5):
         what = f"{count} calls of {name}() have failed" if count > 1 else f"{name}() has failed"
+        if lost:
+            what = f"the end of {name}() was not heard{f' in {count} calls' * (count > 1)}; it may be well, as `filch ls` shows"
         print(f"filch: {what}, {remark}:\n{text}", file=sys.stderr)
 
 
