@@ -306,3 +306,11 @@ fn a_version_that_an_older_one_overtakes_is_named() {
     job.tells(&["taking x@2, but x@1 seems to be newer"]);
     c.down();
 }
+
+#[test]
+fn hidden_files_of_data_come_back_where_they_were_put() {
+    let c = Cluster::start(1);
+    let line = "mkdir -p in/model; echo 1 > in/model/.keep; filch data put in/model >&2; filch data get model >&2; cat model/.keep";
+    transcript(&c.nodes[0], &[(line, "1\n")]);
+    c.down();
+}

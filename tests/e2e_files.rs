@@ -1901,3 +1901,29 @@ fn a_retry_names_files_of_the_old_job_that_are_still_missing() {
     assert!(n.work().join("o1").is_file() && n.work().join("o2").is_file());
     c.down();
 }
+
+#[test]
+fn an_argument_of_run_that_looks_like_an_operator_is_an_argument() {
+    let c = Cluster::start(1);
+    let line = "printf '>a\\nAC\\n>b\\n' > reads.fa; filch run grep -c '>' reads.fa";
+    transcript(&c.nodes[0], &[(line, "2\n")]);
+    c.down();
+}
+
+#[test]
+fn advice_repeats_a_command_with_a_name_that_is_no_utf8() {
+    let c = Cluster::start(1);
+    let line = r"name=$'caf\xe9'; echo hi > $name; echo $name > $name.list; filch map 'cat {}; touch log' :::: $name.list";
+    let done = c.nodes[0].bash(line).run().ok();
+    assert_eq!(done.text(), "hi\n");
+    done.tells(&["`log`", "filch map --"]);
+    c.down();
+}
+
+#[test]
+fn values_begin_and_end_ranges_of_bash() {
+    let c = Cluster::start(1);
+    let line = "SHELL=$BASH filch map 'echo {{1}..{2}} {1..{2}}' ::: 2 ::: 4";
+    assert_eq!(c.nodes[0].bash(line).run().ok().text(), "2 3 4 1 2 3 4\n");
+    c.down();
+}

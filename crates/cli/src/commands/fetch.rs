@@ -100,7 +100,7 @@ pub(crate) async fn run(args: FetchArgs, cx: &mut Context) -> Result<u8, Error> 
         written(cx, job, client.fetch(job, dir, args.now, args.all, args.force).await?).await
     };
     let delivery = cx.client.persist(fetch).await?;
-    unwritten(job, &delivery).iter().for_each(|line| cx.warn(line));
+    unwritten(job, &delivery, args.all).iter().for_each(|line| cx.warn(line));
     cx.print(&delivery, text::fetched)?;
     if let Ok(detail) = cx.client.job(&job.to_string()).await {
         // Of the directory of the submit, that has said it.

@@ -39,7 +39,7 @@ use crate::submit::{Submitted, submit};
 /// directory, as GNU parallel does. The stdout of the tasks appears on stdout as they end.
 ///
 /// A command in one quoted word is a line of shell, in which every value is one word. Several words
-/// run without a shell.
+/// run without a shell, unless one of them is an operator such as `|` or `>`. Behind `--`, none is.
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:

@@ -70,7 +70,7 @@ async fn plan(
         return Err(Error::usage("no command", "say what to run, as in `filch run -- uname -a`"));
     }
     task.ask(cx).await?;
-    let mut plan = task.plan(task.job(words.clone(), None)?)?;
+    let mut plan = task.plan(task.one_command(words.clone())?)?;
     task.check(cx, &plan, true).await?;
     let stdin =
         if task.options.is_command() { stdin::pass_on(cx, *stdin).await? } else { Stdin::Empty };

@@ -47,8 +47,22 @@ impl TaskArgs {
     /// name in them, unless it is a single command.
     pub(crate) fn job(
         &self,
+        words: Vec<String>,
+        names: Option<&Names>,
+    ) -> Result<JobBuilder, Error> {
+        self.build(words, names, true)
+    }
+
+    /// Returns the job of `filch run`, in which `|` and `>` are words like all others.
+    pub(crate) fn one_command(&self, words: Vec<String>) -> Result<JobBuilder, Error> {
+        self.build(words, None, false)
+    }
+
+    fn build(
+        &self,
         mut words: Vec<String>,
         names: Option<&Names>,
+        with_operators: bool,
     ) -> Result<JobBuilder, Error> {
         let options = self.all_options();
         if options.is_command() {
@@ -60,7 +74,7 @@ impl TaskArgs {
             words.drain(..usize::from(words == ["{}"] && options.is_command()));
             words = words.iter().map(|text| names.resolve(text)).collect::<Result<_, _>>()?;
         }
-        if let Some(line) = shell::joined(&words).filter(|_| !is_verbatim) {
+        if let Some(line) = shell::joined(&words).filter(|_| with_operators && !is_verbatim) {
             words = vec![line];
         }
         if let [line, option, ..] = words.as_slice()

@@ -287,7 +287,10 @@ fn python_module(text: &str) -> Option<String> {
 
 /// Returns the command line of this process with more options.
 fn command_with(options: &[&str]) -> Option<String> {
-    with_options(std::env::args(), options)
+    let text = |arg: std::ffi::OsString| {
+        filch_types::text::from_bytes(arg.as_encoded_bytes()).into_owned()
+    };
+    with_options(std::env::args_os().map(text), options)
 }
 
 /// Returns a command line with more options, quoted for a shell.

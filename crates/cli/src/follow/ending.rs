@@ -34,7 +34,7 @@ pub(crate) fn undelivered(job: JobId) -> String {
 
 /// Returns which output files of a job were not written, and what to do about it.
 pub(crate) fn not_written(job: JobId, d: &Delivery) -> Vec<String> {
-    let mut lines = unwritten(job, d);
+    let mut lines = unwritten(job, d, false);
     lines.extend(still_missing(job, d));
     lines
 }
@@ -47,12 +47,12 @@ pub(crate) fn still_missing(job: JobId, d: &Delivery) -> Option<String> {
 }
 
 /// Returns which output files of a job were not written, and what to do about those that will not be
-/// written the next time, either.
-pub(crate) fn unwritten(job: JobId, d: &Delivery) -> Vec<String> {
+/// written the next time, either. `all` is true if those for later steps were wanted, too.
+pub(crate) fn unwritten(job: JobId, d: &Delivery, all: bool) -> Vec<String> {
     let mut lines: Vec<String> = d.problems.iter().map(|p| format!("not written: {p}")).collect();
     lines.extend((d.clashes > 0).then(|| CLASHES.to_owned()));
-    let take =
-        || format!("`{}` puts the files of the job in their places", fetch("--force ", job, d));
+    let options = if all { "--force --all " } else { "--force " };
+    let take = || format!("`{}` puts the files of the job in their places", fetch(options, job, d));
     lines.extend((d.changed > 0).then(take));
     lines
 }

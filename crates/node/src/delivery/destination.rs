@@ -31,9 +31,9 @@ pub struct Destination {
     /// What [`Destination::owners`] returned when the directory was named, unless that is unknown. The note has it behind the clock.
     #[serde(skip)]
     pub owners: Vec<u32>,
-    /// True if the directory had nothing in it when it was named. A restart forgets that.
+    /// True if the directory had nothing in it when it was named, or the names are the user's own. A restart forgets that.
     #[serde(skip)]
-    pub was_empty: bool,
+    pub takes_hidden: bool,
     /// True if the job has another directory than this one, and so no claim on what is here.
     #[serde(skip)]
     pub is_other: bool,
@@ -48,7 +48,7 @@ impl Destination {
     pub fn distrusts(&self, path: &str) -> bool {
         let mut names = path.split('/').filter(|name| *name != ".").peekable();
         names.next_if_eq(&filch_exec::FAILED);
-        self.read_ms == 0 && !self.was_empty && names.any(|name| name.starts_with('.'))
+        self.read_ms == 0 && !self.takes_hidden && names.any(|name| name.starts_with('.'))
     }
 
     /// Returns the users who own the directory and all on the way to it. If it is removed below `/tmp`, anybody can put another one there, or a link.

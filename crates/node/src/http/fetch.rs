@@ -57,7 +57,9 @@ pub async fn fetch(
     // Elsewhere are other files than those that the tasks got and removed.
     let is_other = own.as_ref().is_none_or(|own| own.dir != to.dir);
     let only_adds = is_other || own.is_some_and(|own| own.only_adds);
-    let to = Destination { only_adds, is_other, ..to };
+    // The names in data that were put here are the user's own.
+    let takes_hidden = to.takes_hidden || view.data.is_some() && manifest.owner == app.net.id();
+    let to = Destination { only_adds, is_other, takes_hidden, ..to };
     let watched = app.clone();
     Ok(ndjson::stream(&app, move |mut lines| async move {
         let ended = async |lines: &mut Lines| {

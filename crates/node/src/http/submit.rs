@@ -201,7 +201,7 @@ pub async fn destination(
             to.dir = real;
         }
         to.owners = to.owners().unwrap_or_default();
-        to.was_empty = std::fs::read_dir(&to.dir).is_ok_and(|mut dir| dir.next().is_none());
+        to.takes_hidden = std::fs::read_dir(&to.dir).is_ok_and(|mut dir| dir.next().is_none());
         deliveries.check(&to).map(|()| to)
     };
     tokio::task::spawn_blocking(check).await.map_err(internal)?.map_err(|e| {
