@@ -88,6 +88,8 @@ pub struct Timing {
     pub lonely_pin: Span,
     /// A submit whose copies have made no progress for so long is refused.
     pub submit: Span,
+    /// Tasks whose program or directory all nodes lack that are there wait so long for one that is away: a laptop sleeps for a night.
+    pub absence: Span,
 }
 
 impl Timing {
@@ -147,6 +149,7 @@ impl Default for Timing {
             batch: Span::millis(4),
             lonely_pin: Span::secs(8),
             submit: Span::secs(600),
+            absence: Span::secs(24 * 3600),
         }
     }
 }

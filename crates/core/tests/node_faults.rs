@@ -192,3 +192,55 @@ fn bad_inputs_do_not_wait_for_a_paused_node() {
         assert_eq!(counts(&w, job), (JobState::Failed, 1, 29), "node {paused} is paused");
     }
 }
+
+#[test]
+fn tasks_wait_a_day_for_the_only_node_that_has_their_program() {
+    for comes_back in [true, false] {
+        let mut w = World::new(2, 1);
+        let job = w.submit(1, spec(20));
+        while counts(&w, job).1 == 0 {
+            match w.launched.front().map(|(n, _)| *n) {
+                Some(n) => _ = w.finish_one(50 * MS, if n == id(2) { ok() } else { failed(127) }),
+                None => w.pass_ms(100),
+            }
+        }
+        w.kill(2);
+        let tries = |w: &mut World, steps: u32, step: Span| -> u32 {
+            let ran = (0..steps).map(|_| {
+                w.pass(step);
+                run(w, |n| (n == 1).then_some(127)).values().sum::<u32>()
+            });
+            ran.sum()
+        };
+        assert!(tries(&mut w, 60, Span::secs(10)) < 20, "the other one pauses");
+        assert_eq!((counts(&w, job).0, counts(&w, job).2), (JobState::Active, 0));
+        if comes_back {
+            w.restart(2, 1);
+        }
+        tries(&mut w, if comes_back { 1 } else { 25 }, Span::secs(3600));
+        let want = if comes_back { JobState::Succeeded } else { JobState::Failed };
+        assert_eq!(counts(&w, job).0, want);
+    }
+}
+
+#[test]
+fn an_owner_without_the_program_that_starts_alone_waits_for_the_results_of_the_others() {
+    let mut w = World::new(3, 1);
+    let job = w.submit(1, spec(20));
+    w.kill(1);
+    for _ in 0..3 {
+        w.pass_ms(5000);
+        run(&mut w, |_| None);
+    }
+    assert_eq!(w.node(2).job(job).unwrap().state, JobState::Succeeded);
+    [2, 3].into_iter().for_each(|n| w.kill(n));
+    w.restart(1, 1);
+    for _ in 0..60 {
+        w.pass(Span::secs(60));
+        run(&mut w, |_| Some(127));
+    }
+    assert_eq!(counts(&w, job), (JobState::Active, 0, 0));
+    w.restart(2, 1);
+    w.pass_ms(20_000);
+    assert_eq!(counts(&w, job), (JobState::Succeeded, 20, 0));
+}

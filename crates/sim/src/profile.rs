@@ -143,6 +143,7 @@ impl Options {
             self.timing = Timing {
                 submit: self.timing.submit,
                 repair: self.timing.repair,
+                absence: self.timing.absence,
                 ..Timing::large()
             };
             // A member that falls silent while idle is noticed only at its next probe.
@@ -379,7 +380,8 @@ impl<R: Source> Draw<R> {
     }
 
     fn timing(&mut self) -> Timing {
-        let mut t = Timing::default();
+        // Nodes that are gone for good must not be waited for longer than a run lasts.
+        let mut t = Timing { absence: Span::secs(30), ..Timing::default() };
         if self.dice.one_in(2) {
             t.repair = Span::secs(self.dice.between(5, 30));
         }

@@ -80,6 +80,27 @@ impl Job {
         let counts =
             |n: &NodeId| *n != w && !(is_paused(n) && self.facts.fold().succeeded_on(w, step));
         self.another_runs(|n| counts(n) && !s.exclusions.is_excluded(n, step) && suits(n), cx)
+            || s.exclusions.lacks(&w, step) && self.expects_able_node(s, w, step, cx)
+    }
+
+    /// Returns whether a node is away that may have what `w` lacks for a step, or its results: it keeps the job, or tasks have succeeded
+    /// there. A node on which they have succeeded itself waits for nobody.
+    pub(super) fn expects_able_node(&self, s: &Steward, w: NodeId, step: u16, cx: &Cx) -> bool {
+        let (fold, tasks) = (self.facts.fold(), self.manifest.spec.steps.get(usize::from(step)));
+        let is_recent = |since| cx.now.since(since) < cx.cfg.timing.absence;
+        let is_away = |n: &NodeId| match cx.peers.get(n).and_then(|p| Some((p, p.hello()?))) {
+            Some((peer, hello)) => {
+                let suits = hello.slots > 0 && tasks.is_some_and(|tasks| cx.suits(*n, tasks));
+                suits && (hello.draining || !peer.alive()) && is_recent(peer.last_heard())
+            }
+            // This node has not met it since its own start.
+            None => is_recent(cx.started),
+        };
+        let proven = cx.peers.iter().map(|(n, _)| n).filter(|n| fold.succeeded_on(**n, step));
+        let others = self.replication.replicas().iter().chain(proven);
+        let mut others = others.filter(|n| ![w, cx.me].contains(n) && !cx.removed.contains(n));
+        !fold.succeeded_on(w, step)
+            && others.any(|n| is_away(n) && !s.exclusions.is_excluded(n, step))
     }
 
     /// Returns whether a `fit` node offers what the job needs. Nodes that left recently count.

@@ -48,7 +48,9 @@ pub(crate) struct Around {
     pub tried: bool,
     /// Another node that is not excluded could run the step.
     pub others: bool,
-    /// Such a node has a free slot.
+    /// Such a node is away, and may have the program that is missing, or results already.
+    pub awaited: bool,
+    /// Another node that is not excluded has a free slot.
     pub idle: bool,
     /// No other node could run the step, whether excluded or not.
     pub alone: bool,
@@ -153,7 +155,7 @@ impl Exclusions {
         if !f.excluded {
             return Verdict::Wait;
         }
-        if around.others && around.succeeded {
+        if around.others && around.succeeded || around.awaited {
             f.excluded = f.sure;
             f.sit_out(now);
             return Verdict::Elsewhere(usize::MAX);
@@ -239,6 +241,11 @@ impl Exclusions {
     pub fn is_excluded(&self, w: &NodeId, step: u16) -> bool {
         let step = self.steps.get(&step).filter(|g| !g.charged);
         step.and_then(|g| g.failing.get(w)).is_some_and(|f| f.excluded)
+    }
+
+    /// Returns whether the last failures of `w` in the step were for want of a program or directory.
+    pub fn lacks(&self, w: &NodeId, step: u16) -> bool {
+        self.steps.get(&step).and_then(|g| g.failing.get(w)).is_some_and(|f| f.lacks)
     }
 
     /// Returns whether `w` is excluded from any step.
@@ -340,6 +347,7 @@ mod tests {
         pool: true,
         tried: false,
         others: true,
+        awaited: false,
         idle: false,
         alone: false,
     };

@@ -19,14 +19,16 @@ const LOOKED_AT: usize = 256;
 
 impl Job {
     /// Returns what else the steward knows of a step, or `None` if it cannot decide now.
-    fn around(&self, w: NodeId, step: u16, cx: &Cx) -> Option<Around> {
+    fn around(&self, w: NodeId, report: &FailureReport, cx: &Cx) -> Option<Around> {
+        let step = report.step;
         let active = self.state == JobState::Active;
         let s = self.stewardship.steward.as_ref().filter(|s| active && s.granting())?;
         self.manifest.spec.steps.get(usize::from(step))?;
         let tasks = self.manifest.spec.step_range(usize::from(step));
         let tries =
             |(_, (n, _)): (Range, &(NodeId, Tag))| *n != w && !s.exclusions.is_excluded(n, step);
-        let others = self.others_could(s, w, step, cx);
+        let awaited = report.lacks && self.expects_able_node(s, w, step, cx);
+        let others = awaited || self.others_could(s, w, step, cx);
         let free = |n: &NodeId| match cx.peers.get(n) {
             Some(peer) => peer.is_usable() && peer.idle() > 0,
             None => cx.slots.idle() > 0 && !cx.is_paused(),
@@ -38,6 +40,7 @@ impl Job {
             pool: !s.is_at_limit() && s.pool.overlapping(tasks).next().is_some(),
             tried: s.leased.overlapping(tasks).take(LOOKED_AT).any(tries),
             others,
+            awaited,
             idle: self.another_runs(idle, cx),
             alone: !others && !self.another_runs(|n| *n != w, cx),
         })
@@ -55,7 +58,7 @@ impl Job {
         let Some(s) = self.stewardship.steward.as_mut() else { return (back, counts) };
         s.exclusions.heard(w, &reports);
         for report in reports.into_iter().take(limits::MAX_STEPS) {
-            let Some(around) = self.around(w, report.step, cx) else { continue };
+            let Some(around) = self.around(w, &report, cx) else { continue };
             let Some(s) = self.stewardship.steward.as_mut() else { break };
             let before = s.exclusions.charged();
             let verdict = s.exclusions.judge(w, &report, around, cx.now);
