@@ -520,3 +520,26 @@ fn a_cancel_names_the_keepers_that_it_does_not_reach() {
     c.filch(["cancel", "-q", &second]).run().ok().tells(&["n1 did not answer", "may go on there"]);
     assert_eq!(c.filch(["cancel", "--delete", &first]).run().ok().err, "", "it had ended");
 }
+
+#[test]
+fn a_node_without_a_copy_cancels_the_only_task_of_a_job_and_says_who_cancels_others() {
+    let c = Cluster::of(&[
+        NodeOptions::default(),
+        NodeOptions { slots: Some(0), ..NodeOptions::default() },
+    ]);
+    let submit = |tasks| {
+        job_id(
+            &c.filch(["submit", "--copies", "1", "--array", tasks, "sleep 1000; : {}"]).run().ok(),
+        )
+    };
+    let (one, two) = (submit("1-1"), submit("1-2"));
+    c.nodes[1].filch(["cancel", &format!("{one}:0")]).run().ok();
+    c.filch(["wait", &one]).run().expect(3);
+    c.nodes[1]
+        .filch(["cancel", &format!("{two}:0")])
+        .run()
+        .expect(4)
+        .tells(&["single tasks", "ask n0"]);
+    c.filch(["cancel", &two]).run().ok();
+    c.down();
+}

@@ -314,7 +314,7 @@ fn metrics() {}
         openapi_json,
         metrics
     ),
-    components(schemas(Problem))
+    components(schemas(Problem, Wanter))
 )]
 struct Document;
 

@@ -562,6 +562,13 @@ class Ends(unittest.TestCase):
         whole = self.node.app().task(lambda file: file.resolve().read_bytes())
         self.assertEqual(whole.delay(File(numbers)).get(LIMIT), b"abc")
 
+    def test_as_completed_leaves_nothing_behind_at_its_time_limit(self):
+        late = self.node.app().task(lambda: time.sleep(LIMIT)).delay()
+        self.assertRaises(futures.TimeoutError, list, as_completed([late], 0))
+        self.assertEqual(late.future._done_callbacks, [])
+        late.cancel()
+        self.assertEqual(list(as_completed([late], LIMIT)), [late])
+
     def test_a_path_among_the_variables_is_for_the_function_only(self):
         path = self.node.app().task(lambda: os.environ["PATH"], env={"PATH": "/opt/tools/bin"})
         self.assertIn("/opt/tools/bin", path.delay().get(LIMIT).split(":"))

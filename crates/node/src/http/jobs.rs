@@ -282,6 +282,16 @@ pub async fn cancel(
         let all = move |client| Input::Revoke { client, job, delete: false };
         return revoke(&app, &view, JobState::Cancelled, all).await;
     };
+    if view.role != view::Role::Replica {
+        if view.counts.total == 1 {
+            let all = move |client| Input::Revoke { client, job, delete: false };
+            return revoke(&app, &view, JobState::Cancelled, all).await;
+        }
+        let (job, keepers) = (job.short(), app.names.of(&view.replicas).await);
+        let why = format_args!("only a node that keeps job {job} cancels single tasks of it");
+        let hint = format!("ask {}, or cancel the whole job", super::find::names(&keepers));
+        return Err(fail(Code::Refused, why).hint(hint));
+    }
     let tasks = Range::new(task, task.saturating_add(options.count.unwrap_or(1)));
     revoke(&app, &view, JobState::Active, move |client| Input::RevokeTasks { client, job, tasks })
         .await

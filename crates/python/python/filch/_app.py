@@ -711,9 +711,7 @@ class AsyncResult(Generic[R]):
         try:
             yield from ended.wait().__await__()
         finally:
-            with future._condition:
-                if not future.done():  # A page may wait with a time limit again and again.
-                    future._done_callbacks.remove(wake)  # type: ignore[attr-defined]
+            _session.forget_callback(future, wake)  # A page may wait with a time limit again and again.
         if future.cancelled():
             raise asyncio.CancelledError
         return (self.future if future.exception() is None else future).result()

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import queue
 import sys
 import time
 from collections.abc import Iterable, Iterator
@@ -17,15 +18,30 @@ def as_completed(results: Iterable[Any], timeout: float | None = None) -> Iterat
     >>> for done in as_completed([resize.delay(photo) for photo in photos]):
     ...     done.get()
     """
+    # Not that of `concurrent.futures`: it takes the locks of all futures at once, and Ctrl-C then leaves some of them locked.
+    end = None if timeout is None else time.monotonic() + timeout
+    ended: queue.SimpleQueue[Any] = queue.SimpleQueue()
     # Results that were found by one id have one future.
     owners: dict[Any, list[Any]] = {}
-    for item in dict.fromkeys(results):
-        owners.setdefault(getattr(item, "future", item), []).append(item)
-    if _session.is_in_callback() and not all(future.done() for future in owners):
-        _session.refuse_in_callback()
-    with _session.waiting():
-        for future in futures.as_completed(owners, timeout):
-            yield from owners[future]
+    results = dict.fromkeys(results)
+    try:
+        with _session.waiting():
+            for item in results:
+                owners.setdefault(getattr(item, "future", item), []).append(item)
+            if _session.is_in_callback() and not all(future.done() for future in owners):
+                _session.refuse_in_callback()
+            count = len(owners)
+            for future in owners:
+                ended.put(future) if future.done() else future.add_done_callback(ended.put)
+            while owners:
+                try:
+                    future = ended.get(timeout=None if end is None else max(0, end - time.monotonic()))
+                except queue.Empty:
+                    raise futures.TimeoutError(f"{len(owners)} (of {count}) futures unfinished") from None
+                yield from owners.pop(future)
+    finally:
+        for future in owners:  # A page may wait with a time limit again and again.
+            _session.forget_callback(future, ended.put)
 
 
 def progress(results: Iterable[Any], *, file: TextIO | None = None, timeout: float | None = None) -> Iterator[Any]:

@@ -203,6 +203,13 @@ class Call(Pending, Interruptible):
         return self._result
 
 
+def forget_callback(future: Future, callback: Callable[[Future], Any]) -> None:
+    """Takes back what `add_done_callback` has given to a future that is not done."""
+    with future._condition, contextlib.suppress(ValueError):
+        if not future.done():
+            future._done_callbacks.remove(callback)  # type: ignore[attr-defined]
+
+
 def is_in_callback() -> bool:
     """Whether this is the thread that hands out results: none would come while it waits."""
     return threading.current_thread().name == _LISTENER
@@ -341,7 +348,12 @@ class Session:
         first = _worker.gated(self.gate, number) if is_gated else b""
         given, ticket = (number, made, first if long else first + data[0], long, luggage), None
         if found:
-            self._hold(function, given, pending, found)
+            try:
+                self._hold(function, given, pending, found)
+            except BaseException:  # After Ctrl-C, nobody would send it or end it.
+                self.graph.drop(pending)
+                self.calls.pop(number, None)
+                raise
         else:
             ticket = self._send(function, given, pending, [])
         if self.over:
@@ -452,6 +464,11 @@ class Session:
                 self._end_with(number, pending, reason)
                 return
             try:
+                if pending.detached and after:
+                    # A node that is killed loses what is not on its disk. That is sent again, but becomes another job.
+                    for call in uses:
+                        _copies.wait_for_one(self, call)
+                    after = [str(call.job) for call in uses if not call.future.done()]
                 places = [self._place(call) if isinstance(call, Pending) else call for call in found]
                 self._send(function, (number, made, _worker.asking(places) + data, long, luggage), pending, sorted({*after, *others}))
             except Exception as error:
