@@ -214,6 +214,8 @@ fn tasks_wait_a_day_for_the_only_node_that_has_their_program() {
         };
         assert!(tries(&mut w, 60, Span::secs(10)) < 20, "the other one pauses");
         assert_eq!((counts(&w, job).0, counts(&w, job).2), (JobState::Active, 0));
+        let why = &w.node(1).job(job).unwrap().excluded[0].why;
+        assert!(why.contains("which is away, for up to 24 h"), "{why}");
         if comes_back {
             w.restart(2, 1);
         }
@@ -243,4 +245,64 @@ fn an_owner_without_the_program_that_starts_alone_waits_for_the_results_of_the_o
     w.restart(2, 1);
     w.pass_ms(20_000);
     assert_eq!(counts(&w, job), (JobState::Succeeded, 20, 0));
+}
+
+#[test]
+fn tasks_with_other_programs_do_not_wait_for_a_node_that_is_away() {
+    let mut w = World::new(2, 1);
+    let job = w.submit(1, spec(26));
+    w.kill(2);
+    for _ in 0..600 {
+        w.pass_ms(1000);
+        while let Some((_, launch)) = w.launched.front() {
+            w.finish_one(50 * MS, if launch.tasks.lo < 6 { failed(127) } else { ok() });
+        }
+    }
+    assert_eq!(counts(&w, job), (JobState::Failed, 20, 6));
+}
+
+/// Its tasks need the network, which it lacks, too.
+#[test]
+fn failures_of_an_owner_that_is_back_alone_wait_for_what_the_others_have_done() {
+    for (has_slept, others_return) in [(false, true), (true, true), (false, false)] {
+        let mut w = World::new(2, 1);
+        let job = w.submit(1, spec(40));
+        while counts(&w, job).1 < 6 {
+            w.pass_ms(300);
+            w.finish_one(50 * MS, ok());
+        }
+        if has_slept {
+            w.sleep(1)
+        } else {
+            w.kill(1)
+        }
+        for _ in 0..4 {
+            w.pass_ms(5000);
+            run(&mut w, |_| None);
+        }
+        assert_eq!(w.node(2).job(job).unwrap().state, JobState::Succeeded);
+        w.kill(2);
+        if has_slept {
+            w.wake(1)
+        } else {
+            w.restart(1, 1)
+        }
+        let fail = |w: &mut World, steps, step| {
+            for _ in 0..steps {
+                w.pass(step);
+                run(w, |_| Some(1));
+            }
+        };
+        fail(&mut w, 60, Span::secs(60));
+        assert_eq!((counts(&w, job).0, counts(&w, job).2), (JobState::Active, 0));
+        assert_eq!(w.node(1).job(job).unwrap().excluded.len(), 1, "commands say why");
+        if others_return {
+            w.restart(2, 1);
+            w.pass_ms(20_000);
+            assert_eq!(counts(&w, job), (JobState::Succeeded, 40, 0));
+        } else {
+            fail(&mut w, 25, Span::secs(3600));
+            assert_eq!(counts(&w, job).0, JobState::Failed);
+        }
+    }
 }

@@ -147,6 +147,9 @@ pub enum Holding {
     Gone,
 }
 
+/// First words of the reason for failures that are no results yet, because a node is away. Its name follows.
+pub const AWAITS: &str = "they wait for ";
+
 /// Failures of one step that may be the fault of the worker, not of the tasks.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FailureReport {

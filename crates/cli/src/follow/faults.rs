@@ -17,12 +17,14 @@ const TOLD: usize = 5;
 pub(crate) struct Faults {
     reasons: Vec<String>,
     /// Nodes that get no tasks of the job for now.
-    excluded: BTreeSet<NodeId>,
+    excluded: BTreeSet<(NodeId, bool)>,
 }
 
 /// Returns whether the news of an update are for quiet commands, too: somebody has to do something, such as to free some space.
 pub(super) fn is_urgent(update: &Update) -> bool {
-    matches!(update, Update::Progress { fault: Some(fault), .. } if fault.task.is_none())
+    let Update::Progress { fault, excluded, .. } = update else { return false };
+    fault.as_ref().is_some_and(|fault| fault.task.is_none())
+        || excluded.iter().any(|node| node.why.starts_with(filch_types::wire::AWAITS))
 }
 
 impl Faults {
@@ -57,8 +59,11 @@ impl Faults {
 
     fn excluded(&mut self, u: &ExcludedNode) -> Option<String> {
         let (node, why) = (words::tame(&words::node(&u.node), 30), words::tame(&u.why, 200));
-        let new = self.excluded.insert(u.node.id);
-        new.then(|| format!("filch: these tasks fail on {node}, so other nodes take over: {why}"))
+        let waits = why.starts_with(filch_types::wire::AWAITS);
+        self.excluded.insert((u.node.id, waits)).then(|| match waits {
+            true => format!("filch: these tasks fail on {node}; {why}"),
+            false => format!("filch: these tasks fail on {node}, so other nodes take over: {why}"),
+        })
     }
 }
 

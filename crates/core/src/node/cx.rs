@@ -60,8 +60,8 @@ pub(super) struct Cx {
     pub effects: Effects,
     pub peers: Peers,
     pub shared_limits: SharedLimits,
-    /// Time at which this process began.
-    pub started: Timestamp,
+    /// Time at which this process began, or last went on after it stood still.
+    pub back_since: Timestamp,
     /// Id of this node.
     pub me: NodeId,
     pub cfg: Config,
@@ -84,7 +84,7 @@ impl Cx {
             cfg,
             keys: keys.into(),
             now,
-            started: now,
+            back_since: now,
             phase: Phase::New,
             rng: ChaCha8Rng::from_seed(seed),
             effects: Effects::default(),

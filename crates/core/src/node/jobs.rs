@@ -253,6 +253,7 @@ impl Node {
                     }
                     let mut job = Job::new(id, signed, manifest);
                     job.facts.manifest_written();
+                    job.sync.came_back();
                     self.jobs.entry(id).or_insert_with(|| Box::new(job));
                 }
                 _ => self.cx.counters.rejected += 1,

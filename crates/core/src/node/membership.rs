@@ -60,6 +60,7 @@ impl Job {
     /// Handles the end of a suspend of the machine or the process.
     pub(super) fn woke_up(&mut self, cx: &mut Cx) {
         self.steward_woke_up(cx);
+        self.sync.came_back();
         self.sync.may_be_ahead(self.replication.replicas());
         // Nobody else grants a job that nobody else keeps.
         if self.replication.replicas() != [cx.me] {

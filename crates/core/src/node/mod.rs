@@ -256,6 +256,7 @@ impl Node {
     fn woke_up(&mut self) {
         tracing::info!("the process stood still: leases and beliefs about peers are checked anew");
         let now = self.cx.now;
+        self.cx.back_since = now;
         self.cx.peers.woke_up(now);
         self.jobs.values_mut().for_each(|job| job.woke_up(&mut self.cx));
         let peers: Vec<NodeId> = self.cx.peers.iter().map(|(id, _)| *id).collect();

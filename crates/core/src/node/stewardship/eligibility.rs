@@ -80,12 +80,18 @@ impl Job {
         let counts =
             |n: &NodeId| *n != w && !(is_paused(n) && self.facts.fold().succeeded_on(w, step));
         self.another_runs(|n| counts(n) && !s.exclusions.is_excluded(n, step) && suits(n), cx)
-            || s.exclusions.lacks(&w, step) && self.expects_able_node(s, w, step, cx)
+            || s.exclusions.lacks(&w, step) && self.awaited_node(s, w, step, cx).is_some()
     }
 
-    /// Returns whether a node is away that may have what `w` lacks for a step, or its results: it keeps the job, or tasks have succeeded
+    /// Returns a node that is away and may have what `w` lacks for a step, or its results: it keeps the job, or tasks have succeeded
     /// there. A node on which they have succeeded itself waits for nobody.
-    pub(super) fn expects_able_node(&self, s: &Steward, w: NodeId, step: u16, cx: &Cx) -> bool {
+    pub(super) fn awaited_node(
+        &self,
+        s: &Steward,
+        w: NodeId,
+        step: u16,
+        cx: &Cx,
+    ) -> Option<NodeId> {
         let (fold, tasks) = (self.facts.fold(), self.manifest.spec.steps.get(usize::from(step)));
         let is_recent = |since| cx.now.since(since) < cx.cfg.timing.absence;
         let is_away = |n: &NodeId| match cx.peers.get(n).and_then(|p| Some((p, p.hello()?))) {
@@ -94,13 +100,19 @@ impl Job {
                 suits && (hello.draining || !peer.alive()) && is_recent(peer.last_heard())
             }
             // This node has not met it since its own start.
-            None => is_recent(cx.started),
+            None => is_recent(cx.back_since),
+        };
+        // One that was away at the submit has never seen the job.
+        let keeps = |n: &&NodeId| {
+            **n == self.manifest.owner
+                || self.replication.holders().contains_key(n)
+                || cx.peers.get(n).is_none()
         };
         let proven = cx.peers.iter().map(|(n, _)| n).filter(|n| fold.succeeded_on(**n, step));
-        let others = self.replication.replicas().iter().chain(proven);
+        let others = self.replication.replicas().iter().filter(keeps).chain(proven);
         let mut others = others.filter(|n| ![w, cx.me].contains(n) && !cx.removed.contains(n));
-        !fold.succeeded_on(w, step)
-            && others.any(|n| is_away(n) && !s.exclusions.is_excluded(n, step))
+        let found = others.find(|n| is_away(n) && !s.exclusions.is_excluded(n, step));
+        found.copied().filter(|_| !fold.succeeded_on(w, step))
     }
 
     /// Returns whether a `fit` node offers what the job needs. Nodes that left recently count.

@@ -32,6 +32,8 @@ const ENOUGH: usize = 2;
 const ENOUGH_WITHOUT: usize = 16;
 /// How long a task is kept from the node where it failed last, if other nodes could run it.
 const AVOID: Span = Span::secs(2);
+/// The same time while the node that could run it is away.
+const POSTPONE: Span = Span::secs(3600);
 /// Time that an honest worker has to notice that its result is damaged, and to take the task again. It needs about 30 s.
 const REPAIR: Span = Span::secs(120);
 /// Limit on the ranges that are kept from nodes.
@@ -48,10 +50,12 @@ pub(crate) struct Around {
     pub tried: bool,
     /// Another node that is not excluded could run the step.
     pub others: bool,
-    /// Such a node is away, and may have the program that is missing, or results already.
-    pub awaited: bool,
+    /// Such a node that is away, and may have the program that is missing, or results already.
+    pub awaited: Option<NodeId>,
     /// Another node that is not excluded has a free slot.
     pub idle: bool,
+    /// Another replica, if the worker is the steward, was away, and has not heard since what those have done.
+    pub missed: Option<NodeId>,
     /// No other node could run the step, whether excluded or not.
     pub alone: bool,
 }
@@ -141,6 +145,10 @@ impl Exclusions {
         f.why.truncate(f.why.floor_char_boundary(limits::MAX_REASON));
         // If its next task succeeds, the failures before it were the fault of their tasks.
         f.excluded = report.stopped || !(report.busy || around.pool);
+        if around.missed.is_some() && around.awaited.is_none() {
+            f.sure |= f.excluded;
+            return Verdict::Wait;
+        }
         if step.charged || around.alone {
             step.charged = true;
             return Verdict::Charged;
@@ -155,7 +163,7 @@ impl Exclusions {
         if !f.excluded {
             return Verdict::Wait;
         }
-        if around.others && around.succeeded || around.awaited {
+        if around.others && around.succeeded || around.awaited.is_some() {
             f.excluded = f.sure;
             f.sit_out(now);
             return Verdict::Elsewhere(usize::MAX);
@@ -282,10 +290,22 @@ impl Exclusions {
         if self.avoided.run_count() >= MAX_AVOIDED {
             self.tidy(now);
         }
-        if self.avoided.run_count() < MAX_AVOIDED {
+        let is_postponed = |(_, (n, until)): (Range, &(NodeId, Timestamp))| {
+            *n == w && *until > now + AVOID + AVOID
+        };
+        if self.avoided.run_count() < MAX_AVOIDED
+            && !self.avoided.overlapping(tasks).any(is_postponed)
+        {
             // Rounded, so that neighbouring tasks form one run.
             let until = Timestamp((now + AVOID).0 / AVOID.0 * AVOID.0 + AVOID.0);
             self.avoided.insert(tasks, (w, until));
+        }
+    }
+
+    /// Keeps `tasks`, whose program `w` lacks, from that node for long, so that it tries others: these may run another one.
+    pub fn postpone(&mut self, tasks: Range, w: NodeId, now: Timestamp) {
+        if self.avoided.run_count() < MAX_AVOIDED {
+            self.avoided.insert(tasks, (w, now + POSTPONE));
         }
     }
 
@@ -347,7 +367,8 @@ mod tests {
         pool: true,
         tried: false,
         others: true,
-        awaited: false,
+        awaited: None,
+        missed: None,
         idle: false,
         alone: false,
     };

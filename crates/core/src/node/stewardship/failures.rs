@@ -13,9 +13,21 @@ use crate::io::Event;
 use crate::node::Timer;
 use crate::node::cx::Cx;
 use crate::node::job::{Job, Tag, lease_run};
+use filch_types::wire::AWAITS;
 
 /// Limit on the leases that are searched for other nodes with tasks of a step.
 const LOOKED_AT: usize = 256;
+
+impl Cx {
+    /// Returns the words for failures that wait for a node.
+    fn awaits(&self, node: NodeId) -> String {
+        let name = self.peers.hello(&node).map_or_else(|| node.short(), |hello| hello.name.clone());
+        let minutes = self.cfg.timing.absence.0.div_ceil(60_000_000);
+        let most =
+            if minutes < 120 { format!("{minutes} min") } else { format!("{} h", minutes / 60) };
+        format!("{AWAITS}{name}, which is away, for up to {most}")
+    }
+}
 
 impl Job {
     /// Returns what else the steward knows of a step, or `None` if it cannot decide now.
@@ -27,8 +39,8 @@ impl Job {
         let tasks = self.manifest.spec.step_range(usize::from(step));
         let tries =
             |(_, (n, _)): (Range, &(NodeId, Tag))| *n != w && !s.exclusions.is_excluded(n, step);
-        let awaited = report.lacks && self.expects_able_node(s, w, step, cx);
-        let others = awaited || self.others_could(s, w, step, cx);
+        let awaited = report.lacks.then(|| self.awaited_node(s, w, step, cx)).flatten();
+        let others = awaited.is_some() || self.others_could(s, w, step, cx);
         let free = |n: &NodeId| match cx.peers.get(n) {
             Some(peer) => peer.is_usable() && peer.idle() > 0,
             None => cx.slots.idle() > 0 && !cx.is_paused(),
@@ -41,6 +53,7 @@ impl Job {
             tried: s.leased.overlapping(tasks).take(LOOKED_AT).any(tries),
             others,
             awaited,
+            missed: self.missed_since_return(cx).filter(|_| w == cx.me),
             idle: self.another_runs(idle, cx),
             alone: !others && !self.another_runs(|n| *n != w, cx),
         })
@@ -57,8 +70,13 @@ impl Job {
         let (mut back, mut counts) = (Vec::new(), Vec::new());
         let Some(s) = self.stewardship.steward.as_mut() else { return (back, counts) };
         s.exclusions.heard(w, &reports);
-        for report in reports.into_iter().take(limits::MAX_STEPS) {
+        for mut report in reports.into_iter().take(limits::MAX_STEPS) {
             let Some(around) = self.around(w, &report, cx) else { continue };
+            let awaited =
+                around.awaited.or(around.missed).filter(|_| !around.tried && !around.idle);
+            if let Some(node) = awaited {
+                report.why = format!("{}: {}", cx.awaits(node), report.why);
+            }
             let Some(s) = self.stewardship.steward.as_mut() else { break };
             let before = s.exclusions.charged();
             let verdict = s.exclusions.judge(w, &report, around, cx.now);
@@ -71,7 +89,16 @@ impl Job {
             let has_written = !report.lacks && step.is_some_and(|step| step.launch.is_in_place());
             match verdict {
                 Verdict::Elsewhere(_) if has_written => counts.push(report.step),
-                Verdict::Elsewhere(most) => back.extend(self.run_elsewhere(w, report, most, cx)),
+                Verdict::Elsewhere(most) => {
+                    if around.awaited.is_some() {
+                        report
+                            .tasks
+                            .iter()
+                            .take(limits::MAX_OPEN_FAILURES)
+                            .for_each(|r| s.exclusions.postpone(*r, w, cx.now));
+                    }
+                    back.extend(self.run_elsewhere(w, report, most, cx));
+                }
                 Verdict::Counts => counts.push(report.step),
                 Verdict::Charged | Verdict::Wait => {}
             }

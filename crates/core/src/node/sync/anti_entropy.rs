@@ -141,6 +141,18 @@ impl Job {
         self.unheard_members(cx).filter(move |_| lacks)
     }
 
+    /// Returns another member of R, if this one was away lately and has not compared its facts with any since. Its tasks may fail only because
+    /// it has no network, and a final failure would overrule what the others have done meanwhile (P9).
+    pub fn missed_since_return(&self, cx: &Cx) -> Option<NodeId> {
+        let cannot_compare = |p: NodeId| self.sync.lacks(&p) || cx.disk_is_full();
+        let waits = self.sync.is_apart
+            && self.replication.role() == Role::Replica
+            && cx.now.since(cx.back_since) < cx.cfg.timing.absence
+            && !self.living_members(cx).any(cannot_compare);
+        let mut others = self.replication.replicas().iter().copied();
+        others.find(|p| waits && *p != cx.me && !cx.removed.contains(p))
+    }
+
     /// Returns the living members of R that may have any facts which never came here.
     pub fn unheard_members(&self, cx: &Cx) -> impl Iterator<Item = NodeId> {
         self.living_members(cx).filter(|p| self.sync.ahead.contains(p) && !self.sync.lacks(p))

@@ -22,6 +22,8 @@ pub(crate) struct Sync {
     non_holders: BTreeSet<NodeId>,
     /// Members of R that may have results which never came here, until the facts have been compared.
     ahead: BTreeSet<NodeId>,
+    /// Whether this node has started or woken up, and the facts were compared with no member since.
+    is_apart: bool,
     /// Whether a cancel has come from elsewhere, and the facts were compared with no member since.
     has_bare_cancel: bool,
     /// The last summary heard, for views of nodes that are not the steward.
@@ -63,7 +65,11 @@ impl Sync {
     /// Notes that a member of R has no facts but those that are here.
     pub fn caught_up(&mut self, with: &NodeId) {
         self.ahead.remove(with);
-        self.has_bare_cancel = false;
+        (self.has_bare_cancel, self.is_apart) = (false, false);
+    }
+    /// Notes that this node has started or woken up.
+    pub fn came_back(&mut self) {
+        self.is_apart = true;
     }
     /// Notes that a cancel has come from elsewhere. It is quicker than results with their files, which these members may have.
     pub fn cancel_came(&mut self, members: &[NodeId]) {

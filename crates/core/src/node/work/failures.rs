@@ -86,6 +86,7 @@ impl Job {
 
     /// Handles the steward's list of steps that fail everywhere: their open failures are results.
     pub fn hear_charged(&mut self, charged: &[u16], cx: &mut Cx) {
+        self.work.failures.doubts_all = self.missed_since_return(cx).is_some();
         self.work.failures.hear(&self.manifest.spec, charged);
         let clear = self.work.failures.take_clear();
         if !clear.is_empty() {

@@ -50,6 +50,8 @@ pub(crate) struct OpenFailures {
     steps: BTreeMap<u16, StepRecord>,
     /// Number of failures that are not results yet.
     count: usize,
+    /// True while only a later success on this node makes a failure a result (`Job::missed_since_return`).
+    pub doubts_all: bool,
 }
 
 impl OpenFailures {
@@ -61,6 +63,12 @@ impl OpenFailures {
         if run.outcome.is_success() {
             (g.row, g.able) = (0, true);
             return Some(run);
+        }
+        if self.doubts_all && self.count < limits::MAX_OPEN_FAILURES {
+            g.row = g.row.saturating_add(run.count);
+            self.count += 1;
+            g.open.push(run);
+            return None;
         }
         // That a task fails again says nothing new of a worker on which others succeed.
         let again = run.attempt != Epoch::of_attempt(run.attempt).attempt(1);
@@ -87,7 +95,8 @@ impl OpenFailures {
         if self.count == 0 {
             return Vec::new();
         }
-        let clear = self.steps.values_mut().filter(|g| g.trusted());
+        let clear =
+            self.steps.values_mut().filter(|g| g.trusted() && (g.row == 0 || !self.doubts_all));
         let clear: Vec<ResultRun> = clear.flat_map(|g| std::mem::take(&mut g.open)).collect();
         self.count -= clear.len();
         clear

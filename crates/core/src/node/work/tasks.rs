@@ -54,6 +54,9 @@ impl Job {
         let mut doubtful = false;
         let runs: Vec<ResultRun> = runs.into_iter().map(usable).collect();
         let back = runs.last().and_then(|run| Some((run.range(), fault(run)?.clone())));
+        if runs.iter().any(|run| !run.outcome.is_success()) {
+            self.work.failures.doubts_all = self.missed_since_return(cx).is_some();
+        }
         for run in runs {
             let Some(l) = cx.slots.get_mut(&launch) else { break };
             // An executor that reports tasks out of order or of another launch is wrong: what it says is not taken.
