@@ -25,7 +25,7 @@ pub fn runnable(line: &Template, cx: &Context<'_>) -> (String, Vec<(String, Stri
     let mut variables: Vec<(String, String)> = Vec::new();
     let line = fill(line, cx, &mut |reader, value, out| {
         let known = variables.iter().take(32).position(|(_, known)| known == value);
-        if known.is_none() && variables.len() >= VARIABLES {
+        if known.is_none() && variables.len() >= VARIABLES && !reader.is_unsure {
             return reader.quote(value, out);
         }
         let n = known.unwrap_or_else(|| {
@@ -150,6 +150,8 @@ struct Reader {
     line: String,
     /// True behind the first character of a word.
     in_word: bool,
+    /// True behind what shells read in different ways, or in several layers. Only a variable is safe there.
+    is_unsure: bool,
     /// True behind an unquoted `{` of this word, until it is closed.
     in_braces: bool,
     /// True behind the first word of a command.
@@ -184,6 +186,7 @@ impl Reader {
                 if c != '$' || rest.starts_with('(') =>
             {
                 self.line.push(c);
+                self.is_unsure = true;
                 match c {
                     '`' => self.enter(Inside::Backquotes, 0),
                     '$' => self.dollar(rest, false),
@@ -299,6 +302,7 @@ impl Reader {
             return self.enter(Inside::Commands { open: 1 }, 1);
         }
         if rest.starts_with('\'') && self.inside.last() != Some(&Inside::Double) {
+            self.is_unsure = true;
             self.enter(Inside::Escaping, 1);
             return CharRole::Unknown;
         }
@@ -336,7 +340,7 @@ impl Reader {
             Some(Inside::Single) => out.extend(["'\"", variable, "\"'"]),
             Some(Inside::Escaping) => out.extend(["'\"", variable, "\"$'"]),
             // A shell counts from `{1..9}` before it looks at variables.
-            _ if self.in_braces && is_bound(value) => out.push_str(value),
+            _ if self.in_braces && is_bound(value) && begins_bound(out) => out.push_str(value),
             Some(Inside::Commands { .. } | Inside::Backquotes) | None => {
                 out.extend(["\"", variable, "\""]);
             }
@@ -367,14 +371,17 @@ impl Reader {
             // Not all shells know these quotes.
             Some(Inside::Escaping) => out.extend(["'", &quote(value), "$'"]),
             Some(Inside::Double | Inside::Sum { .. }) => escape(out, "\\\"$`"),
-            Some(Inside::Here { end, quoted }) => {
-                escape(out, if *quoted { "" } else { "\\$`" });
-                if value.lines().any(|line| line.trim_start_matches('\t') == end) {
-                    // The rest of the value would be a command.
-                    let text = out.split_off(begin).replace('\n', " ");
-                    out.push_str(&text);
-                }
-            }
+            Some(Inside::Here { quoted, .. }) => escape(out, if *quoted { "" } else { "\\$`" }),
+        }
+        let ends = |inside: &Inside| {
+            let is_end =
+                |end: &String| value.lines().any(|line| line.trim_start_matches('\t') == end);
+            matches!(inside, Inside::Here { end, .. } if is_end(end))
+        };
+        if self.inside.iter().any(ends) {
+            // The rest of the value would be a command.
+            let text = out.split_off(begin).replace('\n', " ");
+            out.push_str(&text);
         }
         // Within backquotes, the shell takes these characters away first.
         for _ in self.inside.iter().filter(|inside| **inside == Inside::Backquotes) {
@@ -402,6 +409,12 @@ fn is_bound(value: &str) -> bool {
     let digits = value.strip_prefix('-').unwrap_or(value).as_bytes();
     matches!(value.as_bytes(), [one] if one.is_ascii_alphabetic())
         || !digits.is_empty() && digits.iter().all(u8::is_ascii_digit)
+}
+
+/// Returns true if a text in braces ends where a range begins or ends, or within that number.
+fn begins_bound(text: &str) -> bool {
+    let text = text.trim_end_matches(|c: char| c.is_ascii_digit() || c == '-');
+    text.ends_with('{') || text.ends_with("..")
 }
 
 fn is_number(value: &str) -> bool {
@@ -555,6 +568,22 @@ mod tests {
                 assert!(!out.lines().any(|line| line.trim() == "RAN"), "{line} {value}: {out}");
             }
         }
+    }
+
+    #[test]
+    fn no_value_is_a_command_among_very_many() {
+        let numbers = Vec::from_iter((0..=VARIABLES).map(|n| n.to_string()));
+        for (line, last) in
+            [("cat <<E\n$(: {})\nE", "x\nE\necho RAN\n"), (r": $'a\' {}", "; echo RAN #")]
+        {
+            let values = Vec::from_iter(numbers.iter().map(String::as_str).chain([last]));
+            for shell in ["sh", "bash"] {
+                assert!(!printed_by(shell, line, &values).contains("RAN"), "{shell}: {line}");
+            }
+        }
+        let shown = expanded("cat <<E\n$(: {})\nE", &["x\nE\necho RAN\n"]);
+        assert!(!printed_by("bash", &shown, &[]).contains("RAN"), "{shown}");
+        assert_eq!(printed_by("bash", "V=v; echo {a,$V{}}", &["3"]), "a v3\n");
     }
 
     #[test]

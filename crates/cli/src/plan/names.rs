@@ -48,7 +48,7 @@ impl Names {
             // A range of the shell that begins with a value: `{{1}..9}`.
             let behind = from
                 .trim_start_matches('{')
-                .trim_start_matches(|c: char| c.is_ascii_digit() || c == '#');
+                .trim_start_matches(|c: char| c.is_alphanumeric() || "#./_".contains(c));
             if double && !of_shell && !from.starts_with("{{{") && behind.starts_with("}..") {
                 out.push_str("{{");
                 rest = &from[1..];
