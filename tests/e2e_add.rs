@@ -602,6 +602,11 @@ fn a_removed_machine_does_not_run_the_rest_of_a_job_once_more() {
     let there = fs::read_to_string(ran).unwrap().matches("desktop").count() as u64;
     assert!(Some(there) <= this["slots"].as_u64(), "only what had begun: {there}");
 
+    // It knows that also if nobody tells it again.
+    w.filch(&["down"]).ok();
+    w.at_machine(1, &["down"]).run().ok();
+    w.at_machine(1, &["up", "--detach"]).run().ok();
+    until("it is paused again", LONG, || check(own().contains("paused"), own()));
     w.at_machine(1, &["resume"]).run().ok();
     assert_eq!(w.at_machine(1, &["run", "echo alone"]).run().ok().text(), "alone\n");
 }

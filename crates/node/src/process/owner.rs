@@ -28,6 +28,9 @@ const LITTLE: u16 = 250;
 /// Key of the note in the ledger that says until when the node is paused, in milliseconds since 1970, and for how many in all.
 pub const KEY: &str = "paused";
 
+/// Key of the note that the node pauses because it was removed.
+pub const REMOVED: &str = "put-out";
+
 /// Reasons why this node takes no tasks.
 #[derive(Clone, Default)]
 pub struct Owner(Arc<Mutex<PauseState>>);
@@ -112,8 +115,12 @@ impl Owner {
     /// Changes the state, and tells the core if the pause is another one.
     fn change(&self, tools: &Tools, edit: impl FnOnce(&mut PauseState)) {
         let (mut state, now) = (self.0.lock(), Instant::now());
-        let before = state.pause(now);
+        let is_out = |state: &PauseState| state.is_removed && !state.works_alone;
+        let (before, was_out) = (state.pause(now), is_out(&state));
         edit(&mut state);
+        if is_out(&state) != was_out {
+            tools.disk.note(REMOVED, (!was_out).then(Vec::new));
+        }
         if state.pause(now) != before {
             tools.inbox.push(Input::Pause(state.pause(now)));
         }

@@ -154,6 +154,7 @@ impl RunningNode {
         fatal::vital_task(missing.clone().watch(tools.clone()));
         let owner = Owner::default();
         owner.restore(&tools, paused);
+        tools.reader.meta(owner::REMOVED)?.iter().for_each(|_| owner.on_removal(&tools));
         if config.when_idle {
             owner.clone().watch(tools.clone());
         }

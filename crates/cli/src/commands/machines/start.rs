@@ -118,12 +118,24 @@ impl Start {
 
     /// Starts the node anew. Returns whether it starts with the machine.
     pub(super) fn run(&self, global: &Global) -> Result<bool, Error> {
-        self.start(global).inspect(|lasts| self.note(*lasts, global))
+        let is_noted = node(global).is_none() && Started::read(global).is_some();
+        match self.start(global).inspect(|lasts| self.note(*lasts, global)) {
+            Err(Error::Failed { message, .. }) if is_noted => {
+                let file = config(global)?.data_dir.join(STARTED);
+                let hint = format!(
+                    "it has the options of the last time: name others, or remove {}",
+                    file.display()
+                );
+                Err(Error::failed(message, &hint))
+            }
+            started => started,
+        }
     }
 
     /// Tries once more to let a node that runs start with the machine, if that was in vain the last time. Returns false if it does not.
     pub(super) fn make_last(&self, global: &Global) -> Result<bool, Error> {
         if Started::read(global).is_none_or(|started| started.lasts) {
+            self.note(true, global);
             return Ok(true);
         }
         if starts_with_user() && lingers() {
