@@ -325,7 +325,11 @@ impl Session {
 
     /// Tells the node that somebody has the id of a call, and may ask for its result later.
     fn want(&self, py: Python<'_>, job: &str) -> PyResult<()> {
-        finish(py, &self.runtime, self.client.want(id(job)?, filch_client::api::Wanter::Anybody))
+        let told = self.client.want(id(job)?, filch_client::api::Wanter::Anybody);
+        // A node that stands still reads the request later, if at all.
+        finish(py, &self.runtime, async {
+            tokio::time::timeout(AGAIN, told).await.unwrap_or(Ok(()))
+        })
     }
 
     /// Returns whether a job is on as many disks as it should be, or on `most`, or on those of all nodes that are there and have room.

@@ -565,9 +565,20 @@ class Ends(unittest.TestCase):
     def test_as_completed_leaves_nothing_behind_at_its_time_limit(self):
         late = self.node.app().task(lambda: time.sleep(LIMIT)).delay()
         self.assertRaises(futures.TimeoutError, list, as_completed([late], 0))
-        self.assertEqual(late.future._done_callbacks, [])
+        self.assertEqual(late.future._waiters, [])
         late.cancel()
         self.assertEqual(list(as_completed([late], LIMIT)), [late])
+
+    def test_a_forked_process_reads_the_id_of_a_call_that_has_ended(self):
+        self.assertEqual(["True"], self.program("""
+            import os
+            ended = add.delay(1)
+            ended.get()
+            if not os.fork():
+                os.write(1, b"True" * bool(ended.id))
+                os._exit(0)
+            os.wait()
+        """))
 
     def test_a_path_among_the_variables_is_for_the_function_only(self):
         path = self.node.app().task(lambda: os.environ["PATH"], env={"PATH": "/opt/tools/bin"})

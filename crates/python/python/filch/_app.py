@@ -677,7 +677,7 @@ class AsyncResult(Generic[R]):
             raise errors.NodeError(f"{error}; {hint}") from None
         self._cancelled = True
         with contextlib.suppress(errors.NodeError):
-            return self._state() != "succeeded"  # Its result may have been on its way.
+            return self._state() not in ("succeeded", "failed")  # Its result may have been on its way.
         return True
 
     def revoke(self, terminate: bool = True) -> bool:
@@ -711,7 +711,9 @@ class AsyncResult(Generic[R]):
         try:
             yield from ended.wait().__await__()
         finally:
-            _session.forget_callback(future, wake)  # A page may wait with a time limit again and again.
+            with future._condition:
+                if not future.done():  # A page may wait with a time limit again and again.
+                    future._done_callbacks.remove(wake)  # type: ignore[attr-defined]
         if future.cancelled():
             raise asyncio.CancelledError
         return (self.future if future.exception() is None else future).result()

@@ -49,10 +49,12 @@ def wait_for_one(session: Session, call: Pending) -> None:
 
 def keep_result(session: Session, call: Pending) -> None:
     """Tells the node that somebody has the id of a call. Its result comes to this program, and would else count as fetched."""
-    if session.private is None and not call.lost and call.job != session.wanted:
+    if session.private is None and not session.over and not call.lost and not call.is_wanted:  # After a fork, the session is over.
+        call.is_wanted = True
         with contextlib.suppress(errors.NodeError):  # An older node does not know the request.
-            session.native.want(str(call.job))
-            session.wanted = call.job
+            if call.job != session.wanted:
+                session.native.want(str(call.job))
+                session.wanted = call.job
 
 
 def wait_in_task(session: Session, calls: list[Pending]) -> None:

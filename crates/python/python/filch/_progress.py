@@ -2,9 +2,12 @@
 
 from __future__ import annotations
 
+import contextlib
 import queue
 import sys
+import threading
 import time
+import weakref
 from collections.abc import Iterable, Iterator
 from concurrent import futures
 from typing import Any, TextIO
@@ -18,30 +21,45 @@ def as_completed(results: Iterable[Any], timeout: float | None = None) -> Iterat
     >>> for done in as_completed([resize.delay(photo) for photo in photos]):
     ...     done.get()
     """
-    # Not that of `concurrent.futures`: it takes the locks of all futures at once, and Ctrl-C then leaves some of them locked.
-    end = None if timeout is None else time.monotonic() + timeout
-    ended: queue.SimpleQueue[Any] = queue.SimpleQueue()
     # Results that were found by one id have one future.
     owners: dict[Any, list[Any]] = {}
-    results = dict.fromkeys(results)
+    watched: weakref.WeakSet[Any]  # What has been yielded may go, with its value.
+    results, waiter, watched = dict.fromkeys(results), _Waiter(), weakref.WeakSet()
     try:
         with _session.waiting():
             for item in results:
                 owners.setdefault(getattr(item, "future", item), []).append(item)
-            if _session.is_in_callback() and not all(future.done() for future in owners):
-                _session.refuse_in_callback()
+            del results
+            end = None if timeout is None else time.monotonic() + min(timeout, threading.TIMEOUT_MAX / 2)
             count = len(owners)
             for future in owners:
-                ended.put(future) if future.done() else future.add_done_callback(ended.put)
+                with future._condition._lock:
+                    if future._state in ("PENDING", "RUNNING"):
+                        watched.add(future)
+                        future._waiters.append(waiter)
+                    else:
+                        waiter.add_result(future)
+            if any(isinstance(future, _session.Interruptible) for future in watched):
+                _session.refuse_in_callback()
             while owners:
                 try:
-                    future = ended.get(timeout=None if end is None else max(0, end - time.monotonic()))
+                    future = waiter.ended.get(timeout=None if end is None else max(0, end - time.monotonic()))
                 except queue.Empty:
                     raise futures.TimeoutError(f"{len(owners)} (of {count}) futures unfinished") from None
                 yield from owners.pop(future)
     finally:
-        for future in owners:  # A page may wait with a time limit again and again.
-            _session.forget_callback(future, ended.put)
+        for future in list(watched):
+            with future._condition._lock, contextlib.suppress(ValueError):
+                future._waiters.remove(waiter)
+
+
+class _Waiter:
+    """Hears of futures that end, as a waiter of `concurrent.futures` does. Its `as_completed` takes their locks in Python, all at once, and Ctrl-C
+    then leaves some of them locked."""
+
+    def __init__(self) -> None:
+        self.ended: queue.SimpleQueue[Any] = queue.SimpleQueue()
+        self.add_result = self.add_exception = self.add_cancelled = self.ended.put
 
 
 def progress(results: Iterable[Any], *, file: TextIO | None = None, timeout: float | None = None) -> Iterator[Any]:

@@ -63,6 +63,8 @@ class Pending:
     task = 0
     #: Its job, once that was seen on the node's disk.
     on_disk: str | None = None
+    #: Whether the node was told that somebody has its id.
+    is_wanted = False
     #: Whether it goes on when the program is interrupted.
     detached = False
     #: The name of the function, as long as nobody has looked at the result.
@@ -201,13 +203,6 @@ class Call(Pending, Interruptible):
                 if self._read:  # Of two threads, the first one counts.
                     self._result, self._read = value, None
         return self._result
-
-
-def forget_callback(future: Future, callback: Callable[[Future], Any]) -> None:
-    """Takes back what `add_done_callback` has given to a future that is not done."""
-    with future._condition, contextlib.suppress(ValueError):
-        if not future.done():
-            future._done_callbacks.remove(callback)  # type: ignore[attr-defined]
 
 
 def is_in_callback() -> bool:

@@ -62,6 +62,12 @@ struct Finished {
     job: Prunable,
 }
 
+/// Returns the account and the program of a job with calls.
+fn caller(job: &JobView) -> Option<(String, String)> {
+    let spec = &job.manifest.as_ref()?.spec;
+    (!spec.program.is_empty()).then(|| (spec.account.clone(), spec.program.clone()))
+}
+
 /// Removes finished jobs, as the module describes.
 pub struct Keeper {
     tools: Arc<Tools>,
@@ -163,14 +169,16 @@ impl Keeper {
             let mut jobs = n.jobs();
             // That results were fetched must outlast a time in which the job cannot go, such as that until it is accepted.
             let known: HashSet<JobId> = jobs.iter().map(|j| j.job).collect();
+            let open: HashSet<_> =
+                jobs.iter().filter(|j| !j.state.is_over()).filter_map(caller).collect();
             jobs.retain(|j| j.state.is_over() && j.role == Role::Replica && !j.awaited);
             // Named data stay until somebody removes them.
             jobs.retain(|j| j.data.is_none());
             jobs.retain(|j| !there.contains(&j.owner) || j.passed_on);
-            (jobs, known)
+            (jobs, known, open)
         };
         // Without an answer the state is unknown, so nothing is removed.
-        let Ok((jobs, known)) = self.tools.driver.read(over).await else { return Vec::new() };
+        let Ok((jobs, known, open)) = self.tools.driver.read(over).await else { return Vec::new() };
         let (passed, mut all) = (&self.tools.passed, self.ended.lock());
         let now_ms = passed.now_ms();
         all.retain(&known, self.keep.unwrap_or(LEFT), now_ms);
@@ -187,7 +195,11 @@ impl Keeper {
                 let is_read = !all.has_readers(j.job)
                     && (passed_on || ended.seen.unwrap_or_else(|| self.has_delivered(&j)));
                 let is_wanted = is_read
-                    && all.wanter(j.job).is_some_and(|by| by == Wanter::Anybody || is_attended);
+                    && all.wanter(j.job).is_some_and(|by| {
+                        by == Wanter::Anybody
+                            || is_attended
+                            || caller(&j).is_some_and(|c| open.contains(&c))
+                    });
                 let job = Prunable {
                     job: j.job,
                     state: j.state,

@@ -7,7 +7,7 @@ use std::collections::{HashMap, HashSet};
 use std::path::Path;
 use std::time::Duration;
 
-use filch_api::Prunable;
+use filch_api::{Prunable, Wanter};
 use filch_core::Input;
 use filch_core::view::Role;
 use filch_disk::Size;
@@ -98,7 +98,9 @@ impl Keeper {
         let mut found = self.all_finished().await;
         found.retain(|f| (f.own || f.passed_on) && (f.job.fetched || with_wanted && f.is_wanted));
         // What somebody still reads goes in a moment; after a restart it stays for longer.
-        let soon = Instant::now() + READING;
+        // Nobody waits for that before wanted results were looked at.
+        let (begin, waits) = (Instant::now(), with_wanted || !self.ended.lock().has_wanters());
+        let soon = if waits { begin + READING } else { begin };
         found.retain(|f| f.in_use <= soon);
         let in_use: HashMap<JobId, Instant> = found.iter().map(|f| (f.job.job, f.in_use)).collect();
         let elsewhere: HashSet<JobId> =
@@ -110,7 +112,20 @@ impl Keeper {
             elsewhere.into_iter().chain(of_others.iter().map(|job| job.job)).collect();
         jobs.extend(of_others);
         let mut jobs = self.with_sizes(jobs).await;
-        jobs.sort_by_key(|job| (!job.fetched, job.bytes < want.saturating_sub(now) / MANY));
+        jobs.sort_by_cached_key(|job| {
+            let is_small = job.bytes < want.saturating_sub(now) / MANY;
+            let is_read = in_use.get(&job.job).is_some_and(|until| *until > begin);
+            // Only the results of a program that runs are worth a wait for a reader.
+            let turn = match self.ended.lock().wanter(job.job).filter(|_| !job.fetched) {
+                _ if !with_wanted => 0,
+                _ if is_read && is_small => 4,
+                Some(Wanter::Program) => 3,
+                _ if is_read => 2,
+                Some(Wanter::Anybody) => 1,
+                None => 0,
+            };
+            (turn, is_small)
+        });
         let all: u64 = jobs.iter().map(|job| job.bytes).sum();
         if now.saturating_add(all) < want {
             return false;
