@@ -698,7 +698,7 @@ class Faults(unittest.TestCase):
             with self.subTest(line):
                 program = self.program(
                     f"""
-                    import sys, threading, time
+                    import linecache, sys, threading, time
                     from concurrent.futures import wait
                     from filch import Executor, Filch, as_completed
                     from test_faults import wait_for
@@ -714,7 +714,9 @@ class Faults(unittest.TestCase):
                     def press():  # Python notices a signal that comes just before a wait only with the next one.
                         ready.wait()
                         while not heard:
-                            if sys._current_frames()[main].f_code is threading.Condition.wait.__code__:
+                            frame = sys._current_frames()[main]
+                            line = linecache.getline(frame.f_code.co_filename, frame.f_lineno or 0)
+                            if frame.f_code is threading.Condition.wait.__code__ or "waiter.ended.get(" in line and frame.f_code is as_completed.__code__:
                                 signal.pthread_kill(main, signal.SIGINT)
                             time.sleep(0.01)
                     signal.signal(signal.SIGINT, once)
