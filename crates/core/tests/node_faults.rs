@@ -306,3 +306,60 @@ fn failures_of_an_owner_that_is_back_alone_wait_for_what_the_others_have_done() 
         }
     }
 }
+
+/// Returns a job of 200 tasks of which some have succeeded on two nodes.
+fn under_way() -> (World, JobId) {
+    let mut w = World::new(2, 1);
+    let job = w.submit(1, spec(200));
+    while counts(&w, job).1 < 6 {
+        w.pass_ms(300);
+        w.finish_one(50 * MS, ok());
+    }
+    (w, job)
+}
+
+/// Lets time pass in steps, and fails all tasks that start meanwhile.
+fn fail_all(w: &mut World, steps: u32, step: Span) {
+    for _ in 0..steps {
+        w.pass(step);
+        run(w, |_| Some(1));
+    }
+}
+
+/// To the owner, a network that is gone looks like a peer that sleeps.
+#[test]
+fn an_owner_that_loses_its_network_does_not_fail_the_rest_of_the_job() {
+    for other_returns in [true, false] {
+        let (mut w, job) = under_way();
+        w.sleep(2);
+        fail_all(&mut w, 600, Span::secs(1));
+        let (state, _, failed) = counts(&w, job);
+        assert!(state == JobState::Active && failed <= 12, "{state:?}, {failed} failed");
+        let why = &w.node(1).job(job).unwrap().excluded[0].why;
+        assert!(why.contains("which is away"), "{why}");
+        if other_returns {
+            w.wake(2);
+        }
+        // Alone, it finds out by a single task after its pause that they succeed again.
+        for _ in 0..70 {
+            w.pass_ms(10_000);
+            run(&mut w, |_| None);
+        }
+        let (state, succeeded, failed) = counts(&w, job);
+        assert!(state.is_over() && succeeded >= 188, "{state:?}, {succeeded}, {failed}");
+    }
+}
+
+#[test]
+fn failures_in_a_row_wait_for_a_silent_keeper_for_a_day_and_for_a_dead_one_not_at_all() {
+    let (mut w, job) = under_way();
+    w.sleep(2);
+    fail_all(&mut w, 60, Span::secs(1));
+    fail_all(&mut w, 25 * 360, Span::secs(10));
+    assert_eq!(counts(&w, job).0, JobState::Failed);
+
+    let (mut w, job) = under_way();
+    w.kill(2);
+    fail_all(&mut w, 60, Span::secs(1));
+    assert_eq!(counts(&w, job).0, JobState::Failed);
+}

@@ -64,6 +64,10 @@ impl Cx {
         let gone = down.is_some_and(|since| now.since(since) >= t.down_grace);
         let silent = peer.unanswered_since.is_some_and(|since| now.since(since) >= t.dead_after);
         if gone || silent {
+            if !peer.dead {
+                // The network closes a connection that has been silent for a whole request.
+                peer.silent = down.unwrap_or(now).since(peer.last_heard) >= t.request;
+            }
             return !std::mem::replace(&mut peer.dead, true) && peer.hello.is_some();
         }
         let next =

@@ -24,6 +24,8 @@ pub(crate) struct Peer {
     hello: Option<Box<Hello>>,
     connected: bool,
     dead: bool,
+    /// The peer had been silent for a while when it was last given up.
+    silent: bool,
     beat_in_flight: bool,
     beat_again: bool,
     /// The peer said that its disk is full.
@@ -74,6 +76,10 @@ impl Peer {
     /// Returns whether the peer is believed dead.
     pub fn is_dead(&self) -> bool {
         self.dead
+    }
+    /// Returns whether the peer is believed dead only because it does not answer. The network of this node may be gone as well.
+    pub fn is_silent(&self) -> bool {
+        self.dead && self.silent
     }
     /// Returns whether the disk of the peer is full, as it said last.
     pub fn disk_full(&self) -> bool {

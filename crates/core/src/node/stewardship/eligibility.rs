@@ -10,6 +10,7 @@ use filch_types::time::Span;
 use filch_types::{JobSpec, NodeId, Resources};
 
 use super::Steward;
+use super::exclusions::Symptoms;
 use crate::node::cx::Cx;
 use crate::node::job::Job;
 use crate::node::peers::Peer;
@@ -80,18 +81,31 @@ impl Job {
         let counts =
             |n: &NodeId| *n != w && !(is_paused(n) && self.facts.fold().succeeded_on(w, step));
         self.another_runs(|n| counts(n) && !s.exclusions.is_excluded(n, step) && suits(n), cx)
-            || s.exclusions.lacks(&w, step) && self.awaited_node(s, w, step, cx).is_some()
+            || self.awaited_node(s, w, step, s.exclusions.symptoms(&w, step), cx).is_some()
     }
 
-    /// Returns a node that is away and may have what `w` lacks for a step, or its results: it keeps the job, or tasks have succeeded
-    /// there. A node on which they have succeeded itself waits for nobody.
+    /// Returns the absent node for which the failures of `w` in a step wait.
     pub(super) fn awaited_node(
         &self,
         s: &Steward,
         w: NodeId,
         step: u16,
+        symptoms: Symptoms,
         cx: &Cx,
     ) -> Option<NodeId> {
+        let with_program = symptoms.lacks.then(|| self.absent_with_program(s, w, step, cx));
+        // Tasks that have worked and now only fail may need the network, and the rest of the job would fail within seconds.
+        let has_worked =
+            || self.facts.fold().succeeded_in(self.manifest.spec.step_range(step.into()));
+        let is_stuck = symptoms.stopped && w == cx.me;
+        with_program
+            .flatten()
+            .or_else(|| self.cut_off_from(cx).filter(|_| is_stuck && has_worked()))
+    }
+
+    /// Returns a node that is away and may have what `w` lacks for a step, or its results: it keeps the job, or tasks have succeeded
+    /// there. A node on which they have succeeded itself waits for nobody.
+    fn absent_with_program(&self, s: &Steward, w: NodeId, step: u16, cx: &Cx) -> Option<NodeId> {
         let (fold, tasks) = (self.facts.fold(), self.manifest.spec.steps.get(usize::from(step)));
         let is_recent = |since| cx.now.since(since) < cx.cfg.timing.absence;
         let is_away = |n: &NodeId| match cx.peers.get(n).and_then(|p| Some((p, p.hello()?))) {

@@ -50,7 +50,7 @@ pub(crate) struct Around {
     pub tried: bool,
     /// Another node that is not excluded could run the step.
     pub others: bool,
-    /// Such a node that is away, and may have the program that is missing, or results already.
+    /// A node that is away, and may have the program that is missing, the network, or results already.
     pub awaited: Option<NodeId>,
     /// Another node that is not excluded has a free slot.
     pub idle: bool,
@@ -58,6 +58,21 @@ pub(crate) struct Around {
     pub missed: Option<NodeId>,
     /// No other node could run the step, whether excluded or not.
     pub alone: bool,
+}
+
+/// The way in which the tasks of a step fail on a worker.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Symptoms {
+    /// The worker lacks the program or a directory.
+    pub lacks: bool,
+    /// The worker has failed so often in a row that it starts no more.
+    pub stopped: bool,
+}
+
+impl From<&FailureReport> for Symptoms {
+    fn from(report: &FailureReport) -> Self {
+        Self { lacks: report.lacks, stopped: report.stopped }
+    }
 }
 
 /// Decision on the failures of a worker.
@@ -84,8 +99,8 @@ pub(crate) struct Failing {
     asks: bool,
     /// Time since which it waits, or at which a result was last refused.
     since: Timestamp,
-    /// The worker lacks the program.
-    lacks: bool,
+    /// Symptoms of its last report.
+    symptoms: Symptoms,
     /// Reason of the last failure, for people.
     pub why: String,
     /// Length of its last pause.
@@ -140,7 +155,7 @@ impl Exclusions {
         if !std::mem::replace(&mut f.asks, true) {
             f.since = now;
         }
-        (f.lacks, f.sure) = (report.lacks, report.stopped || report.lacks);
+        (f.symptoms, f.sure) = (report.into(), report.stopped || report.lacks);
         f.why.clone_from(&report.why);
         f.why.truncate(f.why.floor_char_boundary(limits::MAX_REASON));
         // If its next task succeeds, the failures before it were the fault of their tasks.
@@ -172,7 +187,7 @@ impl Exclusions {
             return Verdict::Wait;
         }
         let excluded = || step.failing.values().filter(|f| f.excluded);
-        let lacks = excluded().all(|f| f.lacks);
+        let lacks = excluded().all(|f| f.symptoms.lacks);
         let enough = if lacks { ENOUGH_WITHOUT } else { ENOUGH };
         let patience = if lacks { PATIENCE_WITHOUT } else { PATIENCE };
         let late = now.since(step.since) >= patience;
@@ -251,9 +266,10 @@ impl Exclusions {
         step.and_then(|g| g.failing.get(w)).is_some_and(|f| f.excluded)
     }
 
-    /// Returns whether the last failures of `w` in the step were for want of a program or directory.
-    pub fn lacks(&self, w: &NodeId, step: u16) -> bool {
-        self.steps.get(&step).and_then(|g| g.failing.get(w)).is_some_and(|f| f.lacks)
+    /// Returns the symptoms of the last failures of `w` in the step.
+    pub fn symptoms(&self, w: &NodeId, step: u16) -> Symptoms {
+        let failing = self.steps.get(&step).and_then(|g| g.failing.get(w));
+        failing.map(|f| f.symptoms).unwrap_or_default()
     }
 
     /// Returns whether `w` is excluded from any step.
@@ -302,7 +318,7 @@ impl Exclusions {
         }
     }
 
-    /// Keeps `tasks`, whose program `w` lacks, from that node for long, so that it tries others: these may run another one.
+    /// Keeps `tasks`, which wait for an absent node, from `w` for long, so that it tries others: these may succeed.
     pub fn postpone(&mut self, tasks: Range, w: NodeId, now: Timestamp) {
         if self.avoided.run_count() < MAX_AVOIDED {
             self.avoided.insert(tasks, (w, now + POSTPONE));

@@ -39,7 +39,7 @@ impl Job {
         let tasks = self.manifest.spec.step_range(usize::from(step));
         let tries =
             |(_, (n, _)): (Range, &(NodeId, Tag))| *n != w && !s.exclusions.is_excluded(n, step);
-        let awaited = report.lacks.then(|| self.awaited_node(s, w, step, cx)).flatten();
+        let awaited = self.awaited_node(s, w, step, report.into(), cx);
         let others = awaited.is_some() || self.others_could(s, w, step, cx);
         let free = |n: &NodeId| match cx.peers.get(n) {
             Some(peer) => peer.is_usable() && peer.idle() > 0,

@@ -153,6 +153,17 @@ impl Job {
         others.find(|p| waits && *p != cx.me && !cx.removed.contains(p))
     }
 
+    /// Returns a member of R that has fallen silent lately, if no other one lives. This node cannot tell that from the loss of its own network.
+    pub fn cut_off_from(&self, cx: &Cx) -> Option<NodeId> {
+        let is_recent = |since| cx.now.since(since) < cx.cfg.timing.absence;
+        let is_silent = |n: &NodeId| {
+            let peer = cx.peers.get(n).filter(|_| !cx.removed.contains(n));
+            peer.is_some_and(|p| p.is_silent() && is_recent(p.last_heard()))
+        };
+        let silent = self.replication.replicas().iter().copied().find(is_silent);
+        silent.filter(|_| self.living_members(cx).next().is_none())
+    }
+
     /// Returns the living members of R that may have any facts which never came here.
     pub fn unheard_members(&self, cx: &Cx) -> impl Iterator<Item = NodeId> {
         self.living_members(cx).filter(|p| self.sync.ahead.contains(p) && !self.sync.lacks(p))

@@ -70,9 +70,9 @@ impl OpenFailures {
             g.open.push(run);
             return None;
         }
-        // That a task fails again says nothing new of a worker on which others succeed.
+        // That a retry fails says nothing new of a worker on which others succeed. Tasks are also granted again before they have run.
         let again = run.attempt != Epoch::of_attempt(run.attempt).attempt(1);
-        if g.able && again {
+        if g.able && again && step.retries > 0 && !g.stopped() {
             return Some(run);
         }
         g.row = g.row.saturating_add(run.count);
@@ -269,6 +269,15 @@ mod tests {
         open.ended(&spec, succeeds(0));
         (0..USUAL).for_each(|n| assert!(open.ended(&spec, fails(n + 1, 1, "")).is_some()));
         assert_eq!(open.ended(&spec, fails(50, 1, "")), None);
+    }
+
+    #[test]
+    fn tasks_that_were_granted_before_count_for_that_row() {
+        let (spec, mut open) = (spec(100), OpenFailures::default());
+        open.ended(&spec, succeeds(0));
+        let regranted = |n| ResultRun { attempt: 2, ..fails(n, 1, "") };
+        let results = (1..100).filter_map(|n| open.ended(&spec, regranted(n))).count();
+        assert_eq!(results as u32, USUAL + FEW - 1);
     }
 
     #[test]
