@@ -34,7 +34,7 @@ fn demo(how: impl Fn(Cmd) -> Cmd) {
         check(left.is_empty(), left)
     });
     assert!(done.err.contains("alder, birch, cedar have met"), "{done:?}");
-    assert!(done.err.contains("the most frequent words of one of"), "{done:?}");
+    assert!(done.err.contains("the most frequent words of one"), "{done:?}");
     let said = done.json();
     assert!(said["killed"].is_string() && said["wrong"] == 0, "{done:?}");
 }

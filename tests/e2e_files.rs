@@ -1927,3 +1927,17 @@ fn values_begin_and_end_ranges_of_bash() {
     assert_eq!(c.nodes[0].bash(line).run().ok().text(), "2 3 4 1 2 3 4\n");
     c.down();
 }
+
+#[test]
+fn an_option_that_names_a_file_gets_its_bytes_or_refuses_them() {
+    let c = Cluster::start(1);
+    let lines = r#"x=$'\xe9'; filch keygen key$x; filch map -q --joblog log$x true ::: 1
+        filch map -q --joblog +log$x true ::: 2; wc -l < log$x
+        job=$(filch submit -q -o 'o{}' 'touch o{}' ::: 1); filch wait -q $job
+        filch fetch $job to$x; echo $?; filch map --output-dir to$x -o o 'touch o' ::: 1; echo $?
+        filch data put key$x; echo $?; LC_ALL=C ls -b | grep -v filch-"#;
+    let done = c.nodes[0].bash(lines).run().ok();
+    assert_eq!(done.text(), "3\n2\n2\n2\nkey\\351\nlog\\351\no1\n");
+    assert_eq!(done.err.matches("is not UTF-8").count(), 3, "{done:?}");
+    c.down();
+}

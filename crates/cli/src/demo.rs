@@ -53,7 +53,7 @@ Exit codes: 0 all results are correct, 1 some are wrong or missing, 2 usage, 3 i
 pub(crate) struct DemoArgs {
     /// Directory with the files to use, except hidden ones and caches [default: the current
     /// directory]
-    #[arg(value_name = "DIR")]
+    #[arg(value_name = "DIR", value_parser = crate::usage::plain_path)]
     dir: Option<PathBuf>,
 }
 
@@ -136,7 +136,7 @@ async fn play(dir: &Path, cx: &Context) -> Result<u8, Error> {
     cx.say(format_args!("{} have met, with {SLOTS} slots each", NAMES.join(", ")));
     let dir = dir.canonicalize().unwrap_or_else(|_| dir.to_owned());
     cx.say(format_args!(
-        "{TASKS} tasks: each prints the most frequent words of one of {} files from {}",
+        "{TASKS} tasks take turns at {} files from {}: each prints the most frequent words of one",
         files.len(),
         dir.display()
     ));

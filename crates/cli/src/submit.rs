@@ -158,6 +158,7 @@ pub(crate) fn working_dir() -> Result<PathBuf, Error> {
 pub(crate) fn delivery_dir(given: Option<&Path>) -> Result<String, Error> {
     let dir = match given {
         Some(dir) => {
+            utf8(dir.to_owned())?;
             filch_disk::links::real(dir).and_then(|_| std::fs::create_dir_all(dir)).map_err(
                 |e| {
                     Error::usage(

@@ -1,7 +1,7 @@
 //! Reports invalid command lines: messages of clap with additional hints, as text or as JSON.
 
 use std::ffi::OsString;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::CommandFactory;
@@ -107,7 +107,15 @@ fn one_line(text: &str) -> String {
 
 /// Parses a path. Shells do not replace the `~` in `--option=~/path`.
 pub(crate) fn path(text: &str) -> Result<PathBuf, &'static str> {
-    filch_node::config::at_home(Path::new(text))
+    filch_node::config::at_home(&filch_types::text::to_path(text))
+}
+
+/// Parses a path in which `~` is a letter like any other. Like [`path`], it gets back the bytes that are no UTF-8.
+pub(crate) fn plain_path(text: &str) -> Result<PathBuf, &'static str> {
+    match text {
+        "" => Err("the name is empty"),
+        _ => Ok(filch_types::text::to_path(text).into_owned()),
+    }
 }
 
 pub(crate) fn time(text: &str) -> Result<Duration, String> {

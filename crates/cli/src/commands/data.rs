@@ -54,6 +54,7 @@ enum What {
     /// Add a file or directory, or its next version
     Put {
         /// The file or directory
+        #[arg(value_parser = crate::usage::plain_path)]
         path: PathBuf,
         /// Its name in the cluster [default: that of the file]
         #[arg(long)]
@@ -74,6 +75,7 @@ enum What {
         /// The name, as in hg38, or a version of it, as in hg38@1
         name: String,
         /// The directory [default: the working directory]
+        #[arg(value_parser = crate::usage::plain_path)]
         dir: Option<PathBuf>,
         /// Replace an existing file
         #[arg(long)]

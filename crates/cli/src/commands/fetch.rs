@@ -30,6 +30,7 @@ pub(crate) struct FetchArgs {
     /// Id of the job, or its first 4 or more digits
     job: String,
     /// Directory for the files [default: the working directory, or the job's own one if that is below it]
+    #[arg(value_parser = crate::usage::plain_path)]
     dir: Option<PathBuf>,
     /// Write the files that exist now; do not wait for the job to end
     #[arg(long)]

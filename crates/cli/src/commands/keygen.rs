@@ -21,10 +21,10 @@ Examples:
   scp cluster.key other: && filch up --lan --cluster-key cluster.key")]
 pub(crate) struct KeygenArgs {
     /// Write the key to this new file, readable only by you [default: stdout]
-    #[arg(value_name = "FILE", conflicts_with = "output")]
+    #[arg(value_name = "FILE", conflicts_with = "output", value_parser = crate::usage::plain_path)]
     file: Option<PathBuf>,
     /// Same as FILE
-    #[arg(short, long, value_name = "FILE")]
+    #[arg(short, long, value_name = "FILE", value_parser = crate::usage::plain_path)]
     output: Option<PathBuf>,
 }
 

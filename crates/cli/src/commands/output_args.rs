@@ -1,8 +1,6 @@
 //! Options of `map` for what it prints and keeps of the results.
 
-use std::ffi::{OsStr, OsString};
 use std::ops::Deref;
-use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 
 use clap::Args;
@@ -76,14 +74,11 @@ pub(super) struct LogFile {
     adds: bool,
 }
 
-impl From<OsString> for LogFile {
-    fn from(value: OsString) -> Self {
-        match value.as_encoded_bytes().strip_prefix(b"+") {
-            Some(path) if !path.is_empty() => {
-                Self { path: OsStr::from_bytes(path).into(), adds: true }
-            }
-            _ => Self { path: value.into(), adds: false },
-        }
+impl From<String> for LogFile {
+    fn from(value: String) -> Self {
+        let added_to = value.strip_prefix('+').filter(|path| !path.is_empty());
+        let path = filch_types::text::to_path(added_to.unwrap_or(&value)).into_owned();
+        Self { path, adds: added_to.is_some() }
     }
 }
 

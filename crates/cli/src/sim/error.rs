@@ -90,11 +90,10 @@ pub(super) fn directory(path: &Path) -> Result<(), Error> {
 /// Checks the name of an output file. `-` usually means stdout, but that is for the results.
 pub(super) fn out(name: &str) -> Result<PathBuf, String> {
     match name {
-        "" => Err("the name is empty".into()),
         "-" => {
             Err("stdout is for the results: give the name of a file (`./-` for a file with the name `-`)"
                 .into())
         }
-        name => Ok(name.into()),
+        name => Ok(crate::usage::plain_path(name)?),
     }
 }

@@ -32,7 +32,7 @@ Exit codes: 0 as expected, 1 not as expected, 2 invalid file, 130 ended by
 Ctrl-C")]
 pub(super) struct RunArgs {
     /// Scenario files
-    #[arg(required = true, value_name = "FILE")]
+    #[arg(required = true, value_name = "FILE", value_parser = crate::usage::plain_path)]
     files: Vec<PathBuf>,
     /// Seed of all random numbers [default: from the file, or 0]
     #[arg(long, value_name = "N", allow_negative_numbers = true)]
