@@ -492,7 +492,7 @@ class Mistakes(unittest.TestCase):
         trace = str(caught.exception.__cause__)
         self.assertNotIn("filch_worker.py", trace, "only the function's own lines")
         if sys.version_info >= (3, 11):
-            self.assertIn('pass filch.File("photo.jpg")', trace)
+            self.assertIn('to read "photo.jpg", pass it as a filch.File', trace)
 
     def test_a_time_limit_and_a_crash(self):
         with self.assertRaises(filch.TaskTimeout):

@@ -1854,6 +1854,68 @@ class Meaning(unittest.TestCase):
         self.assertEqual([name for name, *_ in said], [f"filch: {name}()" for name in "some all exists walk listed is_dir found read far".split()])
         self.assertIn("'data/*.csv', which is not there: functions run in a directory of their own. Pass filch.File('data')", said[0][1])
 
+    def test_a_call_that_the_private_node_cannot_run_ends(self):
+        done = self.run_program(
+            """
+            import filch
+            app = filch.Filch()
+            unheard, asked = app.task(on="nowhere")(abs).delay(-1), app.task(gpus=99)(len).delay("")
+            for call in app.task(abs).delay(asked), asked:
+                try: call.get()
+                except filch.NodeError as error: print("`filch up`" in str(error))
+            """
+        )
+        self.assertEqual((done.stdout, done.returncode), ("True\nTrue\n", 0), done.stderr)
+
+    def test_who_writes_into_a_given_file_is_told(self):
+        done = self.run_program(
+            """
+            import functools, os, pathlib
+            from filch import Executor, File
+            def reads(folder): return len(os.listdir(folder))
+            def returns(folder): pathlib.Path(folder, "kept").write_text("x"); return File(folder)
+            def fails(folder): pathlib.Path(folder, "half").write_text("x"); raise ValueError
+            def writes(name, folder): pathlib.Path(folder, name).write_text("x")
+            with Executor(1) as pool:
+                for one in returns, fails, reads, functools.partial(writes, "lost"):
+                    pool.submit(one, File(pathlib.Path(__file__).with_name("out"))).exception()
+            """,
+            **{"out/old.txt": "1"},
+        )
+        self.assertEqual(done.stderr, "filch: writes() has written to 'out/lost' in its copy of a File: your program does not see that. Return the File\n")
+
+    def test_advice_fits_what_is_missing(self):
+        self.check(
+            """
+            import importlib, os, subprocess
+            from filch import Executor
+            class Table:
+                def __getitem__(self, name): raise KeyError(name)
+            with Executor(1) as pool:
+                said = lambda *call: (lambda error: str(error.__cause__) + str(getattr(error, "__notes__", "")))(pool.submit(*call).exception())
+                has_notes = hasattr(Exception, "add_note")
+                print(("on its PATH" in said(subprocess.run, ["no-such-tool"])) == has_notes)
+                print(("if the machine of your program has it" in said(open, "/no/such/file")) == has_notes)
+                print("env=" not in said(Table().__getitem__, "PATH"))
+                print("this folder of yours" in said(lambda name: importlib.import_module(name[::-1]), "eno.sledom"))
+            """,
+            "True\n" * 4,
+            **{"models/one.py": ""},
+        )
+
+    def test_calls_that_draw_nothing_do_not_shift_the_numbers_of_later_ones(self):
+        text = """
+            import random
+            from filch import Executor
+            class Own: pass
+            def draw(_): return random.random()
+            random.seed(42)
+            with Executor() as pool:
+                list(pool.map(bool, [Own(), *range(99)], chunksize=%d))
+                print(*pool.map(draw, range(3)))
+            """
+        self.check(text % 5, self.run_program(text % 50).stdout)
+
     def test_files_above_are_named(self):
         done = self.run_program(
             "import os, sys; os.chdir(os.path.dirname(__file__) + '/src'); os.execv(sys.executable, [sys.executable, 'run.py'])",
@@ -1998,7 +2060,7 @@ class Meaning(unittest.TestCase):
             done = self.run_program(text % "conf.modules, conf.count, listed, below", **files, **{"shop/conf.py": conf})
             self.assertEqual(done.stdout, "[['__init__', 'conf'], 0, [], []]\n", done.stderr)
             said = [(line.split()[1], line.partition("Pass ")[2]) for line in done.stderr.splitlines()]
-            self.assertEqual(said, [(name, "filch.File('data') to send it along") for name in ("count()", "listed()", "below()")])
+            self.assertEqual(said, [(name, "filch.File('data') to send it along; what they write there comes back only if they return it") for name in ("count()", "listed()", "below()")])
         with self.subTest("Python looks for the lines of a traceback"):
             conf = "import traceback\ndef trace(): return bool(traceback.format_stack())"
             done = self.run_program(text % "conf.trace,", **files, **{"shop/conf.py": conf})

@@ -163,7 +163,8 @@ class Executor(futures.Executor):
 
         def send(chunk: list[tuple], has_more: bool = False) -> futures.Future:
             made = _worker.called(_name(fn), chunk[0][own:]) + (f" or one of the next {len(chunk) - 1}" if len(chunk) > 1 else "")
-            return self._send(known, made, lambda: _pack.chunk(chunk, how, _name(fn), own, known.uses.draws), has_more)
+            way = how | _worker.RAISES * (len(chunk) == 1)  # No other result is lost then, and the node knows of the failure.
+            return self._send(known, made, lambda: _pack.chunk(chunk, way, _name(fn), own, known.uses.draws), has_more)
 
         if buffersize is not None:
             chunks = _chunked(calls, chunksize or 1)

@@ -85,6 +85,6 @@ def _crash(cause: str) -> str:
 def _hint(error: BaseException, trace: str) -> str:
     """Says what to do about a variable that only this program's environment has."""
     name = error.args[0] if isinstance(error, KeyError) and error.args else None
-    if not isinstance(name, str) or name not in os.environ or "__getitem__" not in trace or f"env={{{name!r}" in trace:
+    if not isinstance(name, str) or name not in os.environ or not re.search(r'(<frozen os>|/os\.py)", line \d+, in __getitem__', trace) or f"env={{{name!r}" in trace:
         return ""
     return f"\nfilch: the node does not have the environment of this program: add env={{{name!r}: os.environ[{name!r}]}} to the task"

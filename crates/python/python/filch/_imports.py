@@ -115,6 +115,8 @@ def advice(module: str) -> str:
     if module in sys.stdlib_module_names:
         return "the Python of that machine was installed without this module of the standard library"
     here = PathFinder.find_spec(module)
+    if here and not here.origin and any(map(_is_own_directory, here.submodule_search_locations or ())) and module not in packages_distributions():
+        return f"this folder of yours has not travelled: import the modules that you need of `{module}` at the top of your program"
     if here and here.origin and is_own(here.origin):
         if here.origin.endswith(".so") and module in sys.modules:
             return "this compiled module of yours is too large to travel, or needs libraries from beside it: install it as a package"

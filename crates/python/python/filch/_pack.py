@@ -123,33 +123,32 @@ def _unimported(count: int) -> dict[str, list[pathlib.Path]]:
     return found
 
 
-#: How many calls got a number.
-_numbered = 0
+#: The next number for a call, by whether it is steady: the others are as many as measured times have it, and must not shift the steady ones.
+_numbers = {True: 0, False: 2**61}
 _lock = threading.Lock()
 os.register_at_fork(after_in_child=_lock._at_fork_reinit)  # type: ignore[attr-defined]
 
 
-def _number(calls: int) -> int:
+def _number(calls: int, steady: bool) -> int:
     """Returns the number of the first of some calls that are made now."""
-    global _numbered
     with _lock:
         if "filch_worker" in sys.modules:  # Other workers count, too.
             _main.next_call += calls
             return _main.next_call - calls
-        _numbered += calls
-        return _numbered - calls
+        _numbers[steady] += calls
+        return _numbers[steady] - calls
 
 
-def _calls(value: Callable[[Any], Any], calls: int, own: bool, draws: bool) -> list[Any]:
+def _calls(value: Callable[[Any], Any], calls: int, own: bool, draws: bool, is_batch: bool = False) -> list[Any]:
     """Packs calls as `_worker.pack` does; `value` makes them from their number, which may be `None`. Arguments can have code: what the user's program
-    and modules define, and methods, which pickle as `getattr`. That needs cloudpickle, and a `Number`."""
-    number = _number(calls) if own or draws else None
+    and modules define, and methods, which pickle as `getattr`. That needs cloudpickle, and a `Number`. `is_batch`: of joblib."""
+    number = _number(calls, not is_batch) if own or draws else None
     if not own:
         with contextlib.suppress(Exception):
             packed = _pack(value(number), pickle.dumps)
             if not any(map(packed[0].__contains__, _imports.marks(_imports.count))):
                 return packed
-    number = _number(calls) if number is None else number
+    number = _number(calls, False) if number is None else number
     packed, uses = _settled(lambda uses: _pack(value(Number(number, uses)), functools.partial(_pickler.dumps, uses=uses)))
     luggage = _files.travelling.get()
     if luggage:
@@ -170,7 +169,7 @@ def chunk(calls: list[tuple], how: int, name: str, own: bool = False, draws: boo
 def arguments(args: Sequence[Any], kwargs: dict[str, Any], name: str, own: bool = False, draws: bool = False) -> list[Any]:
     """Packs the arguments of one call in the same way. If that fails, the message names the argument."""
     try:
-        return _calls(lambda number: (tuple(args), kwargs) if number is None else (tuple(args), kwargs, number), 1, own, draws)
+        return _calls(lambda number: (tuple(args), kwargs) if number is None else (tuple(args), kwargs, number), 1, own, draws, own and type(args[0]).__name__ == "BatchedCalls")
     except Exception as error:
         named = [(f"argument {n}" if n else "the function", value) for n, value in enumerate(args, 0 if own else 1)]
         named += [(f"argument {key!r}", value) for key, value in kwargs.items()]

@@ -624,9 +624,10 @@ def seed(generator: Any) -> int:
     """Returns a long number for a generator of random numbers, or a module that has one. It follows from the state in which the program has
     brought it before the first call, so that a program with fixed seeds gets the same numbers each time."""
     if id(generator) not in _seeds:
-        from ._pack import _numbered  # That imports this module.
+        from ._pack import _numbers  # That imports this module.
 
-        if _states.setdefault(hash(pickle.dumps(_main.state(generator), 5)), _numbered) < _numbered:
+        so_far = sum(_numbers.values())
+        if _states.setdefault(hash(pickle.dumps(_main.state(generator), 5)), so_far) < so_far:
             _worker.tell("a generator has the seed of an earlier one, but calls draw new numbers from it: to repeat them in one process, pass each call its seed")
         text = pickle.dumps((_main.state(generator), len(_seeds), _salt), 5)
         _seeds[id(generator)] = generator, int.from_bytes(hashlib.blake2b(text, digest_size=16).digest(), "little")

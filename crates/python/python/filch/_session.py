@@ -681,6 +681,15 @@ class Session:
             self._end(pending.number, "cancelled", None, "", "")
         _in_background(self._cancel_jobs, jobs)
 
+    def refuse(self, job: str, why: str) -> None:
+        """Ends the calls of a job that can never run with a `NodeError`."""
+        own = [pending.number for pending in self.open() if pending.job == job]
+        for number in own:
+            self._end(number, "refused", None, why, "")
+        if not own:  # Tasks have made them.
+            _worker.tell(why)
+        self.native.cancel(job)
+
     def _is_back(self, until: float) -> bool:
         """Whether the node listens by this time, and before another Ctrl-C."""
         with contextlib.suppress(KeyboardInterrupt):

@@ -23,6 +23,8 @@ SLOT = os.path.dirname(os.path.dirname(HOME))
 foreign: tuple = ()
 #: Files beside or above the user's modules, or above the directory of a call, that were opened for writing, and how they were then; `None` once the program has heard of one.
 copies: "dict | None" = {}
+#: Files in the `File`s of the present call that were opened for writing, and how they were then.
+given: dict = {}
 #: Variables of the environment that the user's code has asked for in vain since the last call.
 unset: set = set()
 _variable = type(os.environ).__getitem__
@@ -91,6 +93,8 @@ def wanted(event: str, args: tuple, frame):
         path = os.path.abspath(os.fsdecode(path))
         if copies is not None and len(copies) < MOST and is_lost(path) and not (caller or "").startswith("filch"):
             copies.setdefault(path, stamp(path))
+        if len(given) < MOST and in_given(path) and not (caller or "").startswith("filch"):
+            given.setdefault(path, stamp(path))
         return None
     if event == "open":
         return path
@@ -109,6 +113,19 @@ def is_lost(path: str) -> bool:
         return False
     top = path[len(SLOT) + 1 :].partition(os.sep)[0]
     return path.startswith(HOME + os.sep) and not path.startswith(HOME + "/.") if top == "worker" else not top[1:].isdigit()
+
+
+def in_given(path: str) -> str:
+    """Returns the name of a path from the `File` on that a call has got (`Luggage.place`); nothing for all other paths."""
+    place, _, name = path.partition("/filch-files/")[2].partition(os.sep)
+    return name if place[:1].isdigit() and path.startswith(SLOT + os.sep) and "__pycache__" not in name else ""
+
+
+def changed() -> str:
+    """Says which of the files that the call has got it has written to."""
+    path = next((path for path, before in list(given.items()) if stamp(path) not in (before, [])), None)
+    given.clear()
+    return "has written to %r in its copy of a File: your program does not see that. Return the File" % in_given(path) if path else ""
 
 
 def stamp(path: str):
@@ -155,7 +172,7 @@ def missed(directory: str = "") -> str:
         for path in dict.fromkeys(map(os.fsdecode, paths)):
             found = fitting(path, os.path.abspath(directory), worker.running[1]["near"], worker.running[1]["above"])
             if found and "__pycache__" not in path:
-                text = "has looked for %r, which is not there: functions run in a directory of their own. Pass filch.File(%r) to send it along"
+                text = "has looked for %r, which is not there: functions run in a directory of their own. Pass filch.File(%r) to send it along; what they write there comes back only if they return it"
                 text %= path, found[0]
                 break
     paths.clear()

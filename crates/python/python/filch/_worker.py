@@ -559,14 +559,19 @@ def choose(directory: str) -> None:
 
 def hinted(error: BaseException) -> BaseException:
     """Adds what to do to an error that functions have only on workers."""
+    sought.given.clear()
     if isinstance(error, (FileNotFoundError, NotADirectoryError)) and isinstance(error.filename, str) and hasattr(error, "add_note"):
-        hint = 'functions run in a directory of their own: pass filch.File("%s") as an argument to send the file along'
+        hint = 'functions run in a directory of their own: to read "%s", pass it as a filch.File; to write it, return one'
         top, _, name = error.filename.removeprefix(sought.HOME + os.sep).partition(os.sep)
         if error.filename.startswith(sought.HOME + os.sep) and not top.startswith("."):
             name = name if top in ("modules", "modules.zip") else os.path.relpath(error.filename, sought.MODULES)
             hint = 'workers have copies of your modules, without "%s": to read it, pass it as a filch.File; to write it, return one'
         else:
             name = error.filename
+            if os.sep not in name and [frame for frame, _ in traceback.walk_tb(error.__traceback__)][-1].f_globals.get("__name__") == "subprocess":
+                hint = 'this node has no program "%s" on its PATH: install it, or name its directory with env={"PATH": …}'
+            elif os.path.isabs(name) and not name.startswith(sought.SLOT + os.sep):
+                hint = 'this node has no "%s": if the machine of your program has it, pass it as a filch.File'
         error.add_note(hint % name)
         sought.paths.clear()
     if isinstance(error, (OSError, ImportError)) and NOT_MAPPED in text_of(error) and hasattr(error, "add_note"):
@@ -973,16 +978,16 @@ def call_each(function, given: list, directory: str, dumps, draw) -> tuple:
             if last and type(value) not in PLAIN and not is_fixed(value):  # The next call may change it, or its files.
                 value = sendable(frozen, value)
         except BaseException as error:
-            if how & RAISES:
+            if how & RAISES or isinstance(error, ModuleNotFoundError) and not failure:  # Other machines may have the module.
                 given[:] = args, {}  # For the message.
                 raise
-            value, failure = None, failure or described(hinted(error), dumps, function, args)
+            value, failure = None, failure or logged(described(hinted(error), dumps, function, args))
             took = clock() - began
         spent += took
         if took > INSTANT and index < last:
             names = clear(directory)
             if names and not notes and not failure and not (type(value) is frozen and value.has_files()):
-                notes.append(removed(function, names))
+                notes.append(removed(name_of(function, args), names))
         if not failure:
             results.append(value)
     if how & COPIES and last and spent > TOO_LONG:
@@ -1015,10 +1020,21 @@ def clear(directory: str) -> list:
     return names
 
 
-def removed(function, names: list) -> str:
+def name_of(function, args: tuple) -> str:
+    """Returns the name of the user's function that runs when `function` is called with these arguments."""
+    if getattr(function, "__module__", None) == "filch_main" and getattr(function, "__name__", None) == "apply" and args:
+        function = args[0]
+    if type(function).__name__ == "BatchedCalls" and function.items[0][0] is sys.modules["filch_main"].each_alone:
+        function = function.items[0][1][0][0][0]
+    while isinstance(function, functools.partial):
+        function = function.func
+    return str(getattr(function, "__qualname__", type(function).__name__))
+
+
+def removed(name: str, names: list) -> str:
     """Says that nobody will see these files of a function."""
     text = "%s() has written %r into the directory of its call, which is removed now: return filch.File(%r) to get it"
-    return text % (getattr(function, "__qualname__", type(function).__name__), min(names), min(names))
+    return text % (name, min(names), min(names))
 
 
 def written(directory: str) -> list:
@@ -1026,19 +1042,19 @@ def written(directory: str) -> list:
     return [name for name in os.listdir(directory) if name not in ("filch-files", ".data")]
 
 
-def look_around(directory: str, function, result: bytes) -> bool:
+def look_around(directory: str, function, given, result: bytes) -> bool:
     """Notes if a function has written files that nobody will see, or looked for what has not travelled. Returns whether there is a note."""
-    names, name = written(directory), getattr(function, "__qualname__", type(function).__name__)
-    if names and b"filch._files" not in result:  # Else it returns some.
-        notes.append(removed(function, names))
-    if TEMPORARY and result.find(TEMPORARY, 0, LARGE) >= 0 and b"filch._files" not in result:
-        notes.append("%s() has returned a path in the temporary directory of its worker, which goes with that: return a filch.File" % name)
+    names, changed = written(directory), sought.given and sought.changed()
+    temporary = TEMPORARY and result.find(TEMPORARY, 0, LARGE) >= 0 and "has returned a path in the temporary directory of its worker, which goes with that: return a filch.File"
+    if (names or changed or temporary) and b"filch._files" in result:  # It returns some.
+        names = changed = temporary = None
     if chosen:  # It has not looked in the directory of its call.
         sought.paths.clear()
-    missed = sought.paths and sought.missed(directory)
-    for text in missed, sought.copies and sought.lost(), sought.unset and sought.withheld():
-        if text:
-            notes.append("%s() %s" % (name, text))
+    texts = temporary, changed, sought.paths and sought.missed(directory), sought.copies and sought.lost(), sought.unset and sought.withheld()
+    if names or any(texts):
+        name = name_of(function, given[0][0] if isinstance(given, list) else given[0])
+        notes.extend([removed(name, names)] if names else [])
+        notes.extend("%s() %s" % (name, text) for text in texts if text)
     return bool(notes)
 
 
@@ -1156,7 +1172,7 @@ def serve(tasks, answers, functions, main, memory) -> None:
             parts = pack_result(call(function, given, task["dir"], dumps, draw), dumps)
             if functions.versions:
                 functions.compare()
-            said = noted() if look_around(task["dir"], function, parts[0]) else b""
+            said = noted() if look_around(task["dir"], function, given, parts[0]) else b""
             if len(parts) > 1 or len(said) + len(parts[0]) > LONG:
                 # Only the program takes care of files in memory.
                 short = memory and not os.path.exists(task["call"] + "/nested") and share(parts, memory, "%s-%d" % (task["job"], task["task"]))
