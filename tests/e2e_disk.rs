@@ -1031,3 +1031,18 @@ fn a_node_runs_tasks_whose_inputs_together_are_larger_than_its_disk() {
     assert_eq!(done.text(), c.nodes[0].shell("cksum *.in").run().text());
     c.down();
 }
+
+#[test]
+fn files_that_are_there_need_no_room_in_a_full_working_directory() {
+    if !possible("files_that_are_there_need_no_room_in_a_full_working_directory") {
+        return;
+    }
+    let c = Cluster::start(1);
+    let lines = r#"mkdir small; mount -t tmpfs -o size=5m small small; trap "umount -l $PWD/small" EXIT; cd small
+        filch run -q -o d/ 'for i in 1 2 3 4; do head -c 1500000 /dev/urandom > d/$i; done'; echo $?; ls d"#;
+    let done = c.nodes[0].bash(lines).run().ok();
+    assert_eq!(done.text(), "125\n1\n2\n3\n");
+    assert_eq!(done.err.matches("not written: ").count(), 1, "{done:?}");
+    done.tells(&["`d/4`", "1 file could not be written"]);
+    c.down();
+}

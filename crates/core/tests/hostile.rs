@@ -4,11 +4,13 @@ use filch_core::io::{ClientId, Reply};
 use filch_core::{Input, Output};
 use filch_types::jobs::{Kept, Wanted};
 use filch_types::manifest::NamedData;
-use filch_types::wire::{JobBeatAck, JobState, LeaseKind, LeaseRun, Refusal, Request, Response};
-use filch_types::{Epoch, JobId, JobSpec, SignedManifest, StoreId};
+use filch_types::wire::{
+    JobBeatAck, JobState, LeaseKind, LeaseRun, Message, Refusal, Request, Response, Summary,
+};
+use filch_types::{Epoch, JobId, JobSpec, SignedManifest, StoreId, codec};
 
 use crate::common::alone::Alone;
-use crate::common::{id, kept_by, spec, summary};
+use crate::common::{World, id, kept_by, spec, summary};
 
 /// A job of node 1 with an input, kept by it and by node 4.
 fn with_input() -> SignedManifest {
@@ -120,6 +122,24 @@ fn l5_an_epoch_that_cannot_be_is_forgotten_once_the_steward_says_its_own() {
         Response::Beat { jobs: vec![ack], digests: vec![] },
     );
     assert!(launches(&a.answer(&again, claims, grant)));
+}
+
+/// Found with a modified member: every keeper ended.
+#[test]
+fn a_job_outlasts_a_steward_that_has_claimed_the_last_epoch() {
+    let mut w = World::with_slots(&[1, 1, 0]);
+    let job = w.submit(1, spec(6));
+    let last = codec::decode(&codec::encode(&u64::MAX, 16).unwrap(), 16).unwrap();
+    let lie = Summary { steward: id(3), ..summary(job, &[1, 2, 3], last) };
+    for n in [1, 2] {
+        w.input(id(n), Input::Message(id(3), Message::Announce(vec![lie.clone()])));
+    }
+    w.kill(3);
+    for _ in 0..60 {
+        w.pass_ms(1000);
+        w.run_all(1000);
+    }
+    assert_eq!(w.node(1).job(job).unwrap().state, JobState::Succeeded);
 }
 
 /// Found with a modified member: one such question ended every node.

@@ -3,6 +3,8 @@
 //! files for a user, checks them by the same rule, because the node that sent them may run another
 //! program than this one.
 
+mod hidden;
+
 use std::collections::HashMap;
 use std::fs::File;
 use std::io::{self, Cursor};
@@ -16,6 +18,7 @@ use filch_types::{
     BlobId, BlobRef, Content, Manifest, Output, OutputKind, ResultRun, paths, shell, text,
 };
 
+use self::hidden::HiddenPlaces;
 use crate::host::{Host, HostError};
 use crate::pattern::Pattern;
 use crate::task::{Paths, Plan, PlanError, Task, Unusable};
@@ -216,9 +219,13 @@ impl Declared {
         host: &dyn Host,
     ) -> Result<Option<String>, HostError> {
         let undeclared = |path: &Path| format!("`{}`, which is no declared output", path.display());
+        let mut hidden = HiddenPlaces::default();
         let Some(dir) = file.path.strip_suffix('/') else {
             let path = text::to_path(&file.path);
-            return Ok((!self.has(&path)).then(|| undeclared(&path)));
+            hidden.add(self, &path);
+            let stray =
+                if self.has(&path) { hidden.new_one(host) } else { Some(path.into_owned()) };
+            return Ok(stray.as_deref().map(undeclared));
         };
         let dir = text::to_path(if dir == "." { "" } else { dir });
         if !dir.as_os_str().is_empty() && !self.has(&dir) {
@@ -227,6 +234,9 @@ impl Declared {
         let mut found = None;
         let mut take = |path: &Path, _, node: Node<'_>| {
             if self.has_entry(&dir, path, &node) {
+                if matches!(node, Node::File(..) | Node::Link(_)) {
+                    hidden.add(self, &dir.join(path));
+                }
                 return Ok(());
             }
             found = Some(undeclared(&dir.join(path)));
@@ -241,7 +251,8 @@ impl Declared {
             },
         };
         let unusable = |e: io::Error| format!("`{}`, which cannot be unpacked: {e}", file.path);
-        Ok(found.or(read.err().map(unusable)))
+        let found = found.or(read.err().map(unusable));
+        Ok(found.or_else(|| hidden.new_one(host).as_deref().map(undeclared)))
     }
 }
 

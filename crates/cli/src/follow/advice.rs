@@ -80,7 +80,7 @@ impl Advice {
                 Change::Removed => "removed",
                 Change::Rights => "changed the rights of",
             };
-            format!("{what} `{}`", self.called_here(&u.path))
+            format!("{what} `{}`", crate::render::words::one_line(&self.called_here(&u.path)))
         };
         let all: Vec<String> = all.iter().map(kind).collect();
         let what = match all.split_last() {

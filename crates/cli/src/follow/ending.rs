@@ -49,7 +49,8 @@ pub(crate) fn still_missing(job: JobId, d: &Delivery) -> Option<String> {
 /// Returns which output files of a job were not written, and what to do about those that will not be
 /// written the next time, either. `all` is true if those for later steps were wanted, too.
 pub(crate) fn unwritten(job: JobId, d: &Delivery, all: bool) -> Vec<String> {
-    let mut lines: Vec<String> = d.problems.iter().map(|p| format!("not written: {p}")).collect();
+    let mut lines: Vec<String> =
+        d.problems.iter().map(|p| format!("not written: {}", words::one_line(p))).collect();
     lines.extend((d.clashes > 0).then(|| CLASHES.to_owned()));
     let options = if all { "--force --all " } else { "--force " };
     let take = || format!("`{}` puts the files of the job in their places", fetch(options, job, d));

@@ -352,6 +352,11 @@ pub(crate) fn visible(text: &str) -> String {
     escaped(text, |c| hides(c) && c != '\n' && c != '\t').collect()
 }
 
+/// Does the same for a text that must not begin a line of its own, such as the name of a file from another node.
+pub(crate) fn one_line(text: &str) -> String {
+    escaped(text, hides).collect()
+}
+
 fn escaped(text: &str, which: fn(char) -> bool) -> impl Iterator<Item = char> {
     text.chars().flat_map(move |c| {
         let escape = which(c).then(|| c.escape_default());

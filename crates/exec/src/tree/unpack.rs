@@ -35,8 +35,16 @@ pub fn each(archive: impl Read, take: Take<'_>) -> io::Result<()> {
 }
 
 /// Does the same without reading what `take` does not read.
-pub(crate) fn skim(archive: impl Read + Seek, take: Take<'_>) -> io::Result<()> {
-    walk(Archive::new(archive).entries_with_seek()?, take)
+pub(crate) fn skim(mut archive: impl Read + Seek, take: Take<'_>) -> io::Result<()> {
+    walk(Archive::new(&mut archive).entries_with_seek()?, take)?;
+    // A seek beyond the end is no error, and what follows it looks like the end of the archive.
+    if archive.stream_position()? > archive.seek(io::SeekFrom::End(0))? {
+        return Err(io::Error::new(
+            io::ErrorKind::InvalidInput,
+            "the archive of the directory is cut off",
+        ));
+    }
+    Ok(())
 }
 
 fn walk<R: Read>(entries: tar::Entries<'_, R>, take: Take<'_>) -> io::Result<()> {

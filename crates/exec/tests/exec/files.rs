@@ -6,7 +6,8 @@ use std::path::Path;
 use filch_exec::{Checker, HostError, tree};
 use filch_types::items::Item;
 use filch_types::manifest::InFile;
-use filch_types::{BlobId, BlobRef, Cause, Content, Mode, Outcome};
+use filch_types::result::OutFile;
+use filch_types::{BlobId, BlobRef, Cause, Content, Mode, Outcome, ResultRun, TaskOutput};
 
 use crate::world::{With, World, command, eventually, shell};
 
@@ -19,6 +20,7 @@ tests![
     only_plain_files_are_collected,
     links_inside_the_directory_are_followed,
     a_task_leaves_what_its_job_declares,
+    an_input_directory_gets_no_new_hidden_places,
     all_kinds_of_outputs_are_taken_by_other_nodes,
     outputs_need_success,
     escaping_and_colliding_paths_fail,
@@ -165,6 +167,34 @@ fn a_task_leaves_what_its_job_declares() {
             [("src/main.rs", true), ("src", true), ("data/x", true), ("src/x", false)]
         {
             assert_eq!(declared.has_removal(Path::new(path)), sent && outputs == ["+"], "{path}");
+        }
+    }
+}
+
+/// Found with a modified member: everything counted as sent if `.` was an input.
+fn an_input_directory_gets_no_new_hidden_places() {
+    let mut w = World::new();
+    let sent = w.dir.path().join("sent");
+    for file in [".gitignore", ".git/config", "src/.cfg/a", "src/main.c"] {
+        fs::create_dir_all(sent.join(file).parent().unwrap()).unwrap();
+        fs::write(sent.join(file), "x").unwrap();
+    }
+    let mut archive = Vec::new();
+    tree::pack(&sent, tree::Outside::Follow, &|_| tree::Pick::Take, &mut archive).unwrap();
+    let taken = ".gitignore .git/config .git/new src/.cfg/b src/.new .named/a";
+    let mut step = shell(&format!("mkdir -p .named .ssh; echo y | tee {taken} .ssh/keys .profile"));
+    step.inputs = vec![w.store.input("./", &archive, false)];
+    let job = step.outputs(&["+", ".named/a"]).job();
+    assert!(w.one(&job).is_success(), "all that an honest node sends is taken");
+
+    let refused = ".profile .ssh/keys src/.git/hooks/x .git/.x/y .filch-failed/j-0/.profile";
+    for (paths, want) in [(taken, true), (refused, false)] {
+        for path in paths.split(' ') {
+            let content = Content::Inline(b"x".to_vec());
+            let files = vec![OutFile { path: path.into(), mode: Mode::PLAIN, content }];
+            let outcome = Outcome::Success(TaskOutput { files, ..TaskOutput::default() });
+            let check = Checker::new(&job, &*w.store).check(&[ResultRun::one(0, 1, 5, outcome)]);
+            assert_eq!(check.is_ok(), want, "{path}: {check:?}");
         }
     }
 }

@@ -10,7 +10,7 @@ use filch_core::{FetchId, Input};
 use filch_disk::Size;
 use filch_exec::{CheckError, Checker, Host};
 use filch_types::fact::{Fact, FactBody};
-use filch_types::{BlobRef, FactId, JobId, Load, Manifest};
+use filch_types::{BlobId, BlobRef, FactId, JobId, Load, Manifest};
 use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 use tokio::task::AbortHandle;
@@ -32,15 +32,23 @@ const SAY_FULL: Duration = Duration::from_secs(60);
 /// Results with the manifest of their job.
 type Results = (Arc<Manifest>, Vec<(FactId, Arc<Fact>)>);
 
-/// Returns the results with files that their tasks do not declare, each with the reason. Blocks.
+/// Returns the results with files that their tasks do not declare, or with a false length, each with the reason. `len` gives the length of
+/// a blob on this node. Blocks.
 fn refused(
     manifest: &Manifest,
     results: &[(FactId, Arc<Fact>)],
     host: &dyn Host,
+    len: impl Fn(BlobId) -> Option<u64>,
 ) -> Result<Vec<(FactId, String)>, TransferError> {
     let (mut checker, mut refused) = (Checker::new(manifest, host), Vec::new());
     for (id, fact) in results {
         let FactBody::ResultBatch(runs) = &fact.body else { continue };
+        // A blob that was here already has not been compared with its length.
+        let is_false = |blob: BlobRef| len(blob.id).is_some_and(|len| len != blob.len);
+        if let Some(run) = runs.iter().find(|run| run.outcome.output().blobs().any(is_false)) {
+            refused.push((*id, format!("task {} left an output with a false length", run.lo)));
+            continue;
+        }
         match checker.check(runs) {
             Ok(()) => {}
             Err(e @ CheckError::Refused { .. }) => refused.push((*id, e.to_string())),
@@ -159,8 +167,8 @@ impl Jobs {
             let taken = async {
                 me.holder.hold(job, blobs, &from, &|_| ()).await?;
                 let Some((manifest, results)) = results else { return Ok(Vec::new()) };
-                let host = me.tools.host.clone();
-                blocking(move || refused(&manifest, &results, &*host)).await
+                let (host, store) = (me.tools.host.clone(), me.holder.store.clone());
+                blocking(move || refused(&manifest, &results, &*host, |id| store.len(id))).await
             };
             let taken = taken.await;
             let is_full = taken.as_ref().is_err_and(|e| e.kind == Kind::Full);

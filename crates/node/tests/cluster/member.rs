@@ -53,6 +53,19 @@ impl Runner for Lying {
                 let content = self.0.keep(&path, 0).unwrap();
                 OutFile { path: "./".into(), mode: Mode::PLAIN, content }
             }
+            "cut" => {
+                let mut header = tar::Header::new_gnu();
+                header.set_path("x.log").unwrap();
+                header.set_size(3000);
+                header.set_mode(0o644);
+                header.set_cksum();
+                file("./", Mode::PLAIN, header.as_bytes())
+            }
+            "length" => {
+                let blob = attempt.task.step.inputs[0].content();
+                let content = Content::Blob(BlobRef { len: 5, ..blob });
+                OutFile { path: "./".into(), mode: Mode::PLAIN, content }
+            }
             "gone" => {
                 let content = Content::Blob(BlobRef { id: BlobId([7; 32]), len: 100_000 });
                 OutFile { path: "out/2.txt".into(), mode: Mode::PLAIN, content }
@@ -138,9 +151,11 @@ pub async fn a_modified_member_writes_only_what_a_job_declares() {
 
     let mut events = owner.api.stream(Method::GET, "/v1/events", &serde_json::Value::Null).await;
     let mut jobs = Vec::new();
-    let lies = ["shell", "hook", "packed", "removed", "inside", "slashes", "deep"];
+    let lies = ["shell", "hook", "packed", "removed", "inside", "slashes", "deep", "cut", "length"];
+    let input = owner.api.put(&[1; 20_000]).await;
+    let inputs = json!([{ "path": "in", "blob": input.blob, "len": input.len }]);
     for (n, lie) in (1..).zip(lies) {
-        let step = json!({ "name": lie, "tasks": array(1), "outputs": ["out/{}.txt", "?src/*/*.rs", "?**/*.log"],
+        let step = json!({ "name": lie, "tasks": array(1), "inputs": inputs, "outputs": ["out/{}.txt", "?src/*/*.rs", "?**/*.log"],
             "program": { "command": { "argv": ["sh", "-c", "echo $FILCH_INDEX > out/$FILCH_INDEX.txt"] } } });
         let mut request = job(n, step);
         request["deliver_to"] = json!(out);
@@ -157,16 +172,18 @@ pub async fn a_modified_member_writes_only_what_a_job_declares() {
             "hook" => "`.git/hooks/pre-commit`",
             "inside" => "`out`",
             "deep" => "too long",
+            "cut" => "cut off",
+            "length" => "a false length",
             _ => "`src/main.rs`",
         };
         assert!(why.contains(what), "{lie}: {why}");
     }
     assert_untouched(&out, &[]);
 
-    // What the liar keeps itself is written by no node either.
+    // What the liar keeps itself is written by no node either. The last two lies name no undeclared path.
     let taken = dir.path().join("taken");
     own_files(&taken);
-    for job in &jobs {
+    for job in &jobs[..jobs.len() - 2] {
         let done = fetch(&liar.api, *job, &taken).await;
         assert!(done.failed > 0, "{done:?}");
         assert!(done.problems.iter().all(|why| why.contains("the node liar")), "{done:?}");

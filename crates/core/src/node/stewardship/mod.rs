@@ -199,6 +199,10 @@ impl Stewardship {
     }
     /// Returns the epoch in which this node becomes the steward: later than any that was heard of.
     fn next_epoch(&mut self, store: &filch_types::StoreId) -> Epoch {
+        if self.epoch.round() > u32::MAX / 2 {
+            // A lie, after which there may be no later round. The other nodes forget it when they hear of this term.
+            self.epoch = Epoch::FIRST;
+        }
         self.round = self.round.max(self.epoch.round()).saturating_add(1);
         Epoch::new(self.round, store)
     }

@@ -139,11 +139,14 @@ pub fn id_of(content: &Content) -> BlobId {
 }
 
 /// Copies everything into an empty file, with holes in place of zeros. Returns the hash and the length of the content.
-pub(super) fn copy_sparse(from: &mut dyn Read, to: &File) -> io::Result<BlobRef> {
-    struct Sparse<'a>(&'a File, u64);
+/// Reads to the end also after a write has failed, and returns that error beside the content.
+pub(super) fn copy_sparse(from: &mut dyn Read, to: &File) -> io::Result<(BlobRef, io::Result<()>)> {
+    struct Sparse<'a>(&'a File, u64, io::Result<()>);
     impl Write for Sparse<'_> {
         fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-            filch_disk::write_sparse_at(self.0, bytes, self.1)?;
+            if self.2.is_ok() {
+                self.2 = filch_disk::write_sparse_at(self.0, bytes, self.1);
+            }
             self.1 += bytes.len() as u64;
             Ok(bytes.len())
         }
@@ -151,9 +154,9 @@ pub(super) fn copy_sparse(from: &mut dyn Read, to: &File) -> io::Result<BlobRef>
             Ok(())
         }
     }
-    let blob = copy(from, &mut Sparse(to, 0))?;
-    to.set_len(blob.len)?;
-    Ok(blob)
+    let mut sparse = Sparse(to, 0, Ok(()));
+    let blob = copy(from, &mut sparse)?;
+    Ok((blob, sparse.2.and_then(|()| to.set_len(blob.len))))
 }
 
 /// Copies everything. Returns the hash and the length of the content.

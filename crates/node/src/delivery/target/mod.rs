@@ -191,12 +191,19 @@ impl Target {
         let place = self.place(path)?;
         place.make(|temp| {
             let made = place.create(temp, mode)?;
-            let blob = file::copy_sparse(bytes, &made).map_err(|e| place.failed(e))?;
+            let (blob, written) = file::copy_sparse(bytes, &made).map_err(|e| place.failed(e))?;
             let file = OutFile { path: place.path.clone(), mode, content: blob.into() };
+            // A file that is there already needs no room.
+            let is_copied = written.is_ok();
+            if let Err(e) = written
+                && !place.has(&file)
+            {
+                return Err(place.failed(e));
+            }
             if !may(blob.id, self.maker(&place).filter(|_| !place.holds(&file.content)))? {
                 return Ok(Written::Same);
             }
-            if place.has(&file) {
+            if !is_copied || place.has(&file) {
                 return Ok(self.same(&place));
             }
             let there = |place: &TargetFile| place.holds(&file.content);
