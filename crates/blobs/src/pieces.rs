@@ -254,7 +254,7 @@ impl Pieces {
     fn stopped(&self, store: &Inner, e: Stop) -> ReadError {
         match e {
             Stop::Io(e) if e.kind() != io::ErrorKind::UnexpectedEof => {
-                ReadError::io(&store.layout.file(self.id), e)
+                store.failed_read(self.id, &self.entry, &store.layout.file(self.id), e)
             }
             Stop::Io(_) | Stop::Data | Stop::Outboard => store.damaged(self.id, &self.entry),
         }
@@ -319,7 +319,7 @@ impl Inner {
             }
             Ok(_) => Err(self.damaged(id, entry)),
             Err(e) if e.kind() == io::ErrorKind::UnexpectedEof => Err(self.damaged(id, entry)),
-            Err(e) => Err(io(e)),
+            Err(e) => Err(self.failed_read(id, entry, &temp.path, e)),
         }
     }
 }

@@ -10,6 +10,7 @@ use filch_types::{BlobId, BlobRef};
 
 use crate::PIECE;
 use crate::error::ReadError;
+use crate::layout::{Temp, create_new};
 use crate::parallel::{Span, hash_large};
 use crate::pieces::{AtStart, Bytes, Pieces, WalkStep};
 use crate::state::{Entry, Place};
@@ -33,7 +34,7 @@ impl BlobStore {
         let (file, at) = data.file().ok_or(ReadError::Missing(id))?;
         let mut bytes = Vec::with_capacity(usize::try_from(entry.len).unwrap_or(0));
         let read = AtStart { file, at }.take(entry.len).read_to_end(&mut bytes);
-        read.map_err(|e| ReadError::io(&self.inner.layout.file(id), e))?;
+        read.map_err(|e| self.inner.failed_read(id, &entry, &self.inner.layout.file(id), e))?;
         match () {
             () if BlobId::of(&bytes) == id => Ok(bytes),
             () if self.inner.has_moved(id, &data) => self.read(id, max),
@@ -92,10 +93,11 @@ impl BlobStore {
                 let source = self.inner.open_bytes(id, &entry)?;
                 let file = create(dest, mode)?;
                 let found = self.inner.copy_out(&source, entry.len, &file);
-                if found.map_err(|e| abandon(dest, e))? == Some(id) {
+                if found.as_ref().is_ok_and(|found| *found == Some(id)) {
                     return Ok(file);
                 }
                 let _ = std::fs::remove_file(dest);
+                found.map_err(|e| self.inner.failed_read(id, &entry, dest, e))?;
                 if self.inner.has_moved(id, &source) {
                     return self.place(id, dest, mode);
                 }
@@ -150,7 +152,8 @@ fn abandon(dest: &Path, e: io::Error) -> ReadError {
 impl Inner {
     /// Checks the file of a large blob, unless it is trusted.
     fn check_file(&self, id: BlobId, entry: &Entry) -> Result<(), ReadError> {
-        let (file, io) = (self.open_file(id, entry)?, |e| ReadError::io(&self.layout.file(id), e));
+        let file = self.open_file(id, entry)?;
+        let io = |e| self.failed_read(id, entry, &self.layout.file(id), e);
         let before = file.metadata().map_err(io)?;
         if !self.state().is_trusted(id, &before) {
             if hash(&file).map_err(io)? != (BlobRef { id, len: entry.len }) {
@@ -166,16 +169,38 @@ impl Inner {
         let Some(entry) = self.locate(id).filter(|_| !self.state().lent.contains_key(&id)) else {
             return;
         };
-        let checked = match entry.place {
+        let _ = match entry.place {
             Place::File => self.check_file(id, &entry),
             Place::Segment { .. } => self.read_small(id, &entry).map(drop),
         };
-        // Bytes that the disk does not give back are no better.
-        if let Err(ReadError::Io { source, .. }) = checked
-            && source.raw_os_error() == Some(rustix::io::Errno::IO.raw_os_error())
-        {
-            self.damaged(id, &entry);
+    }
+
+    /// Returns the error for a read of a blob that has failed at `path`. A bad sector is damage, as is rot on a file system with checksums: both
+    /// give `EIO`. So does a disk that is away for a moment, so the blob is dropped only if a second read fails while a file can be made.
+    pub(crate) fn failed_read(
+        &self,
+        id: BlobId,
+        entry: &Entry,
+        path: &Path,
+        e: io::Error,
+    ) -> ReadError {
+        let is_eio = |e: &io::Error| e.raw_os_error() == Some(rustix::io::Errno::IO.raw_os_error());
+        let skim =
+            |file: &File, at| io::copy(&mut AtStart { file, at }.take(entry.len), &mut io::sink());
+        let again = || match entry.place {
+            Place::Segment { segment, offset } => {
+                skim(&File::open(self.layout.segment(segment))?, offset)
+            }
+            Place::File => skim(&self.layout.open(id)?, 0),
+        };
+        let disk_works = || {
+            let temp = Temp { path: self.layout.temp() };
+            create_new(&temp.path).and_then(|file| file.sync_all()).is_ok()
+        };
+        if is_eio(&e) && again().is_err_and(|e| is_eio(&e)) && disk_works() {
+            return self.damaged(id, entry);
         }
+        ReadError::io(path, e)
     }
 
     /// Copies a blob of `len` bytes to `dest`, and returns the hash of what is there. `None` if there were not as

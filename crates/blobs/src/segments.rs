@@ -194,7 +194,7 @@ impl Inner {
                     _ => Err(self.damaged(id, entry)),
                 }
             }
-            Err(e) => Err(ReadError::io(&path, e)),
+            Err(e) => Err(self.failed_read(id, entry, &path, e)),
         }
     }
 }

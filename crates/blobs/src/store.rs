@@ -275,7 +275,7 @@ impl Inner {
         let mut state = self.state();
         let same = |e: &Entry| (e.place, e.len) == (entry.place, entry.len);
         if self.locate_in(&state, id).as_ref().is_some_and(same) {
-            tracing::warn!(blob = %id, len = entry.len, "a blob does not match its name and is dropped");
+            tracing::warn!(blob = %id, len = entry.len, "a blob is damaged and is dropped");
             state.subtract(id, entry);
             self.unlink(&mut state, id, entry);
         }

@@ -39,6 +39,24 @@ fn accesses() -> [Access; 4] {
 }
 
 #[test]
+fn a_bad_sector_is_damage() {
+    for len in [5000, LARGE] {
+        for (name, access) in accesses() {
+            let f = Fixture::new();
+            let id = f.store.put_bytes(&bytes(1, len)).expect("put").id;
+            f.store.sync(&[id]).expect("sync");
+            let path = if len == LARGE { f.large(id) } else { f.segments()[0].clone() };
+            // Its first bytes give `EIO`.
+            std::fs::remove_file(&path).expect("remove");
+            std::os::unix::fs::symlink("/proc/self/mem", &path).expect("link");
+            let error = access(&f.store, id, f.dir.path());
+            assert!(matches!(error, Some(ReadError::Damaged(_))), "{name}, {len}: {error:?}");
+            assert!(!f.store.has(id));
+        }
+    }
+}
+
+#[test]
 fn a_flipped_byte_is_found_by_every_way_to_read_and_the_blob_can_come_again() {
     for len in [5000, LARGE] {
         for (name, access) in accesses() {
