@@ -49,6 +49,8 @@ pub struct Declared {
     here: PathBuf,
     /// The top, and directories in the paths that the command names. Outside of `here`, only these get new files.
     beside: Vec<PathBuf>,
+    /// Paths of all outputs as they are written. Their directories are there when the task starts.
+    prepared: Vec<PathBuf>,
 }
 
 impl Declared {
@@ -67,7 +69,8 @@ impl Declared {
         let protected = protected
             .map(|f| text::to_path(f.path.trim_start_matches("./")).into_owned())
             .collect();
-        let mut all = Self { here, protected, ..Self::default() };
+        let prepared = paths.outputs.iter().map(|path| text::to_path(path).into_owned()).collect();
+        let mut all = Self { here, protected, prepared, ..Self::default() };
         for (output, path) in outputs.iter().zip(&paths.outputs) {
             if output.is_changes() {
                 // Named data do not come from the submitter's directory, so they never go there.

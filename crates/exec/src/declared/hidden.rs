@@ -23,7 +23,7 @@ impl HiddenPlaces {
         let has_hidden_name = |p: &&Path| p.file_name().is_some_and(|n| is_hidden(n.as_ref()));
         let mut above = file.ancestors().skip(usize::from(!file.parent().is_some_and(is_top)));
         let Some(place) = above.find(has_hidden_name) else { return };
-        let mut named = declared.changes.iter().flatten().chain(&declared.paths);
+        let mut named = declared.changes.iter().flatten().chain(&declared.prepared);
         if declared.names(file)
             || place == Path::new(DATA_DIR)
             || named.any(|p| p.starts_with(place))

@@ -181,10 +181,10 @@ fn an_input_directory_gets_no_new_hidden_places() {
     }
     let mut archive = Vec::new();
     tree::pack(&sent, tree::Outside::Follow, &|_| tree::Pick::Take, &mut archive).unwrap();
-    let taken = ".gitignore .git/config .git/new src/.cfg/b src/.new .named/a";
+    let taken = ".gitignore .git/config .git/new src/.cfg/b src/.new .named/a .plots/other";
     let mut step = shell(&format!("mkdir -p .named .ssh; echo y | tee {taken} .ssh/keys .profile"));
     step.inputs = vec![w.store.input("./", &archive, false)];
-    let job = step.outputs(&["+", ".named/a"]).job();
+    let job = step.outputs(&["+", ".named/a", "?.plots/*.png"]).job();
     assert!(w.one(&job).is_success(), "all that an honest node sends is taken");
 
     let refused = ".profile .ssh/keys src/.git/hooks/x .git/.x/y .filch-failed/j-0/.profile";
