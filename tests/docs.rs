@@ -2,7 +2,7 @@
 //!
 //! The blocks of a document run one after another, in the home directory of a user `ada` on a machine `laptop` with two
 //! slots. A prompt such as `desktop$` names a further machine. Machines are network namespaces on one switch, which needs
-//! root; without it, blocks with such prompts are skipped. `ssh` and `scp` lead to the other machines and their home directories. Commands in a comment
+//! root; without it, documents with such prompts are skipped. `ssh` and `scp` lead to the other machines and their home directories. Commands in a comment
 //! `<!-- prepare` run too and are not shown; `FILCH_SOURCE` is the folder of this repository.
 //!
 //! Ids, times and sizes differ from run to run and are compared by their form; a line `...` stands for any lines. The line
@@ -22,7 +22,7 @@ use std::sync::LazyLock;
 use regex::Regex;
 use snapbox::{Assert, IntoData};
 
-use crate::harness::netns::{Lan, missing};
+use crate::harness::netns::{Lan, possible};
 use crate::harness::{Cmd, FILCH, procs, skip};
 
 macro_rules! documents {
@@ -164,8 +164,7 @@ impl World {
                 machines.push(step.machine.clone());
             }
         }
-        let lan =
-            (machines.len() > 1 && missing(false).is_none()).then(|| Lan::new(machines.len()));
+        let lan = (machines.len() > 1).then(|| Lan::new(machines.len()));
         // Short, because a socket's path is.
         let dir = tempfile::Builder::new().prefix("fd").tempdir_in("/tmp").expect("a directory");
         let bin = dir.path().join("bin");
@@ -340,13 +339,13 @@ fn check(document: &str) {
     if steps.is_empty() {
         return;
     }
-    let mut world = World::new(&steps);
-    let alone = world.machines.len() > 1 && world.lan.is_none();
-    if alone {
-        skip(document, &format!("some blocks: {}", missing(false).unwrap_or_default()));
+    // Alone, the laptop would wait for the others, and open its node to the real network.
+    if steps.iter().any(|step| step.machine != LAPTOP) && !possible(document, false) {
+        return;
     }
+    let mut world = World::new(&steps);
     let mut wrong = Vec::new();
-    for step in steps.iter().filter(|s| !(alone && s.machine != LAPTOP)) {
+    for step in &steps {
         let seen = world.run(step);
         let Some(output) = &step.output else {
             assert_eq!(world.last, 0, "{document}:{}: {seen}", step.line + 1);

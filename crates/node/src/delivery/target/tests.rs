@@ -14,9 +14,14 @@ fn setup() -> (tempfile::TempDir, PathBuf, Target, BlobStore) {
     (tmp, out.clone(), open(&out, 0o022, &store), store)
 }
 
+/// Returns a destination with the usual umask. Under the default one, only root could read the files.
+fn usual() -> Destination {
+    Destination { umask: 0o022.into(), ..Destination::default() }
+}
+
 fn open(dir: &Path, umask: u16, store: &BlobStore) -> Target {
     let (dir, umask) = (dir.to_owned(), umask.into());
-    let to = Destination { dir, umask, read_ms: Destination::FORCE, ..Destination::default() };
+    let to = Destination { dir, umask, read_ms: Destination::FORCE, ..usual() };
     Target::open(&to, store.clone(), Shared::default()).unwrap()
 }
 
@@ -77,7 +82,7 @@ fn nobody_gets_more_rights_than_task_and_person_gave() {
 #[test]
 fn a_directory_that_another_user_has_made_again_gets_nothing() {
     let (tmp, out, _, store) = setup();
-    let mut to = Destination { dir: out.join("run"), ..Destination::default() };
+    let mut to = Destination { dir: out.join("run"), ..usual() };
     std::fs::create_dir(&to.dir).unwrap();
     to.owners = to.owners().unwrap();
     std::fs::remove_dir(&to.dir).unwrap();
@@ -182,7 +187,7 @@ fn deliver(out: &Path, tools: (&BlobStore, &Shared), (ago, fast): (u64, u64)) ->
     let passed = Passed::new(None);
     let read_ms = Clock.wall_ms() + fast * 1000 - ago * 1000;
     let clock = Some(passed.setting() + fast.cast_signed() * 1000);
-    let to = Destination { dir: out.to_owned(), read_ms, clock, ..Destination::default() };
+    let to = Destination { dir: out.to_owned(), read_ms, clock, ..usual() };
     let mut target = Target::open(&to, tools.0.clone(), tools.1.clone()).unwrap();
     target.read_by_now_ms = to.read_by_now_ms(&passed);
     let _ = target.write(&inline("out", format!("{ago} s ago").as_bytes()), None);
@@ -211,8 +216,7 @@ fn the_later_job_has_the_last_word_though_the_clock_was_set_back() {
 fn two_deliveries_of_a_file_take_turns() {
     let (_tmp, out, _, store) = setup();
     let (shared, size) = (Shared::default(), 300_000);
-    let to =
-        Destination { dir: out.clone(), read_ms: Destination::FORCE, ..Destination::default() };
+    let to = Destination { dir: out.clone(), read_ms: Destination::FORCE, ..usual() };
     let deliver = |byte: u8| {
         let mut target = Target::open(&to, store.clone(), shared.clone()).unwrap();
         for _ in 0..200 {
@@ -229,7 +233,7 @@ fn jobs_of_the_same_millisecond_are_two_jobs() {
     let ((_tmp, out, _, store), shared) = (setup(), Shared::default());
     std::fs::write(out.join("log"), "start").unwrap();
     let got = store.put_bytes(b"start").unwrap();
-    let to = Destination { dir: out.clone(), read_ms: Clock.wall_ms(), ..Destination::default() };
+    let to = Destination { dir: out.clone(), read_ms: Clock.wall_ms(), ..usual() };
     let [first, second] = [1, 2].map(|job| {
         let mut target = Target::open(&to, store.clone(), shared.clone()).unwrap();
         (target.first, target.expected) = (job.into(), Expected::Sent(Some(got)));
@@ -247,7 +251,7 @@ fn a_file_that_is_saved_while_it_is_compared_stays() {
     let (_tmp, out, _, store) = setup();
     let old = vec![7; 20 << 20];
     std::fs::write(out.join("log"), &old).unwrap();
-    let to = Destination { dir: out.clone(), read_ms: Clock.wall_ms(), ..Destination::default() };
+    let to = Destination { dir: out.clone(), read_ms: Clock.wall_ms(), ..usual() };
     let mut target = Target::open(&to, store, Shared::default()).unwrap();
     target.expected =
         Expected::Sent(Some(filch_types::BlobRef { id: BlobId::of(&old), len: old.len() as u64 }));
@@ -282,7 +286,7 @@ fn a_file_is_written_though_its_temporary_name_is_taken() {
 #[test]
 fn a_job_from_elsewhere_does_not_replace_what_its_retry_has_written() {
     let ((_tmp, out, _, store), shared) = (setup(), Shared::default());
-    let to = Destination { dir: out.clone(), ..Destination::default() };
+    let to = Destination { dir: out.clone(), ..usual() };
     for (is_retry, content) in [(false, "draft"), (true, "final"), (false, "draft")] {
         let mut target = Target::open(&to, store.clone(), shared.clone()).unwrap();
         target.continues = is_retry;
