@@ -1941,3 +1941,32 @@ fn an_option_that_names_a_file_gets_its_bytes_or_refuses_them() {
     assert_eq!(done.err.matches("is not UTF-8").count(), 3, "{done:?}");
     c.down();
 }
+
+#[test]
+fn new_hidden_places_of_an_input_directory_stay_behind_and_take_nothing_with_them() {
+    let c = Cluster::start(1);
+    let run = |line: &str, then: &str| format!("filch run -q --collect {line} && {then}");
+    let index = "-i . --data ref 'cp $FILCH_DATA/ref/g $FILCH_DATA/ref/index'";
+    transcript(
+        &c.nodes[0],
+        &[
+            ("mkdir -p p/.git ../ref; echo 1 | tee a p/.git/HEAD ../table > ../ref/g", ""),
+            (&run("-i . 'mkdir .s; cp a .s/1f; ln -sf .s/1f a'", "cat a"), "1\n"),
+            (&run("'cd p; mkdir .w; echo 2 > .w/o; ln -s .w/o r'", "cat p/r"), "2\n"),
+            (&run("'cd p; echo 3 > .o; ln -s .o l'", "readlink p/l"), ".o\n"),
+            (&run("'ls . ../table > list; echo > .coverage'", "rm list"), ""),
+            (&run("-i . 'ln -s $PWD/p latest'", "cat latest/r"), "2\n"),
+            ("filch data put ../ref > /dev/null", ""),
+            (&run(index, "ls -A"), "a\nlatest\np\n"),
+        ],
+    );
+    c.down();
+}
+
+#[test]
+fn the_name_of_a_job_file_needs_no_utf8() {
+    let c = Cluster::start(1);
+    let lines = r#"x=$'\xe9'.toml; printf '[step.a]\nrun = "echo 1"' > $x; filch wait -q $(filch submit $x)"#;
+    assert_eq!(c.nodes[0].bash(lines).run().ok().text(), "1\n");
+    c.down();
+}

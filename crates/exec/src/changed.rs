@@ -150,6 +150,10 @@ impl Before {
         }
     }
 
+    pub(crate) fn has(&self, path: &Path) -> bool {
+        self.stamps.contains_key(path)
+    }
+
     /// Returns the first input that is there, but not as it was.
     pub(crate) fn changed_input(&self, dir: &Path) -> Option<&Path> {
         self.stamps

@@ -130,8 +130,7 @@ impl Declared {
 
     /// Returns whether the path is outside of the working directory, and not hidden.
     pub(crate) fn is_outside(&self, path: &Path) -> bool {
-        let name = path.file_name().map_or(path, Path::new);
-        !path.starts_with(&self.here) && !is_hidden(path) && !is_hidden(name)
+        !path.starts_with(&self.here) && !is_hidden(path) && !has_hidden_name(path)
     }
 
     /// Returns whether a path outside of the working directory is beside one that the command names, or on the way to one.
@@ -185,7 +184,8 @@ impl Declared {
     /// Returns whether the submitter has sent what is at this path, if all changes are outputs.
     pub fn was_sent(&self, path: &Path) -> bool {
         let is_sent = |inner: &Path| inner.iter().all(|name| name != FAILED);
-        self.changes.iter().flatten().any(|input| path.strip_prefix(input).is_ok_and(is_sent))
+        let has_it = |input| path.strip_prefix(input).is_ok_and(is_sent);
+        !path.starts_with(DATA_DIR) && self.changes.iter().flatten().any(has_it)
     }
 
     /// Returns whether the task has got the write-protected file at this path. What an output names stays out of a directory above it.
@@ -265,6 +265,11 @@ pub fn is_hidden(path: &Path) -> bool {
     let hides = |part: Component<'_>| matches!(part, Component::Normal(name) if name.as_encoded_bytes().starts_with(b"."));
     let mut above = path.parent().into_iter().flat_map(Path::components);
     above.any(hides) || path.components().next().is_some_and(hides)
+}
+
+/// Returns whether the last part of a path begins with a dot.
+pub(crate) fn has_hidden_name(path: &Path) -> bool {
+    path.file_name().is_some_and(|name| is_hidden(name.as_ref()))
 }
 
 /// Returns the files to which the command of a task sends output, as in `sort {} > {.}.sorted`.

@@ -184,6 +184,11 @@ impl Workspace {
         self.work.as_ref().map_or(Pick::Skip, |work| self.before.pick(&work.path, path))
     }
 
+    /// Returns whether a path was there before the task.
+    pub(crate) fn had(&self, path: &Path) -> bool {
+        self.before.has(path)
+    }
+
     /// Returns the files that the task has removed.
     pub(crate) fn removed(&self) -> Vec<PathBuf> {
         self.work.as_ref().map_or_else(Vec::new, |work| self.before.removed(&work.path))

@@ -16,7 +16,7 @@ use filch_types::{Cause, Content, Outcome, Output, OutputKind, TaskOutput, text}
 use rustix::fs::{Mode as Bits, OFlags, ResolveFlags, openat2};
 
 use crate::collect::{CollectError, Collector, Take, odd};
-use crate::declared::{Declared, FAILED};
+use crate::declared::{Declared, FAILED, has_hidden_name};
 use crate::dirs::Workspace;
 use crate::executor::{Attempt, Fault};
 use crate::executor_pool::clip;
@@ -191,7 +191,10 @@ fn changes(
         }
         is_declared
     };
+    let is_new_hidden = |path: &Path| has_hidden_name(path) && !workspace.had(path);
+    let here = text::to_path(task.step.launch.below());
     let changed = |path: &Path| match workspace.changed(path) {
+        _ if is_new_hidden(path) && path.parent() == Some(&here) => Pick::Skip,
         Pick::Take | Pick::Open if !may_have(path) || singles.iter().any(|one| one == path) => {
             Pick::Skip
         }
@@ -214,10 +217,14 @@ fn changes(
             "of --collect lacks `{left}`, which is hidden and comes back only if -o names it; so `{input}` stays as it is"
         ));
     }
+    let dir = collector.dir;
+    let stays = |path: &Path| is_new_hidden(path) && !is_taken(path) && dir.join(path).exists();
+    let is_in_new_hidden =
+        |path: &Path| !declared.names(path) && path.ancestors().skip(1).any(is_new_hidden);
     let found = collector.selected(Selection {
         pick: &changed,
-        may_have,
-        may_lead: &|to| declared.has_freely(to),
+        may_have: &|path| may_have(path) && !is_in_new_hidden(path),
+        may_lead: &|to| declared.names(to) || declared.has_freely(to) && !to.ancestors().any(stays),
         skips_odd: ended == Ended::Failed,
         removed: &removed,
     })?;

@@ -1,7 +1,5 @@
 //! `filch submit`.
 
-use std::path::Path;
-
 use clap::Args;
 use filch_api::{NodeRef, SubmitLine};
 use filch_client::ClientError;
@@ -50,7 +48,7 @@ pub(crate) async fn run(args: SubmitArgs, cx: &mut Context) -> Result<u8, Error>
 
 /// Submits a job file.
 async fn file(mut args: JobArgs, cx: &mut Context) -> Result<u8, Error> {
-    let path = args.words.first().map(Path::new).unwrap_or(Path::new(""));
+    let path = &*filch_types::text::to_path(args.words.first().map_or("", String::as_str));
     if !args.only_whole_job() {
         return Err(Error::usage(
             format!("{} says itself what its tasks are", path.display()),

@@ -5,9 +5,8 @@ use std::fs::File;
 use std::path::{Path, PathBuf};
 
 use filch_types::BlobId;
-use filch_types::manifest::DATA_DIR;
 
-use super::{Declared, is_hidden};
+use super::{Declared, has_hidden_name};
 use crate::host::Host;
 use crate::tree::{self, Node};
 
@@ -20,14 +19,10 @@ impl HiddenPlaces {
     pub(super) fn add(&mut self, declared: &Declared, file: &Path) {
         let file = declared.of_failure(file).unwrap_or(file);
         let is_top = |dir: &Path| dir == Path::new("") || dir == declared.here;
-        let has_hidden_name = |p: &&Path| p.file_name().is_some_and(|n| is_hidden(n.as_ref()));
         let mut above = file.ancestors().skip(usize::from(!file.parent().is_some_and(is_top)));
-        let Some(place) = above.find(has_hidden_name) else { return };
+        let Some(place) = above.find(|p| has_hidden_name(p)) else { return };
         let mut named = declared.changes.iter().flatten().chain(&declared.prepared);
-        if declared.names(file)
-            || place == Path::new(DATA_DIR)
-            || named.any(|p| p.starts_with(place))
-        {
+        if declared.names(file) || named.any(|p| p.starts_with(place)) {
             return;
         }
         if let Some((archive, inner)) = declared.archive(place) {
