@@ -901,6 +901,24 @@ fn a_submitter_that_has_dropped_an_output_prints_it_without_room() {
 }
 
 #[test]
+fn a_submitter_that_has_dropped_a_job_prints_it_while_its_disk_stays_full() {
+    if !possible("a_submitter_that_has_dropped_a_job_prints_it_while_its_disk_stays_full") {
+        return;
+    }
+    let c = Cluster::of(&[NodeOptions { slots: Some(0), ..small(48) }, NodeOptions::default()]);
+    let id = job_id(&c.filch(["submit", "head -c 20M /dev/urandom"]).run().ok());
+    let all = c.filch(["wait", &id]).run().ok().out;
+    for _ in 0..2 {
+        let other = job_id(&c.filch(["submit", "head -c 15M /dev/urandom"]).run().ok());
+        c.nodes[0].succeeded(&other, LONG);
+    }
+    disk::fill(&c.nodes[0].data().join("ballast"));
+    for ask in ["logs", "logs", "wait"] {
+        assert!(c.filch([ask, &id]).run().ok().out == all, "{ask}");
+    }
+}
+
+#[test]
 fn keepers_that_are_too_small_for_the_results_drop_their_part_and_work_again() {
     if !possible("keepers_that_are_too_small_for_the_results_drop_their_part_and_work_again") {
         return;

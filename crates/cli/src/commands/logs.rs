@@ -4,7 +4,7 @@ use std::io::Write;
 use std::time::Duration;
 
 use clap::Args;
-use filch_api::{Code, Counts, TaskState};
+use filch_api::{Code, Counts, JobState, TaskState};
 use filch_client::{Chunks, ClientError, Follow, Stage, Update};
 use filch_types::JobId;
 
@@ -70,6 +70,9 @@ pub(crate) async fn run(args: LogsArgs, cx: &mut Context) -> Result<u8, Error> {
 async fn of_job(cx: &Context, job: JobId, args: &LogsArgs) -> Result<(), Error> {
     let how =
         Follow { stage: Stage::Visible, ordered: true, with_receipt: true, ..Follow::default() };
+    let before = cx.client.job(&job.to_string()).await?.summary;
+    let is_whole = matches!(before.state, JobState::Succeeded | JobState::Failed);
+    let due = if is_whole { before.counts.succeeded } else { 0 };
     let mut updates = cx.client.results(job, &how).await?;
     let mut printer = Printer::new(cx, job, None, args.tag.then(whole), Progress::silent());
     let (mut printed, mut cancelled) = (0, 0);
@@ -79,15 +82,20 @@ async fn of_job(cx: &Context, job: JobId, args: &LogsArgs) -> Result<(), Error> 
         {
             cx.say(format_args!("{line}"));
         }
-        if let Update::End { counts, .. } = &update {
-            say_left_out(cx, job, counts, printed).await;
-        }
-        if matches!(update, Update::End { state: filch_api::JobState::Deleted, .. }) {
+        if matches!(update, Update::End { state: JobState::Deleted, .. }) {
             let what = format!("job {} was deleted while its output was printed", job.short());
             return Err(Error::failed(what, "the output is not complete; submit the job again"));
         }
-        if matches!(update, Update::End { state, .. } if state.is_over()) {
-            printer.give_receipt().await;
+        if let Update::End { counts, state, .. } = &update {
+            if printed < due {
+                warn_of_fault(cx, job).await;
+                let what = format!("this node does not have all results of job {}", job.short());
+                return Err(Error::failed(what, "ask again, or on a node that keeps the job"));
+            }
+            say_left_out(cx, job, counts, printed).await;
+            if state.is_over() {
+                printer.give_receipt().await;
+            }
         }
         if let Update::Result(result) = update {
             match result.state {

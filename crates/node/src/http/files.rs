@@ -18,7 +18,7 @@ use filch_api::{
 };
 use filch_blobs::{BlobStore, PutError, Take};
 use filch_exec::tree::{self, TreeError};
-use filch_types::{BlobRef, Mode, text};
+use filch_types::{BlobRef, Load, Mode, text};
 use futures::StreamExt;
 use tempfile::NamedTempFile;
 
@@ -181,21 +181,27 @@ fn pack(
 ) -> Result<BlobRef, Problem> {
     let dir = text::to_path(path);
     let pick = &|inner: &Path| without.pick(&dir.join(inner));
-    let write = || {
+    let pack_to = |to: &mut dyn Write, most| {
+        let mut out = std::io::BufWriter::new(Measure { to, bytes: 0, most });
+        tree::pack(&dir, tree::Outside::Follow, pick, &mut out)?;
+        out.flush()?;
+        Ok::<_, TreeError>(out.get_ref().bytes)
+    };
+    let write = |most| {
         let temp = temp_in(incoming)?;
-        let mut file = std::io::BufWriter::new(tree::Sparse(temp.as_file()));
-        tree::pack(&dir, tree::Outside::Follow, pick, &mut file)?;
-        file.flush()?;
-        drop(file);
+        pack_to(&mut tree::Sparse(temp.as_file()), most)?;
         Ok(temp)
     };
     let makes_room = || {
-        let mut size = Measure { bytes: 0, most: store.space().map_or(0, |space| space.total) };
-        tree::pack(&dir, tree::Outside::Follow, pick, &mut size).is_ok()
-            && store.ask_for_room(size.bytes)
+        let all = store.space().map_or(0, |space| space.total);
+        pack_to(&mut std::io::sink(), all).is_ok_and(|bytes| store.ask_for_room(bytes))
     };
-    let written = match write() {
-        Err(TreeError::Archive(e)) if filch_disk::lacks_room(&e) && makes_room() => write(),
+    // Beyond this, the node would remove finished jobs meanwhile.
+    let spare = filch_disk::space(incoming)
+        .filter(|disk| disk.total > 0)
+        .map_or(u64::MAX, |disk| disk.free.saturating_sub(Load::kept_free(disk.total)));
+    let written = match write(spare) {
+        Err(TreeError::Archive(e)) if filch_disk::lacks_room(&e) && makes_room() => write(u64::MAX),
         written => written,
     };
     let temp = written.map_err(|e| match e {
@@ -207,23 +213,25 @@ fn pack(
     store.put_file(temp.path(), Take::Move).map_err(|e| put_problem(&e, None))
 }
 
-/// Writer that only counts bytes, and fails after the `most` that matter.
-struct Measure {
+/// Writer that counts the bytes which take room, and fails as a full disk does after the `most` of them.
+struct Measure<'a> {
+    to: &'a mut dyn Write,
     bytes: u64,
     most: u64,
 }
 
-impl Write for Measure {
+impl Write for Measure<'_> {
     fn write(&mut self, bytes: &[u8]) -> std::io::Result<usize> {
-        self.bytes += bytes.len() as u64;
-        if self.bytes > self.most {
-            Err(std::io::ErrorKind::StorageFull.into())
-        } else {
-            Ok(bytes.len())
+        if bytes.iter().any(|byte| *byte != 0) {
+            self.bytes += bytes.len() as u64;
         }
+        if self.bytes > self.most {
+            return Err(std::io::ErrorKind::StorageFull.into());
+        }
+        self.to.write_all(bytes).map(|()| bytes.len())
     }
     fn flush(&mut self) -> std::io::Result<()> {
-        Ok(())
+        self.to.flush()
     }
 }
 

@@ -87,8 +87,12 @@ pub async fn current_job(app: &App, text: &str) -> Result<(JobView, Arc<Manifest
     }
     // Of a job that still runs, nobody expects all results.
     let (job, is_due) = (view.job, view.behind && view.counts.leased == 0);
+    let is_keeper = view.role == Role::Replica;
     let lacks = move |n: &filch_core::Node| {
-        is_due && n.is_receiving(job) && !n.runs_elsewhere(job) || n.lacks_last_results(job, true)
+        let is_coming = n.is_receiving(job) && !n.runs_elsewhere(job);
+        // The disk may have turned out to be full only now. Then a keeper answers the next request.
+        let has_no_room = !is_keeper && super::full::here(n);
+        is_due && (is_coming || has_no_room) || n.lacks_last_results(job, true)
     };
     if app.driver.read(lacks).await? {
         return Err(not_here_yet(app, &view, "all results").await);

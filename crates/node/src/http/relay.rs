@@ -167,7 +167,9 @@ async fn pass_on(app: &SharedApp, uri: &Uri, whom: Whom) -> Option<Response> {
         Whom::OthersOrAhead if view.owner == app.net.id() => {
             let follows =
                 uri.query().is_some_and(|all| all.split('&').any(|pair| pair == "follow=true"));
-            Vec::from_iter(ahead(app, &view, follows && uri.path().ends_with("/results")).await)
+            // Of a job whose copy was dropped here, `view` has the counts of its keepers.
+            let here = input::known_job(app, view.job).await.ok()?;
+            Vec::from_iter(ahead(app, &here, follows && uri.path().ends_with("/results")).await)
         }
         Whom::Others | Whom::OthersOrAhead => others(app, &view, &manifest.replicas).await,
     };
