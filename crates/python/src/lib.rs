@@ -78,6 +78,17 @@ fn refused(e: &ClientError) -> PyErr {
     }
 }
 
+/// Does what `os.memfd_create` does. A Python that was built for old systems lacks that, such as the one of conda.
+#[pyfunction]
+fn memfd_create(name: String) -> PyResult<libc::c_long> {
+    let name = std::ffi::CString::new(name)?;
+    // SAFETY: the name ends with a zero, and is only read.
+    match unsafe { libc::syscall(libc::SYS_memfd_create, name.as_ptr(), libc::MFD_CLOEXEC) } {
+        -1 => Err(std::io::Error::last_os_error().into()),
+        fd => Ok(fd),
+    }
+}
+
 /// Begins the name of data of the cluster, in place of a path.
 const NAMED: &str = "data:";
 
@@ -491,6 +502,7 @@ fn lock<T>(mutex: &Mutex<T>) -> std::sync::MutexGuard<'_, T> {
 #[pymodule]
 fn _filch(m: &Bound<'_, PyModule>) -> PyResult<()> {
     m.add_function(wrap_pyfunction!(locks::read_keeping_locks, m)?)?;
+    m.add_function(wrap_pyfunction!(memfd_create, m)?)?;
     m.add_class::<Session>()?;
     m.add_class::<Calling>()
 }

@@ -421,10 +421,9 @@ class Faults(unittest.TestCase):
 
     def test_who_waits_is_told_that_no_machine_can_run_the_call(self):
         node = nodes.Node(self, "--slots", "1")
-        private = "import os; os.environ['FILCH_SOCKET'] += '-none'; "
-        stuck = "import filch, time; app = filch.Filch(); stuck = app.task(memory='1000T')(abs).delay(-1)\n"
+        stuck = "import filch, time; app = filch.Filch(); stuck = app.task(gpus=99)(abs).delay(-1)\n"
         others = "for _ in range(600): app.task(time.sleep).delay(0.1).get()"
-        for text in stuck.replace("memory='1000T'", "gpus=99") + "stuck.get(60)", private + stuck + others:
+        for text in stuck + "stuck.get(60)", stuck + others:
             with self.program(text, node) as waiting:
                 line = waiting.stderr.readline()
                 waiting.kill()
@@ -444,7 +443,7 @@ class Faults(unittest.TestCase):
         self.assertEqual(newest("map(int, ['x'])")["state"], "failed")
         self.assertIn("ValueError", command("logs", newest("map(int, ['1', 'x'], chunksize=2)")["job"]).stderr)
         # As a failure, it goes to other machines.
-        self.assertEqual(newest("map(__import__, ['os', 'nowhere'], chunksize=2)")["state"], "failed")
+        self.assertEqual(newest("map(__import__, ['nowhere', 'os'], chunksize=2)")["state"], "failed")
 
     def test_who_asks_again_and_again_leaves_the_node_alone(self):
         app = nodes.Node(self, "--slots", "1").app()

@@ -19,7 +19,7 @@ from unittest import mock
 
 import filch
 from filch import Executor, File, Filch, TaskFailed, _imports, _session, _surroundings, _worker, progress
-from nodes import until
+from nodes import Node, until
 
 app = Filch()
 
@@ -119,7 +119,7 @@ class Calls(unittest.TestCase):
         self.assertEqual([app.result(one).status for one in ids], ["REVOKED"] * 3)
 
     def test_a_call_that_has_not_started_has_printed_nothing(self):
-        call = app.task(lambda: print("late"), name="late").apply_async(on=["absent"])
+        call = Node(self).app().task(lambda: print("late"), name="late").apply_async(on=["absent"])
         self.addCleanup(call.revoke)
         self.assertEqual(call.logs(), "")
 

@@ -460,7 +460,7 @@ class Ends(unittest.TestCase):
         with tempfile.TemporaryDirectory() as place, open(f"{place}/program.py", "w") as file:
             file.write(textwrap.dedent(head) + textwrap.dedent(text))
             file.flush()
-            done = subprocess.run([sys.executable, file.name], capture_output=True, text=True, timeout=LIMIT)
+            done = subprocess.run([sys.executable, "-Wignore:This process", file.name], capture_output=True, text=True, timeout=LIMIT)  # Of `fork`.
         # On a slow machine it has time to say that the node is paused.
         said = [line for line in done.stderr.splitlines() if not line.endswith("paused or in use")]
         self.assertEqual((done.returncode, said), (0, []))
@@ -652,7 +652,7 @@ class Ends(unittest.TestCase):
             import multiprocessing
             def call():
                 print(app.task(lambda: time.sleep(5) or 7).delay().id, flush=True)
-            process = multiprocessing.Process(target=call)
+            process = multiprocessing.get_context("fork").Process(target=call)
             process.start()
             process.join()
         """)

@@ -1155,7 +1155,7 @@ class Meaning(unittest.TestCase):
         """
         socket = nodes.Node(self, "--slots", "1").socket
         ways = {
-            "profiled": "import cProfile; sys.argv[1:] = '-o', os.devnull, file; cProfile.main()",
+            "profiled": "import runpy; sys.argv[1:] = '-o', os.devnull, file; runpy.run_module('cProfile', run_name='__main__')",
             "module": "import runpy; runpy.run_module('script', run_name='__main__')",
             "path": "import runpy; runpy.run_path(file)",
             "displaced": "page = types.ModuleType('__main__'); page.__file__ = file; exec(compile(open(file).read(), file, 'exec'), vars(page))",
@@ -1863,9 +1863,11 @@ class Meaning(unittest.TestCase):
             for call in app.task(abs).delay(asked), asked:
                 try: call.get()
                 except filch.NodeError as error: print("`filch up`" in str(error))
+            with filch.Executor(1, gpus=99) as pool: calls = [pool.submit(abs, n) for n in range(100)]
+            print(all("too few GPUs" in str(call.exception()) for call in calls))
             """
         )
-        self.assertEqual((done.stdout, done.returncode), ("True\nTrue\n", 0), done.stderr)
+        self.assertEqual((done.stdout, done.returncode), ("True\nTrue\nTrue\n", 0), done.stderr)
 
     def test_who_writes_into_a_given_file_is_told(self):
         done = self.run_program(
@@ -1884,6 +1886,41 @@ class Meaning(unittest.TestCase):
         )
         self.assertEqual(done.stderr, "filch: writes() has written to 'out/lost' in its copy of a File: your program does not see that. Return the File\n")
 
+    def test_who_writes_into_a_global_file_is_told(self):
+        text = """
+            import pathlib, filch
+            OUT = filch.File(pathlib.Path(__file__).with_name("out"))
+            filch.Executor().submit(lambda: pathlib.Path(OUT, "lost").write_text("x")).result()
+        """
+        self.assertIn("has written to 'out/lost' in its copy of a File", self.run_program(text, **{"out/old.txt": "1"}).stderr)
+
+    def test_a_failure_in_a_map_costs_its_neighbours_nothing(self):
+        text = """
+            import sys, filch
+            def convert(n, odd):
+                print(n, file=sys.stderr)
+                return __import__("nowhere") if n == odd else n
+            for odd in 0, 2:
+                try:
+                    for n in filch.Executor().map(convert, range(4), [odd] * 4, chunksize=4): print(n)
+                except ModuleNotFoundError: print("lacks")
+        """
+        done = self.run_program(text)
+        self.assertEqual((done.stdout, done.stderr), ("lacks\n0\n1\nlacks\n", "0\n1\n2\n3\n" * 2))
+
+    def test_seeds_of_pytorch_differ_in_the_bits_that_it_uses(self):
+        text = """
+            import filch, joblib, torch
+            class Model:
+                def draw(self): return torch.initial_seed()
+            def draw(): return torch.initial_seed()
+            def run(model): return model.draw()
+            seeds = [filch.Executor().submit(*call).result() for call in [(draw,), (run, Model())] * 3]
+            seeds += joblib.Parallel(2, "filch", batch_size=1)([joblib.delayed(draw)()] * 3)
+            print(len({seed % 2**32 for seed in seeds}))
+        """
+        self.check(text, "9\n", torch="def initial_seed(): return vars(manual_seed).get('n', 1)\ndef manual_seed(n): manual_seed.n = n")
+
     def test_advice_fits_what_is_missing(self):
         self.check(
             """
@@ -1893,9 +1930,8 @@ class Meaning(unittest.TestCase):
                 def __getitem__(self, name): raise KeyError(name)
             with Executor(1) as pool:
                 said = lambda *call: (lambda error: str(error.__cause__) + str(getattr(error, "__notes__", "")))(pool.submit(*call).exception())
-                has_notes = hasattr(Exception, "add_note")
-                print(("on its PATH" in said(subprocess.run, ["no-such-tool"])) == has_notes)
-                print(("if the machine of your program has it" in said(open, "/no/such/file")) == has_notes)
+                print("on its PATH" in said(subprocess.run, ["no-such-tool"]) and "on its PATH" not in said(lambda: subprocess.run("ls", cwd="build")))
+                print("if the machine of your program has it" in said(open, "/no/such/file"))
                 print("env=" not in said(Table().__getitem__, "PATH"))
                 print("this folder of yours" in said(lambda name: importlib.import_module(name[::-1]), "eno.sledom"))
             """,
@@ -2066,7 +2102,6 @@ class Meaning(unittest.TestCase):
             done = self.run_program(text % "conf.trace,", **files, **{"shop/conf.py": conf})
             self.assertEqual((done.stdout, done.stderr), ("[True]\n", ""))
 
-    @unittest.skipIf(sys.version_info < (3, 11), "exceptions have no notes")
     def test_advice_names_no_path_of_a_worker(self):
         self.check(
             """

@@ -57,6 +57,7 @@ FILES = {
     "shelf.py": "MODELS, NONE = {}, object()\ndef load(): MODELS['a'] = 1\ndef get(key): return MODELS.get(key, NONE)",
     "quiet.py": "import logging\nlog = logging.getLogger('quiet')\nlog.addHandler(logging.NullHandler())\ndef work(): log.info('works')",
     "lottery.py": "from random import randint, random\ndef whole(): return randint(0, 10**9)\ndef part(): return random()",
+    "idle.py": "lazy import far as f\nlazy from ways import price as p\nNONE = sentinel('NONE')\ndef look(): return f.F, p()",
     "far.py": "F = 1\ndef far(): return F",
     "ways.py": """
         import functools
@@ -1540,7 +1541,7 @@ class Same(unittest.TestCase):
             def initialized():
                 with Pool(initializer=id, initargs=(shared,)) as pool: pool.submit(int).result()
             said = set()
-            with mp.Manager() as manager:
+            with mp.get_context("fork").Manager() as manager:
                 for shared in manager.dict(), manager.Queue(), mp.Value("i"), mp.Array("i", 2), mp.RawValue("i"), mp.RawArray("i", 2), mp.Lock(), mp.Queue(), mp.Pipe()[0], mmap.mmap(-1, 8):
                     for run in lambda: call(use), lambda: call(id, [shared]), initialized:
                         try: said.add(run())
@@ -1718,10 +1719,10 @@ class Same(unittest.TestCase):
             import itertools, sys
             def interrupt_at(step):
                 steps = itertools.count()
-                def hook(frame, event, _):
-                    # Python runs handlers of signals when a function begins and when a call returns.
+                def hook(frame, event, called):
+                    # Python runs handlers of signals when a function begins and when a call returns, unless that is the one of `with`.
                     is_ours = frame.f_code.co_filename.endswith(("filch/_executor.py", "filch/_session.py"))
-                    if is_ours and event in ("call", "c_return") and next(steps) == step:
+                    if is_ours and (event == "call" or event == "c_return" and called.__name__ != "__enter__") and next(steps) == step:
                         raise SystemExit
                 sys.setprofile(hook)
             with Pool(1) as pool:
@@ -1906,13 +1907,16 @@ class Same(unittest.TestCase):
                 "import pathlib, sqlite3\\ndef connect(): return sqlite3.connect(pathlib.Path(__file__).with_name('later.db'))")
             import later
             later.connect().executescript("pragma journal_mode=wal; create table t(x)").connection.close()
-            call(abs, 1)
+            first_pool.submit(abs, 1).result()
             here = later.connect().executescript("insert into t values(7)")
             with warnings.catch_warnings(record=True) as told:
-                while not told: call(abs, 1)
+                while not told: first_pool.submit(abs, 1).result()
             print(told[0].message)
+            import colorsys  # The modules are packed anew.
+            sys.stderr = sys.stdout
+            call(abs, 1)
         """
-        self.assertIn("later.db has changed", self.run_program(text, "filch"))
+        self.assertRegex(self.run_program(text, "filch"), "(?s)later.db has changed.*without the rows in later.db-wal")
 
     def test_the_first_map_sends_calls_together_although_workers_load_something(self):
         text = """
@@ -2020,6 +2024,32 @@ class Same(unittest.TestCase):
                 print(call(lambda: time.localtime(1514764800).tm_hour))
         """
         self.prints(text, "22\n9\n22\n0\n")
+
+    @unittest.skipIf(sys.version_info < (3, 15), "needs Python 3.15")
+    def test_what_newer_versions_of_python_bring(self):
+        programs = {
+            "lazy imports of the script": """
+                lazy import far, xml.etree.ElementTree
+                lazy from fractions import Fraction
+                def look(): return far.F, Fraction(1, 2), xml.etree.ElementTree.fromstring("<a/>").tag
+                print(call(look))
+                far.F = 2
+                print(call(look))
+            """,
+            "lazy imports of a module": "import idle, far\nfar.F = 5\nprint(call(idle.look))",
+            "sentinels": """
+                from idle import NONE
+                MISSING = sentinel("MISSING")
+                def look(x=MISSING): return x is MISSING, x is NONE
+                def back(x): return x
+                print(call(back, MISSING) is MISSING, call(look), call(look, MISSING), call(look, NONE))
+            """,
+            "an alias that names itself": "type Tree = int | list[Tree]\ndef look(tree: Tree): return repr(Tree.__value__)\nprint(call(look, 1))",
+        }
+        for name, text in programs.items():
+            self.compare(name, text)
+        self.compare("all imports are lazy", "import far, json\nfar.F = 2\ndef look(): return json.dumps(far.far())\nprint(call(look))", "-Xlazy_imports=all")
+        self.assertIn("inside of the function", self.run_program("lazy import nowhere\ncall(lambda: nowhere)", "filch"))
 
     @unittest.skipIf(sys.version_info < (3, 14), "needs Python 3.14")
     def test_annotations_that_are_computed_on_demand_travel(self):

@@ -118,7 +118,8 @@ pub(crate) fn run(args: UpArgs, global: Global) -> Result<u8, Error> {
 fn start(args: &UpArgs, mut global: Global, format: LogFormat) -> Result<u8, Error> {
     let home = args.ephemeral.then(|| Home::make(&mut global)).transpose()?;
     let mut config = args.config(&global)?;
-    config.serves_task = args.ephemeral && is_in_task() && !config.has_members();
+    config.is_private = args.ephemeral && !config.has_members();
+    config.serves_task = config.is_private && is_in_task();
     if args.detach {
         return detach::up(&config, &global);
     }

@@ -48,7 +48,9 @@ pub struct Config {
     pub resources: BTreeMap<String, u32>,
     /// True if the node takes tasks only while nobody uses the machine.
     pub when_idle: bool,
-    /// True if the node serves only a task of another one. It has no GPUs but those of that task, and refuses jobs that it cannot run.
+    /// True if the node serves only the program that has started it, and meets no other node. It refuses jobs that it cannot run.
+    pub is_private: bool,
+    /// True if that program is a task of another node. This one has no GPUs but those of that task.
     pub serves_task: bool,
     /// Addresses to listen on, as multiaddresses. If empty, the node listens only on this machine.
     pub listen: Vec<String>,
@@ -168,6 +170,7 @@ impl Config {
             name,
             slots: s.slots.unwrap_or_else(cpus),
             when_idle: s.when_idle.unwrap_or(false),
+            is_private: false,
             serves_task: false,
             labels: labels(s.labels.unwrap_or_default())?,
             resources: s.resources.unwrap_or_default(),

@@ -87,7 +87,7 @@ async fn start(
     let mut spec = request.spec;
     divide::resolve(&mut spec, app.config.registry.kinds())?;
     spec.check().map_err(|e| fail(Code::SpecInvalid, e))?;
-    if app.config.serves_task {
+    if app.config.is_private {
         check_needs(app, &spec).await?;
     }
     count_closure(&mut spec);
@@ -125,7 +125,7 @@ async fn start(
     }
 }
 
-/// Fails if tasks of a job cannot run on this node. No other one will come, and nobody reads why a task's job waits.
+/// Fails if tasks of a job cannot run on this node. No other one will come.
 async fn check_needs(app: &App, spec: &JobSpec) -> Result<(), Fail> {
     let own = |n: &filch_core::Node| (n.own().0.to_vec(), n.own().1.clone());
     let (capabilities, has) = app.driver.read(own).await?;
@@ -136,8 +136,14 @@ async fn check_needs(app: &App, spec: &JobSpec) -> Result<(), Fail> {
         Some(Unmet::Short(short)) => format!("has too little of `{}`", short.resource),
         Some(Unmet::Paused) | None => return Ok(()),
     };
-    let advice = "ask for that in the job of the task, or name the socket of the cluster's node";
-    let why = format_args!("this runs in a task, whose own node {what}; {advice}");
+    let why = match app.config.serves_task {
+        true => format!(
+            "this runs in a task, whose own node {what}; ask for that in the job of the task, or name the socket of the cluster's node"
+        ),
+        false => format!(
+            "the private node of this program {what}, and no other machine joins it; `filch up` starts a node of a cluster"
+        ),
+    };
     Err(fail(Code::SpecInvalid, why))
 }
 

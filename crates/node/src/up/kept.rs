@@ -214,8 +214,7 @@ fn new_node(
     };
     let seed = random().map_err(io_at("randomness".as_ref()))?;
     // Nobody ever checks the signatures of a program's private node, and they would be a twelfth of a call's time.
-    let is_private = filch_disk::is_brief() && !config.has_members();
     let keys: Box<dyn Keyring> =
-        if is_private { Box::new(Simulated(keys.id())) } else { Box::new(keys) };
+        if config.is_private { Box::new(Simulated(keys.id())) } else { Box::new(keys) };
     Ok(Node::new(core, keys, seed, Clock.now()))
 }

@@ -149,7 +149,9 @@ class Results(cloudpickle.Pickler):
 
     def of_instance(self, value) -> "tuple | None":
         """Reduces a value, unless pickle can do that."""
-        return filch_main.writable(value) if filch_main.is_read_only(value) else self.unfinished.after_draft(value)
+        if filch_main.is_read_only(value):
+            return filch_main.writable(value)
+        return filch_main.of_sentinel(value) or filch_main.of_lazy_import(value) or self.unfinished.after_draft(value)
 
     def of_class(self, cls: type, reduced: tuple) -> tuple:
         """Reduces a class that travels by value, from what cloudpickle makes of it."""

@@ -54,7 +54,7 @@ def raised(error: BaseException | None, trace: str, there: str, node: str, *, te
         hint = _imports.advice(error.name.partition(".")[0])
         trace += f"\nfilch: {hint}"
         if sys.version_info < (3, 11):
-            error.args = (f"{error}; {hint}",)
+            error.msg = f"{error}; {hint}"
         _noted(error, hint)
     BaseException.__setattr__(error, "__cause__", errors.RemoteTraceback(trace + _hint(error, trace), call, node))  # It may be frozen.
     return _noted(error, f"{call or 'the call'} ran on {node}")

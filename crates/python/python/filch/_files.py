@@ -337,11 +337,10 @@ def _remove_unasked(path: pathlib.Path, place: str) -> None:
 
 def _returned(name: str, directories: list[str], parts: list[tuple[str, bytes | memoryview, bool]], private: tuple[str, ...] = ()) -> File:
     worker = sys.modules.get("filch_worker")
-    if worker and worker.lasting:
-        place = tempfile.mkdtemp(prefix=".", dir=worker.lasting)  # Hidden, so that it is taken for no file of a function.
-    elif worker:  # It is an argument of another call.
-        os.makedirs("filch-files", exist_ok=True)
-        place = tempfile.mkdtemp(dir=os.path.abspath("filch-files"))
+    if worker:  # It is a variable, which is hidden so that it is taken for no file of a function, or an argument of another call.
+        given = os.path.join(worker.lasting, ".filch-files") if worker.lasting else os.path.abspath("filch-files")
+        os.makedirs(given, exist_ok=True)
+        place = tempfile.mkdtemp(prefix="0-", dir=given)  # The form of `Luggage.place`.
     else:
         if not _homes:
             _homes.append(tempfile.mkdtemp(prefix="filch-results-"))

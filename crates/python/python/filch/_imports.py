@@ -16,13 +16,13 @@ import sys
 import sysconfig
 import types
 import weakref
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 from importlib.machinery import ModuleSpec, PathFinder, SourceFileLoader
 from typing import Any, NamedTuple
 
 from ._inside import Inside, digest, has_identity, module_of
 from ._install import plain
-from ._main import fingerprint, is_of_wrapt, is_random, root_of
+from ._main import LAZY_IMPORT, fingerprint, is_of_wrapt, is_random, root_of
 
 #: Values up to this size are compared part by part, larger ones as a whole.
 MOST = 1 << 20
@@ -290,6 +290,19 @@ def fingerprint_of(module: types.ModuleType, name: str, known: Variable) -> byte
     if key not in _fingerprints or _fingerprints[key][0] is not known:
         _fingerprints[key] = known, fingerprint(module, name)
     return _fingerprints[key][1]
+
+
+def resolve_lazy(variables: dict[str, Any], names: Iterable[str], attributes: Collection[str]) -> None:
+    """Carries out the lazy imports among some variables, and those of their submodules among `attributes`: only then is it known what code
+    uses. One that fails stays as it is."""
+    for name in names if LAZY_IMPORT else ():
+        with contextlib.suppress(Exception):
+            if type(variables.get(name)) is LAZY_IMPORT:
+                eval(name, variables)
+        if type(module := variables.get(name)) is types.ModuleType:
+            for place in [place for place in list(sys.lazy_modules) if place.startswith(name + ".")]:  # type: ignore[attr-defined]
+                with contextlib.suppress(Exception):
+                    functools.reduce(getattr, itertools.takewhile(attributes.__contains__, place.split(".")[1:]), module)
 
 
 def need(place: str) -> None:

@@ -6,6 +6,7 @@ functions have made of it: a connection, a loaded model, a counter.
 """
 
 import _thread
+import builtins
 import copyreg
 import enum
 import functools
@@ -28,6 +29,8 @@ programs: dict = {}
 arrived: "list | None" = None
 #: Key in the dictionaries, for their module, the versions of their variables, their process, and the objects that have arrived for the variables.
 STATE = "__filch__"
+#: Types from Python 3.15 on; `None` before.
+LAZY_IMPORT, SENTINEL = getattr(types, "LazyImportType", None), getattr(builtins, "sentinel", None)
 
 # Before Python 3.12 it has a lock.
 copyreg.pickle(functools.cached_property, lambda one: (type(one), (one.func,), {k: v for k, v in vars(one).items() if k != "lock"}))
@@ -332,11 +335,11 @@ def outline(value, sample: int, package: "str | None", root: str) -> str:
             return repr(one[: 20 * sample + 5000] if kind is bytes else one)
         if kind is list or issubclass(kind, tuple):
             return "%d[%s]" % (len(one), ",".join([text(part) for part in one[:sample]]))
-        if kind in (set, frozenset, dict) or kind.__name__ in ("OrderedDict", "defaultdict"):
+        if kind in (set, frozenset, dict) or kind.__name__ in ("OrderedDict", "defaultdict", "frozendict"):
             keys = one
             if len(one) > 8 * sample:  # Their order may be another one in each process.
                 keys = [key for plain in (str, int) for key in heapq.nsmallest(8, (key for key in one if type(key) is plain))]
-            parts = ((key, one[key]) for key in keys) if issubclass(kind, dict) and keys is not one else one.items() if issubclass(kind, dict) else keys
+            parts = keys if kind in (set, frozenset) else one.items() if keys is one else ((key, one[key]) for key in keys)
             return "%d{%s}" % (len(one), ",".join(sorted([text(part) for part in parts])))
         if hasattr(kind, "__dataclass_fields__"):
             return text([getattr(one, field, None) for field in kind.__dataclass_fields__])
@@ -973,6 +976,8 @@ def of_declaration(value) -> tuple | None:
 
         if cloudpickle._lookup_module_and_qualname(value):
             return None
+        if (kind.__module__, kind.__name__) == ("typing", "TypeAliasType") and not value.__type_params__ and value.__name__.isidentifier():
+            return new_alias, (value.__name__, scope := {"__name__": value.__module__}), (scope, value.__value__), None, None, settle_alias
         if kind.__name__ == "TypeAliasType":
             return functools.partial(kind, type_params=value.__type_params__), (value.__name__, value.__value__)
         if kind.__name__ != "NewType":
@@ -984,7 +989,40 @@ def of_declaration(value) -> tuple | None:
         return new_property, (kind, value.fget, value.fset, value.fdel), vars(value)
     if (kind.__module__, kind.__name__) == ("annotationlib", "ForwardRef"):  # It would bring all variables of its module.
         return kind, (value.__forward_arg__,)
-    return of_ufunc(value)
+    return of_ufunc(value) or of_sentinel(value) or of_lazy_import(value)
+
+
+def new_alias(name: str, scope: dict):
+    """Returns the beginning of a type alias, which may name itself. Only the statement makes one whose value comes later."""
+    exec(f"type {name} = __value__", scope)
+    return scope[name]
+
+
+def settle_alias(alias, state: tuple) -> None:
+    """Completes a type alias."""
+    scope, value = state
+    scope["__value__"] = value
+
+
+def of_sentinel(value) -> tuple | None:
+    """Reduces a `sentinel` of the script, which pickle would look for by its name."""
+    if type(value) is SENTINEL and str(value.__module__).endswith("main__") and sentinel_of_script(value.__name__, repr(value)) is value:
+        return sentinel_of_script, (value.__name__, repr(value))
+    return None
+
+
+def sentinel_of_script(name: str, text: str):
+    """Returns the script's `sentinel` of this name. A process that lacks it gets the same new one each time."""
+    found = functools.reduce(lambda owner, part: getattr(owner, part, None), name.split("."), sys.modules.get("__main__"))
+    if type(found) is not SENTINEL:
+        found = marks.setdefault(("__main__", name), SENTINEL(name, repr=text))
+        found.__module__ = "__main__"
+    return found
+
+
+def of_lazy_import(value) -> tuple | None:
+    """Reduces a lazy import to what it stands for."""
+    return (list.pop, ([value.resolve()],)) if type(value) is LAZY_IMPORT else None
 
 
 def of_ufunc(value) -> tuple | None:
@@ -1085,7 +1123,7 @@ def _freezer() -> type:
         def reducer_override(self, obj):
             if is_read_only(obj):
                 return writable(obj)
-            stays = isinstance(obj, (type, types.FunctionType, types.ModuleType, functools._lru_cache_wrapper)) or type(obj) is object
+            stays = isinstance(obj, (type, types.FunctionType, types.ModuleType, functools._lru_cache_wrapper)) or type(obj) in (object, SENTINEL)
             if obj is beside or not (stays or self.is_argument and type(obj).__module__.startswith("filch.")):
                 return of_ufunc(obj) or NotImplemented
             self.beside.append(obj)

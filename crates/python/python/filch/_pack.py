@@ -56,6 +56,8 @@ def dumps(value: Any, what: str, uses: _pickler.Uses | None = None) -> bytes:
         name = uses.culprit() if uses else None
         if name and isinstance(error, _sharing.Refused):
             hint = f". It is in the global variable {name!r}"
+        elif name and isinstance(error, ImportError):
+            hint = f". If only workers have that, import {name!r} inside of the function"
         elif name == "get_ipython":
             hint = ". It has a line with `%` or `!`, which only the notebook can run: use Python, such as `subprocess.run`"
         elif name:
@@ -123,32 +125,32 @@ def _unimported(count: int) -> dict[str, list[pathlib.Path]]:
     return found
 
 
-#: The next number for a call, by whether it is steady: the others are as many as measured times have it, and must not shift the steady ones.
-_numbers = {True: 0, False: 2**61}
+#: The next number for a call, by its kind. Batches are as many as measured times have it, and must not shift the others. PyTorch uses only the low 32 bits.
+_numbers = {"call": 0, "code in arguments": 2**60 + 2**30, "batch": 2**61 + 2**31}
 _lock = threading.Lock()
 os.register_at_fork(after_in_child=_lock._at_fork_reinit)  # type: ignore[attr-defined]
 
 
-def _number(calls: int, steady: bool) -> int:
+def _number(calls: int, kind: str) -> int:
     """Returns the number of the first of some calls that are made now."""
     with _lock:
         if "filch_worker" in sys.modules:  # Other workers count, too.
             _main.next_call += calls
             return _main.next_call - calls
-        _numbers[steady] += calls
-        return _numbers[steady] - calls
+        _numbers[kind] += calls
+        return _numbers[kind] - calls
 
 
 def _calls(value: Callable[[Any], Any], calls: int, own: bool, draws: bool, is_batch: bool = False) -> list[Any]:
     """Packs calls as `_worker.pack` does; `value` makes them from their number, which may be `None`. Arguments can have code: what the user's program
     and modules define, and methods, which pickle as `getattr`. That needs cloudpickle, and a `Number`. `is_batch`: of joblib."""
-    number = _number(calls, not is_batch) if own or draws else None
+    number = _number(calls, "batch" if is_batch else "call") if own or draws else None
     if not own:
         with contextlib.suppress(Exception):
             packed = _pack(value(number), pickle.dumps)
             if not any(map(packed[0].__contains__, _imports.marks(_imports.count))):
                 return packed
-    number = _number(calls, False) if number is None else number
+    number = _number(calls, "code in arguments") if number is None else number
     packed, uses = _settled(lambda uses: _pack(value(Number(number, uses)), functools.partial(_pickler.dumps, uses=uses)))
     luggage = _files.travelling.get()
     if luggage:
@@ -320,8 +322,6 @@ def _named(module: pathlib.Path, changed: int) -> list[pathlib.Path]:
             found += _below(place) or []
         elif place.suffix != ".py" and place.is_file() and place.stat().st_size <= MAX_DATA:
             found.append(place)
-            if _new_rows(str(place)):
-                _worker.tell(f"{name} travels with your modules, but without the rows in {name}-wal: if functions read it, close it before the first call")
     return found
 
 
@@ -331,6 +331,8 @@ class DataFiles:
     def __init__(self, files: Iterable[pathlib.Path]):
         self.stamps = {file: (_stamp(file), _new_rows(file)) for file in map(str, files)}
         self.next = 0.0
+        for name in [os.path.basename(file) for file, (_, rows) in self.stamps.items() if rows and f"{file}-wal" not in self.stamps]:
+            _worker.tell(f"{name} travels with your modules, but without the rows in {name}-wal: if functions read it, close it before the first call")
 
     def rests(self) -> bool:
         """Whether it is too early to look again: that takes at most a twentieth of the program's time."""

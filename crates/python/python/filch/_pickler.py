@@ -476,6 +476,7 @@ class Uses:
             seen |= new
             for place, name in sorted(new):
                 module = sys.modules[place]
+                _imports.resolve_lazy(vars(module), [name], self.names)
                 value = vars(module)[name]
                 if isinstance(value, types.ModuleType):
                     self.note_modules(value.__name__)
@@ -578,7 +579,7 @@ class Uses:
 
     def versions(self) -> dict[str, str]:
         """Returns the versions of the imported packages that the functions may use."""
-        found = {name: getattr(sys.modules.get(name), "__version__", None) for name in self.words}
+        found = {name: getattr(sys.modules.get(name), "__version__", None) for name in self.words if name.partition(".")[0] not in sys.stdlib_module_names}
         return {name: version for name, version in sorted(found.items()) if isinstance(version, str)}
 
     def seeds(self) -> dict[str, int]:
@@ -765,10 +766,11 @@ class Pickler(cloudpickle.Pickler):
             return _main.optional, (dumps(obj.cls, uses=self.uses),)
         if reduced := _main.of_wrapper(obj) or _main.of_declaration(obj) or _main.of_attribute_dict(obj) or self.unfinished.after_draft(obj):
             return reduced
+        if kind in (object, _main.SENTINEL) and (home := _imports.made_by(obj)):
+            return getattr, home
         if kind is object:  # It means that it is the same wherever it is.
-            home = _imports.made_by(obj)
             arrived = next((key for key, one in _main.marks.items() if one is obj), None)
-            return (getattr, home) if home else (_main.mark, arrived or (program(), _marks.setdefault(id(obj), (len(_marks), obj))[0]))
+            return _main.mark, arrived or (program(), _marks.setdefault(id(obj), (len(_marks), obj))[0])
         if kind.__name__ == "memmap" and getattr(obj, "mode", None) in ("r+", "w+"):
             warnings.warn('a np.memmap travels as a copy, and what functions write into it is lost: return the values, or open it with mode="r"')
         elif (not self.is_of_call or id(obj) in self.shared) and _sharing.is_view(obj):  # Arguments are copies with `ProcessPoolExecutor`, too.
@@ -867,6 +869,9 @@ class Pickler(cloudpickle.Pickler):
             func.__annotations__
         except Exception:  # cloudpickle would fail at that.
             func.__annotations__ = _main.annotations(func)
+        named, unnamed = cloudpickle._extract_code_globals(func.__code__), _names.overlooked(func.__code__)
+        if _main.LAZY_IMPORT:
+            _imports.resolve_lazy(func.__globals__, [*named, *unnamed], _names.in_values(func.__code__)[0].plain)
         space = space_with(func.__globals__)
         if self.first is None:
             self.first = func.__globals__
@@ -892,7 +897,6 @@ class Pickler(cloudpickle.Pickler):
         # So that functions can be pickled on the worker, too, for example by multiprocessing.
         if space.variables.get(func.__qualname__) is func:
             values[func.__qualname__] = func
-        named, unnamed = cloudpickle._extract_code_globals(func.__code__), _names.overlooked(func.__code__)
         if space.own and not _names.INDIRECT.isdisjoint(named):  # It would find what other functions have brought, however old.
             unnamed |= self.uses.every(space.sent)
         for name in unnamed & space.variables.keys() - values.keys():

@@ -291,7 +291,7 @@ class Session:
         #: Has all calls that are sent, and those with plain arguments that are still to be.
         self.calling = _filch.Calling(self.native)
         #: Decides whether a call of an `Executor` begins or is cancelled. What the node says of a call is out of date when it arrives.
-        self.gate = _gate()
+        self.gate = _gate(_filch)
         #: The calls without a result that have a future.
         self.calls: dict[int, Pending] = {}
         self.graph = _graph.Graph()
@@ -681,15 +681,6 @@ class Session:
             self._end(pending.number, "cancelled", None, "", "")
         _in_background(self._cancel_jobs, jobs)
 
-    def refuse(self, job: str, why: str) -> None:
-        """Ends the calls of a job that can never run with a `NodeError`."""
-        own = [pending.number for pending in self.open() if pending.job == job]
-        for number in own:
-            self._end(number, "refused", None, why, "")
-        if not own:  # Tasks have made them.
-            _worker.tell(why)
-        self.native.cancel(job)
-
     def _is_back(self, until: float) -> bool:
         """Whether the node listens by this time, and before another Ctrl-C."""
         with contextlib.suppress(KeyboardInterrupt):
@@ -894,12 +885,12 @@ class Session:
                 time.sleep(min(_GATHER, len(self.calls) * _EACH))
 
 
-def _gate() -> bytes:
+def _gate(native: Any) -> bytes:
     """Makes a gate for `_worker.claim`. It lasts as long as this process."""
     name = f"filch-{os.urandom(8).hex()}"
     try:
-        return f"/proc/{os.getpid()}/fd/{os.memfd_create(name)} {name}".encode()
-    except (AttributeError, OSError):  # Only Linux has such files.
+        return f"/proc/{os.getpid()}/fd/{native.memfd_create(name)} {name}".encode()
+    except OSError:  # A sandbox may forbid it.
         return b""
 
 

@@ -117,7 +117,7 @@ def is_lost(path: str) -> bool:
 
 def in_given(path: str) -> str:
     """Returns the name of a path from the `File` on that a call has got (`Luggage.place`); nothing for all other paths."""
-    place, _, name = path.partition("/filch-files/")[2].partition(os.sep)
+    place, _, name = path.partition("filch-files/")[2].partition(os.sep)
     return name if place[:1].isdigit() and path.startswith(SLOT + os.sep) and "__pycache__" not in name else ""
 
 

@@ -43,11 +43,6 @@ def watch(session: Session) -> None:
         pause, told = (min(2 * pause, _PAUSE[1]), told) if old else (_PAUSE[0], set())
 
 
-def _lasts(why: dict | str) -> bool:
-    """Whether a machine will always lack what `filch explain` names. Other programs may free memory."""
-    return isinstance(why, dict) and why.get("short", {}).get("resource") != "memory"
-
-
 def _reasons(session: Session, own: set[str], is_still: bool) -> Iterator[tuple[str, str]]:
     """Yields why some of these jobs do not run, each with what it is about. `is_still`: the program has as many open calls as before."""
     active = {job: (name, running) for job, name, running in reversed(session.native.jobs(True))}
@@ -60,11 +55,7 @@ def _reasons(session: Session, own: set[str], is_still: bool) -> Iterator[tuple[
             ((kind, details),) = wait["for"].items() if isinstance(wait["for"], dict) else ((wait["for"], {}),)
             if kind not in _PASSING:
                 name = active[job][0] if job in active else f"job {job[:8]}"
-                text = f"{name} does not begin: {session.ask('explain', job).rstrip()}"
-                if session.private and kind == "node" and _lasts(details["why"]):
-                    session.refuse(job, f"{text}\nNo other machine joins the private node of a program: `filch up` starts one of a cluster")
-                else:
-                    yield job, text
+                yield job, f"{name} does not begin: {session.ask('explain', job).rstrip()}"
             elif kind == "job" and details["job"] not in asked and len(asked) < 4 * _JOBS:
                 asked.append(details["job"])
             elif kind in ("slot", "room") and is_shut_out:

@@ -440,8 +440,9 @@ class Functions:
         try:
             return pickle.load(file)
         except Exception as error:
-            if not isinstance(error, ImportError) and hasattr(error, "add_note"):
-                error.add_note(
+            if not isinstance(error, ImportError):
+                add_note(
+                    error,
                     "the function has not begun: a global variable, class or decorator that it uses cannot be unpickled. Make that in the function, "
                     "or move it into a module of its own and write `module.name`"
                 )
@@ -557,10 +558,15 @@ def choose(directory: str) -> None:
         chosen = now
 
 
+def add_note(error: BaseException, text: str) -> None:
+    """Adds a line to an exception, also to a frozen one and before Python 3.11."""
+    error.__dict__["__notes__"] = [*(error.__dict__.get("__notes__") or ()), text]
+
+
 def hinted(error: BaseException) -> BaseException:
     """Adds what to do to an error that functions have only on workers."""
     sought.given.clear()
-    if isinstance(error, (FileNotFoundError, NotADirectoryError)) and isinstance(error.filename, str) and hasattr(error, "add_note"):
+    if isinstance(error, (FileNotFoundError, NotADirectoryError)) and isinstance(error.filename, str):
         hint = 'functions run in a directory of their own: to read "%s", pass it as a filch.File; to write it, return one'
         top, _, name = error.filename.removeprefix(sought.HOME + os.sep).partition(os.sep)
         if error.filename.startswith(sought.HOME + os.sep) and not top.startswith("."):
@@ -568,28 +574,30 @@ def hinted(error: BaseException) -> BaseException:
             hint = 'workers have copies of your modules, without "%s": to read it, pass it as a filch.File; to write it, return one'
         else:
             name = error.filename
-            if os.sep not in name and [frame for frame, _ in traceback.walk_tb(error.__traceback__)][-1].f_globals.get("__name__") == "subprocess":
+            *_, (frame, _) = traceback.walk_tb(error.__traceback__)
+            if os.sep not in name and frame.f_globals.get("__name__") == "subprocess" and frame.f_locals.get("cwd") != name:
                 hint = 'this node has no program "%s" on its PATH: install it, or name its directory with env={"PATH": …}'
             elif os.path.isabs(name) and not name.startswith(sought.SLOT + os.sep):
                 hint = 'this node has no "%s": if the machine of your program has it, pass it as a filch.File'
-        error.add_note(hint % name)
+        add_note(error, hint % name)
         sought.paths.clear()
-    if isinstance(error, (OSError, ImportError)) and NOT_MAPPED in text_of(error) and hasattr(error, "add_note"):
-        error.add_note(NOEXEC)
-    if isinstance(error, (AttributeError, pickle.UnpicklingError)) and "'__main__'" in str(error) and hasattr(error, "add_note"):
-        error.add_note(
+    if isinstance(error, (OSError, ImportError)) and NOT_MAPPED in text_of(error):
+        add_note(error, NOEXEC)
+    if isinstance(error, (AttributeError, pickle.UnpicklingError)) and "'__main__'" in str(error):
+        add_note(
+            error,
             "workers have only those classes and functions of your program that a function names: name this one in it, too. "
             "If it has a library's decorator, such as that of cachetools, move it into a module"
         )
-    if isinstance(error, NameError) and getattr(error, "name", None) == "display" and hasattr(error, "add_note"):
-        error.add_note("only notebooks know this name by themselves: write `from IPython.display import display`")
-    if isinstance(error, (OSError, ImportError)) and "cannot open shared object" in text_of(error) and hasattr(error, "add_note"):
-        error.add_note('a node that somebody has started looks where its system does: env={"LD_LIBRARY_PATH": …} names further directories')
-    for text in notes[-4:] * hasattr(error, "add_note"):  # One of them may be the reason.
-        error.add_note(text)
+    if isinstance(error, NameError) and getattr(error, "name", None) == "display":
+        add_note(error, "only notebooks know this name by themselves: write `from IPython.display import display`")
+    if isinstance(error, (OSError, ImportError)) and "cannot open shared object" in text_of(error):
+        add_note(error, 'a node that somebody has started looks where its system does: env={"LD_LIBRARY_PATH": …} names further directories')
+    for text in notes[-4:]:  # One of them may be the reason.
+        add_note(error, text)
     for text in sought.paths and sought.missed(), sought.unset and sought.withheld():
-        if text and hasattr(error, "add_note"):
-            error.add_note("the function %s" % text)
+        if text:
+            add_note(error, "the function %s" % text)
     return error
 
 
@@ -872,7 +880,12 @@ def described(error: BaseException, dumps, function, args=(), kwargs={}) -> tupl
     trace = error.__traceback__
     while trace and trace.tb_next and trace.tb_frame.f_code.co_filename == __file__:
         trace = trace.tb_next  # The caller wants to see the function, not the worker.
-    text = "".join(traceback.format_exception(type(error), error, trace))
+    try:
+        text = "".join(traceback.format_exception(type(error), error, trace))
+        if sys.version_info < (3, 11):
+            text += "\n".join(error.__dict__.get("__notes__", ()))
+    except Exception:  # Python looks for advice, and may fail at that.
+        text = "%s%s: %s\n" % ("".join(traceback.format_tb(trace)), type(error).__name__, text_of(error))
     texts = text, "" if function is None else called(function, args, kwargs), os.environ.get("FILCH_NODE", "")
     BaseException.with_traceback(error, None)  # A frozen dataclass takes no assignment.
 
@@ -978,10 +991,12 @@ def call_each(function, given: list, directory: str, dumps, draw) -> tuple:
             if last and type(value) not in PLAIN and not is_fixed(value):  # The next call may change it, or its files.
                 value = sendable(frozen, value)
         except BaseException as error:
-            if how & RAISES or isinstance(error, ModuleNotFoundError) and not failure:  # Other machines may have the module.
+            if how & RAISES:
                 given[:] = args, {}  # For the message.
                 raise
-            value, failure = None, failure or logged(described(hinted(error), dumps, function, args))
+            if not index and isinstance(error, ModuleNotFoundError):
+                failure = error
+            value, failure = None, failure or described(hinted(error), dumps, function, args)
             took = clock() - began
         spent += took
         if took > INSTANT and index < last:
@@ -990,6 +1005,11 @@ def call_each(function, given: list, directory: str, dumps, draw) -> tuple:
                 notes.append(removed(name_of(function, args), names))
         if not failure:
             results.append(value)
+    if isinstance(failure, ModuleNotFoundError):  # There is no result to lose, and other machines may have the module.
+        given[:] = calls[0], {}
+        raise failure
+    if failure:
+        logged(failure)  # Last, because the program prints only what is before it.
     if how & COPIES and last and spent > TOO_LONG:
         notes.append("map() has sent long calls together, because its first ones were short: with chunksize=1 all slots share them")
     return results, *(failure or (None, None)), spent if len(sys.modules) == modules and not failure else None
