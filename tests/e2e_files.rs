@@ -1970,3 +1970,41 @@ fn the_name_of_a_job_file_needs_no_utf8() {
     assert_eq!(c.nodes[0].bash(lines).run().ok().text(), "1\n");
     c.down();
 }
+
+#[test]
+fn a_link_by_way_of_what_stays_behind_comes_back_as_a_copy() {
+    let c = Cluster::start(1);
+    let hidden = "mkdir .s; cp p/a .s/1; ln -s $PWD/.s p/.l; ln -sf .l/1 p/a";
+    let latest = "mkdir r; echo 2 > r/m.pt; ln -s r latest; ln -s latest/m.pt best.pt";
+    let fails = "mkdir .s; echo 3 > .s/r; ln -s .s/r l; false";
+    transcript(
+        &c.nodes[0],
+        &[
+            (
+                &format!("mkdir p; echo 1 > p/a; filch run --collect -i . '{hidden}'; cat p/a"),
+                "1\n",
+            ),
+            (&format!("filch run -o '**/*.pt' '{latest}'; cat best.pt"), "2\n"),
+            (&format!("filch run --collect -i . -o .s '{fails}'; cat l"), "3\n"),
+        ],
+    );
+    c.down();
+}
+
+/// A directory is closed only to others than root.
+#[test]
+fn neither_a_closed_directory_nor_named_data_hide_what_became_of_an_input() {
+    let c = Cluster::start(1);
+    let run = |line: &str| format!("filch run --collect -i . --data g '{line}'; ls p; cat p/*");
+    transcript(
+        &c.nodes[0],
+        &[
+            ("mkdir p; echo 1 | tee g > p/a; filch data put g > /dev/null", ""),
+            (&run("echo half > p/a; chmod 644 p; false"), "a\n1\n"),
+            (&run("mv p/a .bak; echo new > p/a; chmod 644 p"), "a\n1\n"),
+            (&run("mv -f p/a $FILCH_DATA/g"), "a\n1\n"),
+            (&run("mv p/a p/b; chmod 644 p"), "b\n1\n"),
+        ],
+    );
+    c.down();
+}

@@ -5,7 +5,7 @@ use std::cell::{LazyCell, RefCell};
 use std::collections::{BTreeMap, HashMap, VecDeque};
 use std::fs::{self, File, Metadata};
 use std::io;
-use std::os::unix::fs::MetadataExt;
+use std::os::unix::fs::{MetadataExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
@@ -50,6 +50,8 @@ pub(crate) struct Before {
     stamps: HashMap<PathBuf, Stamp>,
     /// Contents of the files whose times do not show every change, until they have been compared.
     contents: RefCell<Vec<(PathBuf, BlobId)>>,
+    /// The directories, each before those in it, until they have been opened.
+    directories: RefCell<Vec<PathBuf>>,
 }
 
 /// Returns whether the times of a file, or of those in a directory, may stay the same when it is written.
@@ -109,11 +111,15 @@ impl Before {
     /// between this and the task's first change.
     pub(crate) fn of(dir: &Path) -> io::Result<Self> {
         let (mut before, hides_writes) = (Self::default(), hides_writes(dir));
+        before.directories.get_mut().push(PathBuf::new());
         set_times(dir, SystemTime::now() - Duration::from_secs(2), |name| {
             let at = dir.join(&name);
             let meta = fs::symlink_metadata(&at)?;
             if hides_writes && meta.is_file() {
                 before.contents.get_mut().extend(content(&at).map(|hash| (name.clone(), hash)));
+            }
+            if meta.is_dir() {
+                before.directories.get_mut().push(name.clone());
             }
             before.stamps.insert(name, Stamp::of(&meta));
             Ok(())
@@ -121,8 +127,18 @@ impl Before {
         Ok(before)
     }
 
-    /// Gives a new time to the files that have changed without getting one.
-    fn show_writes(&self, dir: &Path) {
+    /// Makes all changes visible: opens the directories that the task has closed, and gives a new time to the files that have changed
+    /// without getting one.
+    fn show_changes(&self, dir: &Path) {
+        for path in self.directories.take().iter().map(|name| dir.join(name)) {
+            if let Ok(meta) = fs::symlink_metadata(&path)
+                && meta.is_dir()
+                && meta.mode() & 0o500 != 0o500
+                && path.components().as_path().canonicalize().is_ok_and(|real| real == path)
+            {
+                let _ = fs::set_permissions(path, fs::Permissions::from_mode(meta.mode() | 0o500));
+            }
+        }
         for (name, hash) in self.contents.take() {
             let path = dir.join(&name);
             let is_still = |meta| self.stamps.get(&name).is_some_and(|old| old.is_still(&meta));
@@ -135,7 +151,7 @@ impl Before {
     /// Returns whether an entry of the directory is new or changed. New hidden directories are not collected, nor new hidden
     /// files at the top: the directory is the home of the task's programs. One that went along, such as `.git`, is like any other.
     pub(crate) fn pick(&self, dir: &Path, path: &Path) -> Pick {
-        self.show_writes(dir);
+        self.show_changes(dir);
         let Ok(meta) = fs::symlink_metadata(dir.join(path)) else { return Pick::Skip };
         let own = if meta.is_dir() { path.file_name().map_or(path, Path::new) } else { path };
         let is_kept_out = own.parent() == Some(Path::new("")) && is_hidden(own);
@@ -165,6 +181,7 @@ impl Before {
 
     /// Returns the entries that are not there any more, sorted.
     pub(crate) fn removed(&self, dir: &Path) -> Vec<PathBuf> {
+        self.show_changes(dir);
         let gone = |path: &&PathBuf| {
             let there = fs::symlink_metadata(dir.join(path));
             there.is_err_and(|e| {
@@ -206,10 +223,13 @@ impl Before {
                 // What is in a directory that cannot be looked into may be anything.
                 let is_closed = kind.is_dir()
                     && access(entry.path(), Access::READ_OK | Access::EXEC_OK).is_err();
+                let is_other = |old: &Stamp| {
+                    entry.metadata().is_ok_and(|now| Stamp::of(&now).file != old.file)
+                };
                 if kind.is_dir() && !is_closed {
                     directories.extend(Some(path).filter(|path| path != Path::new(".cache")));
                 } else if (kind.is_file() || is_closed)
-                    && !self.stamps.contains_key(&path)
+                    && self.stamps.get(&path).is_none_or(is_other)
                     && !is_output(&path)
                 {
                     let replaced = entry.metadata().ok().and_then(|meta| {
@@ -234,7 +254,7 @@ impl Before {
 
     /// Returns an example of each kind of change.
     pub(crate) fn examples(&self, dir: &Path) -> Vec<Unclaimed> {
-        self.show_writes(dir);
+        self.show_changes(dir);
         let mut found: Vec<Unclaimed> = Vec::new();
         let mut add = |change, path: &Path, end: &str| {
             let path = format!("{}{end}", text::from_path(path));
@@ -281,8 +301,6 @@ impl Before {
 
 #[cfg(test)]
 mod tests {
-    use std::os::unix::fs::PermissionsExt;
-
     use super::*;
 
     #[test]

@@ -218,13 +218,17 @@ fn changes(
         ));
     }
     let dir = collector.dir;
-    let stays = |path: &Path| is_new_hidden(path) && !is_taken(path) && dir.join(path).exists();
-    let is_in_new_hidden =
-        |path: &Path| !declared.names(path) && path.ancestors().skip(1).any(is_new_hidden);
+    let is_named = |path: &Path| ended == Ended::Well && declared.names(path);
+    let is_left_out = |path: &Path| {
+        let is_hidden = || {
+            is_new_hidden(path) && !is_taken(path) || path.ancestors().skip(1).any(is_new_hidden)
+        };
+        !is_named(path) && is_hidden() && dir.join(path).symlink_metadata().is_ok()
+    };
     let found = collector.selected(Selection {
         pick: &changed,
-        may_have: &|path| may_have(path) && !is_in_new_hidden(path),
-        may_lead: &|to| declared.names(to) || declared.has_freely(to) && !to.ancestors().any(stays),
+        may_have: &|path| may_have(path) && !is_left_out(path),
+        may_lead: &|to| declared.has_freely(to) && !is_left_out(to),
         skips_odd: ended == Ended::Failed,
         removed: &removed,
     })?;

@@ -300,8 +300,11 @@ impl<W: Write> Packer<'_, W> {
         // A link to what is left out, or by way of it, would lead nowhere, and may take the place of an input.
         let travels =
             |real: &PathBuf| real.starts_with(self.top) && (real.is_file() || real.is_dir());
+        let end = real.as_ref().and_then(|real| real.strip_prefix(self.top).ok());
+        let above = to.ancestors().skip(1).filter(|part| self.top.join(part).is_symlink());
         // Behind a link that was followed, the same text may lead elsewhere.
-        self.top.join(to).canonicalize().ok() == real
+        self.top.join(&to).canonicalize().ok() == real
+            && above.chain(end).all(may_lead)
             && (!skips_odd || real.as_ref().is_some_and(travels))
     }
 

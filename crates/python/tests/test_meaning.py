@@ -1444,6 +1444,7 @@ class Meaning(unittest.TestCase):
         )
 
     @unittest.skipUnless(importlib.util.find_spec("IPython"), "SKIP: needs IPython")
+    @unittest.skipIf(sys.version_info < (3, 11), "its IPython resets the variables of a module")
     def test_what_autoreload_changes_arrives(self):
         text = """
             import os, pathlib
