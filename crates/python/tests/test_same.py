@@ -57,7 +57,13 @@ FILES = {
     "shelf.py": "MODELS, NONE = {}, object()\ndef load(): MODELS['a'] = 1\ndef get(key): return MODELS.get(key, NONE)",
     "quiet.py": "import logging\nlog = logging.getLogger('quiet')\nlog.addHandler(logging.NullHandler())\ndef work(): log.info('works')",
     "lottery.py": "from random import randint, random\ndef whole(): return randint(0, 10**9)\ndef part(): return random()",
-    "idle.py": "lazy import far as f\nlazy from ways import price as p\nNONE = sentinel('NONE')\ndef look(): return f.F, p()",
+    "idle.py": """
+        lazy import far as f
+        lazy from kit import rng, set_seed
+        lazy from shelf import MODELS as models, load
+        NONE = sentinel("NONE")
+        def look(): return f.F, set_seed(1), rng.random(), load(), sorted(models)
+    """,
     "far.py": "F = 1\ndef far(): return F",
     "ways.py": """
         import functools
@@ -2036,7 +2042,15 @@ class Same(unittest.TestCase):
                 far.F = 2
                 print(call(look))
             """,
-            "lazy imports of a module": "import idle, far\nfar.F = 5\nprint(call(idle.look))",
+            "lazy imports of a module": """
+                import idle
+                print(call(idle.look))
+                import far, shelf
+                for far.F in 5, 6, 7, 8:
+                    shelf.MODELS[str(far.F)] = 1
+                    print(call(idle.look), far.F == 6 and idle.look())
+            """,
+            "names that only a type checker knows": "type Number = int | Decimal\ndef look[T: Decimal](n: Number, t: T): return n\nprint(call(look, 1, 2))",
             "sentinels": """
                 from idle import NONE
                 MISSING = sentinel("MISSING")
@@ -2049,6 +2063,15 @@ class Same(unittest.TestCase):
         for name, text in programs.items():
             self.compare(name, text)
         self.compare("all imports are lazy", "import far, json\nfar.F = 2\ndef look(): return json.dumps(far.far())\nprint(call(look))", "-Xlazy_imports=all")
+        spawns = """
+            import multiprocessing
+            STOP = sentinel("STOP")
+            def is_stop(x): return x is STOP
+            def start():
+                with multiprocessing.Pool(1) as pool: return pool.apply(is_stop, [STOP])
+            print(call(start))
+        """
+        self.prints(spawns, "True\n")
         self.assertIn("inside of the function", self.run_program("lazy import nowhere\ncall(lambda: nowhere)", "filch"))
 
     @unittest.skipIf(sys.version_info < (3, 14), "needs Python 3.14")

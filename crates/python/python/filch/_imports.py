@@ -75,6 +75,8 @@ _past: dict[str, tuple[bool, list[str], dict[tuple[str, str], bytes]]] = {}
 _fingerprints: dict[tuple[str, str], tuple[Variable, bytes | None]] = {}
 #: Those that workers import, because a pickle has named them. Tasks and closures of the others travel without their module.
 needed: dict[str, bool] = {}
+#: What their lazy imports stand for, such as `shop.config.RATE`, by the names of module and variable.
+_lazy: dict[str, dict[str, str]] = {}
 #: How often one was imported or reloaded.
 count = 0
 
@@ -292,6 +294,27 @@ def fingerprint_of(module: types.ModuleType, name: str, known: Variable) -> byte
     return _fingerprints[key][1]
 
 
+def lazy_source(module: types.ModuleType, name: str) -> str | None:
+    """Returns what a variable of one of them stands for, if it is a lazy import that has not taken place, or still the variable of another one."""
+    source, value = _lazy[module.__name__].get(name), vars(module)[name]
+    if source is None or type(value) is LAZY_IMPORT:
+        return source
+    found = variable_at(source)
+    return source if found and vars(found[0])[found[1]] is value else None
+
+
+def variable_at(source: str) -> tuple[types.ModuleType, str] | None:
+    """Returns the variable of one of them to which lazy imports lead from a name such as `shop.config.RATE`; `None` for a module."""
+    found = None
+    for _ in range(8):  # They may go round in a circle.
+        place, _, name = source.rpartition(".")
+        value = getattr(sys.modules.get(place), "__dict__", {}).get(name, sys) if place in _known else sys
+        if issubclass(type(value), types.ModuleType) or found and vars(found[0])[found[1]] is not value:
+            break
+        found, source = None if type(value) is LAZY_IMPORT else (sys.modules[place], name), _lazy[place].get(name, "")
+    return found
+
+
 def resolve_lazy(variables: dict[str, Any], names: Iterable[str], attributes: Collection[str]) -> None:
     """Carries out the lazy imports among some variables, and those of their submodules among `attributes`: only then is it known what code
     uses. One that fails stays as it is."""
@@ -391,6 +414,7 @@ def _remember(module: types.ModuleType, is_new: bool = True) -> None:
     changed = changed if is_new else _set_before(module)
     _code[module.__name__] = {name: value for name, value in vars(module).items() if type(value) is types.FunctionType or issubclass(type(value), type)}
     _classes[module.__name__] = list(_classes_in(vars(module), module.__name__))
+    _lazy[module.__name__] = {name: repr(value).split("'")[1] for name, value in vars(module).items() if type(value) is LAZY_IMPORT}
     _known[module.__name__] = {
         name: _variable(next(_versions) if name in changed else 0, value)
         for name, value in list(vars(module).items()) if not is_special(name) and not isinstance(value, types.ModuleType)

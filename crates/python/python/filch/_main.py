@@ -931,15 +931,20 @@ def local() -> dict:
 _DISPATCH = functools.singledispatch(len).__code__
 
 
+def is_importable(value) -> bool:
+    """Whether pickle finds a value by its name in a module other than the script."""
+    from cloudpickle import cloudpickle
+
+    return bool(cloudpickle._lookup_module_and_qualname(value)) and value.__module__ != "__mp_main__"
+
+
 def of_wrapper(value) -> tuple | None:
     """Reduces a function of the program that has a cache, is dispatched, or has a decorator of wrapt. cloudpickle would look for the first by its name,
     fail at the second, and drop that decorator."""
     kind = type(value)
     if kind is not functools._lru_cache_wrapper and not is_of_wrapt(kind) and not (kind is types.FunctionType and value.__code__ is _DISPATCH):
         return None
-    from cloudpickle import cloudpickle
-
-    if cloudpickle._lookup_module_and_qualname(value) is not None:
+    if is_importable(value):
         return None
     if is_of_wrapt(kind):
         return with_wrapt, parts_of_wrapt(value)
@@ -972,10 +977,10 @@ def of_declaration(value) -> tuple | None:
     """Reduces what the program has named with `typing`, such as a `NewType`, which pickle would look for by its name, or a property of a subclass, which it refuses."""
     kind = type(value)
     if kind.__module__ in ("typing", "typing_extensions") and kind.__name__ in ("NewType", "ParamSpec", "TypeVarTuple", "TypeAliasType"):
-        from cloudpickle import cloudpickle
-
-        if cloudpickle._lookup_module_and_qualname(value):
+        if is_importable(value):
             return None
+        if kind.__name__ == "TypeAliasType" and lacks_name(value, "__value__"):
+            return functools.partial(kind, type_params=value.__type_params__), (value.__name__, value.__name__)
         if (kind.__module__, kind.__name__) == ("typing", "TypeAliasType") and not value.__type_params__ and value.__name__.isidentifier():
             return new_alias, (value.__name__, scope := {"__name__": value.__module__}), (scope, value.__value__), None, None, settle_alias
         if kind.__name__ == "TypeAliasType":
@@ -985,11 +990,22 @@ def of_declaration(value) -> tuple | None:
         key = next((key for key, one in list(new_types.items()) if one is value), (value.__name__, id(value)))
         new_types[key] = value
         return new_type, (kind, key), vars(value)
+    if (kind.__module__, kind.__name__) == ("typing", "TypeVar") and (lacks_name(value, "__bound__") or lacks_name(value, "__constraints__")):
+        return kind, (value.__name__,)
     if issubclass(kind, property) and kind.__dictoffset__ and kind.__reduce__ is object.__reduce__:
         return new_property, (kind, value.fget, value.fset, value.fdel), vars(value)
     if (kind.__module__, kind.__name__) == ("annotationlib", "ForwardRef"):  # It would bring all variables of its module.
         return kind, (value.__forward_arg__,)
     return of_ufunc(value) or of_sentinel(value) or of_lazy_import(value)
+
+
+def lacks_name(declaration, part: str) -> bool:
+    """Whether a part that is computed on demand names what only a type checker knows."""
+    try:
+        getattr(declaration, part)
+    except (NameError, ImportError):
+        return True
+    return False
 
 
 def new_alias(name: str, scope: dict):

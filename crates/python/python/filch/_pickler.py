@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import builtins
+import contextlib
 import functools
 import hashlib
 import io
@@ -476,8 +477,11 @@ class Uses:
             seen |= new
             for place, name in sorted(new):
                 module = sys.modules[place]
-                _imports.resolve_lazy(vars(module), [name], self.names)
                 value = vars(module)[name]
+                if source := _imports.lazy_source(module, name):
+                    self._checks.append((vars(module), name, value))
+                    found.setdefault(place, {})[name] = self._of_lazy(name, source)
+                    continue
                 if isinstance(value, types.ModuleType):
                     self.note_modules(value.__name__)
                 if _imports.is_special(name) or isinstance(value, types.ModuleType):
@@ -522,6 +526,18 @@ class Uses:
                     # A fingerprint is compared once, so it waits until workers import its module.
                     if type(about) is not bytes or self._is_imported.get(place, True):
                         found.setdefault(place, {})[name] = 0, about
+
+    def _of_lazy(self, name: str, source: str) -> tuple[int, bytes | None]:
+        """Returns what `imported` has for a lazy import. Workers carry it out themselves, and again when the program has changed its source."""
+        parts = source.split(".")
+        imports = itertools.accumulate(parts, "{}.{}".format)
+        self.note(Names(frozenset(parts), frozenset(imports), frozenset(parts if name in self._owners else ())))
+        home = _imports.variable_at(source)
+        if home and (version := _imports.version(*home)):
+            with contextlib.suppress(Exception):  # The program hears of it for the source.
+                value = vars(home[0])[home[1]]
+                return version, dumps(_Attribute(*home, value), uses=self, shared=_imports.look(*home, value).generators)
+        return 0, None
 
     def _about(self, module: types.ModuleType, name: str, known: _imports.Variable) -> bytes | int | None:
         """Returns what `_main.as_imported` needs for a variable that the program has not changed. Generators inside of objects count only beside a

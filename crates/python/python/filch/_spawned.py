@@ -54,7 +54,7 @@ def bequest() -> tuple:
     the levels of its loggers."""
     found, changed, logging = {}, {}, sys.modules.get("logging")
     for name, value in list(vars(sys.modules["__main__"]).items()):
-        if isinstance(value, (type, types.FunctionType, functools._lru_cache_wrapper)) and value.__module__ == "__main__":
+        if isinstance(value, (type, types.FunctionType, functools._lru_cache_wrapper, filch_main.SENTINEL or ())) and value.__module__ == "__main__":
             try:
                 dumps(value)
                 found[name] = value
