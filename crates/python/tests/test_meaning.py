@@ -1931,7 +1931,8 @@ class Meaning(unittest.TestCase):
                 def __getitem__(self, name): raise KeyError(name)
             with Executor(1) as pool:
                 said = lambda *call: (lambda error: str(error.__cause__) + str(getattr(error, "__notes__", "")))(pool.submit(*call).exception())
-                print("on its PATH" in said(subprocess.run, ["no-such-tool"]) and "on its PATH" not in said(lambda: subprocess.run("ls", cwd="build")))
+                of_directory = said(lambda: subprocess.run("ls", cwd="build"))
+                print("on its PATH" in said(subprocess.run, ["no-such-tool"]) and "on its PATH" not in of_directory)
                 print("if the machine of your program has it" in said(open, "/no/such/file"))
                 print("env=" not in said(Table().__getitem__, "PATH"))
                 print("this folder of yours" in said(lambda name: importlib.import_module(name[::-1]), "eno.sledom"))
