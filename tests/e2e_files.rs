@@ -1956,6 +1956,7 @@ fn new_hidden_places_of_an_input_directory_stay_behind_and_take_nothing_with_the
             (&run("'cd p; echo 3 > .o; ln -s .o l'", "readlink p/l"), ".o\n"),
             (&run("'ls . ../table > list; echo > .coverage'", "rm list"), ""),
             (&run("-i . 'ln -s $PWD/p latest'", "cat latest/r"), "2\n"),
+            (&run("-i ../table=t 'ln -s {in} copy'", "cat copy; rm copy"), "1\n"),
             ("filch data put ../ref > /dev/null", ""),
             (&run(index, "ls -A"), "a\nlatest\np\n"),
         ],

@@ -2,8 +2,10 @@
 //! everything that matches a pattern packed. Links are followed as long as they lead to something in
 //! the task's directory.
 
+mod changes;
+
 use std::borrow::Cow;
-use std::cell::{LazyCell, OnceCell};
+use std::cell::LazyCell;
 use std::collections::{BTreeMap, HashMap};
 use std::fs;
 use std::io::ErrorKind;
@@ -16,7 +18,7 @@ use filch_types::{Cause, Content, Outcome, Output, OutputKind, TaskOutput, text}
 use rustix::fs::{Mode as Bits, OFlags, ResolveFlags, openat2};
 
 use crate::collect::{CollectError, Collector, Take, odd};
-use crate::declared::{Declared, FAILED, has_hidden_name};
+use crate::declared::{Declared, FAILED};
 use crate::dirs::Workspace;
 use crate::executor::{Attempt, Fault};
 use crate::executor_pool::clip;
@@ -24,14 +26,7 @@ use crate::host::Host;
 use crate::pattern::Pattern;
 use crate::task::{Paths, Task};
 use crate::tree::{self, Pick, Selection};
-
-/// How a task has ended.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Ended {
-    Well,
-    /// It may have stopped half-way: what it has removed stays as it was, and what cannot travel is left out.
-    Failed,
-}
+use changes::{Ended, changes};
 
 /// Returns the output of a failed task, with what it has made if the changes are its outputs: people look there for the reason. If it has
 /// changed an input, all of that goes into a directory of its own: it may have stopped half-way, and its files belong together. `printed` returns
@@ -169,75 +164,6 @@ fn named(
     let blob = found.as_ref().filter(|file| matches!(file.content, Content::Blob(..)));
     stored.extend(blob.map(|file| (from.to_owned(), file.clone())));
     Ok(found)
-}
-
-/// Returns everything that the task has made, changed or removed, as far as that is declared. `singles` are files that come back by
-/// themselves.
-fn changes(
-    task: &Task<'_>,
-    ended: Ended,
-    singles: &[PathBuf],
-    workspace: &Workspace,
-    collector: &mut Collector<'_>,
-) -> Result<Option<OutFile>, CollectError> {
-    let declared = Declared::of(task).unwrap_or_default();
-    let mut removed = if ended == Ended::Well { workspace.removed() } else { Vec::new() };
-    removed.retain(|path| declared.has_removal(path));
-    let stray = OnceCell::new();
-    let may_have = &|path: &Path| {
-        let is_declared = declared.has(path);
-        if !is_declared && declared.is_outside(path) {
-            stray.get_or_init(|| path.to_owned());
-        }
-        is_declared
-    };
-    let is_new_hidden = |path: &Path| has_hidden_name(path) && !workspace.had(path);
-    let here = text::to_path(task.step.launch.below());
-    let changed = |path: &Path| match workspace.changed(path) {
-        _ if is_new_hidden(path) && path.parent() == Some(&here) => Pick::Skip,
-        Pick::Take | Pick::Open if !may_have(path) || singles.iter().any(|one| one == path) => {
-            Pick::Skip
-        }
-        pick => pick,
-    };
-    let above =
-        workspace.remove_strays().or_else(|| removed.first().and_then(|_| workspace.stray_above()));
-    let is_taken = |path: &Path| path == Path::new("") || changed(path) != Pick::Skip;
-    let comes_back = |path: &Path| declared.names(path) || path.ancestors().all(is_taken);
-    let hidden = (ended == Ended::Well).then(|| workspace.left_behind(&removed, &comes_back));
-    if let Some(name) = above.filter(|_| ended == Ended::Well) {
-        return odd(format!(
-            "of --collect lacks `../{}`, which is outside of the task's directory; start filch in a directory that has both",
-            name.display()
-        ));
-    }
-    if let Some((input, left)) = hidden.flatten() {
-        let (input, left) = (input.display(), left.display());
-        return odd(format!(
-            "of --collect lacks `{left}`, which is hidden and comes back only if -o names it; so `{input}` stays as it is"
-        ));
-    }
-    let dir = collector.dir;
-    let is_named = |path: &Path| ended == Ended::Well && declared.names(path);
-    let is_left_out = |path: &Path| {
-        let is_hidden = || {
-            is_new_hidden(path) && !is_taken(path) || path.ancestors().skip(1).any(is_new_hidden)
-        };
-        !is_named(path) && is_hidden() && dir.join(path).symlink_metadata().is_ok()
-    };
-    let found = collector.selected(Selection {
-        pick: &changed,
-        may_have: &|path| may_have(path) && !is_left_out(path),
-        may_lead: &|to| declared.has_freely(to) && !is_left_out(to),
-        skips_odd: ended == Ended::Failed,
-        removed: &removed,
-    })?;
-    let Some(path) = stray.get().filter(|_| ended == Ended::Well) else { return Ok(found) };
-    let up = "../".repeat(task.step.launch.below().split('/').count());
-    odd(format!(
-        "of --collect lacks `{up}{}`, which is in no directory that the command names; start filch in a directory that has both",
-        path.display()
-    ))
 }
 
 /// Returns the path in the task's directory to which an output leads. Fails if it is a link that
