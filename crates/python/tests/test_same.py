@@ -5,6 +5,7 @@ import os
 import pathlib
 import subprocess
 import sys
+import sysconfig
 import tempfile
 import textwrap
 import unittest
@@ -2086,6 +2087,60 @@ class Same(unittest.TestCase):
             print(call(columns))
         """
         self.prints(text, "{'a': <class 'int'>}\n")
+
+    @unittest.skipIf(sys.version_info < (3, 14), "needs Python 3.14")
+    def test_what_is_computed_on_demand_has_its_names(self):
+        text = """
+            import annotationlib, dataclasses
+            from typing import Annotated, ClassVar
+            class Result:
+                n: int
+                frame: Unknown
+            def local():
+                @dataclasses.dataclass
+                class Row:
+                    unit: ClassVar[str] = "kg"
+                    n: Annotated[int, LIMIT] = 0
+                return [field.type for field in dataclasses.fields(Row)]
+            def result(): return annotationlib.get_annotations(Result, format=3)["n"]
+            for LIMIT in 1, 2: print(call(local))
+            print(call(result))
+        """
+        self.compare("annotations", text)
+
+    def test_an_installed_project_travels_or_is_named(self):
+        text = """
+            import importlib.util, library, one, os, tool
+            spec = importlib.util.spec_from_file_location("mapped", os.environ["PYTHONUSERBASE"] + "/src/__init__.py")
+            mapped = sys.modules["mapped"] = importlib.util.module_from_spec(spec)
+            spec.loader.exec_module(mapped)
+            sys.stderr = sys.stdout
+            for module in mapped, tool, one, library:
+                module.RATE = 7
+                print(*call(module.look))
+        """
+        with tempfile.TemporaryDirectory() as base:
+            site = pathlib.Path(sysconfig.get_path("purelib", "posix_user", {"userbase": base}))
+            code = "import os\nRATE = 1\ndef look(): return RATE, os.getenv('TOOL_DB') if RATE > 1 else ''"
+            files = {f"{base}/src/__init__.py": code}
+            for name, file, installer in ("tool", "tool/__init__.py", "pip"), ("one", "one.py", "uv"), ("library", "library.py", "conda"):
+                info = {"INSTALLER": installer, "RECORD": f"{file},,9", "direct_url.json": '{"dir_info": {}, "url": "file:///src"}'}
+                files |= {file: code} | {f"{name}-1.dist-info/{part}": content for part, content in info.items()}
+            for name, content in files.items():
+                (site / name).parent.mkdir(parents=True, exist_ok=True)
+                (site / name).write_text(content)
+            printed = self.run_program(text, "node", FILCH_SOCKET=str(self.node.socket), PYTHONUSERBASE=base, PYTHONPATH=str(site), TOOL_DB="prod")
+        self.assertEqual(printed.splitlines()[0], "7 prod")
+        self.assertEqual([printed.count(f"`{name}` is installed like") for name in ("tool", "one", "library")], [1, 1, 0], printed)
+
+    def test_a_module_may_have_a_class_of_its_own(self):
+        text = """
+            import colorsys, types
+            colorsys.__class__ = type("Special", (types.ModuleType,), {})
+            def grey(): return colorsys.rgb_to_hls(1, 1, 1)
+            print(call(grey))
+        """
+        self.compare("module", text)
 
     def test_a_level_that_a_function_sets_outlasts_the_next_function(self):
         text = """

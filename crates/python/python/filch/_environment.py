@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import functools
 import json
 import os
@@ -82,6 +83,22 @@ def _installed() -> tuple[str, ...]:
 
 def _origin(package: Any) -> dict[str, Any]:
     return json.loads(package.read_text("direct_url.json") or "{}")
+
+
+@functools.lru_cache(maxsize=256)
+def is_installed_project(name: str) -> bool:
+    """Whether a top module is the copy that `pip install .` has made of a directory."""
+    file = pathlib.Path(getattr(sys.modules.get(name), "__file__", None) or "")
+    if name == "filch" or "site-packages" not in file.parts and "dist-packages" not in file.parts:
+        return False
+    home = file.parents[file.name == "__init__.py"]
+    for origin in home.glob("*.dist-info/direct_url.json"):
+        with contextlib.suppress(OSError, ValueError):
+            # Packages of conda name the directory in which they were built.
+            if "dir_info" in json.loads(origin.read_bytes()) and origin.with_name("INSTALLER").read_bytes().strip() in (b"pip", b"uv"):
+                if f"\n{file.relative_to(home)}," in "\n" + origin.with_name("RECORD").read_text("utf-8"):
+                    return True
+    return False
 
 
 def is_foreign(package: Any) -> bool:

@@ -44,7 +44,7 @@ def space(program: str, name: str, attributes: dict) -> dict:
     module = modules.get(name)
     if module is None:
         module = modules[name] = types.ModuleType(name)
-        vars(module).update(attributes, __spec__=Started() if name == "__main__" else None)
+        vars(module).update(attributes, __spec__=Started(attributes.get("__package__") or "") if name == "__main__" else None)
         vars(module)[STATE] = module, {}, program, {}
     return vars(module)
 
@@ -53,7 +53,10 @@ class Started:
     """The `__spec__` of the calling program. Python asks it for the module that processes import as their `__main__` if a function starts them with
     "spawn" or "forkserver". The program may not be on this machine, and would begin anew."""
 
-    parent, loader, submodule_search_locations, origin, has_location = "", None, None, None, False
+    loader, submodule_search_locations, origin, has_location = None, None, None, False
+
+    def __init__(self, parent: str = ""):
+        self.parent = parent
 
     @property
     def name(self) -> str:
@@ -738,9 +741,9 @@ def annotations(code) -> dict:
     found = {}
     with suppress(Exception):
         found = annotationlib.get_annotations(code, format=annotationlib.Format.STRING)
-        for name, value in code.__annotate__(1).items():
+        for name, value in annotationlib.call_annotate_function(code.__annotate__, annotationlib.Format.FORWARDREF).items():
             with suppress(Exception):
-                if b"_main__" not in pickle.dumps(value):
+                if b"_main__" not in (packed := pickle.dumps(value)) and b"ForwardRef" not in packed:
                     found[name] = value
     return found
 

@@ -160,11 +160,13 @@ def inner(code: types.CodeType) -> list[types.CodeType]:
 @functools.lru_cache(maxsize=1024)
 def overlooked(code: types.CodeType) -> frozenset[str]:
     """Returns the global variables of a function that cloudpickle misses: those behind an `@` in its texts, as in `df.query("x > @limit")`, and those in
-    the bodies of its classes."""
+    the bodies and annotations of its classes."""
     found = {name for one in (code, *inner(code)) for name in _quoted(one)}
     for body in [one for one in inner(code) if dis.opmap["LOAD_NAME"] in one.co_code[::2]]:
         first = {step.argval: step.opname for step in reversed(_steps(body)) if step.opname in ("LOAD_NAME", "STORE_NAME")}
         found.update(name for name, how in first.items() if how == "LOAD_NAME" and not _imports.is_special(name))
+    for lazy in [one for one in inner(code) if "__classdict__" in one.co_freevars]:
+        found.update(step.argval for step in _steps(lazy) if step.opname == "LOAD_FROM_DICT_OR_GLOBALS")
     return frozenset(found)
 
 

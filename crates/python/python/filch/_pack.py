@@ -184,8 +184,8 @@ def _sources() -> dict[str, pathlib.Path]:
     """The user's own modules that are imported, with their data files, and those beside the main program; by their name in the archive."""
     found: dict[str, pathlib.Path] = {}
 
-    def add(module: pathlib.Path, with_data: bool = True) -> None:
-        if os.path.lexists(module) and not _can_travel(module) or _hides_another(module):
+    def add(module: pathlib.Path, with_data: bool = True, package: str = "") -> None:
+        if os.path.lexists(module) and not _can_travel(module) or not package and _hides_another(module):
             return
         if module.name == "__init__.py":
             files = _below(module.parent) if with_data else None
@@ -194,7 +194,7 @@ def _sources() -> dict[str, pathlib.Path]:
         else:
             files = [module, *filter(pathlib.Path.is_file, _named(module, module.stat().st_mtime_ns) if with_data else ())]
         for file in files:
-            place = str(file.relative_to(module.parent.parent if module.name == "__init__.py" else module.parent))
+            place = str((package or module.parent.name if module.name == "__init__.py" else "") / file.relative_to(module.parent))
             if _can_travel(file) and not _files.NOT_UTF8.search(place):
                 found[place] = file
             elif with_data and _can_travel(file):
@@ -207,7 +207,9 @@ def _sources() -> dict[str, pathlib.Path]:
         # A package without `__init__.py` is a list of directories.
         for path in [pathlib.Path(file)] if file else [pathlib.Path(place, "__init__.py") for place in getattr(module, "__path__", ())]:
             if path.suffix == ".py" and (path.is_file() or not file) and is_own(path):
-                add(path)
+                # An editable installation may map the name to any directory.
+                is_package = file and path.name == "__init__.py" and getattr(module, "__package__", None) == name
+                add(path, package=name if is_package else "")
             elif path.suffix == ".so" and path.is_file() and is_own(path) and path.stat().st_size <= MAX_DATA:
                 if b"$ORIGIN" not in path.read_bytes():  # Else it needs libraries from beside it.
                     add(path, with_data=False)
@@ -444,6 +446,7 @@ def function(call: Callable[..., Any], name: str, head: Callable[[_pickler.Uses]
     """Packs a function, and returns what it uses. It travels by value if it is of the main program or a notebook, else by the name of its module,
     which travels too. `head`: what a worker must know besides, or what makes that (see `head`). `classes` go along."""
     whole, what = Nth(0, call, *_pickler.along(classes)) if classes else call, f"the function {name}()"
+    _tell_if_installed(call)
     inside = Inside((call, *classes) if classes else call)
     (packed, imported), uses = _settled(lambda uses: (dumps(whole, what, uses), uses.imported(_names_in_unimported)), function=True)
     # Code may count on a submodule that another part of the program has imported.
@@ -456,6 +459,16 @@ def function(call: Callable[..., Any], name: str, head: Callable[[_pickler.Uses]
     uses.close(inside)
     # With the classes of warnings that the program defines.
     return dumps({**(head if isinstance(head, dict) else head(uses)), **own}, "the settings of this program") + packed, uses
+
+
+def _tell_if_installed(call: Callable[..., Any]) -> None:
+    """Says that a function of the user's project counts as one of a library."""
+    top = str(getattr(call, "__module__", None)).partition(".")[0]
+    if "filch_worker" not in sys.modules and _environment.is_installed_project(top):
+        _worker.tell(
+            f"`{top}` is installed like a library, so workers miss what this program changes in its variables, and may miss the variables of the "
+            "environment that it reads. With `pip install -e` both travel"
+        )
 
 
 #: Objects whose methods were sent, by their `id`, each with a name that no later one gets.

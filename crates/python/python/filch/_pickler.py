@@ -828,7 +828,7 @@ class Pickler(cloudpickle.Pickler):
         if is_loose(obj):
             self.globals_ref.setdefault(id(vars(obj)), _VariablesOf(obj))
             return types.ModuleType, (vars(obj).get("__name__", ""),), {key: value for key, value in vars(obj).items() if key != "__builtins__"}
-        reduced = _main.of_enumeration(obj) or super().reducer_override(obj)
+        reduced = _main.of_enumeration(obj) or _of_special_module(obj) or super().reducer_override(obj)
         is_wrapper = callable(obj) and kind.__module__ != "filch._app" and _imports.defines(obj) and isinstance(getattr(obj, "__qualname__", None), str)
         if is_wrapper or isinstance(obj, (type, types.FunctionType, types.ModuleType)):
             names, place = ("", obj.__name__) if isinstance(obj, types.ModuleType) else (obj.__qualname__, module_of(obj))
@@ -956,6 +956,14 @@ def dumps(value: Any, protocol: int = 5, buffer_callback: Any = None, uses: Uses
         space.sent.update(names)
     with file:
         return file.getvalue()
+
+
+def _of_special_module(module: Any) -> tuple | None:
+    """Reduces a module that has a class of its own, as `mpmath` does. cloudpickle knows only plain ones."""
+    kind = type(module)
+    if kind is types.ModuleType or not issubclass(kind, types.ModuleType) or kind.__reduce__ is not object.__reduce__:
+        return None
+    return (cloudpickle.subimport, (module.__name__,)) if sys.modules.get(module.__name__) is module else None
 
 
 def _text_file(file: io.TextIOWrapper) -> tuple:
