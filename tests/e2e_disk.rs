@@ -916,6 +916,10 @@ fn a_submitter_that_has_dropped_a_job_prints_it_while_its_disk_stays_full() {
     for ask in ["logs", "logs", "wait"] {
         assert!(c.filch([ask, &id]).run().ok().out == all, "{ask}");
     }
+    // A keeper that is away is waited for as long as the own node would be.
+    c.nodes[1].signal(Signal::KILL);
+    let done = c.filch(["wait", &id]).env("FILCH_RECONNECT", "1s").run().expect(4);
+    done.tells(&[&c.nodes[1].name]);
 }
 
 #[test]

@@ -72,7 +72,8 @@ async fn of_job(cx: &Context, job: JobId, args: &LogsArgs) -> Result<(), Error> 
         Follow { stage: Stage::Visible, ordered: true, with_receipt: true, ..Follow::default() };
     let before = cx.client.job(&job.to_string()).await?.summary;
     let is_whole = matches!(before.state, JobState::Succeeded | JobState::Failed);
-    let due = if is_whole { before.counts.succeeded } else { 0 };
+    let due =
+        if is_whole { before.counts.succeeded.saturating_add(before.counts.failed) } else { 0 };
     let mut updates = cx.client.results(job, &how).await?;
     let mut printer = Printer::new(cx, job, None, args.tag.then(whole), Progress::silent());
     let (mut printed, mut cancelled) = (0, 0);

@@ -56,7 +56,7 @@ async fn others(app: &App, view: &JobView, keepers: &[NodeId]) -> Vec<NodeId> {
 }
 
 /// Returns those of the `keepers` that are alive, full ones too: to send an output needs no room.
-async fn living(app: &App, keepers: &[NodeId]) -> Vec<NodeId> {
+pub async fn living(app: &App, keepers: &[NodeId]) -> Vec<NodeId> {
     let peers = app.driver.read(Node::peers).await.unwrap_or_default();
     keepers.iter().copied().filter(|id| peers.iter().any(|p| p.id == *id && p.alive)).collect()
 }

@@ -83,8 +83,23 @@ pub async fn results(
         None if follow => input::watched_job(&app, &id).await?,
         None => input::current_job(&app, &id).await?.0,
     };
+    // Before the answer begins: with that, a client stops counting how long nodes have been away.
+    check_keepers(&app, &view).await?;
     let watched = app.clone();
     Ok(ndjson::stream(&app, move |lines| write(watched, view, options, lines, follow)))
+}
+
+/// Fails if the job was submitted here, its copy here was dropped, and only nodes that are away have its results.
+async fn check_keepers(app: &SharedApp, view: &JobView) -> Result<(), Fail> {
+    if view.owner != app.net.id() || view.role == Role::Replica {
+        return Ok(());
+    }
+    let here = input::known_job(app, view.job).await?;
+    let is_whole = here.state.is_over() && here.manifest.is_some() && !here.behind;
+    if is_whole || !relay::living(app, &here.replicas).await.is_empty() {
+        return Ok(());
+    }
+    Err(input::not_here_yet(app, &here, "all results").await)
 }
 
 /// Returns the answer to `POST /v1/calls`: `first`, then the results of the job as they come.
@@ -263,6 +278,7 @@ impl Reader {
             }
             if self.told.elapsed() >= PACE {
                 self.told = Instant::now();
+                check_keepers(&self.app, &view).await?;
                 let hindrance = match self.owner && self.accepts_relay {
                     true => relay::ended_elsewhere(&self.app, &view).await,
                     false => relay::hindrance(&self.app, &view).await,
