@@ -13,6 +13,7 @@ mod e2e_data;
 mod e2e_demo;
 mod e2e_disk;
 mod e2e_drain;
+mod e2e_file_systems;
 mod e2e_files;
 mod e2e_here;
 mod e2e_lost_input;

@@ -42,7 +42,7 @@ impl Version {
         let age = now.saturating_sub(Duration::new(seconds, nanos));
         let is_settled = age > if nanos == 0 { SETTLED } else { SETTLED_FINE };
         // Of several writes through a memory map, only the first one after a sync changes the time.
-        is_settled && !filch_disk::is_in_memory(file) && file.sync_data().is_ok()
+        is_settled && !filch_disk::hides_writes(file) && file.sync_data().is_ok()
     }
 }
 

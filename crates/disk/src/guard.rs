@@ -7,18 +7,6 @@ use std::os::fd::AsRawFd;
 /// Number of the call that selects a signal, which `libc` lacks: see fcntl(2).
 const F_SETSIG: libc::c_int = 10;
 
-/// File systems to which only this machine writes: ext2 to ext4, btrfs, XFS, F2FS, ZFS, bcachefs, in memory, and over others.
-const LOCAL: [u32; 8] = [
-    0xef53,
-    0x9123_683e,
-    0x5846_5342,
-    0xf2f5_2010,
-    0x2fc1_2fc1,
-    0xca45_1a4e,
-    0x0102_1994,
-    0x794c_7630,
-];
-
 /// A file to which nobody can write for now. Who opens it for that waits until [`release`](Self::release) or
 /// the end of this value, but no longer than 45 seconds by default. This is a lease of the system, see
 /// fcntl(2).
@@ -29,8 +17,7 @@ impl Guarded {
     /// Guards a file that is open for reading only. Fails if somebody has it open for writing, if it belongs to
     /// another user, or if its file system cannot do that. Elsewhere, as with FUSE, others can write past this machine.
     pub fn new(file: File) -> io::Result<Self> {
-        let kind = rustix::fs::fstatfs(&file)?.f_type;
-        if !LOCAL.iter().any(|local| i64::from(*local) == kind as i64) {
+        if !crate::file_system::is_local(&file) {
             return Err(io::Error::other("its file system may have other writers"));
         }
         // The signal for somebody who waits would end this process. This one is ignored, and then nobody gets it.

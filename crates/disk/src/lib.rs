@@ -4,6 +4,7 @@
 mod database;
 mod error;
 mod file;
+mod file_system;
 mod guard;
 pub mod links;
 mod reserve;
@@ -19,6 +20,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 pub use database::{Database, WriteError, only_full, version};
 pub use error::OpenError;
 pub use file::FileStorage;
+pub use file_system::{confirm_writes, hides_writes};
 pub use guard::Guarded;
 pub use reserve::Reserve;
 pub use sparse::write_sparse_at;
@@ -30,12 +32,6 @@ pub struct Space {
     pub free: u64,
     /// Total size.
     pub total: u64,
-}
-
-/// Returns whether a file or directory may be on tmpfs. There, a write through a memory map changes no time.
-pub fn is_in_memory(file: &File) -> bool {
-    const TMPFS: rustix::fs::FsWord = 0x0102_1994;
-    rustix::fs::fstatfs(file).map_or(true, |fs| fs.f_type == TMPFS)
 }
 
 /// Makes a directory that only this user may enter, unless it is there.

@@ -56,7 +56,8 @@ pub(crate) struct Before {
 
 /// Returns whether the times of a file, or of those in a directory, may stay the same when it is written.
 pub(crate) fn hides_writes(path: &Path) -> bool {
-    File::open(path).is_ok_and(|file| filch_disk::is_in_memory(&file))
+    let has_whole_seconds = |file: &File| file.metadata().is_ok_and(|meta| meta.ctime_nsec() == 0);
+    File::open(path).is_ok_and(|file| filch_disk::hides_writes(&file) || has_whole_seconds(&file))
 }
 
 /// Returns the hash of a regular file.

@@ -182,6 +182,10 @@ fn refuse(e: &std::io::Error, unusable: impl FnOnce(String) -> Unusable) -> Stop
         ErrorKind::NotADirectory | ErrorKind::AlreadyExists | ErrorKind::IsADirectory => {
             "its directory is a file of the task".to_owned()
         }
+        ErrorKind::PermissionDenied => {
+            "a directory on its way went along without the right to write; see `chmod u+w`"
+                .to_owned()
+        }
         ErrorKind::InvalidFilename => "a name in it is too long".to_owned(),
         ErrorKind::InvalidInput => e.to_string(),
         _ => return Fault::once(format!("cannot make a directory for a task: {e}")).into(),

@@ -241,7 +241,10 @@ impl ResultsDir {
             while let Some(chunk) = chunks.next().await? {
                 file.write_all(&chunk).map_err(bad)?;
             }
-            Ok(())
+            match from.total {
+                0 => Ok(()),
+                _ => filch_disk::confirm_writes(&file).map_err(bad),
+            }
         };
         let copied = copied.await;
         if copied.is_err() && to.is_file() {

@@ -8,7 +8,7 @@ use filch_types::NodeId;
 use parking_lot::{Condvar, Mutex};
 use rustix::fs::Stat;
 
-/// Device and inode of a directory, and a name in it.
+/// Device and inode of a directory, and a name in it without capitals: the file system may ignore them.
 type Place = (u64, u64, Vec<u8>);
 
 /// The places that this node writes right now.
@@ -32,7 +32,11 @@ impl Places {
 
     /// Waits until nobody else writes this name in this directory: for as long as a file takes to copy. A thread takes one at a time.
     pub(super) fn take(self: &Arc<Self>, dir: &Stat, name: &[u8]) -> Turn {
-        let place = (dir.st_dev, dir.st_ino, name.to_vec());
+        let place = (
+            dir.st_dev,
+            dir.st_ino,
+            filch_types::text::from_bytes(name).to_lowercase().into_bytes(),
+        );
         let mut taken = self.taken.lock();
         while !taken.insert(place.clone()) {
             self.freed.wait(&mut taken);

@@ -1,7 +1,7 @@
 //! Permissions of files in the submitter's directory: those that a program of the submitter would
 //! have given them, but never more than the task gave.
 
-use std::os::fd::{AsRawFd, BorrowedFd, OwnedFd};
+use std::os::fd::{AsFd, AsRawFd, BorrowedFd, OwnedFd};
 
 use filch_types::Mode;
 use rustix::fs::{
@@ -56,7 +56,7 @@ impl Rights {
             (None, Some(_)) => fstat(file)?.st_mode & 0o777,
             (None, None) => return Ok(()),
         };
-        fchmod(file, Bits::from_raw_mode(narrow(bits, replaced.map(|old| old.pass_on(file)))))
+        set_mode(file, narrow(bits, replaced.map(|old| old.pass_on(file))))
     }
 
     /// Opens a directory; makes it if it is missing.
@@ -78,9 +78,17 @@ impl Rights {
         if let (true, Some(umask)) = (new, self.umask) {
             // The directory may have inherited the setgid bit of its parent.
             let special = fstat(&dir)?.st_mode & 0o7000;
-            fchmod(&dir, Bits::from_raw_mode(special | (mode & !umask)))?;
+            set_mode(dir.as_fd(), special | (mode & !umask))?;
         }
         Ok(dir)
+    }
+}
+
+/// Sets the permissions of a new file, unless its file system gives the same ones to all, as FAT does.
+fn set_mode(file: BorrowedFd<'_>, bits: u32) -> Result<(), Errno> {
+    match fchmod(file, Bits::from_raw_mode(bits)) {
+        Err(Errno::PERM | Errno::NOTSUP | Errno::NOSYS) => Ok(()),
+        other => other,
     }
 }
 

@@ -48,7 +48,13 @@ struct Table {
 
 fn key(stat: &Stat) -> StampKey {
     let seconds = stat.st_ctime.saturating_mul(1_000_000_000);
-    (stat.st_ino, seconds.saturating_add(stat.st_ctime_nsec as i64))
+    // Where times are whole seconds, only the length tells of a change within the same one.
+    let rest = if stat.st_ctime_nsec == 0 {
+        stat.st_size % 1_000_000_000
+    } else {
+        stat.st_ctime_nsec as i64
+    };
+    (stat.st_ino, seconds.saturating_add(rest))
 }
 
 /// Encodes a part: the files with their times, as earlier versions did, then the tasks, and then the jobs.

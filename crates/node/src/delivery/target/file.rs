@@ -91,6 +91,7 @@ impl TargetFile {
         temp: &str,
         file: &OutFile,
     ) -> Result<Written, DeliverError> {
+        filch_disk::confirm_writes(made).map_err(|e| self.failed(e))?;
         let replaced = Replaced::of(&self.dir, &self.name);
         self.rights
             .finish(made.as_fd(), file.mode, replaced.as_ref())

@@ -3,6 +3,7 @@
 
 mod file;
 mod replace;
+mod spelling;
 
 use std::borrow::Cow;
 use std::fs::File;
@@ -26,6 +27,7 @@ use file::TargetFile;
 pub(super) use file::copy;
 use file::id_of;
 use replace::Expected;
+use spelling::Spelling;
 
 /// Reason why a file could not be written.
 #[derive(Debug, thiserror::Error)]
@@ -80,6 +82,7 @@ pub struct Target {
     shared: Shared,
     /// Subdirectory that was used last. Most outputs of a job go to few directories.
     last: Option<(String, OwnedFd)>,
+    spelling: Spelling,
     store: BlobStore,
 }
 
@@ -95,7 +98,7 @@ impl Target {
     pub fn open(to: &Destination, store: BlobStore, shared: Shared) -> Result<Self, DeliverError> {
         let dir = to.open()?;
         let Destination { umask, read_ms, only_adds, .. } = *to;
-        let (expected, continues, task, first, last) = Default::default();
+        let (expected, continues, task, first, last, spelling) = Default::default();
         let read_by_now_ms = read_ms;
         Ok(Self {
             dir,
@@ -110,6 +113,7 @@ impl Target {
             first,
             shared,
             last,
+            spelling,
             store,
         })
     }
@@ -167,7 +171,7 @@ impl Target {
         let flags = OFlags::WRONLY | OFlags::TMPFILE | OFlags::CLOEXEC;
         let mode = Bits::from_raw_mode(place.rights.create(file.mode));
         let mut made = File::from(openat(&place.dir, ".", flags, mode).ok()?);
-        made.write_all(&bytes).ok()?;
+        made.write_all(&bytes).and_then(|()| filch_disk::confirm_writes(&made)).ok()?;
         place.rights.finish(made.as_fd(), file.mode, None).ok()?;
         let name = |from, path: &str, flags| linkat(from, path, &place.dir, &*place.name, flags);
         // Linux before 6.10 allows the first way only to root.
@@ -341,6 +345,14 @@ impl Target {
         let rights = Rights::within(dir.as_fd(), self.umask);
         let stat = fstat(&dir).map_err(|e| DeliverError::new(&path, e))?;
         let turn = Rc::new(self.shared.places.take(&stat, &name));
+        if let Some(other) = self.spelling.other(&self.dir, &path) {
+            return Err(DeliverError::new(
+                &path,
+                format_args!(
+                    "this file system ignores capitals, and has `{other}`, which stays; fetch the job onto another one"
+                ),
+            ));
+        }
         Ok(TargetFile { path, dir, name, rights, turn })
     }
 

@@ -1,0 +1,112 @@
+//! Tests of directories on file systems that ignore capitals, have whole seconds or no permissions, or report failed writes late.
+
+use crate::harness::disk::{self, possible};
+use crate::harness::{Cluster, Cmd, skip};
+
+/// The loop device goes with its last user.
+const EXFAT: &str =
+    "truncate -s 256M image && mkfs.exfat image && device=$(losetup -f --show image) &&
+    { mount.exfat-fuse $device there; code=$?; losetup -d $device; exit $code; }";
+const SSHFS: &str =
+    "printf '#!/bin/sh\\nexec /usr/lib/openssh/sftp-server\\n' > ssh && chmod +x ssh &&
+    sshfs -o ssh_command=$PWD/ssh host:$PWD/real there";
+const NO_CHMOD: &str = "bindfs --chmod-deny real there";
+
+/// A node, and a file system for its work.
+struct Mounted {
+    cluster: Cluster,
+    dir: tempfile::TempDir,
+}
+
+impl Mounted {
+    /// Runs a line that mounts `there`, perhaps with the files of the small disk `real`. Skips the test if that fails.
+    fn by(line: &str) -> Option<Self> {
+        let thread = std::thread::current();
+        let test = thread.name().unwrap_or_default();
+        let dir = possible(test).then(|| tempfile::tempdir().unwrap())?;
+        disk::mount(&dir.path().join("real"), 64).unwrap();
+        let mounted = Self { cluster: Cluster::start(1), dir };
+        let script = format!("cd \"$0\"; mkdir there; PATH=$PATH:/usr/sbin; ({line}) >log 2>&1");
+        if Cmd::new("sh").args(["-c", &script]).arg(mounted.dir.path()).run().code() != 0 {
+            let log = std::fs::read_to_string(mounted.dir.path().join("log")).unwrap();
+            skip(test, log.lines().last().unwrap_or_default());
+            return None;
+        }
+        Some(mounted)
+    }
+
+    fn shell(&self, line: &str) -> Cmd {
+        self.cluster.nodes[0]
+            .shell(&format!("cd '{}/there' || exit; {line}", self.dir.path().display()))
+    }
+
+    fn text(&self, line: &str) -> String {
+        self.shell(line).run().ok().text()
+    }
+}
+
+impl Drop for Mounted {
+    fn drop(&mut self) {
+        for name in ["there", "real"] {
+            disk::unmount(&self.dir.path().join(name));
+        }
+    }
+}
+
+#[test]
+fn names_that_differ_only_in_capitals_lose_nothing() {
+    let Some(usb) = Mounted::by(EXFAT) else { return };
+    usb.text("mkdir Dir; echo 1 > A.JPG; echo 2 > Dir/x; echo 3 > Äß");
+    for line in [
+        "-i A.JPG 'mv A.JPG $(echo A.JPG | tr JPG jpg)'",
+        "-i Dir 'mv Dir $(echo Dir | tr D d)'",
+        "-i Äß 'x=äß; echo new > $x; rm Äß'",
+    ] {
+        let job = usb.text(&format!("filch submit --collect {line}"));
+        for command in ["wait", "fetch --force"] {
+            let done = usb.shell(&format!("filch {command} {job}")).run().expect(4);
+            done.tells(&["ignores capitals"]);
+            assert_eq!(usb.text("cat A.JPG Dir/x Äß"), "1\n2\n3\n", "{line}");
+        }
+    }
+    for line in [
+        "filch map -o '{}.txt' 'echo {} > {out}' ::: b B",
+        "filch map -o two/ 'echo {} > two/{}' ::: b B",
+        "filch map -o one/ 'echo {} > one/b; echo > one/B' ::: 1",
+    ] {
+        usb.shell(line).run().expect(4).tells(&["ignores capitals"]);
+    }
+    let again = "for n in 1 2; do filch map -o 'Out/{}' \"echo $n > {out}\" ::: c D || exit; done";
+    assert_eq!(usb.text(&format!("{again}; cat Out/c Out/D")), "2\n2\n");
+}
+
+#[test]
+fn a_write_that_fails_late_is_noticed() {
+    let Some(remote) = Mounted::by(SSHFS) else { return };
+    let before = remote.text("seq 3000 | tee a");
+    disk::fill(&remote.dir.path().join("real/fill"));
+    for (line, code) in [
+        ("filch run --collect gzip a", 125),
+        ("filch run -i a -o a sed -i s/1/x/ a", 125),
+        ("filch map --results r echo ::: 1", 4),
+    ] {
+        remote.shell(line).run().expect(code);
+        assert_eq!(remote.text("cat ../real/a; ! test -e a.gz"), before, "{line}");
+    }
+}
+
+#[test]
+fn a_change_that_no_time_shows_is_noticed() {
+    let Some(remote) = Mounted::by(SSHFS) else { return };
+    remote.text("truncate -s 17M big");
+    for version in ["v1", "v2"] {
+        let edit = format!("printf {version} 1<> big; touch -d 2024-01-01 big");
+        assert_eq!(remote.text(&format!("{edit}; filch run head -c2 big")), version);
+    }
+}
+
+#[test]
+fn files_arrive_where_permissions_cannot_be_set() {
+    let Some(share) = Mounted::by(NO_CHMOD) else { return };
+    assert_eq!(share.text("filch run -o d/x 'echo 1 > d/x' && cat d/x"), "1\n");
+}
