@@ -476,15 +476,16 @@ fn old_results_that_were_delivered_make_room_for_new_ones() {
 #[test]
 fn old_jobs_make_room_for_a_directory() {
     let Some(c) = with_disk("old_jobs_make_room_for_a_directory", 96) else { return };
-    let fill = "for i in $(seq 11); do head -c 7000000 /dev/urandom > old; filch run wc -c old || exit; done";
+    // Also while tasks have their copies, more is free than the tenth for which a node removes jobs by itself.
+    let fill = "for i in $(seq 9); do head -c 7000000 /dev/urandom > old; filch run wc -c old || exit; done";
     c.nodes[0].shell(fill).run().ok();
     c.nodes[0]
         .shell("mkdir d; head -c 99M /dev/urandom > d/big; filch data put d")
         .run()
         .expect(4)
         .tells(&["full"]);
-    assert_eq!(c.nodes[0].jobs().unwrap().len(), 11, "none is removed in vain");
-    c.nodes[0].shell("head -c 24000000 /dev/urandom > d/big; filch data put d").run().ok();
+    assert_eq!(c.nodes[0].jobs().unwrap().len(), 9, "none is removed in vain");
+    c.nodes[0].shell("head -c 38000000 /dev/urandom > d/big; filch data put d").run().ok();
     c.down();
 }
 

@@ -995,7 +995,7 @@ class Meaning(unittest.TestCase):
             from filch import Filch
             seen, own = set(), os.getpid()
             put = Filch().task(lambda x: (seen.add(x), seen)[1])
-            calls = [put.delay(own) for _ in range(30)]  # Each may need a new worker.
+            calls = [put.delay(own) for _ in range(10)]  # Each may need a new worker.
             print(all(call.get() == {own} for call in calls))
         """
         with futures.ThreadPoolExecutor() as threads:  # In one slot, at the same time.

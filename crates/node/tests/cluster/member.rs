@@ -162,7 +162,10 @@ pub async fn a_modified_member_writes_only_what_a_job_declares() {
         jobs.push(owner.api.submit(&request).await.0);
         let (node, why) = loop {
             let event = events.next::<Event>().await.expect("the event stream ended");
-            if let EventKind::TriedElsewhere { node, why, .. } = event.event {
+            // The liar also tries the earlier jobs again.
+            if let EventKind::TriedElsewhere { node, why, .. } = event.event
+                && event.job.as_ref() == jobs.last()
+            {
                 break (node.name, why);
             }
         };

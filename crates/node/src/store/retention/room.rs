@@ -140,6 +140,10 @@ impl Keeper {
                 let (name, freed) = (&job.name, Size(job.bytes));
                 if let Some(until) = in_use.get(&job.job) {
                     tokio::time::sleep_until(*until).await;
+                    // A task may have ended meanwhile, and its files are gone.
+                    if free() >= want {
+                        return true;
+                    }
                     if self.is_awaited(job.job).await || self.ended.lock().is_in_use(job.job) {
                         continue;
                     }
