@@ -115,16 +115,7 @@ impl Keeper {
         jobs.sort_by_cached_key(|job| {
             let is_small = job.bytes < want.saturating_sub(now) / MANY;
             let is_read = in_use.get(&job.job).is_some_and(|until| *until > begin);
-            // Only the results of a program that runs are worth a wait for a reader.
-            let turn = match self.ended.lock().wanter(job.job).filter(|_| !job.fetched) {
-                _ if !with_wanted => 0,
-                _ if is_read && is_small => 4,
-                Some(Wanter::Program) => 3,
-                _ if is_read => 2,
-                Some(Wanter::Anybody) => 1,
-                None => 0,
-            };
-            (turn, is_small)
+            (if with_wanted { self.turn(job, is_read, is_small) } else { 0 }, is_small)
         });
         let all: u64 = jobs.iter().map(|job| job.bytes).sum();
         if now.saturating_add(all) < want {
@@ -170,6 +161,17 @@ impl Keeper {
             }
         }
         false
+    }
+
+    /// Returns how late a job is given up, if wanted results go too. Only those of a program that runs are worth a wait for a reader.
+    fn turn(&self, job: &Prunable, is_read: bool, is_small: bool) -> u8 {
+        match self.ended.lock().wanter(job.job).filter(|_| !job.fetched) {
+            _ if is_read && is_small => 4,
+            Some(Wanter::Program) => 3,
+            _ if is_read => 2,
+            Some(Wanter::Anybody) => 1,
+            None => 0,
+        }
     }
 
     /// Returns true if a submit waits for the job, or if that is unknown. One may have come back since the job was chosen.
