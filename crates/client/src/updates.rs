@@ -15,6 +15,8 @@ use crate::{Client, ClientError, Submit};
 
 /// Interval of attempts to reach a node that went away.
 const RETRY: Duration = Duration::from_millis(250);
+/// Time for which a new connection must hold, unless it brings a new result, to count as the node's return.
+const STEADY: Duration = Duration::from_secs(5);
 
 /// Time at which a result is sent.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -57,6 +59,10 @@ pub struct Updates {
     job: JobId,
     how: Follow,
     source: Connection,
+    /// Time at which the connection was made again, as long as it has brought no new result.
+    reopened: Option<Instant>,
+    /// Time since which no connection has held.
+    unsteady: Option<Instant>,
     /// Tasks whose results have arrived, as long as the node may send them again.
     seen: RangeSet,
     ready: VecDeque<Update>,
@@ -81,6 +87,8 @@ impl Updates {
             seen: how.known.clone(),
             how,
             source,
+            reopened: None,
+            unsteady: None,
             ready: VecDeque::new(),
             ended: false,
         }
@@ -128,6 +136,7 @@ impl Updates {
                     match self.open().await {
                         Ok(lines) => {
                             self.source = Connection::Here(Box::new(lines));
+                            self.reopened = Some(Instant::now());
                             self.ready.push_back(Update::Back);
                         }
                         Err(e) if e.may_pass() && Instant::now() < until => {
@@ -190,6 +199,7 @@ impl Updates {
         }
         let all = Range::new(r.task, r.task.saturating_add(r.count));
         for new in self.seen.gaps(all) {
+            self.reopened = None;
             self.ready.push_back(Update::Result(cut(&r, new)));
         }
         self.seen.insert(all);
@@ -215,7 +225,13 @@ impl Updates {
             return self.end(e);
         }
         let now = Instant::now();
-        self.source = Connection::Away { until: now + self.client.patience, next: now };
+        let has_held = self.reopened.take().is_none_or(|at| now - at >= STEADY);
+        self.unsteady = if has_held { None } else { self.unsteady.or(Some(now)) };
+        let until = self.unsteady.unwrap_or(now) + self.client.patience;
+        if now > until {
+            return self.end(e);
+        }
+        self.source = Connection::Away { until, next: if has_held { now } else { now + RETRY } };
         self.ready.push_back(Update::Away { why: e.why(), away: e.away().to_vec() });
         Ok(())
     }

@@ -243,6 +243,19 @@ async fn results_go_on_after_the_node_was_away_and_none_comes_twice() {
 }
 
 #[tokio::test]
+async fn connections_that_break_at_once_are_tried_again_only_while_they_bring_results() {
+    let end = format!("{{\"end\":{{\"counts\":{COUNTS},\"state\":\"succeeded\"}}}}\n");
+    for step in [0, 1] {
+        let broken = (0..20).map(|n| chunks(&[&result(n * step, 1)], false));
+        let f = fake(broken.chain([chunks(&[&end], true)]).collect());
+        let client = f.client.patient(Duration::from_millis(1));
+        let mut updates = client.results(JobId([7; 32]), &follow()).await.unwrap();
+        let got = all(&mut updates).await;
+        assert_eq!(got.is_ok(), step == 1, "{got:?}");
+    }
+}
+
+#[tokio::test]
 async fn ordered_results_go_on_behind_the_last_one() {
     let end = format!("{{\"end\":{{\"counts\":{COUNTS},\"state\":\"succeeded\"}}}}\n");
     let f = patient(vec![chunks(&[&result(0, 4)], false), chunks(&[&result(4, 2), &end], true)]);

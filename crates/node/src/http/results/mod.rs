@@ -83,7 +83,7 @@ pub async fn results(
         None if follow => input::watched_job(&app, &id).await?,
         None => input::current_job(&app, &id).await?.0,
     };
-    // Before the answer begins: with that, a client stops counting how long nodes have been away.
+    // Before the answer begins: with that, a client tells its user that the wait is over.
     check_keepers(&app, &view).await?;
     let watched = app.clone();
     Ok(ndjson::stream(&app, move |lines| write(watched, view, options, lines, follow)))
