@@ -73,10 +73,12 @@ fn names_that_differ_only_in_capitals_lose_nothing() {
         "filch map -o '{}.txt' 'echo {} > {out}' ::: b B",
         "filch map -o two/ 'echo {} > two/{}' ::: b B",
         "filch map -o one/ 'echo {} > one/b; echo > one/B' ::: 1",
+        "filch map --results r echo ::: b B",
+        "filch map --results 'named/{}' echo ::: b B",
     ] {
         usb.shell(line).run().expect(4).tells(&["ignores capitals"]);
     }
-    let again = "for n in 1 2; do filch map -o 'Out/{}' \"echo $n > {out}\" ::: c D || exit; done";
+    let again = "for n in 1 2; do filch map --results r -o 'Out/{}' \"echo $n > {out}\" ::: c D || exit; done";
     assert_eq!(usb.text(&format!("{again}; cat Out/c Out/D")), "2\n2\n");
 }
 
@@ -89,10 +91,20 @@ fn a_write_that_fails_late_is_noticed() {
         ("filch run --collect gzip a", 125),
         ("filch run -i a -o a sed -i s/1/x/ a", 125),
         ("filch map --results r echo ::: 1", 4),
+        ("filch map --joblog log echo ::: 1", 2),
     ] {
         remote.shell(line).run().expect(code);
         assert_eq!(remote.text("cat ../real/a; ! test -e a.gz"), before, "{line}");
     }
+}
+
+#[test]
+fn a_log_whose_last_line_fails_late_is_an_error() {
+    let Some(remote) = Mounted::by(SSHFS) else { return };
+    // The line is longer than the rest of the block that the header has begun.
+    let task = format!("cat /dev/zero > $FILL; true {}", "x ".repeat(3000));
+    let line = format!("filch map --joblog log --env FILL=$PWD/../real/fill '{task}' ::: 1");
+    remote.shell(&line).run().expect(4).tells(&["cannot write log"]);
 }
 
 #[test]

@@ -9,6 +9,7 @@ mod guard;
 pub mod links;
 mod reserve;
 mod sparse;
+mod spelling;
 
 use std::fs::{File, OpenOptions, TryLockError};
 use std::io;
@@ -24,6 +25,7 @@ pub use file_system::{confirm_writes, hides_writes};
 pub use guard::Guarded;
 pub use reserve::Reserve;
 pub use sparse::write_sparse_at;
+pub use spelling::Spelling;
 
 /// Space of a file system in bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

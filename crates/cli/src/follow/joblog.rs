@@ -10,6 +10,7 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use filch_api::{TaskCause, TaskResult, TaskState};
+use filch_disk::confirm_writes;
 use filch_types::{BlobId, JobId, limits, text};
 use rustix::fs::OFlags;
 
@@ -172,7 +173,7 @@ fn check_room(log: &Path) -> io::Result<()> {
     let mut file = open_beside(&path)?;
     let before = file.metadata()?.len();
     // A disk gives room by whole blocks.
-    let written = file.write_all(&[b'\n'; 4096]);
+    let written = file.write_all(&[b'\n'; 4096]).and_then(|()| confirm_writes(&file));
     if before == 0 {
         std::fs::remove_file(path)?
     } else {
@@ -374,7 +375,10 @@ impl Joblog {
         }
         recent.last = now;
         let lines = std::mem::take(&mut self.lines);
-        self.to.write_all(&lines).map_err(|e| unwritten(&self.path, &e))
+        self.to
+            .write_all(&lines)
+            .and_then(|()| if self.has_jobs { confirm_writes(&self.to) } else { Ok(()) })
+            .map_err(|e| unwritten(&self.path, &e))
     }
 
     /// Removes the lines that were written last, because the reader of stdout is gone: `head` takes more

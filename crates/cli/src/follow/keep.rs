@@ -8,7 +8,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use filch_api::{Stream, TaskResult, TaskState};
 use filch_client::Values;
-use filch_disk::links;
+use filch_disk::{Spelling, links};
 use filch_types::template::{Context as Placeholders, Part, Template};
 use filch_types::{JobId, text};
 use rustix::fs::{Mode, OFlags, mkdirat, openat};
@@ -81,6 +81,7 @@ pub(crate) struct ResultsDir {
     /// Names of the sources; empty ones have a number.
     names: Vec<String>,
     written: Written,
+    spelling: Spelling,
 }
 
 /// Paths that the jobs of one command have written.
@@ -121,7 +122,14 @@ impl ResultsDir {
         links::real(&Path::new(".").join(&top))
             .and_then(std::fs::create_dir_all)
             .map_err(|e| unwritten(&top, &e))?;
-        Ok(Self { path, named, top, names: names.columns.clone(), written })
+        Ok(Self {
+            path,
+            named,
+            top,
+            names: names.columns.clone(),
+            written,
+            spelling: Spelling::default(),
+        })
     }
 
     /// Writes the output of the task with this number, from 1.
@@ -189,11 +197,17 @@ impl ResultsDir {
     }
 
     /// Opens an empty file below `top`, and makes the directories on the way.
-    fn create(&self, path: &Path) -> std::io::Result<File> {
+    fn create(&mut self, path: &Path) -> std::io::Result<File> {
         let (dir, all) = (OFlags::PATH | OFlags::DIRECTORY | OFlags::CLOEXEC, Mode::from(0o777));
         let mut below = path.strip_prefix(&self.top).unwrap_or(path).iter();
-        let name = below.next_back().unwrap_or_default();
         let top = links::open(&Path::new(".").join(&self.top), dir)?;
+        if let Some(other) = self.spelling.other(&top, below.as_path()) {
+            return Err(std::io::Error::other(format!(
+                "this file system ignores capitals, and has `{}`, which stays; {{#}} in --results keeps tasks apart",
+                other.display()
+            )));
+        }
+        let name = below.next_back().unwrap_or_default();
         let opened = || {
             let mut at = top;
             for part in below.by_ref() {
@@ -228,7 +242,7 @@ impl ResultsDir {
     }
 
     async fn stream(
-        &self,
+        &mut self,
         cx: &Context,
         job: JobId,
         from: &Stream,

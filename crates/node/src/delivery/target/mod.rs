@@ -3,7 +3,6 @@
 
 mod file;
 mod replace;
-mod spelling;
 
 use std::borrow::Cow;
 use std::fs::File;
@@ -27,7 +26,6 @@ use file::TargetFile;
 pub(super) use file::copy;
 use file::id_of;
 use replace::Expected;
-use spelling::Spelling;
 
 /// Reason why a file could not be written.
 #[derive(Debug, thiserror::Error)]
@@ -82,7 +80,7 @@ pub struct Target {
     shared: Shared,
     /// Subdirectory that was used last. Most outputs of a job go to few directories.
     last: Option<(String, OwnedFd)>,
-    spelling: Spelling,
+    spelling: filch_disk::Spelling,
     store: BlobStore,
 }
 
@@ -345,7 +343,8 @@ impl Target {
         let rights = Rights::within(dir.as_fd(), self.umask);
         let stat = fstat(&dir).map_err(|e| DeliverError::new(&path, e))?;
         let turn = Rc::new(self.shared.places.take(&stat, &name));
-        if let Some(other) = self.spelling.other(&self.dir, &path) {
+        if let Some(other) = self.spelling.other(&self.dir, &text::to_path(&path)) {
+            let other = other.display();
             return Err(DeliverError::new(
                 &path,
                 format_args!(

@@ -1,0 +1,66 @@
+//! Notices when a path leads to a file that is spelled otherwise, as on exFAT or a Windows share. For the task, those were two files.
+
+use std::collections::HashSet;
+use std::ffi::{OsStr, OsString};
+use std::os::fd::OwnedFd;
+use std::os::unix::ffi::{OsStrExt, OsStringExt};
+use std::path::{Path, PathBuf};
+
+use rustix::fs::{AtFlags, Dir, Mode, OFlags, openat, statat};
+
+/// Names in the directories that were listed last, one for each depth.
+#[derive(Debug, Default)]
+pub struct Spelling(Vec<(PathBuf, HashSet<OsString>)>);
+
+impl Spelling {
+    /// Returns the first name in `path` that has other capitals below `top`, as it is spelled there.
+    pub fn other(&mut self, top: &OwnedFd, path: &Path) -> Option<OsString> {
+        let has = |path: &Path| statat(top, path, AtFlags::SYMLINK_NOFOLLOW).is_ok();
+        if !has(path) {
+            return None;
+        }
+        let mut dir = PathBuf::from(".");
+        for (depth, name) in path.iter().enumerate() {
+            // Where capitals matter, this is rarely true, and so nothing is listed.
+            if respelled(name).is_some_and(|other| has(&dir.join(other))) {
+                self.0.resize_with(self.0.len().max(depth + 1), Default::default);
+                let (listed, names) = self.0.get_mut(depth)?;
+                if *listed != dir || !names.contains(name) {
+                    (*listed, *names) = (dir.clone(), list(top, &dir)?);
+                }
+                if !names.contains(name) {
+                    let fold = |name: &OsStr| name.to_string_lossy().to_uppercase();
+                    let folded = fold(name);
+                    return names.iter().find(|other| fold(other) == folded).cloned();
+                }
+            }
+            dir.push(name);
+        }
+        None
+    }
+}
+
+/// Returns the name with other capitals, if it has letters. File systems agree only on those of ASCII, so these come first.
+fn respelled(name: &OsStr) -> Option<OsString> {
+    let mut bytes = name.as_bytes().to_vec();
+    if let Some(letter) = bytes.iter_mut().find(|byte| byte.is_ascii_alphabetic()) {
+        *letter ^= b'a' ^ b'A';
+        return Some(OsString::from_vec(bytes));
+    }
+    let name = name.to_str()?;
+    name.chars().find_map(|letter| {
+        let both = [letter.to_uppercase().to_string(), letter.to_lowercase().to_string()];
+        // No file system takes `ß` for `SS`.
+        let other =
+            both.iter().filter_map(|other| other.parse().ok()).find(|c: &char| *c != letter);
+        Some(name.replacen(letter, &other?.to_string(), 1).into())
+    })
+}
+
+fn list(top: &OwnedFd, dir: &Path) -> Option<HashSet<OsString>> {
+    let flags = OFlags::RDONLY | OFlags::DIRECTORY | OFlags::CLOEXEC;
+    let entries = Dir::new(openat(top, dir, flags, Mode::empty()).ok()?).ok()?;
+    entries
+        .map(|entry| Some(OsStr::from_bytes(entry.ok()?.file_name().to_bytes()).into()))
+        .collect()
+}
