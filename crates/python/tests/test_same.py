@@ -2092,7 +2092,10 @@ class Same(unittest.TestCase):
     def test_what_is_computed_on_demand_has_its_names(self):
         text = """
             import annotationlib, dataclasses
-            from typing import Annotated, ClassVar
+            from typing import Annotated, ClassVar, Optional
+            class Link: next: Optional["Link"]
+            def link(): return [type(one).__name__ for one in Link.__annotations__["next"].__args__]
+            print(call(link))
             class Result:
                 n: int
                 frame: Unknown

@@ -738,12 +738,17 @@ def annotations(code) -> dict:
     import annotationlib
     from contextlib import suppress
 
+    class Probe(pickle.Pickler):
+        # A name in quotes can travel. An unknown one has the variables in which it is sought.
+        dispatch_table = {**copyreg.dispatch_table, annotationlib.ForwardRef: lambda name: (str, ("__main__" if name.__globals__ else "",))}
+
     found = {}
     with suppress(Exception):
         found = annotationlib.get_annotations(code, format=annotationlib.Format.STRING)
         for name, value in annotationlib.call_annotate_function(code.__annotate__, annotationlib.Format.FORWARDREF).items():
             with suppress(Exception):
-                if b"_main__" not in (packed := pickle.dumps(value)) and b"ForwardRef" not in packed:
+                Probe(packed := io.BytesIO()).dump(value)
+                if b"_main__" not in packed.getvalue():
                     found[name] = value
     return found
 
