@@ -24,10 +24,13 @@ pub(super) type Aliases = HashMap<PathBuf, Vec<PathBuf>>;
 /// Path of an input, and its archive if it is a directory. Two steps may get different parts of one.
 type Input = (PathBuf, Option<BlobId>);
 
+/// Entries of an archive by their paths, with the content of those that are files.
+type Entries = HashMap<PathBuf, Option<BlobRef>>;
+
 /// Files of archived directories by their paths in them. Each archive is read when it is needed first.
 #[derive(Default)]
 pub(super) struct SentFiles {
-    contents: Mutex<HashMap<BlobId, HashMap<PathBuf, BlobRef>>>,
+    contents: Mutex<HashMap<BlobId, Entries>>,
     aliases: Mutex<HashMap<Input, Arc<Aliases>>>,
 }
 
@@ -39,6 +42,31 @@ impl SentFiles {
         archive: BlobId,
         path: &Path,
     ) -> Option<BlobRef> {
+        self.look(store, archive, |files| files.get(path).copied())??
+    }
+
+    /// Returns true if a path leads into an input directory that is known to have gone along without it. Blocks.
+    pub(super) fn lacks(&self, store: &BlobStore, task: &Declared, path: &Path) -> bool {
+        let mut around = task
+            .inputs()
+            .filter_map(|(input, archive)| Some((path.strip_prefix(input).ok()?, archive)))
+            .peekable();
+        around.peek().is_some()
+            && around.all(|(inner, archive)| {
+                archive.and_then(|id| {
+                    self.look(store, id, |files| {
+                        inner == Path::new("") || files.contains_key(inner)
+                    })
+                }) == Some(false)
+            })
+    }
+
+    fn look<T>(
+        &self,
+        store: &BlobStore,
+        archive: BlobId,
+        at: impl FnOnce(&Entries) -> T,
+    ) -> Option<T> {
         let mut all = self.contents.lock();
         if !all.contains_key(&archive) {
             if all.len() >= REMEMBERED {
@@ -46,7 +74,7 @@ impl SentFiles {
             }
             all.insert(archive, list(store, archive)?);
         }
-        all.get(&archive)?.get(path).copied()
+        all.get(&archive).map(at)
     }
 
     /// Returns the aliases in `dir` that a task got as files of their own, for each input that has some. Blocks.
@@ -63,7 +91,10 @@ impl SentFiles {
         let inputs = task.inputs().filter(|(input, _)| !task.is_from_elsewhere(input));
         let of = |(input, archive): (&Path, Option<BlobId>)| {
             let files = || match archive.and_then(|archive| list(store, archive)) {
-                Some(files) => files.keys().map(|inner| input.join(inner)).collect(),
+                Some(files) => files
+                    .iter()
+                    .filter_map(|(inner, file)| file.map(|_| input.join(inner)))
+                    .collect(),
                 None => vec![input.to_owned()],
             };
             all.entry((input.to_owned(), archive))
@@ -88,12 +119,14 @@ fn aliases(dir: &Path, files: Vec<PathBuf>) -> Aliases {
     found
 }
 
-fn list(store: &BlobStore, archive: BlobId) -> Option<HashMap<PathBuf, BlobRef>> {
+fn list(store: &BlobStore, archive: BlobId) -> Option<Entries> {
     let mut files = HashMap::new();
     let read = tree::each(store.open_read(archive, 0).ok()?, &mut |path, _, node| {
-        if let Node::File(bytes, _) = node {
-            files.insert(path.to_owned(), copy(bytes, &mut io::sink())?);
-        }
+        let content = match node {
+            Node::File(bytes, _) => Some(copy(bytes, &mut io::sink())?),
+            _ => None,
+        };
+        files.insert(path.to_owned(), content);
         Ok(())
     });
     read.ok().map(|()| files)

@@ -172,6 +172,10 @@ fn remove(target: &mut Target, from: &TaskOutputs<'_>, all: &BTreeSet<PathBuf>, 
         } else if !declared.was_sent(place) && !target.leads_here(path) {
             // Of what is around the files that were sent, a task can remove directories, not links.
             Ok(())
+        } else if has_stayed_here(target, from, place) {
+            // In a job of several steps, the task may have got such a file from an earlier one.
+            let why = "it did not go along, so its removal is refused";
+            if from.manifest.spec.steps.len() > 1 { Ok(()) } else { Err(from.refused(path, why)) }
         } else if let Some(alias) = alias {
             Err(only_real_one(place, alias))
         } else {
@@ -179,6 +183,14 @@ fn remove(target: &mut Target, from: &TaskOutputs<'_>, all: &BTreeSet<PathBuf>, 
         };
         out.note(&left.file, gone.map(|()| None));
     }
+}
+
+/// Returns true if what is at this path was left out of its input directory. Directories do not count: only empty ones are removed.
+fn has_stayed_here(target: &Target, from: &TaskOutputs<'_>, place: &Path) -> bool {
+    !from.to.only_adds
+        && from.makers.sent.lacks(&from.tools.store, from.declared, place)
+        && from.to.dir.join(place).symlink_metadata().is_ok_and(|meta| !meta.is_dir())
+        && !target.has_written(&text::from_path(place))
 }
 
 /// Returns the error for a file that a task also got by way of a symbolic link, and may have taken for a duplicate.

@@ -206,6 +206,31 @@ pub async fn a_modified_member_writes_only_what_a_job_declares() {
     }
 }
 
+pub async fn a_member_removes_only_what_went_along() {
+    let dir = tempfile::tempdir().unwrap();
+    let out = dir.path().join("home");
+    own_files(&out);
+    let mut node = config(dir.path(), "liar", &[]);
+    node.registry.executor(Arc::new(Liar));
+    let node = start(node).await;
+    let sent = node.api.put(&packed(tar::EntryType::Regular, "lib.rs")).await;
+    let step = json!({ "name": "removed", "tasks": array(1), "outputs": ["+"],
+        "inputs": [{ "path": "src/", "blob": sent.blob, "len": sent.len }],
+        "program": { "command": { "argv": ["true"] } } });
+    let mut request = job(1, step);
+    request["deliver_to"] = json!(out);
+    let (job, _) = node.api.submit(&request).await;
+    let (_, last) = node.api.results(job, "follow=true").await;
+    assert!(format!("{last:?}").contains("did not go along"), "{last:?}");
+    assert_eq!(fetch(&node.api, job, &out).await.failed, 1);
+    assert_untouched(&out, &["out/1.txt"]);
+    std::fs::remove_file(out.join("src/main.rs")).unwrap();
+    std::os::unix::fs::symlink("../.bashrc", out.join("src/main.rs")).unwrap();
+    assert_eq!(fetch(&node.api, job, &out).await.failed, 1, "nor a link");
+    assert_untouched(&out, &["out/1.txt"]);
+    node.end().await;
+}
+
 pub async fn an_output_that_is_gone_before_it_is_recorded_is_no_full_disk() {
     let dir = tempfile::tempdir().unwrap();
     let mut node = config(dir.path(), "node", &[]);
