@@ -59,7 +59,7 @@ pub struct Updates {
     job: JobId,
     how: Follow,
     source: Connection,
-    /// Time at which the connection was made again, as long as it has brought no new result.
+    /// Time at which the connection was made again, until it is known to hold.
     reopened: Option<Instant>,
     /// Time since which no connection has held.
     unsteady: Option<Instant>,
@@ -137,7 +137,7 @@ impl Updates {
                         Ok(lines) => {
                             self.source = Connection::Here(Box::new(lines));
                             self.reopened = Some(Instant::now());
-                            self.ready.push_back(Update::Back);
+                            self.ready.extend(self.unsteady.is_none().then_some(Update::Back));
                         }
                         Err(e) if e.may_pass() && Instant::now() < until => {
                             self.source = Connection::Away { until, next: Instant::now() + RETRY };
@@ -180,6 +180,9 @@ impl Updates {
     }
 
     fn take(&mut self, line: Update) -> Result<(), ClientError> {
+        if self.reopened.is_some_and(|at| at.elapsed() >= STEADY) {
+            self.holds();
+        }
         match line {
             Update::Result(r) => self.result(r),
             Update::Problem(p) => return self.lost(p.into()),
@@ -191,6 +194,12 @@ impl Updates {
         Ok(())
     }
 
+    /// Notes that the connection is a good one. After several that broke, only this is the node's return.
+    fn holds(&mut self) {
+        self.reopened = None;
+        self.ready.extend(self.unsteady.take().map(|_| Update::Back));
+    }
+
     /// Passes on the tasks of a result that have not arrived yet. After a new connection the node
     /// may start again, with other ranges.
     fn result(&mut self, r: TaskResult) {
@@ -199,7 +208,7 @@ impl Updates {
         }
         let all = Range::new(r.task, r.task.saturating_add(r.count));
         for new in self.seen.gaps(all) {
-            self.reopened = None;
+            self.holds();
             self.ready.push_back(Update::Result(cut(&r, new)));
         }
         self.seen.insert(all);

@@ -256,6 +256,16 @@ async fn connections_that_break_at_once_are_tried_again_only_while_they_bring_re
 }
 
 #[tokio::test]
+async fn not_each_connection_that_breaks_at_once_is_a_return() {
+    let end = format!("{{\"end\":{{\"counts\":{COUNTS},\"state\":\"succeeded\"}}}}\n");
+    let good = chunks(&[&result(0, 1), &end], true);
+    let f = patient([vec![chunks(&[], false); 6], vec![good]].concat());
+    let mut updates = f.client.results(JobId([7; 32]), &follow()).await.unwrap();
+    let (_, away, back) = all(&mut updates).await.unwrap();
+    assert!((2..away).contains(&back), "{back} of {away}");
+}
+
+#[tokio::test]
 async fn ordered_results_go_on_behind_the_last_one() {
     let end = format!("{{\"end\":{{\"counts\":{COUNTS},\"state\":\"succeeded\"}}}}\n");
     let f = patient(vec![chunks(&[&result(0, 4)], false), chunks(&[&result(4, 2), &end], true)]);
