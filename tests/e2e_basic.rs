@@ -818,3 +818,15 @@ fn to_delete_a_job_twice_is_no_error() {
         assert!(c.filch(["cancel", "--delete", &id]).run().ok().text().ends_with(" deleted\n"));
     }
 }
+
+#[test]
+fn json_has_control_characters_only_as_its_own_escapes() {
+    let c = Cluster::start(1);
+    let odd = "a\u{7f}\u{9b}\u{202e}b";
+    for line in ["-i \"$X\" true ::: 1 2>&1", "echo ::: \"$X\"", "--dry-run echo ::: \"$X\""] {
+        let all = c.nodes[0].shell(&format!("filch --json map {line}")).env("X", odd).run().text();
+        let first: serde_json::Value = serde_json::from_str(all.lines().next().unwrap()).unwrap();
+        assert!(first.to_string().contains(odd) && all.is_ascii(), "{line}: {all}");
+    }
+    c.down();
+}

@@ -74,10 +74,17 @@ fn names_that_differ_only_in_capitals_lose_nothing() {
         "filch map -o two/ 'echo {} > two/{}' ::: b B",
         "filch map -o one/ 'echo {} > one/b; echo > one/B' ::: 1",
         "filch map --results r echo ::: b B",
+        "filch map --results r echo ::: µж µЖ",
         "filch map --results 'named/{}' echo ::: b B",
     ] {
         usb.shell(line).run().expect(4).tells(&["ignores capitals"]);
     }
+    // exFAT knows no capital of the first letter.
+    usb.shell("echo 4 > µж; filch run --collect 'x=µЖ; mv µж $x'")
+        .run()
+        .expect(125)
+        .tells(&["ignores capitals"]);
+    assert_eq!(usb.text("cat µж"), "4\n");
     let again = "for n in 1 2; do filch map --results r -o 'Out/{}' \"echo $n > {out}\" ::: c D || exit; done";
     assert_eq!(usb.text(&format!("{again}; cat Out/c Out/D")), "2\n2\n");
 }
@@ -91,6 +98,10 @@ fn a_write_that_fails_late_is_noticed() {
         ("filch run --collect gzip a", 125),
         ("filch run -i a -o a sed -i s/1/x/ a", 125),
         ("filch map --results r echo ::: 1", 4),
+        ("filch map --results s true ::: 1", 4),
+        ("filch map echo ::: 1 > out", 4),
+        ("filch run echo 1 > out", 125),
+        ("filch nodes --json > out", 4),
         ("filch map --joblog log echo ::: 1", 2),
     ] {
         remote.shell(line).run().expect(code);

@@ -950,6 +950,11 @@ fn results_says_when_two_tasks_have_one_path() {
         )
     };
     transcript(&c.nodes[0], &[(&line("x/a y/a z/a"), "1\n"), (&line("x/a x/a x/b"), "0\n")]);
+    for (values, told) in
+        [("a ./a", "1\n"), ("a a.err", "1\n"), ("a.seq a", "1\n"), ("a.seq a.err", "0\n")]
+    {
+        transcript(&c.nodes[0], &[(&line(values).replace("{/}'", "{}' -k"), told)]);
+    }
     c.down();
 }
 

@@ -6,7 +6,7 @@ use serde_json::json;
 
 use crate::context::{say, say_styled};
 use crate::plan::{PlanError, hint};
-use crate::render::words::visible;
+use crate::render::words::{visible, visible_json};
 
 /// Reason why a command failed.
 #[derive(Debug, thiserror::Error)]
@@ -99,7 +99,7 @@ impl Error {
             {
                 map.extend(code);
             }
-            say(json!({ "error": object }));
+            say(visible_json(json!({ "error": object }).to_string()));
         } else {
             let error = visible(&self.to_string());
             let mut text = format!("\x1b[31;1merror:\x1b[0m {error}");

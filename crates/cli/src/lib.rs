@@ -61,7 +61,9 @@ pub fn main() -> ExitCode {
         Err(e) => return ExitCode::from(usage::report(e, &args)),
     };
     let json = cli.global.json;
-    let code = dispatch(cli).unwrap_or_else(|error| error.report(json));
+    let done = dispatch(cli)
+        .and_then(|code| if code == 0 { render::confirm().map(|()| 0) } else { Ok(code) });
+    let code = done.unwrap_or_else(|error| error.report(json));
     signals::pass_on_ctrl_c();
     ExitCode::from(code)
 }

@@ -22,7 +22,7 @@ impl Spelling {
         let mut dir = PathBuf::from(".");
         for (depth, name) in path.iter().enumerate() {
             // Where capitals matter, this is rarely true, and so nothing is listed.
-            if respelled(name).is_some_and(|other| has(&dir.join(other))) {
+            if respelled(name).iter().any(|other| has(&dir.join(other))) {
                 self.0.resize_with(self.0.len().max(depth + 1), Default::default);
                 let (listed, names) = self.0.get_mut(depth)?;
                 if *listed != dir || !names.contains(name) {
@@ -40,21 +40,22 @@ impl Spelling {
     }
 }
 
-/// Returns the name with other capitals, if it has letters. File systems agree only on those of ASCII, so these come first.
-fn respelled(name: &OsStr) -> Option<OsString> {
+/// Returns the name with other capitals, once for each letter. One of ASCII is enough: file systems agree on these.
+fn respelled(name: &OsStr) -> Vec<OsString> {
     let mut bytes = name.as_bytes().to_vec();
     if let Some(letter) = bytes.iter_mut().find(|byte| byte.is_ascii_alphabetic()) {
         *letter ^= b'a' ^ b'A';
-        return Some(OsString::from_vec(bytes));
+        return vec![OsString::from_vec(bytes)];
     }
-    let name = name.to_str()?;
-    name.chars().find_map(|letter| {
+    let name = name.to_str().unwrap_or_default();
+    let swapped = |letter: char| {
         let both = [letter.to_uppercase().to_string(), letter.to_lowercase().to_string()];
         // No file system takes `ß` for `SS`.
         let other =
             both.iter().filter_map(|other| other.parse().ok()).find(|c: &char| *c != letter);
         Some(name.replacen(letter, &other?.to_string(), 1).into())
-    })
+    };
+    name.chars().filter_map(swapped).collect()
 }
 
 fn list(top: &OwnedFd, dir: &Path) -> Option<HashSet<OsString>> {

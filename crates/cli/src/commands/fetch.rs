@@ -129,7 +129,7 @@ pub(super) async fn written(
             Some(FetchLine::Progress(_)) => {}
             Some(FetchLine::Waiting(counts)) => {
                 if !std::mem::replace(&mut told, true) {
-                    let open = counts.waiting + counts.running;
+                    let open = counts.waiting.saturating_add(counts.running);
                     let text = "tasks have not ended yet; waiting for them (--now writes the files so far)";
                     cx.say(format_args!("{open} of {} {text}", counts.total));
                     warn_of_fault(cx, job).await;

@@ -13,6 +13,7 @@ use tracing_subscriber::registry::LookupSpan;
 
 use crate::context::say;
 use crate::error::Error;
+use crate::render::words::visible_json;
 
 /// Form of the log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
@@ -55,7 +56,7 @@ where
         mut to: Writer<'_>,
         event: &Event<'_>,
     ) -> fmt::Result {
-        writeln!(to, "{}", self.line(SystemTime::now(), event))
+        writeln!(to, "{}", visible_json(self.line(SystemTime::now(), event).to_string()))
     }
 }
 
@@ -63,9 +64,10 @@ where
 pub(super) fn end(error: &Error) -> u8 {
     let time = humantime::format_rfc3339_millis(SystemTime::now()).to_string();
     let exit = error.exit();
-    say(json!({
+    let line = json!({
         "time": time, "level": "error", "message": error.to_string(), "hint": error.hint(), "exit": exit
-    }));
+    });
+    say(visible_json(line.to_string()));
     exit
 }
 

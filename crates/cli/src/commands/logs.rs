@@ -95,7 +95,7 @@ async fn of_job(cx: &Context, job: JobId, args: &LogsArgs) -> Result<(), Error> 
             }
             say_left_out(cx, job, counts, printed).await;
             if state.is_over() {
-                printer.give_receipt().await;
+                printer.give_receipt().await?;
             }
         }
         if let Update::Result(result) = update {

@@ -157,7 +157,7 @@ async fn warn_not_final(cx: &Context, job: JobId) {
     let Ok(job) = cx.client.job(&job.to_string()).await else { return };
     let Ok(all) = cx.client.nodes().await else { return };
     let (counts, owner) = (&job.summary.counts, &job.summary.owner);
-    let open = (counts.succeeded + counts.failed).saturating_sub(counts.finals);
+    let open = counts.succeeded.saturating_add(counts.failed).saturating_sub(counts.finals);
     let results = if open == 1 { "1 result is".to_owned() } else { format!("{open} results are") };
     let them = if open == 1 { "it" } else { "them" };
     let there = all.nodes.iter().find(|n| n.id == owner.id && (n.alive || n.this));

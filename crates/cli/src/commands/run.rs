@@ -177,7 +177,7 @@ async fn to_its_end(
             None => return Ok(exit.unwrap_or(OURS)),
         }
     };
-    printer.give_receipt().await;
+    printer.give_receipt().await.map_err(|e| unwritten(e, job))?;
     Ok(code)
 }
 

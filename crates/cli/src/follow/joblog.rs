@@ -367,6 +367,7 @@ impl Joblog {
         if self.lines.is_empty() {
             return Ok(());
         }
+        crate::render::confirm()?;
         let (now, recent) = (Instant::now(), &mut self.recent);
         if now - recent.since >= MOMENT {
             let end = self.to.metadata().map_err(|e| unwritten(&self.path, &e))?.len();

@@ -160,11 +160,6 @@ impl ResultsDir {
             ));
         }
         let path = path.split('/').map(fitting).collect::<Vec<_>>().join("/");
-        if (self.named || values.is_empty()) && self.clashes(&path, (seq, values)) {
-            cx.warn(format_args!(
-                "filch: --results: several tasks have the path `{path}`, and only the last one stays; {{#}} in it keeps them apart"
-            ));
-        }
         let files = if self.named && !path.ends_with('/') {
             ["", ".err", ".seq"].map(|end| text::to_path(&format!("{path}{end}")).into_owned())
         } else {
@@ -175,24 +170,40 @@ impl ResultsDir {
             }
             ["stdout", "stderr", "seq"].map(|name| at.join(name))
         };
+        if (self.named || values.is_empty()) && self.clashes(&files, (seq, values)) {
+            cx.warn(format_args!(
+                "filch: --results: several tasks have the path `{path}` or one of its files, and only the last one stays; {{#}} in it keeps them apart"
+            ));
+        }
         let [stdout, stderr, number] = &files;
         self.stream(cx, job, &r.stdout, stdout).await?;
         self.stream(cx, job, &r.stderr, stderr).await?;
-        let written =
-            self.create(number).and_then(|mut file| file.write_all(seq.to_string().as_bytes()));
+        let written = self.create(number).and_then(|mut file| {
+            file.write_all(seq.to_string().as_bytes())?;
+            filch_disk::confirm_writes(file)
+        });
         written.map_err(|e| unwritten(number, &e))
     }
 
-    /// Notes the path of a task. Returns true for the first one that a task with other values had before. Pieces of --pipe
+    /// Notes the files of a task. Returns true for the first one that a task with other values had before. Pieces of --pipe
     /// have no values, and all differ.
-    fn clashes(&mut self, path: &str, (seq, values): (u32, &[String])) -> bool {
+    fn clashes(&mut self, files: &[PathBuf; 3], (seq, values): (u32, &[String])) -> bool {
         let mut all = self.written.0.lock().unwrap_or_else(PoisonError::into_inner);
         if all.have_clashed || all.digests.len() >= REMEMBERED {
             return false;
         }
         let of = if values.is_empty() { seq.into() } else { digest(values.join("\0").as_bytes()) };
-        let before = all.digests.insert(digest(path.as_bytes()), of);
-        all.have_clashed = before.is_some_and(|before| before != of);
+        let key = |path: &Path| {
+            let plain = PathBuf::from_iter(path.iter().filter(|part| *part != "."));
+            digest(plain.as_os_str().as_encoded_bytes())
+        };
+        // Only the file of stdout is remembered; the names of the others follow from it.
+        let stdout = &files[0];
+        let is_like_other = stdout.extension().is_some_and(|end| end == "err" || end == "seq");
+        let owner = is_like_other.then(|| stdout.with_extension(""));
+        let is_taken = |path: &PathBuf| all.digests.get(&key(path)).is_some_and(|by| *by != of);
+        all.have_clashed = files.iter().chain(&owner).any(is_taken);
+        all.digests.insert(key(stdout), of);
         all.have_clashed
     }
 

@@ -381,7 +381,7 @@ impl Following<'_> {
                 if self.log().is_some() && hangup::left_early().await {
                     self.log().into_iter().for_each(Joblog::take_back);
                 }
-                self.printer.give_receipt().await;
+                self.printer.give_receipt().await?;
                 Ok(Some(self.conclude(&counts, state, delivery.as_ref()).await))
             }
         }

@@ -86,11 +86,13 @@ impl<'a> Printer<'a> {
         }
     }
 
-    /// Tells the node that the results are fetched, after the last one was printed. If that fails, it only keeps them for longer.
-    pub(crate) async fn give_receipt(&self) {
+    /// Tells the node that the results are fetched, once stdout has taken the last one. A node that misses this only keeps them for longer.
+    pub(crate) async fn give_receipt(&self) -> Result<(), Error> {
+        crate::render::confirm()?;
         if !self.left_out {
             let _ = self.cx.client.receipt(self.job).await;
         }
+        Ok(())
     }
 
     /// Says once that an object has only the id of an output. The results do not count as fetched then.
@@ -115,7 +117,7 @@ impl<'a> Printer<'a> {
             {
                 map.insert("values".into(), self.values_of(r.task).await?.into());
             }
-            self.out.extend_from_slice(line.to_string().as_bytes());
+            self.out.extend_from_slice(words::visible_json(line.to_string()).as_bytes());
             self.out.push(b'\n');
             self.printed |= r.stdout.total > 0 || r.value != Data::default();
             self.name_long_output(r);
@@ -276,7 +278,8 @@ impl<'a> Printer<'a> {
             if let (Some(map), Some(delivery)) = (end.as_object_mut(), delivery) {
                 map.insert("delivery".into(), serde_json::to_value(delivery).unwrap_or_default());
             }
-            self.out.extend_from_slice(format!("{}\n", json!({ "end": end })).as_bytes());
+            let line = words::visible_json(json!({ "end": end }).to_string()) + "\n";
+            self.out.extend_from_slice(line.as_bytes());
         }
         if self.failures > TOLD {
             let more = words::count(self.failures - TOLD, "more failure");

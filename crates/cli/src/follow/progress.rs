@@ -120,7 +120,8 @@ impl Progress {
     ) {
         self.rate.sample(Instant::now(), c.done());
         let mut text = words::counts(c);
-        let rate = self.rate.phrase((!self.in_order).then_some(c.running + c.waiting));
+        let rate =
+            self.rate.phrase((!self.in_order).then_some(c.running.saturating_add(c.waiting)));
         if !rate.is_empty() {
             text.push_str(&format!("; {rate}"));
         }

@@ -10,7 +10,8 @@ use serde_json::json;
 use super::PlanError;
 use crate::context::Context;
 use crate::error::Error;
-use crate::render::{self, words::count};
+use crate::render;
+use crate::render::words::{count, visible_json};
 
 /// Number of tasks that are shown of each step of a job file.
 const SHOWN: u32 = 3;
@@ -40,7 +41,9 @@ pub(crate) fn write(
             let is_last = is_file && !as_json && task.index == SHOWN;
             let indented = || task.line.trim_end().replace('\n', "\n    ");
             let line = match task.index {
-                _ if as_json => details(&task, is_file.then_some((&tasks.step().name, &needs))),
+                _ if as_json => {
+                    visible_json(details(&task, is_file.then_some((&tasks.step().name, &needs))))
+                }
                 _ if !is_file => task.line.clone(),
                 0 => format!("{}\n    {}", head(tasks, &needs), indented()),
                 SHOWN => format!("    … and {} more", tasks.count() - SHOWN),

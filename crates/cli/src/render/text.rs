@@ -282,7 +282,7 @@ pub(crate) fn tasks(page: &[TaskRow], values: &Values, first: bool) -> String {
         let one = t.count == 1;
         let which = match one {
             true => t.task.to_string(),
-            false => format!("{}-{}", t.task, t.task.saturating_add(t.count - 1)),
+            false => format!("{}-{}", t.task, t.task.saturating_add(t.count.saturating_sub(1))),
         };
         // Of several tasks, the table has averages, the largest memory, and the first start.
         let each = |sum: u64| match sum / u64::from(t.count.max(1)) {

@@ -357,6 +357,20 @@ pub(crate) fn one_line(text: &str) -> String {
     escaped(text, hides).collect()
 }
 
+/// Does the same for a line of JSON, with the escapes of that.
+pub(crate) fn visible_json(line: String) -> String {
+    if !line.contains(hides) {
+        return line;
+    }
+    line.chars().fold(String::new(), |mut all, c| {
+        match hides(c) {
+            true => all.push_str(&format!("\\u{:04x}", u32::from(c))),
+            false => all.push(c),
+        }
+        all
+    })
+}
+
 fn escaped(text: &str, which: fn(char) -> bool) -> impl Iterator<Item = char> {
     text.chars().flat_map(move |c| {
         let escape = which(c).then(|| c.escape_default());

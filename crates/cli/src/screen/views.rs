@@ -79,7 +79,7 @@ fn jobs(active: &ActiveJobs) -> String {
 fn headline(state: &State) -> [Line; 2] {
     let o = &state.overview;
     let active: Vec<&JobNow> = o.jobs.iter().filter(|j| !j.summary.state.is_over()).collect();
-    let all = o.active.running + o.active.waiting;
+    let all = o.active.running.saturating_add(o.active.waiting);
     let left = active.iter().map(|j| j.left_ms).collect::<Option<Vec<u64>>>();
     let left = left.filter(|left| left.len() as u64 == all);
     let mut title = jobs(&o.active);
