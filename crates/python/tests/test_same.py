@@ -30,6 +30,15 @@ def call(f, *args):
 
 #: Modules that the programs may import.
 FILES = {
+    "weeks.py": """
+        import calendar, csv, filch, logging
+        app = filch.Filch()
+        calendar.setfirstweekday(6)
+        csv.field_size_limit(5)
+        logging.basicConfig()
+        @app.task
+        def first(self): csv.field_size_limit(5); return logging and calendar.firstweekday()
+    """,
     "hidden.py": """
         import os
         os.umask(0o027)
@@ -2110,6 +2119,72 @@ class Same(unittest.TestCase):
             print(call(result))
         """
         self.compare("annotations", text)
+
+    def test_sentinels_of_libraries_stay_themselves(self):
+        text = """
+            import http.client, multiprocessing, pyparsing, socket
+            amount, server = pyparsing.Word("12") + pyparsing.Opt("kg"), http.client.HTTPConnection("localhost")
+            def look(): return len(amount.parse_string("12")), server.timeout is socket._GLOBAL_DEFAULT_TIMEOUT
+            def spawned():
+                with multiprocessing.get_context("spawn").Pool(1) as pool: return pool.apply(look)
+            if __name__ == "__main__": print(call(look), call(spawned))
+        """
+        self.compare("sentinels", text)
+
+    def test_methods_of_a_variable_do_not_change_it_on_the_way(self):
+        text = """
+            import collections
+            class Recent(collections.OrderedDict):
+                def __init__(self, most=1): self.most = most
+                def __setitem__(self, key, value):
+                    super().__setitem__(key, value)
+                    if len(self) > self.most: self.popitem(False)
+            class Multi(dict):
+                def __setitem__(self, key, value): self.setdefault(key, []).append(value)
+            class Doubled(list):
+                def extend(self, values): super().extend(2 * one for one in values)
+            class Percent(float):
+                def __new__(cls, value): return super().__new__(cls, value / 100)
+            class Config:
+                def __init__(self, **values): self.values = values
+                def __getattr__(self, name): return self.values[name]
+            recent, multi, doubled, tax, config = Recent(3), Multi(), Doubled([1, 2]), Percent(19), Config(a=1)
+            def look(): return [*recent], multi, doubled, tax, config.a
+            class ById(dict):
+                def __setitem__(self, key, value): super().__setitem__(id(key), (key, value))
+                def items(self): return iter(self.values())
+            by_id = ById()
+            by_id[[]] = 1
+            def text(): return repr(look()), [id(key) in by_id for key, _ in by_id.items()]
+            class Order: tax = Percent(7)
+            def of(order): return float(order.tax)
+            print(call(of, Order()))
+            for n in range(3):
+                recent[n] = multi["a"] = config.values["a"] = n
+                recent.move_to_end(0)
+                print(call(text))
+        """
+        self.compare("hooks", text)
+
+    def test_a_library_that_was_silenced_stays_so(self):
+        text = """
+            import cloudpickle, logging
+            logging.basicConfig(level=logging.DEBUG)
+            logging.getLogger("cloudpickle").setLevel(logging.ERROR)
+            logging.getLogger("cloudpickle.loud").setLevel(logging.DEBUG)
+            def level(): return [logging.getLogger("cloudpickle." + name).getEffectiveLevel() for name in ("part", "loud")]
+            def later(): return level()
+            print(call(level))
+            logging.getLogger("cloudpickle").setLevel(logging.NOTSET)
+            print(call(later))
+        """
+        self.compare("silenced", text)
+
+    def test_what_stays_behind_of_a_module_or_a_class_is_named(self):
+        printed = self.run_program("import weeks; sys.stderr = sys.stdout; weeks.first(self=1), weeks.first.delay(1).get()", "filch")
+        self.assertEqual([printed.count(name) for name in ("`calendar.setfirstweekday` in line 4", "csv", "logging")], [1, 0, 0], printed)
+        printed = self.run_program("class Job: ids = (n for n in [1])\ncall(lambda: Job)", "filch")
+        self.assertIn("Job.ids cannot travel", printed)
 
     def test_an_installed_project_travels_or_is_named(self):
         text = """

@@ -220,7 +220,7 @@ class Task(_habits.OfTasks, Generic[P, R]):
         #: One for each process: at a fork, another thread may hold that of the parent.
         self._locks: dict[int, threading.RLock] = {}
 
-    def __call__(self, *args: P.args, **kwargs: P.kwargs) -> R:
+    def __call__(self, /, *args: P.args, **kwargs: P.kwargs) -> R:
         """Calls the function here."""
         return self.run(*args, **kwargs)
 

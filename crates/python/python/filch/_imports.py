@@ -334,6 +334,32 @@ def need(place: str) -> None:
         needed[place] = True
 
 
+#: Libraries whose usual calls at the top of a module set nothing that a task misses.
+_HARMLESS = frozenset("asyncio decimal filch gc json locale logging numpy os pickle random shutil subprocess sys time warnings".split())
+
+
+@functools.lru_cache(maxsize=16)
+def _dotted_lines(text: bytes) -> list[tuple[int, str]]:
+    """Returns the lines at the top of a module that are a call as `a.b(…)` or set `a.b`, and that no function repeats: the number, and that name."""
+    with contextlib.suppress(SyntaxError, ValueError, RecursionError):
+        tree = ast.parse(text)
+        inner = {ast.dump(line) for top in tree.body for line in ast.walk(top) if line is not top and isinstance(line, (ast.Expr, ast.Assign))}
+        lines = [line for line in tree.body if ast.dump(line) not in inner]
+        parts = [line.value.func for line in lines if isinstance(line, ast.Expr) and isinstance(line.value, ast.Call)]
+        parts += [line.targets[0] for line in lines if isinstance(line, ast.Assign)]
+        return [(part.lineno, name[0]) for part in parts if (name := re.match(r"\w+(\.\w+)+", ast.unparse(part)))]
+    return []
+
+
+def set_up_lines(module: types.ModuleType, names: Collection[str]) -> Iterator[str]:
+    """Yields such lines of one of them that begin with one of these names, if that is a library."""
+    libraries = {name: one.__name__ for name in names if isinstance(one := vars(module).get(name), types.ModuleType)}
+    wanted = {name for name, place in libraries.items() if not has(place) and place.partition(".")[0] not in _HARMLESS}
+    for number, name in _dotted_lines(_texts.get(os.path.realpath(module.__file__ or ""), b"")) if wanted else ():
+        if name.partition(".")[0] in wanted:
+            yield f"`{name}` in line {number} of `{module.__name__}`"
+
+
 def is_stuck(module: types.ModuleType, name: str) -> bool:
     """Whether the program has set a variable of one of them to something that cannot be pickled, and that is not of another module."""
     value = vars(module)[name]

@@ -480,14 +480,14 @@ def generator(number: int, sent, homes=()):
     return found
 
 
-def of_finalized(value) -> "tuple | None":
+def of_finalized(value, reduced=None) -> "tuple | None":
     """Reduces an object to one that is `inherited`, if its class has a `__del__` in Python and leaves it to pickle to copy it."""
     kind = type(value)
     if not isinstance(getattr(kind, "__del__", None), types.FunctionType) or kind in copyreg.dispatch_table:
         return None
     if any(base.__module__ not in ("builtins", "collections") and {"__reduce__", "__reduce_ex__"} & vars(base).keys() for base in kind.__mro__):
         return None
-    make, args, *rest = value.__reduce_ex__(4)
+    make, args, *rest = reduced or value.__reduce_ex__(4)
     return (inherited, (make, args), *rest)
 
 
@@ -785,6 +785,46 @@ marks: dict = {}
 def mark(program: str, number: int):
     """Returns such a value."""
     return marks.setdefault((program, number), object())
+
+
+def mark_of_library(homes: list, *key):
+    """Returns such a value that libraries have as these variables, each a module and a name; the `mark` of `key` if none has it here."""
+    for place, name in sorted(homes, key=lambda home: home[0] not in sys.modules):
+        try:
+            __import__(place)
+        except ImportError:
+            continue
+        if type(found := vars(sys.modules[place]).get(name)) is object:
+            return found
+    return mark(*key)
+
+
+def sentinel_in(owner, name: str, kind: type):
+    """Returns the object of this type that a module or a class of a library has; a new one if only that of the program has it."""
+    found = vars(owner).get(name)
+    return found if type(found) is kind else object.__new__(kind)
+
+
+def constant(kind: type, base: type, content):
+    """Returns a number, text or tuple of a subclass. Its own `__new__` comes first, for it may keep one object for each value."""
+    try:
+        if base.__getnewargs__(one := kind.__new__(kind, content)) == (content,):
+            return one
+    except Exception:
+        pass
+    return base.__new__(kind, content)
+
+
+def settle_hooked(one, state) -> None:
+    """Completes an object with the methods of its base class. `state`: its attributes, or the base, these, and its items, or keys and values in turn."""
+    base, attributes, *items = state if type(state) is tuple else (object, state)
+    if attributes:
+        object.__getattribute__(one, "__dict__").update(attributes)
+    if base is list:
+        list.extend(one, items)
+    else:
+        for key, value in zip(items[::2], items[1::2]):
+            base.__setitem__(one, key, value)
 
 
 def only_one(value) -> tuple | None:

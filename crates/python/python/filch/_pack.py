@@ -54,7 +54,9 @@ def dumps(value: Any, what: str, uses: _pickler.Uses | None = None) -> bytes:
     except Exception as error:
         hint = "; pass its value instead" if isinstance(getattr(value, "future", None), Future) and not isinstance(value, Future) else ""
         name = uses.culprit() if uses else None
-        if name and isinstance(error, _sharing.Refused):
+        if uses and not isinstance(error, _sharing.Refused) and (attribute := uses.culprit_in_class(error)):
+            hint = f". {attribute} cannot travel: import that class from a module"
+        elif name and isinstance(error, _sharing.Refused):
             hint = f". It is in the global variable {name!r}"
         elif name and isinstance(error, ImportError):
             hint = f". If only workers have that, import {name!r} inside of the function"
@@ -457,6 +459,8 @@ def function(call: Callable[..., Any], name: str, head: Callable[[_pickler.Uses]
     else:
         own["state"] = _state_of(call)
     uses.close(inside)
+    for line in uses.skipped():
+        _worker.tell(f"workers may run tasks without importing their module, and so without {line}: if a task needs that line, repeat it there")
     # With the classes of warnings that the program defines.
     return dumps({**(head if isinstance(head, dict) else head(uses)), **own}, "the settings of this program") + packed, uses
 
@@ -512,8 +516,12 @@ def _start_method() -> str | None:
     return method if method and method in processes.get_all_start_methods()[1:] else None  # Not that of joblib's own workers.
 
 
+#: Loggers of installed packages that are or were quieter than the rest, and those below them with a level of their own.
+_silenced: set[str] = set()
+
+
 def _loggers() -> list[tuple[str, int, bool]]:
-    """Returns the loggers that the program has set up, but not those of installed packages: name, level, and whether it has a handler."""
+    """Returns the loggers that the program has set up, of installed packages only the `_silenced`: name, level, and whether it has a handler."""
     found = [("", logging.root.level, False)] * (logging.root.level != logging.WARNING)
     for name, logger in sorted(logging.root.manager.loggerDict.copy().items()):
         file = getattr(sys.modules.get(name.partition(".")[0]), "__file__", None)
@@ -522,6 +530,10 @@ def _loggers() -> list[tuple[str, int, bool]]:
             if logger.level or writes:
                 found.append((name, logger.level, writes))
             _tell_of_filters(logger)
+        elif type(logger) is logging.Logger:  # One of another class must be made by its package.
+            if name in _silenced or logger.level > logging.root.level or logger.level and any(name.startswith(one + ".") for one in _silenced.copy()):
+                _silenced.add(name)
+                found.append((name, logger.level, False))
     _tell_of_filters(logging.root)
     return found
 

@@ -25,7 +25,7 @@ from typing import Any, NamedTuple
 
 from cloudpickle import cloudpickle
 
-from . import _frames, _imports, _main, _names, _sharing, _worker
+from . import _faithful, _frames, _imports, _main, _names, _sharing, _worker
 from ._classes import Unfinished
 from ._imports import is_own
 from ._inside import LOCAL, Inside, attribute_version, contents, is_loose, is_race, module_of, module_with, running
@@ -623,6 +623,23 @@ class Uses:
                     return name
         return None
 
+    def culprit_in_class(self, error: Exception) -> str | None:
+        """Returns an attribute of a class of the script whose pickle fails with this error, as in `Job._ids`."""
+        for cls in [cls for cls in reversed(self.pickled) if cls.__module__ == "__main__"]:
+            for name, value in list(vars(cls).items()):
+                try:
+                    if not name.endswith(("__", "_abc_impl")) and not hasattr(type(value), "__get__") and type(value) not in LOCAL:
+                        _main.Frozen(value)
+                except Exception as own:
+                    if str(own) == str(error):
+                        return f"{cls.__qualname__}.{name}"
+        return None
+
+    def skipped(self) -> list[str]:
+        """Returns the lines that set up a library which the functions name, in modules that they travel without."""
+        spaces = [(space, names) for space, names in self._spaces.values() if self._is_imported.get(space.place[1]) is False]
+        return [line for space, names in spaces for line in _imports.set_up_lines(space.module, names)]
+
     def sources(self) -> dict[str, str]:
         """Returns the text of the files where the functions are written."""
         texts = {file: "".join(linecache.getlines(file)) for file in sorted(self.files)}
@@ -649,14 +666,6 @@ def seed(generator: Any) -> int:
         text = pickle.dumps((_main.state(generator), len(_seeds), _salt), 5)
         _seeds[id(generator)] = generator, int.from_bytes(hashlib.blake2b(text, digest_size=16).digest(), "little")
     return _seeds[id(generator)][1]
-
-
-@functools.lru_cache(maxsize=8)
-def _of_libraries(kind: type, count: int) -> list[tuple[Any, str, str]]:
-    """Returns the variables of installed packages that have this type: value, module and name. `count` is that of all modules."""
-    modules = [(place, vars(one)) for place, one in list(sys.modules.items()) if type(one) is types.ModuleType]
-    found = [(one, place, name, variables.get("__file__")) for place, variables in modules for name, one in list(variables.items()) if type(one) is kind]
-    return [(one, place, name) for one, place, name, file in found if file and not place.endswith("main__") and not is_own(file)]
 
 
 #: Values that are nothing but an `object()`, with their numbers, by `id`.
@@ -759,7 +768,9 @@ class Pickler(cloudpickle.Pickler):
         self.shared: set[int] = set()
         #: The number of functions whose variables are being pickled.
         self.open_functions = 0
-        self.unfinished = Unfinished()
+        self.unfinished, self.faithful = Unfinished(), _faithful.Reducer()
+        #: By their `id`: attributes of classes.
+        self.of_classes: set[int] = set()
         #: The global variables of the function that is sent by itself.
         self.first: dict[str, Any] | None = {} if self.is_of_call else None
 
@@ -786,7 +797,8 @@ class Pickler(cloudpickle.Pickler):
             return getattr, home
         if kind is object:  # It means that it is the same wherever it is.
             arrived = next((key for key, one in _main.marks.items() if one is obj), None)
-            return _main.mark, arrived or (program(), _marks.setdefault(id(obj), (len(_marks), obj))[0])
+            key = arrived or (program(), _marks.setdefault(id(obj), (len(_marks), obj))[0])
+            return (_main.mark_of_library, (homes, *key)) if (homes := _faithful.homes(obj)) else (_main.mark, key)
         if kind.__name__ == "memmap" and getattr(obj, "mode", None) in ("r+", "w+"):
             warnings.warn('a np.memmap travels as a copy, and what functions write into it is lost: return the values, or open it with mode="r"')
         elif (not self.is_of_call or id(obj) in self.shared) and _sharing.is_view(obj):  # Arguments are copies with `ProcessPoolExecutor`, too.
@@ -811,12 +823,13 @@ class Pickler(cloudpickle.Pickler):
             if home := _main.only_one(obj):  # That of a module, which a function may seed. The distributions of SciPy have it.
                 self.uses.note_modules(home[0].__name__)
                 return getattr, home
-            homes = [(place, name) for one, place, name in _of_libraries(kind, len(sys.modules)) if one is obj]
-            return _main.generator, (seed(obj), _main.Frozen(obj), homes)
+            return _main.generator, (seed(obj), _main.Frozen(obj), _faithful.homes(obj))
         if kind is _Versions:
             self.open_functions -= 1
             return dict, (obj.versions,)
-        if (self.open_functions or self.uses.function or self.uses.prepares) and (reduced := _main.of_finalized(obj)):
+        is_inherited = self.open_functions or self.uses.function or self.uses.prepares
+        reduced = self.faithful.reduce(obj, is_inherited or id(obj) in self.of_classes)
+        if reduced := is_inherited and _main.of_finalized(obj, reduced) or reduced:
             return reduced
         if kind.__module__ == "dataclasses" and (home := _main.only_one(obj)):
             return getattr, home
@@ -849,6 +862,7 @@ class Pickler(cloudpickle.Pickler):
         """Reduces a class that travels by value, from what cloudpickle makes of it."""
         attributes, begin = _main.attributes(cls, reduced), _main.beginning(cls, reduced)
         self.shared.update(id(value) for value in attributes[0].values() if type(value) in LOCAL)
+        self.of_classes.update(map(id, attributes[0].values()))
         versions = {key: None if key.startswith("__") else attribute_version(cls, key, value) for key, value in attributes[0].items()}
         space = _space_of(cls)
         name = space and space.name_of(cls)

@@ -148,7 +148,7 @@ def refuse(name: str, why: str, /, *_, **__):
     raise TypeError('%s cannot go to a process that a function starts (%s): start that with "fork"' % (name, why))
 
 
-def of_program(value, known) -> tuple | None:
+def of_program(faithful, value, known) -> tuple | None:
     """Reduces what a process that a function starts does not get as a copy. `known`: the types that the pickler reduces itself."""
     if type(value) in filch_main.local():
         return filch_main.local()[type(value)], ()
@@ -157,6 +157,10 @@ def of_program(value, known) -> tuple | None:
     if any(value is one for one in filch_main.generators.values()):  # Each process draws its own numbers, which follow from those of the call.
         frozen = filch_main.Frozen(value)
         return filch_main.generator, (int.from_bytes(hashlib.blake2b(frozen.data, digest_size=16).digest(), "little"), frozen)
+    if type(value) is object and (homes := sys.modules["filch._faithful"].homes(value)):
+        return filch_main.mark_of_library, (homes, *homes[0])
+    if reduced := faithful.reduce(value, True):
+        return filch_main.of_finalized(value, reduced) or reduced
     is_written = type(value) is io.TextIOWrapper and value not in (sys.stdout, sys.stderr) and (value.closed or value.writable())
     if is_written or not isinstance(value, (type, types.FunctionType)) and type(value) not in known:
         try:
@@ -168,4 +172,6 @@ def of_program(value, known) -> tuple | None:
 
 def dumps(value) -> bytes:
     """Pickles a part of the program for such a process."""
-    return filch_main.dumps(value, first=of_program)
+    from filch._faithful import Reducer
+
+    return filch_main.dumps(value, first=functools.partial(of_program, Reducer()))
