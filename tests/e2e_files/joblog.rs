@@ -1,0 +1,69 @@
+//! `--joblog` and `--resume` beside files.
+
+use super::transcript;
+use crate::harness::Cluster;
+
+#[test]
+fn a_log_that_is_resumed_changes_no_file_twice() {
+    let c = Cluster::start(1);
+    let n = &c.nodes[0];
+    let job = "job() { filch map --joblog data/log $1 -i data --collect \"until test -e $PWD/go; do sleep 0.05; done; echo x >> data/{}\" ::: a b; }";
+    let cut = "mkdir data; touch data/a data/b; job 2> said & until grep -qs accepted said; do sleep 0.05; done; pkill -P $!; wait $!; touch go";
+    n.shell(&format!("{job}; {cut}")).run().ok();
+    n.filch(["wait", &n.jobs().unwrap()[0].job.to_string()]).run().ok();
+    let again =
+        n.shell(&format!("{job}; touch data/README; job --resume; cat data/a data/b")).run();
+    assert_eq!(again.ok().tells(&["count all the same"]).text(), "x\nx\n");
+    // With another number of slots, tasks would have other values.
+    let spread = "filch map -m --joblog shares echo ::: 1; filch map -m --joblog shares --resume echo ::: 2 1";
+    n.shell(spread).run().expect(2).tells(&["give -n in place of -m"]);
+    c.down();
+}
+
+#[test]
+fn a_joblog_destroys_nothing_and_waits_for_no_pipe_beside_it() {
+    let c = Cluster::start(1);
+    let lines = [
+        ("(echo old; filch map --joblog /dev/stdout echo ::: a) >all; cut -f1 all", "old\nSeq\na\n1\n"),
+        ("echo old >all; filch map -q --joblog /dev/stderr true ::: a 2>>all; cut -f1 all", "old\nSeq\n1\n"),
+        ("(filch map --joblog /dev/stdout --resume true ::: a; echo $?) | cat", "2\n"),
+        (
+            "filch map --joblog log true ::: a; mkfifo log.filch-jobs
+            for more in '' --resume; do filch map --joblog log $more true ::: a b; echo $?; cut -f1 log; done",
+            "2\nSeq\n1\n2\nSeq\n1\n",
+        ),
+    ];
+    transcript(&c.nodes[0], &lines);
+    c.down();
+}
+
+#[test]
+fn resume_tells_if_a_number_means_another_index_or_piece() {
+    let c = Cluster::start(1);
+    let lines = [
+        (
+            "for all in 5-6 5-7 1-7; do filch map --joblog a --resume --array $all true 2>&1 | grep -o 'task 1 was.*now'; done",
+            "task 1 was `true # --array 5` according to a, and is `true # --array 1` now\n",
+        ),
+        (
+            "job() { seq $1 $2 | filch map --joblog p --resume --pipe -n$3 wc 2>&1 | grep -c 'task 1 was'; }
+            job 1 2 2; job 1 6 2; job 1 6 2; job 1 6 3; job 2 7 2",
+            "0\n0\n0\n1\n1\n",
+        ),
+        ("seq 2 | filch map --joblog /dev/stdout --pipe false >s; filch map --joblog s --retry-failed; echo $?", "2\n"),
+    ];
+    transcript(&c.nodes[0], &lines);
+    c.down();
+}
+
+#[test]
+fn one_command_at_a_time_continues_a_log() {
+    let c = Cluster::start(1);
+    let line =
+        "mkfifo values; filch map --joblog log --resume echo <values & exec 3>values; echo a >&3
+        until grep -qs 'echo a' log; do sleep 0.1; done
+        job() { filch map --joblog ./log --resume echo ::: a b; echo $?; }
+        job; kill -9 $!; wait; job";
+    transcript(&c.nodes[0], &[(line, "a\n2\nb\n0\n")]);
+    c.down();
+}
