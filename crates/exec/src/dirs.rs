@@ -18,6 +18,7 @@ use fresh::Fresh;
 pub(crate) use fresh::{FileId, changes_show};
 pub(crate) use large_inputs::LargeInputs;
 use rustix::fs::FallocateFlags;
+use rustix::fs::{Mode, OFlags};
 use trash::remove;
 pub use trash::remove_tree;
 pub(crate) use trash::{Trash, empty};
@@ -329,6 +330,18 @@ pub(crate) fn new_file(path: &Path) -> io::Result<File> {
         remove_tree(path).map_err(|_| e)?;
         File::create_new(path)
     })
+}
+
+/// Opens a regular file that a task may have replaced. Anything else is an error, such as a pipe, which would never open.
+pub(crate) fn open_regular(path: &Path, how: OFlags) -> io::Result<File> {
+    let flags = how | OFlags::NONBLOCK | OFlags::NOFOLLOW | OFlags::CLOEXEC;
+    let file = File::from(rustix::fs::open(path, flags, Mode::empty())?);
+    if !file.metadata()?.is_file() {
+        return Err(io::Error::other("a task has put something else in its place"));
+    }
+    // It may become the stdout of a program that insists on blocking.
+    rustix::fs::fcntl_setfl(&file, how)?;
+    Ok(file)
 }
 
 #[cfg(test)]

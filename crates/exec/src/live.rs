@@ -1,8 +1,12 @@
 //! Reads what a task has written so far.
 
-use std::fs::File;
 use std::io;
 use std::os::unix::fs::FileExt;
+
+use rustix::fs::OFlags;
+
+use crate::control::LiveFile;
+use crate::dirs::open_regular;
 
 /// Part of what a task has written to stdout or stderr so far.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -13,8 +17,9 @@ pub struct LivePiece {
     pub written: u64,
 }
 
-/// Returns up to `max` bytes from `offset` on, of the part that begins at `from`.
-pub(crate) fn read(file: &File, from: u64, offset: u64, max: usize) -> io::Result<LivePiece> {
+/// Returns up to `max` bytes from `offset` on, of the part of a file that is the task's.
+pub(crate) fn read(live: &LiveFile, offset: u64, max: usize) -> io::Result<LivePiece> {
+    let (file, from) = (open_regular(&live.path, OFlags::RDONLY)?, live.from);
     let written = file.metadata()?.len().saturating_sub(from);
     let left = usize::try_from(written.saturating_sub(offset)).unwrap_or(max);
     let mut bytes = vec![0; max.min(left)];

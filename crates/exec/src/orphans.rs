@@ -16,6 +16,7 @@ use crate::handle::Handle;
 use crate::procs::{self, Proc};
 use crate::spawner::DIR_VAR;
 use crate::spawner::record::{self, Record};
+use crate::worker;
 
 /// Time until killed processes must be gone.
 const PATIENCE: Duration = Duration::from_secs(5);
@@ -26,7 +27,8 @@ const TICK: u64 = 10_000_000;
 /// processes that cannot be killed.
 pub(crate) fn kill_all(work_dir: &Path) -> Result<(), usize> {
     let entries = std::fs::read_dir(work_dir).into_iter().flatten().flatten();
-    let slots: Vec<PathBuf> = entries.map(|e| e.path()).collect();
+    let slots: Vec<PathBuf> =
+        entries.flat_map(|e| [e.path().join(worker::HOME), e.path()]).collect();
     kill(work_dir, &slots)
 }
 

@@ -1,7 +1,6 @@
 //! Output of tasks that were stopped, for people who ask what a cancelled task had printed.
 
 use std::collections::VecDeque;
-use std::fs::File;
 
 use filch_types::JobId;
 
@@ -27,9 +26,7 @@ impl Stopped {
     /// Keeps what an attempt has written.
     pub(crate) fn keep(&mut self, id: Id, live: &Live) {
         let streams = [&live.stdout, &live.stderr].map(|stream| {
-            let read = File::open(&stream.path)
-                .and_then(|file| live::read(&file, stream.from, 0, MOST))
-                .ok();
+            let read = live::read(stream, 0, MOST).ok();
             let Some(LivePiece { mut bytes, written }) = read else { return Vec::new() };
             if written > bytes.len() as u64 {
                 bytes.extend_from_slice(CUT);

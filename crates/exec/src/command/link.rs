@@ -3,7 +3,7 @@
 use std::io::{self, Read};
 use std::os::fd::{AsFd, AsRawFd, BorrowedFd, OwnedFd};
 use std::os::unix::net::UnixStream;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
@@ -16,6 +16,7 @@ use crate::executor::Fault;
 use crate::groups::Group;
 use crate::handle::Handle;
 use crate::lock::lock;
+use crate::orphans;
 use crate::procs;
 use crate::spawner::DIR_VAR;
 use crate::spawner::group::GROUP_VAR;
@@ -35,6 +36,8 @@ const STOPPED: Duration = Duration::from_secs(3);
 pub(crate) struct Link {
     child: Child,
     pid: Pid,
+    /// Directory of the slot, by which the processes of its tasks are known.
+    slot: PathBuf,
     handle: Arc<Handle>,
     reader: UnixStream,
     writer: Arc<Mutex<UnixStream>>,
@@ -97,7 +100,20 @@ impl Link {
         tracing::debug!(pid = child.id(), fd = ours.as_raw_fd(), "spawner started");
         let frames = Frames::default();
         let (reader, serial, stopped, lowered) = (ours, 0, None, Arc::default());
-        Ok(Self { child, pid, handle, reader, writer, frames, serial, stopped, group, lowered })
+        let slot = slot.to_owned();
+        Ok(Self {
+            child,
+            pid,
+            slot,
+            handle,
+            reader,
+            writer,
+            frames,
+            serial,
+            stopped,
+            group,
+            lowered,
+        })
     }
 
     /// Returns a handle that ends the task with this serial number.
@@ -180,14 +196,17 @@ impl Link {
 }
 
 impl Drop for Link {
-    /// Closes the socket. The spawner then kills what still runs, and ends.
+    /// Closes the socket. The spawner then kills what still runs, and ends. If it fails, the node kills them.
     fn drop(&mut self) {
         let _ = self.reader.shutdown(std::net::Shutdown::Both);
         if !self.handle.ends(END_LIMIT) {
             let _ = self.child.kill();
         }
-        if let Err(e) = self.child.wait() {
-            tracing::debug!(error = %e, "spawner not waited for");
+        if !self.child.wait().is_ok_and(|status| status.success())
+            && let Err(count) = orphans::kill_slot(&self.slot)
+        {
+            let slot = self.slot.display();
+            tracing::error!(count, %slot, "processes of a task cannot be killed");
         }
     }
 }

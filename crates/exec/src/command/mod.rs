@@ -22,6 +22,7 @@ use crate::stop::Stop;
 use crate::task::{Paths, Unusable};
 use link::{Link, LinkError};
 use logs::Logs;
+use rustix::fs::OFlags;
 use rustix::process::{Resource, getrlimit};
 
 /// Maximum time between SIGTERM and SIGKILL that a task may ask for.
@@ -242,10 +243,6 @@ impl CommandRunner {
         attempt.control.slot.set_live(None);
         if let Err(LinkError::Dead(_)) = reply {
             (self.link, self.logs) = (None, None);
-            if let Err(count) = crate::orphans::kill_slot(&self.info.dir) {
-                let slot = self.info.slot;
-                tracing::error!(count, slot, "processes of a task cannot be killed");
-            }
         }
         Ok(reply?)
     }
@@ -357,7 +354,7 @@ impl CommandRunner {
             _ if note.is_empty() => {}
             CapturedOutput::Bytes(text) => text.extend_from_slice(note.as_bytes()),
             CapturedOutput::File(path) => {
-                let file = std::fs::File::options().append(true).open(path);
+                let file = crate::dirs::open_regular(path, OFlags::WRONLY | OFlags::APPEND);
                 file.and_then(|mut file| file.write_all(note.as_bytes())).map_err(unread)?;
             }
         }

@@ -2,7 +2,6 @@
 
 mod slot_thread;
 
-use std::fs::File;
 use std::io;
 use std::sync::{Arc, Condvar, Mutex, PoisonError, mpsc};
 use std::thread::{self, JoinHandle};
@@ -260,8 +259,7 @@ impl Exec {
     ) -> Option<io::Result<LivePiece>> {
         let find = || self.shared.slots.iter().find_map(|s| s.live(job, index, attempt, which));
         let live = find()?;
-        let bytes =
-            File::open(&live.path).and_then(|file| live::read(&file, live.from, offset, max));
+        let bytes = live::read(&live, offset, max);
         // The file may have been passed to the next task meanwhile.
         find().map(|_| bytes)
     }

@@ -177,6 +177,5 @@ fn settle() -> io::Result<()> {
 /// Opens a log file of the slot for one task.
 fn open_log(path: &std::path::Path) -> io::Result<File> {
     use rustix::fs::OFlags;
-    let flags = OFlags::WRONLY | OFlags::APPEND | OFlags::NOFOLLOW | OFlags::CLOEXEC;
-    Ok(File::from(rustix::fs::open(path, flags, Mode::empty())?))
+    crate::dirs::open_regular(path, OFlags::WRONLY | OFlags::APPEND)
 }

@@ -2,10 +2,11 @@
 //! were killed.
 
 use std::fs::File;
-use std::io;
+use std::io::{self, Read};
 use std::os::unix::fs::FileExt;
 use std::path::Path;
 
+use rustix::fs::OFlags;
 use rustix::time::{ClockId, clock_gettime};
 
 /// Name of the file in the slot's directory.
@@ -55,7 +56,8 @@ impl Recorder {
 
 /// Reads the last record of a slot.
 pub(crate) fn read(slot: &Path) -> Option<Record> {
-    let text = std::fs::read_to_string(slot.join(FILE)).ok()?;
+    let file = crate::dirs::open_regular(&slot.join(FILE), OFlags::RDONLY).ok()?;
+    let text = io::read_to_string(file.take(LEN as u64)).ok()?;
     let mut words = text.split_whitespace();
     let boot = words.next()?.to_owned();
     let pid = words.next()?.parse().ok()?;

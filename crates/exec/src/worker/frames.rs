@@ -66,23 +66,28 @@ pub(super) struct Incoming {
     begun: Option<Answer>,
     /// Number of bytes that were already searched for the end of a line.
     searched: usize,
+    /// True once the worker has broken the protocol. Nothing that follows has a meaning.
+    is_broken: bool,
 }
 
 impl Incoming {
     pub(super) fn push(&mut self, bytes: &[u8]) {
-        self.bytes.extend_from_slice(bytes);
+        if !self.is_broken {
+            self.bytes.extend_from_slice(bytes);
+        }
     }
 
     /// Returns the next answer with its bytes when it is complete. An error means that the worker
-    /// broke the protocol.
+    /// broke the protocol; it comes once, and nothing after it.
     pub(super) fn next(&mut self) -> Result<Option<(Answer, Vec<u8>)>, String> {
         let answer = match self.begun.take() {
-            Some(answer) => answer,
-            None => match self.line()? {
-                Some(answer) => answer,
-                None => return Ok(None),
-            },
+            Some(answer) => Ok(Some(answer)),
+            None => self.line(),
         };
+        if answer.is_err() {
+            *self = Self { is_broken: true, ..Self::default() };
+        }
+        let Some(answer) = answer? else { return Ok(None) };
         if self.bytes.len() < answer.len {
             self.begun = Some(answer);
             return Ok(None);
@@ -94,11 +99,15 @@ impl Incoming {
 
     fn line(&mut self) -> Result<Option<Answer>, String> {
         let new = self.bytes.get(self.searched..).unwrap_or_default();
-        let Some(end) = new.iter().position(|b| *b == b'\n').map(|at| at + self.searched) else {
-            self.searched = self.bytes.len();
-            let endless = self.searched > MAX_LINE;
-            return if endless { Err("sent a line without an end".to_owned()) } else { Ok(None) };
-        };
+        let end = new.iter().position(|b| *b == b'\n').map(|at| at + self.searched);
+        self.searched = end.unwrap_or(self.bytes.len());
+        if self.searched > MAX_LINE {
+            let max = MAX_LINE / 1024 / 1024;
+            return Err(format!(
+                "sent a line of more than {max} MiB: a result belongs behind it (`len`), a long error on stderr"
+            ));
+        }
+        let Some(end) = end else { return Ok(None) };
         self.searched = 0;
         let line: Vec<u8> = self.bytes.drain(..=end).collect();
         let answer: Answer = serde_json::from_slice(&line).map_err(|e| {

@@ -36,6 +36,8 @@ use frames::{Answer, TaskFrame};
 use process::{Home, Process};
 use running::{Reply, Worker};
 
+/// Directory of a worker in that of its slot.
+pub(crate) const HOME: &str = "worker";
 /// Directory for files that can differ between jobs of the same worker.
 const CALL: &str = "call/";
 /// Environment variables of a task that a worker does not have, because they differ between tasks.

@@ -11,6 +11,7 @@ use rustix::event::{PollFd, PollFlags, poll};
 use rustix::fs::{FileType, Mode, OFlags};
 use rustix::time::Timespec;
 
+use super::HOME;
 use super::frames::{Answer, Incoming};
 use super::meter::Meter;
 use super::output::Output;
@@ -41,7 +42,7 @@ pub(super) struct Home {
 impl Home {
     /// Makes new directories and pipes and removes the old ones.
     pub(super) fn make(slot: &Path) -> io::Result<Self> {
-        let root = slot.join("worker");
+        let root = slot.join(HOME);
         crate::dirs::remove_tree(&root)?;
         let home = Self {
             work: root.join("work"),
@@ -200,14 +201,18 @@ impl Process {
         frame: &mut &[u8],
         until: Option<Instant>,
     ) -> Result<Event, LinkError> {
+        let is_late = || until.is_some_and(|until| Instant::now() >= until);
+        let mut has_read = false;
         loop {
             match self.incoming.next() {
                 Ok(Some((answer, value))) => return Ok(Event::Answer(answer, value)),
+                // A worker may write without end.
+                Ok(None) if has_read && is_late() => return Ok(Event::Late),
                 Ok(None) => {}
                 Err(why) => return Ok(Event::Confused(why)),
             }
             let Some([ended, answered, writable]) = self.wait(!frame.is_empty(), until)? else {
-                if until.is_some_and(|until| Instant::now() >= until) {
+                if is_late() {
                     return Ok(Event::Late);
                 }
                 self.link.check()?;
@@ -215,6 +220,7 @@ impl Process {
             };
             if answered {
                 self.read().map_err(LinkError::Dead)?;
+                has_read = true;
                 continue;
             }
             if ended && let Some(end) = self.link.read()? {
@@ -278,7 +284,7 @@ impl Drop for Process {
     fn drop(&mut self) {
         self.tasks = None;
         let until = Instant::now() + FAREWELL;
-        while !self.ended {
+        while !self.ended && Instant::now() < until {
             match self.next(&mut &[][..], Some(until)) {
                 Ok(Event::Answer(..)) => {}
                 _ => break,

@@ -21,6 +21,7 @@ tests![
     a_stop_that_comes_with_its_task_is_heard,
     killed_spawner_costs_one_attempt,
     stopped_spawner_costs_one_attempt,
+    pipes_in_place_of_the_files_of_a_slot_hold_nothing_up,
     a_task_that_signals_its_spawner_without_end_loses_it,
     a_task_leaves_nothing_to_the_next_one,
     niceness_counts_against_other_sessions,
@@ -193,6 +194,17 @@ fn a_task_that_signals_its_spawner_without_end_loses_it() {
     let mut w = World::new();
     let all = w.run(&shell("while kill $PPID; do :; done; sleep 60").job());
     assert!(matches!(&all[0], Ok(Outcome::Failed(Cause::Fault(_), _))), "{all:?}");
+}
+
+fn pipes_in_place_of_the_files_of_a_slot_hold_nothing_up() {
+    let pipes = r#"for file in "$FILCH_DIR"/../*; do test -f "$file" && rm "$file" && mkfifo "$file"; done"#;
+    for end in ["kill -9 $PPID", "echo 1", "seq 100000 >&2; kill -9 $$"] {
+        let mut w = World::new();
+        w.run(&shell(&format!("{pipes}; {end}")).job());
+        // Its first attempt may meet what is left of them.
+        let after = w.run(&shell("echo fine").array(0, 1, 2).job());
+        assert_eq!(w.stdout(after[1].as_ref().unwrap()), "fine\n", "{end}");
+    }
 }
 
 fn lost_spawner_costs_one_attempt(signal: &str) {

@@ -24,6 +24,8 @@ tests![
     a_worker_may_end_between_two_tasks,
     a_worker_that_ends_after_each_task_costs_no_attempt,
     a_worker_that_stops_its_spawner_costs_one_attempt,
+    a_worker_does_not_outlive_its_spawner,
+    a_worker_that_writes_without_end_makes_way_for_the_next,
     output_that_is_opened_anew_stays_apart,
     files_of_calls_differ_by_their_names,
     the_time_limit_is_the_tasks,
@@ -204,6 +206,12 @@ fn what_breaks_the_protocol_fails_with_a_reason() {
         ("echo oops >&2; exit 3", Cause::Exit(3), "oops"),
         ("echo hello > \"$FILCH_ANSWERS\"; sleep 600", Cause::Function(String::new()), "hello"),
         (
+            "head -c 2M /dev/zero > \"$FILCH_ANSWERS\"; sleep 600",
+            Cause::Function(String::new()),
+            "more than 1 MiB",
+        ),
+        ("yes > \"$FILCH_ANSWERS\"", Cause::Function(String::new()), "no answer"),
+        (
             "echo '{\"worker\":9}' > \"$FILCH_ANSWERS\"; sleep 600",
             Cause::Function(String::new()),
             "version 9",
@@ -296,6 +304,27 @@ fn a_worker_that_stops_its_spawner_costs_one_attempt() {
     let all = w.run(&worker(SHELL).items(&w.store, &tasks(&scripts)).job());
     assert!(matches!(&all[0], Ok(Outcome::Failed(Cause::Fault(_), _))), "{all:?}");
     assert_eq!(value(&w, all[1].as_ref().unwrap()), "1");
+}
+
+fn a_worker_does_not_outlive_its_spawner() {
+    for signal in ["STOP", "KILL"] {
+        let mut w = World::new();
+        let file = w.dir.path().join("pid");
+        let script = format!("echo $$ > {}; kill -{signal} $PPID; exec sleep 600", file.display());
+        let outcome = w.one(&worker(&script).job());
+        assert!(matches!(outcome, Outcome::Failed(Cause::Fault(_), _)), "{outcome:?}");
+        let pid = std::fs::read_to_string(file).unwrap().trim().parse().unwrap();
+        assert!(!world::alive(pid), "{signal}");
+    }
+}
+
+fn a_worker_that_writes_without_end_makes_way_for_the_next() {
+    let mut w = World::new();
+    for last in ["yes {}", "cat /dev/zero", "true"] {
+        let step = worker(&format!("{SHELL}{last} > \"$FILCH_ANSWERS\""));
+        let outcome = w.one(&step.items(&w.store, &tasks(&["echo 1"])).job());
+        assert_eq!(value(&w, &outcome), "1");
+    }
 }
 
 fn output_that_is_opened_anew_stays_apart() {
