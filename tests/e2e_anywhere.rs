@@ -477,6 +477,26 @@ fn one_client_does_not_use_up_the_connections() {
     }
 }
 
+#[test]
+fn commands_that_wait_leave_a_way_to_end_them() {
+    let limited = ["sh", "-c", "ulimit -n 256; exec \"$@\"", "sh"];
+    let wrap = limited.map(Into::into).to_vec();
+    let c = Cluster::of(&[NodeOptions { wrap, ..NodeOptions::default() }]);
+    let node = &c.nodes[0];
+    let job = node.filch(["submit", "sleep", "600"]).start().id();
+    // Each of them is a source of its own, with a right to one of the 64 places.
+    let waiting: Vec<_> = (0..70).map(|_| node.filch(["wait", &job]).start()).collect();
+    until("all places are taken", LONG, || {
+        let (status, _) =
+            harness::http::open(&node.socket, "/v1/events").map_err(|e| e.to_string())?;
+        check(status.contains(" 503 "), status)
+    });
+    assert!(node.filch(["ls"]).run().ok().text().contains(&job[..10]));
+    node.filch(["cancel", &job[..10]]).run().ok();
+    waiting.into_iter().for_each(|wait| drop(wait.wait().expect(3)));
+    c.down();
+}
+
 /// Every user can read the arguments of `xdg-open`.
 #[test]
 fn the_browser_gets_the_address_of_the_page_in_a_private_file() {

@@ -7,9 +7,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use axum::Router;
-use axum::extract::Request;
+use axum::extract::{MatchedPath, Request};
+use axum::http::Method;
+use axum::middleware::{Next, from_fn};
 use axum::response::IntoResponse;
-use filch_api::Code;
+use filch_api::{Code, routes};
 use filch_net::{Admission, ConnectionSlot, Remote};
 use hyper::body::Incoming;
 use hyper::server::conn::http1;
@@ -26,8 +28,19 @@ use crate::http::problem::fail;
 /// Time in which the first request must come, and the next one after each answer. Prometheus keeps
 /// its connection open between scrapes.
 const REQUEST: Duration = Duration::from_secs(70);
-/// Maximum number of connections beyond all limits that get an answer with the reason.
-const REFUSALS: usize = 32;
+/// Number of further connections, for one request each, when all others are taken.
+const SPARES: usize = 32;
+/// Routes that these may use. They wait for no task, and are enough to see and to end what takes the others.
+const BRIEF: [&str; 8] = [
+    routes::NODE,
+    routes::NODES,
+    routes::JOBS,
+    routes::JOB,
+    routes::CANCEL,
+    routes::PAUSE,
+    routes::RESUME,
+    routes::DOWN,
+];
 
 /// Accepts connections, and tells where they come from.
 pub(crate) trait Port: Send + 'static {
@@ -62,7 +75,7 @@ pub(crate) async fn serve<P: Port>(
     ending: CancellationToken,
 ) {
     let places = Admission::new(places);
-    let (refused, refusals) = (Router::new().fallback(refuse), Admission::new(REFUSALS));
+    let (brief, spares) = (router.clone().layer(from_fn(only_brief)), Admission::new(SPARES));
     let mut open = JoinSet::new();
     loop {
         let (io, source) = tokio::select! {
@@ -72,7 +85,7 @@ pub(crate) async fn serve<P: Port>(
         };
         let (place, router) = match places.admit(source) {
             Some(place) => (Some(place), &router),
-            None => (refusals.admit(source), &refused),
+            None => (spares.admit(source), &brief),
         };
         if let Some(place) = place {
             open.spawn(answer(io, place, router.clone(), ending.clone()));
@@ -82,11 +95,19 @@ pub(crate) async fn serve<P: Port>(
     while open.join_next().await.is_some() {}
 }
 
-async fn refuse() -> impl IntoResponse {
-    let why = "the node has no connection left for this program: too many requests are open";
-    // All further requests on this connection would be refused, too.
-    let headers = [("connection", "close"), ("retry-after", "1")];
-    (headers, fail(Code::Refused, why).hint("try again when fewer requests are open"))
+/// Answers the one request of a spare connection, or refuses it.
+async fn only_brief(request: Request, next: Next) -> impl IntoResponse {
+    let route = request.extensions().get::<MatchedPath>().map(MatchedPath::as_str);
+    let is_submit = route == Some(routes::JOBS) && request.method() == Method::POST;
+    let answer = if route.is_some_and(|route| BRIEF.contains(&route)) && !is_submit {
+        next.run(request).await
+    } else {
+        let why = "the node has no connection left for this program: too many requests are open";
+        let problem = fail(Code::Refused, why)
+            .hint("try again later; `filch ls` and `filch cancel` still work");
+        ([("retry-after", "1")], problem).into_response()
+    };
+    ([("connection", "close")], answer)
 }
 
 /// Answers the requests of one connection.
