@@ -1660,17 +1660,20 @@ class Meaning(unittest.TestCase):
     def test_who_changes_a_data_file_is_told(self):
         self.check(
             """
-            import near, warnings
+            import contextlib, io, near, warnings
             from filch import Executor
-            with Executor() as pool, warnings.catch_warnings(record=True) as said:
-                print(pool.submit(near.read).result(), len(said))
+            warnings.simplefilter("ignore")
+            with Executor() as pool, contextlib.redirect_stderr(io.StringIO()) as said:
+                print(pool.submit(near.read).result(), said.tell())
                 near.file.write_text("a new one")
-                while not said:
+                while not said.tell():
                     pool.submit(near.read).result()
                 pool.submit(near.read).result()
-                print(len(said), "data.txt has changed" in str(said[0].message))
+                print(said.getvalue().count("data.txt has changed"))
+            with Executor() as pool:
+                print(pool.submit(near.read).result())
             """,
-            "old 0\n1 True\n",
+            "old 0\n1\na new one\n",
             near="import pathlib\nfile = pathlib.Path(__file__).with_name('data.txt')\ndef read(): return file.read_text()",
             **{"data.txt": "old"},
         )

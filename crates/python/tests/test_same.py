@@ -28,6 +28,16 @@ def call(f, *args):
     with Pool() as pool: return pool.submit(f, *args).result()
 """
 
+#: Gives a program `notes`: what filch has to say while a function runs, also if it has said that before and warnings are off.
+NOTES = """
+            import contextlib, filch._output, io, warnings
+            warnings.simplefilter("ignore")
+            def notes(run):
+                filch._output._notes.clear()
+                with contextlib.redirect_stderr(io.StringIO()) as said: run()
+                return said.getvalue()
+"""
+
 #: Modules that the programs may import.
 FILES = {
     "weeks.py": """
@@ -1521,21 +1531,18 @@ class Same(unittest.TestCase):
 
     def test_who_may_write_into_a_memmap_is_told_that_it_is_a_copy(self):
         text = """
-            import warnings, numpy as np
+            import numpy as np
             def first(array): return array[0]
             def own(): return out[0]
             out = np.memmap("out", mode="w+", shape=4)
             for args in (first, out), (own,), (first, np.memmap("out", mode="r")):
-                with warnings.catch_warnings(record=True) as said:
-                    warnings.simplefilter("always")
-                    call(*args)
-                print(any("travels as a copy" in str(one.message) for one in said))
+                print("travels as a copy" in notes(lambda: call(*args)))
         """
-        self.prints(text, "True\nTrue\nFalse\n")
+        self.prints(NOTES + text, "True\nTrue\nFalse\n")
 
     def test_who_may_write_into_shared_memory_is_told_that_it_is_a_copy(self):
         text = """
-            import mmap, multiprocessing, warnings, counts, numpy as np
+            import mmap, multiprocessing, counts, numpy as np
             from counts import total
             raw, mapped = np.frombuffer(multiprocessing.RawArray("d", 4)), {"part": np.ndarray(4, buffer=mmap.mmap(-1, 32))[1:]}
             private, returned = np.frombuffer(mmap.mmap(-1, 32, access=mmap.ACCESS_COPY)), call(np.ones, 1 << 18)
@@ -1543,12 +1550,9 @@ class Same(unittest.TestCase):
                 with Pool(initializer=len, initargs=(raw,)) as pool: pool.submit(int).result()
             told = [lambda: call(lambda: raw[0]), lambda: call(lambda: len(mapped)), initialized, lambda: call(counts.add), lambda: call(lambda: total.value)]
             for run in *told, lambda: call(lambda one: one[0], raw), lambda: call(lambda: private[0] + returned[0]):
-                with warnings.catch_warnings(record=True) as said:
-                    warnings.simplefilter("always")
-                    run()
-                print(int(any("workers share no memory" in str(one.message) for one in said)), end="")
+                print(int("workers share no memory" in notes(run)), end="")
         """
-        self.prints(text, "1111100")
+        self.prints(NOTES + text, "1111100")
 
     def test_what_only_processes_of_one_machine_share_is_refused(self):
         text = """
@@ -1624,9 +1628,9 @@ class Same(unittest.TestCase):
 
     def test_a_program_hears_that_what_it_sets_in_the_classes_of_its_modules_stays_here(self):
         text = """
-            import warnings
+            import types
             from units import Config, Small
-            warnings.showwarning = lambda text, *_: print(str(text).split()[4])
+            sys.stderr = types.SimpleNamespace(write=lambda text: print(text.split()[5]), flush=int)
             def read(): return Small().scaled(), Small.depth, Config.Server.host
             with Pool() as pool:
                 print(pool.submit(read).result())
@@ -1918,21 +1922,20 @@ class Same(unittest.TestCase):
 
     def test_a_database_that_gets_rows_after_it_has_travelled_is_named(self):
         text = """
-            import pathlib, warnings
+            import pathlib
             pathlib.Path(__file__).with_name("later.py").write_text(
                 "import pathlib, sqlite3\\ndef connect(): return sqlite3.connect(pathlib.Path(__file__).with_name('later.db'))")
             import later
             later.connect().executescript("pragma journal_mode=wal; create table t(x)").connection.close()
             first_pool.submit(abs, 1).result()
             here = later.connect().executescript("insert into t values(7)")
-            with warnings.catch_warnings(record=True) as told:
-                while not told: first_pool.submit(abs, 1).result()
-            print(told[0].message)
+            while not (told := notes(lambda: first_pool.submit(abs, 1).result())): pass
+            print(told)
             import colorsys  # The modules are packed anew.
             sys.stderr = sys.stdout
             call(abs, 1)
         """
-        self.assertRegex(self.run_program(text, "filch"), "(?s)later.db has changed.*without the rows in later.db-wal")
+        self.assertRegex(self.run_program(NOTES + text, "filch"), "(?s)later.db has changed.*without the rows in later.db-wal")
 
     def test_the_first_map_sends_calls_together_although_workers_load_something(self):
         text = """
@@ -2119,6 +2122,55 @@ class Same(unittest.TestCase):
             print(call(result))
         """
         self.compare("annotations", text)
+
+    def test_a_module_that_is_reloaded_reads_its_data_again(self):
+        text = """
+            import importlib, os, pathlib
+            source, os.environ["MODE"] = pathlib.Path("outside").absolute(), "0"
+            source.write_text("0")
+            pathlib.Path("reads.py").write_text(f"import os\\nSEEN = open({str(source)!r}).read(), os.environ['MODE']")
+            import reads
+            def look(): return reads.SEEN
+            for n in "123":
+                print(call(look))
+                source.write_text(n)
+                os.environ["MODE"] = n
+                importlib.reload(reads)
+        """
+        self.compare("reloads", text)
+
+    def test_new_files_beside_a_module_travel_or_are_named(self):
+        text = """
+            import pathlib
+            pathlib.Path("stages.py").write_text("import pathlib\\ndef total(): return len([*pathlib.Path(__file__).with_name('days').rglob('*.csv')])")
+            pathlib.Path("days/later").mkdir(parents=True), pathlib.Path("days/1.csv").touch()
+            import stages
+            print(call(stages.total))
+            pathlib.Path("days/later/2.csv").touch()
+            while "days has new files" not in notes(lambda: call(stages.total)): pass
+            first_pool.shutdown()
+            print(repr(notes(lambda: print(call(stages.total)))))
+        """
+        self.prints(NOTES + text, "1\n2\n''\n")
+
+    def test_a_long_result_stays_for_its_id(self):
+        text = """
+            import filch, filch._copies, gc, time
+            app = filch.Filch()
+            make, size = app.task(bytes), app.task(len)
+            def over(id):
+                while app.result(id).status != "SUCCESS": time.sleep(0.01)
+                return id
+            ids = [over(make.delay(2_000_000).id), (late := make.delay(3_000_000)).get() and late.id]
+            del late
+            gc.collect()
+            print([len(app.result(id).result) for id in ids], size.delay(app.result(ids[0])).get())
+            filch._copies._HELD = 0
+            make.delay(2_000_000).get(), (last := make.delay(2_000_000)).id, last.get()
+            gc.collect()
+            print((first := app.result(ids[0])).result and first.status)
+        """
+        self.prints(text, "[2000000, 3000000] 2000000\nSUCCESS\n")
 
     def test_sentinels_of_libraries_stay_themselves(self):
         text = """

@@ -18,6 +18,8 @@ if TYPE_CHECKING:
 _LONG, _MOST = 3, 60
 #: Seconds for which a task waits for other nodes. They count to its time limit, and a node that sleeps is missed only later.
 _IN_TASK = 1
+#: Bytes of long results that a program with a private node keeps for their ids.
+_HELD = 256 << 20
 
 
 def _looks(most: float = _MOST) -> Iterator[float]:
@@ -49,12 +51,26 @@ def wait_for_one(session: Session, call: Pending) -> None:
 
 def keep_result(session: Session, call: Pending) -> None:
     """Tells the node that somebody has the id of a call. Its result comes to this program, and would else count as fetched."""
-    if session.private is None and not session.over and not call.lost and not call.is_wanted:  # After a fork, the session is over.
-        call.is_wanted = True
+    if session.over or call.lost or call.is_wanted:  # After a fork, the session is over.
+        return
+    call.is_wanted = True
+    hold_result(session, call)
+    if session.private is None and call.job != session.wanted:
         with contextlib.suppress(errors.NodeError):  # An older node does not know the request.
-            if call.job != session.wanted:
-                session.native.want(str(call.job))
-                session.wanted = call.job
+            session.native.want(str(call.job))
+            session.wanted = call.job
+
+
+def hold_result(session: Session, call: Pending) -> None:
+    """Keeps a result that only this program has, if somebody has its id. The oldest ones go beyond `_HELD`, but never the latest."""
+    if call.is_wanted and call.size:
+        session.held[call] = call.size
+        held = session.held.copy()
+        excess = sum(held.values()) - _HELD
+        for old, size in held.items():
+            if excess > 0 and old is not call:
+                excess -= size
+                session.held.pop(old, None)
 
 
 def wait_in_task(session: Session, calls: list[Pending]) -> None:

@@ -11,7 +11,6 @@ import os
 import threading
 import time
 import types
-import warnings
 import weakref
 from collections.abc import Callable, Iterable, Iterator
 from concurrent import futures
@@ -108,7 +107,7 @@ class Executor(futures.Executor):
         #: Keeps its variables those of the program, also if the first call is made in a later run of the script.
         self._space = _pickler.space_with(getattr(initializer, "__globals__", {}))
         if self._space is None and inspect.isfunction(initializer) and initializer.__module__ == "__main__" and _main.STATE not in initializer.__globals__:
-            warnings.warn("the initializer is of a script that has ended, so functions do not see the variables that it sets: import the file, or use `%run -i`", stacklevel=2)
+            _worker.tell("the initializer is of a script that has ended, so functions do not see the variables that it sets: import the file, or use `%run -i`")
         #: Files that make its workers others than those of earlier executors. That of an initializer is made at the first call.
         self._files: list[tuple[str, bytes]] = [("round", b"%d" % _round)] if _round and not initializer else []
         #: Those of the initializer, which it may share with other functions.
@@ -187,6 +186,7 @@ class Executor(futures.Executor):
             was_open, self._closed = not self._closed, True
             if was_open and not self._is_of_joblib and all(one._closed or one._initializer for one in _alive()):
                 _round += 1
+                _pack.forget_modules()
             if cancel_futures:
                 self._cancel_queue()
             pending = list(self._open)

@@ -79,6 +79,8 @@ needed: dict[str, bool] = {}
 _lazy: dict[str, dict[str, str]] = {}
 #: How often one was imported or reloaded.
 count = 0
+#: How often one was reloaded. It may have read other data then, though its text is the same.
+reloads = 0
 
 
 def _begin_versions() -> None:
@@ -421,6 +423,7 @@ def _set_before(module: types.ModuleType) -> set[str]:
 
 def _remember(module: types.ModuleType, is_new: bool = True) -> None:
     """Notes the variables of an own module. The program may have changed them if it is not new."""
+    global reloads
     if module.__name__ == "IPython.extensions.deduperreload.deduperreload":
         with contextlib.suppress(AttributeError):
             module.DeduperReloader.maybe_reload_module = _patching(module.DeduperReloader.maybe_reload_module)
@@ -434,6 +437,7 @@ def _remember(module: types.ModuleType, is_new: bool = True) -> None:
     _note_past(module, is_new)
     if is_new:
         _ended[module.__name__] = module
+        reloads += module.__name__ in _known and sys.modules.get(module.__name__) is module
     # A reload leaves variables as they are that the module does not set.
     before = _known.get(module.__name__, {})
     changed = {name for name, known in before.items() if known.version and known.value() is vars(module).get(name)}

@@ -41,14 +41,15 @@ def show_bytes(data: bytes, to: Any) -> None:
 
 #: What calls had to say, up to the sign that begins the details. Each is printed once.
 _notes: set[str] = set()
+_MAX_NOTES = 100
 
 
 def _tell(text: str) -> None:
-    """Prints a note that has come with a result, once."""
+    """Prints a note once. It says why a result may be wrong, so it is no warning, which many programs turn off."""
     what = text.partition("'")[0]
-    if what not in _notes and len(_notes) < 100:
+    if what not in _notes and len(_notes) < _MAX_NOTES:
         _notes.add(what)
-        show(f"filch: {text}\n", sys.stderr)
+        show(f"filch: {text}\n" + "filch: further notes are left out\n" * (len(_notes) == _MAX_NOTES), sys.stderr)
 
 
 _worker.tell = _tell

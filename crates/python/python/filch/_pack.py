@@ -17,7 +17,6 @@ import sys
 import threading
 import time
 import types
-import warnings
 import weakref
 import zipfile
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
@@ -39,6 +38,8 @@ MAX_BYTES = 64 * 1024 * 1024
 MAX_DATA = 16 * 1024 * 1024
 #: Files of linked directories in one package. They must leave room for the modules.
 _MAX_LINKED = 250
+#: Ends of the names of new files that are no news: code, and what SQLite keeps beside an open database.
+_NO_DATA = (".py", ".pyc", "-wal", "-shm", "-journal")
 #: A file of a fixed date, so that equal modules are equal bytes: a worker is then used again.
 DATE = (1980, 1, 1, 0, 0, 0)
 #: The modules of a worker, by their names there.
@@ -332,8 +333,12 @@ def _named(module: pathlib.Path, changed: int) -> list[pathlib.Path]:
 class DataFiles:
     """The data files of modules as they were packed. Workers keep them so: with new ones they would have to begin anew."""
 
-    def __init__(self, files: Iterable[pathlib.Path]):
-        self.stamps = {file: (_stamp(file), _new_rows(file)) for file in map(str, files)}
+    def __init__(self, files: Mapping[str, pathlib.Path]):
+        """`files`: by their names in the archive."""
+        self.stamps = {file: (_stamp(file), _new_rows(file)) for file in map(str, files.values())}
+        self.packed = frozenset(files.values())
+        #: The packages and folders that have travelled whole.
+        self.folders = {file.parents[name.count("/") - 1] for name, file in files.items() if "/" in name}
         self.next = 0.0
         for name in [os.path.basename(file) for file, (_, rows) in self.stamps.items() if rows and f"{file}-wal" not in self.stamps]:
             _worker.tell(f"{name} travels with your modules, but without the rows in {name}-wal: if functions read it, close it before the first call")
@@ -343,20 +348,29 @@ class DataFiles:
         return time.perf_counter() < self.next
 
     def look(self) -> None:
-        """Warns once of each that has changed."""
+        """Tells once of each that has changed, and of each folder that has gained one."""
         began = time.perf_counter()
         if self.rests():
             return
         changed = [file for file, stamp in list(self.stamps.items()) if (_stamp(file), _new_rows(file)) != stamp]
+        grown = [folder for folder in list(self.folders) if self._has_grown(folder)]
         self.next = began + 20 * (time.perf_counter() - began)
         for file in changed:
             self.stamps.pop(file, None)
-        if changed:
-            warnings.warn(
-                f"{changed[0]} has changed since it travelled with your modules, and functions may still read the old one. "
-                f"Pass filch.File({changed[0]!r}) as an argument{', when it is closed' if _new_rows(changed[0]) else ''}",
-                stacklevel=5,
-            )
+        self.folders.difference_update(grown)
+        for file in changed[:1]:
+            when = ", when it is closed" if _new_rows(file) else ""
+            _worker.tell(f"{file} has changed since it travelled with your modules, and functions may still read the old one. Pass filch.File({file!r}) as an argument{when}")
+        for folder in map(str, grown):
+            _worker.tell(f"{folder} has new files since it travelled with your modules. If functions need them, pass filch.File({folder!r}) as an argument")
+
+    def _has_grown(self, folder: pathlib.Path) -> bool:
+        try:
+            files = _within_limits(folder, all_links=False)
+        except OSError:  # One was removed in this moment.
+            return False
+        new = {*(files or ())} - self.packed
+        return files is None or any(_can_travel(file) and not file.name.endswith(_NO_DATA) for file in new)
 
 
 def _stamp(file: str) -> tuple[int, int, int] | None:
@@ -391,6 +405,12 @@ def modules() -> Modules:
     return _modules((len(sys.modules), _imports.count), time.monotonic() if hasattr(sys, "ps1") or "IPython" in sys.modules else 0)
 
 
+def forget_modules() -> None:
+    """Has the modules packed anew, with their data files as they are then: for workers that begin anew anyway."""
+    _named.cache_clear()
+    _modules.cache_clear()
+
+
 @functools.lru_cache(maxsize=1)
 def _modules(count: tuple[int, int], typed: float) -> Modules:
     files = _sources()
@@ -414,9 +434,10 @@ def _modules(count: tuple[int, int], typed: float) -> Modules:
             f"your own modules are {len(files)} files of {total >> 20} MiB, more than travels with a call, most of all {shares.most_common(1)[0][0]}; "
             "move data and links to data out of them, or start your program in a directory that holds less beside it"
         )
-    data = DataFiles(path for name, path in files.items() if not name.endswith((".py", ".pyc")))
+    data = DataFiles({name: path for name, path in files.items() if not name.endswith((".py", ".pyc"))})
     out = io.BytesIO()
     with zipfile.ZipFile(out, "w", zipfile.ZIP_STORED) as archive:
+        archive.comment = b"%d" % _imports.reloads  # Workers must import such a module again, too.
         # Python finds packages without `__init__.py` by their directory.
         for place in sorted({f"{parent}/" for name in files for parent in pathlib.PurePath(name).parents if parent.name}):
             archive.writestr(zipfile.ZipInfo(place, DATE), b"")

@@ -238,8 +238,6 @@ _USUAL: dict[str, Callable[[Any], bool]] = {
     "matplotlib": lambda matplotlib: True,
 }
 _unusual: set[str] = set()
-#: Attributes of classes that the program has set, and has heard of.
-_told: set[str] = set()
 #: Variables of modules whose changes have travelled.
 _sent_changes: set[tuple[str, str]] = set()
 #: The variables of the environment, in the form that is compared most quickly.
@@ -493,10 +491,9 @@ class Uses:
                 if known.whole:
                     self._large[name] = known
                 elif known.inside.large and known.whole is not None:
-                    warnings.warn(
+                    _worker.tell(
                         f"{place}.{name} has more than 1 GiB, so what changes inside of it does not reach the functions of this program. "
-                        "Pass it as an argument, or load it in an initializer",
-                        stacklevel=7,
+                        "Pass it as an argument, or load it in an initializer"
                     )
                 names, places = _names.in_values(value, *filter(_imports.defines, known.code))
                 self.note(names)
@@ -504,7 +501,7 @@ class Uses:
                 self.pickled.update({one: None for one in known.code if isinstance(one, type) and _imports.defines(one) and "<" not in one.__qualname__})
                 if known.version:
                     if _imports.was_wrapped(place, name, value):
-                        warnings.warn(f"{place}.{name} was wrapped under its own name, and workers call it as its file says: wrap it there", stacklevel=7)
+                        _worker.tell(f"{place}.{name} was wrapped under its own name, and workers call it as its file says: wrap it there")
                     home = _imports.home(module, name, value)
                     try:
                         packed = dumps(_Attribute(home, name, value) if home else value, uses=self, shared=filter(is_random, known.inside.parts()))
@@ -514,13 +511,13 @@ class Uses:
                             self.pickled[_changed(place, name)] = None
                     except Exception as error:
                         if is_race(error):
-                            warnings.warn(f"{place}.{name} changes while it is sent, so workers lack what this program has set in it: pass a copy as an argument", stacklevel=7)
+                            _worker.tell(f"{place}.{name} changes while it is sent, so workers lack what this program has set in it: pass a copy as an argument")
                         elif _imports.was_code(place, name):
-                            warnings.warn(f"{place}.{name} was replaced, and workers have it as its file says: {error}", stacklevel=7)
+                            _worker.tell(f"{place}.{name} was replaced, and workers have it as its file says: {error}")
                         elif (place, name) in _sent_changes:
-                            warnings.warn(f"{place}.{name} cannot be pickled any more, so workers may lack what this program has set in it: {error}", stacklevel=7)
+                            _worker.tell(f"{place}.{name} cannot be pickled any more, so workers may lack what this program has set in it: {error}")
                         elif isinstance(error, _sharing.Refused) and _sharing.is_temporary_file(value):
-                            warnings.warn(f"workers have {place}.{name} as its file says: {error}", stacklevel=7)
+                            _worker.tell(f"workers have {place}.{name} as its file says: {error}")
                 else:  # A worker may have had a later call before.
                     about = self._about(module, name, known)
                     # A fingerprint is compared once, so it waits until workers import its module.
@@ -575,12 +572,10 @@ class Uses:
                 value, whole = vars(cls).get(name), f"{module.__name__}.{cls.__qualname__}.{name}"
                 if value is before.get(name):
                     self._of_classes += [(vars(cls), name, value)] * (not hasattr(type(value), "__get__"))
-                elif whole not in _told and (callable(value) or not hasattr(type(value), "__get__")):  # Django adds such ones for relations.
-                    _told.add(whole)
-                    warnings.warn(
+                elif callable(value) or not hasattr(type(value), "__get__"):  # Django adds such ones for relations.
+                    _worker.tell(
                         f"this program has set {whole}, which does not travel: functions see what imports and an initializer make of it on "
-                        "their worker. If they need your value, set it there, too, or pass it as an argument",
-                        stacklevel=8,
+                        "their worker. If they need your value, set it there, too, or pass it as an argument"
                     )
 
     def _same_classes(self) -> bool:
@@ -800,11 +795,11 @@ class Pickler(cloudpickle.Pickler):
             key = arrived or (program(), _marks.setdefault(id(obj), (len(_marks), obj))[0])
             return (_main.mark_of_library, (homes, *key)) if (homes := _faithful.homes(obj)) else (_main.mark, key)
         if kind.__name__ == "memmap" and getattr(obj, "mode", None) in ("r+", "w+"):
-            warnings.warn('a np.memmap travels as a copy, and what functions write into it is lost: return the values, or open it with mode="r"')
+            _worker.tell('a np.memmap travels as a copy, and what functions write into it is lost: return the values, or open it with mode="r"')
         elif (not self.is_of_call or id(obj) in self.shared) and _sharing.is_view(obj):  # Arguments are copies with `ProcessPoolExecutor`, too.
-            warnings.warn(f"an array in shared memory travels as a copy, and what functions write into it is lost: {_sharing.ADVICE}")
+            _worker.tell(f"an array in shared memory travels as a copy, and what functions write into it is lost: {_sharing.ADVICE}")
         elif kind is memoryview and (obj.format, obj.ndim) != ("B", 1):
-            warnings.warn("a memoryview arrives as plain bytes, without its format and shape: use the array that it shows")
+            _worker.tell("a memoryview arrives as plain bytes, without its format and shape: use the array that it shows")
         _sharing.refuse(obj)
         if kind.__module__ == "ipykernel.iostream" and obj in (sys.stdout, sys.stderr):
             return getattr, (sys, "stdout" if obj is sys.stdout else "stderr")

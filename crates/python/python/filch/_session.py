@@ -83,6 +83,8 @@ class Pending:
     is_shared = is_unseen = False
     #: Whether only this program has the result, not the node.
     is_here = False
+    #: Its bytes then.
+    size = 0
     #: Whether another call has this one's result as an argument.
     needed = False
     #: The result as it came, if the program could change it: short ones themselves, of those in memory the path.
@@ -306,6 +308,8 @@ class Session:
         self.returned: list[str] = []
         #: Calls whose result comes here and could not come a second time, or need not, by job and task.
         self.taken: weakref.WeakValueDictionary[tuple[str, int], Pending] = weakref.WeakValueDictionary()
+        #: Those of them that stay because somebody has their id, with their sizes.
+        self.held: dict[Pending, int] = {}
         #: The job that was last seen on the node's disk.
         self.on_disk: str | None = None
         #: The job of which the node was last told that somebody has an id.
@@ -758,6 +762,9 @@ class Session:
         if pending and path and pending.job:
             self.taken[pending.job, pending.task] = pending
             pending.is_here = True
+            with contextlib.suppress(OSError):
+                pending.size = os.path.getsize(path)
+            _copies.hold_result(self, pending)
         if pending and what == "cancelled":
             _cancel(pending.future)
         elif isinstance(pending, Call) and (what == "left" or pending.needed and path):
@@ -933,8 +940,8 @@ def _complete(pending: Pending, what: str, value: bytes | None, text: str, stder
                 _unread.append(pending)
     except (Exception, SystemExit) as error:  # A result that cannot be unpickled here.
         if isinstance(error, FileNotFoundError) and _worker.shared(value or b""):
-            hint = "the program has dropped it, and its private node keeps no long results. One that you start with `filch up` does"
-            error = errors.NodeError(f"the result is gone: {hint}")
+            hint = "the program has dropped it, and with a private node only the latest long results stay for their ids. A node that you start with `filch up` keeps all"
+            error, pending.lost = errors.NodeError(f"the result is gone: {hint}"), True  # The call has succeeded.
         if not future.done():
             future.set_exception(error)
 

@@ -5,8 +5,9 @@ from __future__ import annotations
 import functools
 import mmap
 import sys
-import warnings
 from typing import Any
+
+from . import _worker
 
 ADVICE = "workers share no memory, locks, queues or managers with this program. Pass values as arguments, and return what the function has found"
 #: The classes of such objects, or their bases.
@@ -65,4 +66,4 @@ def is_temporary_file(value: Any) -> bool:
 def tell_of_variable(module: str, name: str, value: Any) -> None:
     """Warns if a variable of an imported module is shared. It does not travel: each worker makes its own when it imports the module."""
     if _can_change(value) or is_view(value):
-        warnings.warn(f"each worker has a {module}.{name} of its own, and what functions do with it stays there: {ADVICE}")
+        _worker.tell(f"each worker has a {module}.{name} of its own, and what functions do with it stays there: {ADVICE}")

@@ -1207,7 +1207,7 @@ def serve(tasks, answers, functions, main, memory) -> None:
             parts = [WITHDRAWN]
         except (KeyboardInterrupt, SystemExit) as error:
             parts = [dumps(logged(described(error, dumps, function, *(given or ())[:2])))]
-            answer.update(ok=False, error=repr(error))
+            answer.update(ok=False, error=ascii(error)[:400])
         except BaseException as error:
             if type(error).__module__ == "filch_results":  # An earlier call has failed in this way.
                 parts, kind = [error.packed], ""
