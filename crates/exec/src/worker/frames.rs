@@ -97,6 +97,11 @@ impl Incoming {
         Ok(Some((answer, value)))
     }
 
+    /// Returns what has come after the last answer.
+    pub(super) fn rest(&self) -> &[u8] {
+        &self.bytes
+    }
+
     fn line(&mut self) -> Result<Option<Answer>, String> {
         let new = self.bytes.get(self.searched..).unwrap_or_default();
         let end = new.iter().position(|b| *b == b'\n').map(|at| at + self.searched);

@@ -185,6 +185,11 @@ impl Process {
         self.tasks.as_ref().is_some_and(|t| rustix::io::ioctl_fionread(t).is_ok_and(|n| n > 0))
     }
 
+    /// Returns what the worker has sent after its last answer, as far as it is read.
+    pub(super) fn rest(&self) -> &[u8] {
+        self.incoming.rest()
+    }
+
     /// Fails if the worker has stopped its spawner, which then neither ends it nor tells of its end.
     pub(super) fn check(&mut self) -> Result<(), LinkError> {
         self.link.check()

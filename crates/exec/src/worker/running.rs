@@ -110,8 +110,11 @@ impl Worker {
                     self.meter().map(Meter::look);
                     wake = Instant::now() + began.elapsed().min(LONGEST);
                 }
-                Event::Answer(_, _) if late || confused.is_some() => {}
+                Event::Answer(_, _) if late || confused.is_some() => self.process.check()?,
                 Event::Answer(answer, _) if !self.greeted => confused = self.greet(&answer),
+                Event::Answer(..) if self.has_sent_too_much() => {
+                    confused = Some("the worker sent more than `len` says: count bytes".to_owned());
+                }
                 Event::Answer(answer, value) if answer.task == Some(attempt.task.index) => {
                     self.has_answered = true;
                     self.go_on(&answer, next, attempt, info);
@@ -137,6 +140,11 @@ impl Worker {
                 self.process.interrupt().stop(Some(0));
             }
         }
+    }
+
+    /// Returns true if bytes follow an answer that do not begin the next one. Its result is cut off then.
+    fn has_sent_too_much(&self) -> bool {
+        self.process.rest().first().is_some_and(|first| self.ahead.is_none() || *first != b'{')
     }
 
     /// Takes the first frame of the worker. Returns what is wrong with it.

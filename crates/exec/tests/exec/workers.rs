@@ -30,6 +30,7 @@ tests![
     files_of_calls_differ_by_their_names,
     the_time_limit_is_the_tasks,
     what_breaks_the_protocol_fails_with_a_reason,
+    a_result_that_is_longer_than_its_length_fails_its_own_task,
     files_are_the_tasks_own,
     an_idle_worker_ends,
     an_idle_worker_leaves_its_memory_to_a_task,
@@ -228,6 +229,18 @@ fn what_breaks_the_protocol_fails_with_a_reason() {
     assert!(matches!(outcome, Outcome::Failed(Cause::Exit(127), _)), "{outcome:?}");
 }
 
+fn a_result_that_is_longer_than_its_length_fails_its_own_task() {
+    for shell in shells() {
+        let mut w = World::new();
+        let by_characters = shell.replace("${#value}", "$(printf %s $value | tr -cd a-z | wc -c)");
+        let step = worker(&by_characters).items(&w.store, &tasks(&["echo süd", "echo ost"]));
+        let all: Vec<Outcome> = w.run(&step.job()).into_iter().map(|r| r.unwrap()).collect();
+        let Outcome::Failed(cause, _) = &all[0] else { panic!("{all:?}") };
+        assert!(cause.to_string().contains("more than `len`"), "{cause}");
+        assert_eq!(value(&w, &all[1]), "ost");
+    }
+}
+
 fn long_data_comes_in_a_file() {
     let mut w = World::new();
     let mut items = tasks(&["cat \"$(field file)\"; ls \"$dir\""]);
@@ -307,14 +320,15 @@ fn a_worker_that_stops_its_spawner_costs_one_attempt() {
 }
 
 fn a_worker_does_not_outlive_its_spawner() {
-    for signal in ["STOP", "KILL"] {
+    let floods = r#"yes '{"task":9}' > "$FILCH_ANSWERS""#;
+    for (signal, then) in [("STOP", "sleep 600"), ("KILL", "sleep 600"), ("STOP", floods)] {
         let mut w = World::new();
         let file = w.dir.path().join("pid");
-        let script = format!("echo $$ > {}; kill -{signal} $PPID; exec sleep 600", file.display());
+        let script = format!("echo $$ > {}; kill -{signal} $PPID; exec {then}", file.display());
         let outcome = w.one(&worker(&script).job());
         assert!(matches!(outcome, Outcome::Failed(Cause::Fault(_), _)), "{outcome:?}");
         let pid = std::fs::read_to_string(file).unwrap().trim().parse().unwrap();
-        assert!(!world::alive(pid), "{signal}");
+        assert!(!world::alive(pid), "{signal}, {then}");
     }
 }
 
