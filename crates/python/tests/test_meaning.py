@@ -1670,10 +1670,8 @@ class Meaning(unittest.TestCase):
                     pool.submit(near.read).result()
                 pool.submit(near.read).result()
                 print(said.getvalue().count("data.txt has changed"))
-            with Executor() as pool:
-                print(pool.submit(near.read).result())
             """,
-            "old 0\n1\na new one\n",
+            "old 0\n1\n",
             near="import pathlib\nfile = pathlib.Path(__file__).with_name('data.txt')\ndef read(): return file.read_text()",
             **{"data.txt": "old"},
         )

@@ -1922,7 +1922,7 @@ class Same(unittest.TestCase):
 
     def test_a_database_that_gets_rows_after_it_has_travelled_is_named(self):
         text = """
-            import pathlib
+            import importlib, pathlib
             pathlib.Path(__file__).with_name("later.py").write_text(
                 "import pathlib, sqlite3\\ndef connect(): return sqlite3.connect(pathlib.Path(__file__).with_name('later.db'))")
             import later
@@ -1931,7 +1931,7 @@ class Same(unittest.TestCase):
             here = later.connect().executescript("insert into t values(7)")
             while not (told := notes(lambda: first_pool.submit(abs, 1).result())): pass
             print(told)
-            import colorsys  # The modules are packed anew.
+            importlib.reload(later)  # The modules are packed anew.
             sys.stderr = sys.stdout
             call(abs, 1)
         """
@@ -2139,7 +2139,7 @@ class Same(unittest.TestCase):
         """
         self.compare("reloads", text)
 
-    def test_new_files_beside_a_module_travel_or_are_named(self):
+    def test_new_files_beside_a_module_are_named(self):
         text = """
             import pathlib
             pathlib.Path("stages.py").write_text("import pathlib\\ndef total(): return len([*pathlib.Path(__file__).with_name('days').rglob('*.csv')])")
@@ -2148,14 +2148,25 @@ class Same(unittest.TestCase):
             print(call(stages.total))
             pathlib.Path("days/later/2.csv").touch()
             while "days has new files" not in notes(lambda: call(stages.total)): pass
-            first_pool.shutdown()
-            print(repr(notes(lambda: print(call(stages.total)))))
         """
-        self.prints(NOTES + text, "1\n2\n''\n")
+        self.prints(NOTES + text, "1\n")
+
+    def test_a_changed_data_file_does_not_part_the_workers_of_two_functions(self):
+        text = """
+            import filch, os, pathlib
+            pathlib.Path("logs.py").write_text("LOG = 'run.log'"), pathlib.Path("run.log").touch()
+            import logs
+            app = filch.Filch()
+            first, second = app.task(lambda: os.getpid()), app.task(lambda: -os.getpid())
+            first.delay().get(), pathlib.Path(logs.LOG).write_text("a line")
+            import colorsys
+            print(len({abs(task.delay().get()) for task in [first, second] * 10}) <= 2)
+        """
+        self.assertEqual(self.run_program(text, "filch", FILCH_SOCKET=str(self.node.socket)), "True\n")
 
     def test_a_long_result_stays_for_its_id(self):
         text = """
-            import filch, filch._copies, gc, time
+            import filch, filch._copies, gc, time, weakref
             app = filch.Filch()
             make, size = app.task(bytes), app.task(len)
             def over(id):
@@ -2165,12 +2176,19 @@ class Same(unittest.TestCase):
             del late
             gc.collect()
             print([len(app.result(id).result) for id in ids], size.delay(app.result(ids[0])).get())
+            class Rows(list): pass
+            rows = app.task(lambda: Rows(range(500_000))).delay()
+            id, value = rows.id, weakref.ref(rows.get())
+            del rows
+            while value(): gc.collect()
+            app.result(id).get().clear()
+            print(len(app.result(id).get()), size.delay(app.result(id)).get())
             filch._copies._HELD = 0
             make.delay(2_000_000).get(), (last := make.delay(2_000_000)).id, last.get()
-            gc.collect()
-            print((first := app.result(ids[0])).result and first.status)
+            while not isinstance((first := app.result(ids[0])).result, filch.NodeError) and app.session.private: gc.collect()
+            print(first.status)
         """
-        self.prints(text, "[2000000, 3000000] 2000000\nSUCCESS\n")
+        self.prints(text, "[2000000, 3000000] 2000000\n500000 500000\nSUCCESS\n")
 
     def test_sentinels_of_libraries_stay_themselves(self):
         text = """

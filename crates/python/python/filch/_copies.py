@@ -63,14 +63,14 @@ def keep_result(session: Session, call: Pending) -> None:
 
 def hold_result(session: Session, call: Pending) -> None:
     """Keeps a result that only this program has, if somebody has its id. The oldest ones go beyond `_HELD`, but never the latest."""
-    if call.is_wanted and call.size:
-        session.held[call] = call.size
+    if call.is_wanted and call.size and call.future.done():
+        session.held[str(call.job), call.task] = latest = session.without_value(call)
         held = session.held.copy()
-        excess = sum(held.values()) - _HELD
-        for old, size in held.items():
-            if excess > 0 and old is not call:
-                excess -= size
-                session.held.pop(old, None)
+        excess = sum(one.size for one in held.values()) - _HELD
+        for place, old in held.items():
+            if excess > 0 and old is not latest:
+                excess -= old.size
+                session.held.pop(place, None)
 
 
 def wait_in_task(session: Session, calls: list[Pending]) -> None:

@@ -186,7 +186,6 @@ class Executor(futures.Executor):
             was_open, self._closed = not self._closed, True
             if was_open and not self._is_of_joblib and all(one._closed or one._initializer for one in _alive()):
                 _round += 1
-                _pack.forget_modules()
             if cancel_futures:
                 self._cancel_queue()
             pending = list(self._open)

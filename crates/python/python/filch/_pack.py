@@ -339,7 +339,7 @@ class DataFiles:
         self.packed = frozenset(files.values())
         #: The packages and folders that have travelled whole.
         self.folders = {file.parents[name.count("/") - 1] for name, file in files.items() if "/" in name}
-        self.next = 0.0
+        self.next = self.next_walk = 0.0
         for name in [os.path.basename(file) for file, (_, rows) in self.stamps.items() if rows and f"{file}-wal" not in self.stamps]:
             _worker.tell(f"{name} travels with your modules, but without the rows in {name}-wal: if functions read it, close it before the first call")
 
@@ -353,14 +353,21 @@ class DataFiles:
         if self.rests():
             return
         changed = [file for file, stamp in list(self.stamps.items()) if (_stamp(file), _new_rows(file)) != stamp]
-        grown = [folder for folder in list(self.folders) if self._has_grown(folder)]
         self.next = began + 20 * (time.perf_counter() - began)
         for file in changed:
             self.stamps.pop(file, None)
-        self.folders.difference_update(grown)
         for file in changed[:1]:
             when = ", when it is closed" if _new_rows(file) else ""
             _worker.tell(f"{file} has changed since it travelled with your modules, and functions may still read the old one. Pass filch.File({file!r}) as an argument{when}")
+        if began >= self.next_walk:
+            self._walk()
+
+    def _walk(self) -> None:
+        """Looks for new files. That takes longer, so it has a rest of its own."""
+        began = time.perf_counter()
+        grown = [folder for folder in list(self.folders) if self._has_grown(folder)]
+        self.next_walk = began + 20 * (time.perf_counter() - began)
+        self.folders.difference_update(grown)
         for folder in map(str, grown):
             _worker.tell(f"{folder} has new files since it travelled with your modules. If functions need them, pass filch.File({folder!r}) as an argument")
 
@@ -405,15 +412,22 @@ def modules() -> Modules:
     return _modules((len(sys.modules), _imports.count), time.monotonic() if hasattr(sys, "ps1") or "IPython" in sys.modules else 0)
 
 
-def forget_modules() -> None:
-    """Has the modules packed anew, with their data files as they are then: for workers that begin anew anyway."""
-    _named.cache_clear()
-    _modules.cache_clear()
+#: The latest modules, and what their code was then.
+_latest: tuple[tuple, Modules] | None = None
 
 
 @functools.lru_cache(maxsize=1)
 def _modules(count: tuple[int, int], typed: float) -> Modules:
+    """Other data alone make no other archive: functions that were sent with the old one would have other workers than the next ones."""
+    global _latest
     files = _sources()
+    code = count[1], typed, {name for name in files if name.endswith((".py", ".so"))}
+    if _latest is None or _latest[0] != code:
+        _latest = code, _archive(files)
+    return _latest[1]
+
+
+def _archive(files: dict[str, pathlib.Path]) -> Modules:
     calling = {"delay", "apply_async"}
     texts = [_imports.source(path).decode(errors="replace") for path in files.values() if path.suffix == ".py"]
     if any(".delay(" in text or ".apply_async(" in text for text in texts):

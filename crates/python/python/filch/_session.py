@@ -308,8 +308,8 @@ class Session:
         self.returned: list[str] = []
         #: Calls whose result comes here and could not come a second time, or need not, by job and task.
         self.taken: weakref.WeakValueDictionary[tuple[str, int], Pending] = weakref.WeakValueDictionary()
-        #: Those of them that stay because somebody has their id, with their sizes.
-        self.held: dict[Pending, int] = {}
+        #: Those of them that stay because somebody has their id.
+        self.held: dict[tuple[str, int], Pending] = {}
         #: The job that was last seen on the node's disk.
         self.on_disk: str | None = None
         #: The job of which the node was last told that somebody has an id.
@@ -371,7 +371,7 @@ class Session:
             return result._place
         if result._call:
             result._call.refuse_in_child()
-        taken = self.taken.get(result._place)
+        taken = self.taken.get(result._place) or self.held.get(result._place)
         return taken if taken is not None and (taken.is_here or isinstance(taken, Call)) else result._place
 
     def adopt(self, ticket: Any) -> Call:
@@ -633,7 +633,7 @@ class Session:
 
     def follow(self, job: str, task: int) -> Pending:
         """Waits for a task by its id. All who do so get the same call."""
-        taken = self.taken.get((job, task))
+        taken = self.taken.get((job, task)) or self.held.get((job, task))
         if taken is not None and not taken.lost:
             return taken
         pending = Pending(Interruptible())
@@ -671,6 +671,21 @@ class Session:
             copy.settle(None)
         else:
             self._leave(copy, call.kept)
+        return copy
+
+    def without_value(self, call: Pending) -> Pending:
+        """Returns a call that has only the file of a long result, for its objects may take ten times the memory; else the call itself."""
+        file = call.packed or isinstance(call.kept, dict) and call.kept.get("file")
+        if not isinstance(file, str):
+            return call
+        copy, own = Call(), f"{self.memory}/result-{next(numbers)}"
+        try:
+            os.link(file, own)
+        except OSError:  # The node has ended.
+            return call
+        copy.job, copy.task, copy.made, copy.size, copy.is_here = call.job, call.task, call.made, call.size, True
+        copy.packed = _files.remove_with(copy, own)
+        copy.settle(None)
         return copy
 
     def cancel_all(self) -> None:
@@ -764,7 +779,6 @@ class Session:
             pending.is_here = True
             with contextlib.suppress(OSError):
                 pending.size = os.path.getsize(path)
-            _copies.hold_result(self, pending)
         if pending and what == "cancelled":
             _cancel(pending.future)
         elif isinstance(pending, Call) and (what == "left" or pending.needed and path):
@@ -773,6 +787,8 @@ class Session:
             if what == "file":
                 pending.kept = str(pending.job), pending.task
             _complete(pending, what, value, text, stderr)
+        if pending and path:
+            _copies.hold_result(self, pending)
         if pending and (pending.then or pending.uses or not pending.job):
             self._ended(pending)
         if self.lent:
