@@ -136,7 +136,7 @@ async fn play(dir: &Path, cx: &Context) -> Result<u8, Error> {
     cx.say(format_args!("{} have met, with {SLOTS} slots each", NAMES.join(", ")));
     let dir = dir.canonicalize().unwrap_or_else(|_| dir.to_owned());
     cx.say(format_args!(
-        "{TASKS} tasks take turns at {} files from {}: each prints the most frequent words of one",
+        "each of {TASKS} tasks prints the most frequent words of one of {} files from {}",
         files.len(),
         dir.display()
     ));
@@ -179,7 +179,8 @@ fn copy_some(dir: &Path, home: &Path) -> Result<Vec<PathBuf>, Error> {
         }
     }
     found.sort();
-    let sample = found.iter().step_by(found.len().div_ceil(TASKS).max(1)).enumerate();
+    let count = found.len().min(TASKS);
+    let sample = (0..count).filter_map(|n| found.get(n * found.len() / count)).enumerate();
     let copy = |(n, path): (usize, &PathBuf)| {
         let copy = home.join(format!("{n}.txt"));
         std::fs::copy(path, &copy).ok().map(|_| copy)
