@@ -492,6 +492,7 @@ fn commands_that_wait_leave_a_way_to_end_them() {
         check(status.contains(" 503 "), status)
     });
     assert!(node.filch(["ls"]).run().ok().text().contains(&job[..10]));
+    assert!(node.filch(["doctor"]).run().text().contains(" runs\n"));
     node.filch(["cancel", &job[..10]]).run().ok();
     waiting.into_iter().for_each(|wait| drop(wait.wait().expect(3)));
     c.down();

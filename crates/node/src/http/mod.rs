@@ -37,8 +37,10 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use axum::Router;
-use axum::extract::{DefaultBodyLimit, State};
-use axum::response::IntoResponse;
+use axum::extract::{DefaultBodyLimit, MatchedPath, Request, State};
+use axum::http::Method;
+use axum::middleware::Next;
+use axum::response::{IntoResponse, Response};
 use axum::routing::{delete, get, post, put};
 use filch_api::{Code, routes};
 use filch_types::{MachineId, StoreId};
@@ -161,6 +163,24 @@ pub fn router(app: SharedApp) -> Router {
         .with_state(app)
 }
 
+/// Limits the [`router`] to requests that wait for no task. They are enough to see and to end what has taken all connections.
+pub fn brief(router: Router) -> Router {
+    router.layer(axum::middleware::from_fn(only_brief))
+}
+
+async fn only_brief(request: Request, next: Next) -> Response {
+    use routes::{CANCEL, DOWN, JOB, JOBS, MEMBERS, NODE, NODES, PAUSE, RESUME};
+    let is_brief = match request.extensions().get::<MatchedPath>().map(MatchedPath::as_str) {
+        Some(NODE | NODES | JOB | CANCEL | PAUSE | RESUME | DOWN) => true,
+        Some(JOBS | MEMBERS) => request.method() == Method::GET,
+        _ => false,
+    };
+    match is_brief {
+        true => next.run(request).await,
+        false => serve::no_place("try again later; `filch ls` and `filch cancel` still work"),
+    }
+}
+
 /// Returns the router with the routes that the page may use. Everything else is refused.
 pub fn page_router(app: SharedApp) -> Router {
     Router::new()
@@ -175,11 +195,7 @@ pub fn page_router(app: SharedApp) -> Router {
         .with_state(app)
 }
 
-async fn count(
-    State(app): State<SharedApp>,
-    request: axum::extract::Request,
-    next: axum::middleware::Next,
-) -> axum::response::Response {
+async fn count(State(app): State<SharedApp>, request: Request, next: Next) -> Response {
     app.stats.requests.add(1);
     // Only this user can open the socket.
     crate::http::serve::welcome(&request);
@@ -190,6 +206,6 @@ async fn no_route(uri: axum::http::Uri) -> impl IntoResponse {
     problem::fail(Code::NoSuchRoute, uri.path()).hint(format!("see {}", routes::OPENAPI))
 }
 
-async fn no_method(method: axum::http::Method, uri: axum::http::Uri) -> impl IntoResponse {
+async fn no_method(method: Method, uri: axum::http::Uri) -> impl IntoResponse {
     problem::fail(Code::MethodNotAllowed, format_args!("{method} {}", uri.path()))
 }

@@ -7,11 +7,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use axum::Router;
-use axum::extract::{MatchedPath, Request};
-use axum::http::Method;
-use axum::middleware::{Next, from_fn};
-use axum::response::IntoResponse;
-use filch_api::{Code, routes};
+use axum::extract::Request;
+use axum::middleware::map_response;
+use axum::response::{IntoResponse, Response};
+use filch_api::Code;
 use filch_net::{Admission, ConnectionSlot, Remote};
 use hyper::body::Incoming;
 use hyper::server::conn::http1;
@@ -30,17 +29,6 @@ use crate::http::problem::fail;
 const REQUEST: Duration = Duration::from_secs(70);
 /// Number of further connections, for one request each, when all others are taken.
 const SPARES: usize = 32;
-/// Routes that these may use. They wait for no task, and are enough to see and to end what takes the others.
-const BRIEF: [&str; 8] = [
-    routes::NODE,
-    routes::NODES,
-    routes::JOBS,
-    routes::JOB,
-    routes::CANCEL,
-    routes::PAUSE,
-    routes::RESUME,
-    routes::DOWN,
-];
 
 /// Accepts connections, and tells where they come from.
 pub(crate) trait Port: Send + 'static {
@@ -67,15 +55,19 @@ pub(crate) fn welcome(request: &Request) {
     request.extensions().get::<Arc<ConnectionSlot>>().inspect(|place| place.prove());
 }
 
-/// Answers requests until `ending` is cancelled, and ends when all that have begun are answered.
+/// Answers requests until `ending` is cancelled, and ends when all that have begun are answered. When all places are taken,
+/// `brief` answers; without it, clients are told to ask again.
 pub(crate) async fn serve<P: Port>(
     mut port: P,
     places: usize,
     router: Router,
+    brief: Option<Router>,
     ending: CancellationToken,
 ) {
     let places = Admission::new(places);
-    let (brief, spares) = (router.clone().layer(from_fn(only_brief)), Admission::new(SPARES));
+    let refusing = || Router::new().fallback(|| async { no_place("try again later") });
+    let brief = brief.unwrap_or_else(refusing).layer(map_response(closing));
+    let spares = Admission::new(SPARES);
     let mut open = JoinSet::new();
     loop {
         let (io, source) = tokio::select! {
@@ -95,18 +87,14 @@ pub(crate) async fn serve<P: Port>(
     while open.join_next().await.is_some() {}
 }
 
-/// Answers the one request of a spare connection, or refuses it.
-async fn only_brief(request: Request, next: Next) -> impl IntoResponse {
-    let route = request.extensions().get::<MatchedPath>().map(MatchedPath::as_str);
-    let is_submit = route == Some(routes::JOBS) && request.method() == Method::POST;
-    let answer = if route.is_some_and(|route| BRIEF.contains(&route)) && !is_submit {
-        next.run(request).await
-    } else {
-        let why = "the node has no connection left for this program: too many requests are open";
-        let problem = fail(Code::Refused, why)
-            .hint("try again later; `filch ls` and `filch cancel` still work");
-        ([("retry-after", "1")], problem).into_response()
-    };
+/// Tells a client that its port is full, and that it should ask again.
+pub(crate) fn no_place(hint: &'static str) -> Response {
+    let why = "the node has no connection left for this program: too many requests are open";
+    ([("retry-after", "1")], fail(Code::Refused, why).hint(hint)).into_response()
+}
+
+/// Closes a connection after this answer.
+async fn closing(answer: Response) -> impl IntoResponse {
     ([("connection", "close")], answer)
 }
 

@@ -50,7 +50,7 @@ pub(crate) fn serve(app: SharedApp, listener: TcpListener) {
         .fallback(|| async { (StatusCode::NOT_FOUND, "this port has /metrics and /sd\n") })
         .with_state(app);
     // Anybody may ask, so nobody has a lasting claim to a place.
-    tokio::spawn(serve::serve(listener, rlimits::places(16), one_by_one(router), ending));
+    tokio::spawn(serve::serve(listener, rlimits::places(16), one_by_one(router), None, ending));
 }
 
 /// Has a router answer one request at a time, with a rest after each, so that nobody can keep the node from its work by asking.

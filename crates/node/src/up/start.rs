@@ -293,5 +293,7 @@ fn serve(
         metrics::serve::serve(app.clone(), listener);
     }
     let ending = app.ending.clone();
-    fatal::vital_task(serve::serve(listener, rlimits::places(4), http::router(app), ending))
+    let router = http::router(app);
+    let brief = Some(http::brief(router.clone()));
+    fatal::vital_task(serve::serve(listener, rlimits::places(4), router, brief, ending))
 }

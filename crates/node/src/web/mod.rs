@@ -162,7 +162,8 @@ async fn serve(
     let guard = Arc::new(Guard::new(address, &names).map_err(internal)?);
     let close = app.ending.child_token();
     let router = router(app.clone(), guard.clone(), close.clone());
-    tokio::spawn(crate::http::serve::serve(listener, rlimits::places(64), router, close.clone()));
+    let places = rlimits::places(64);
+    tokio::spawn(crate::http::serve::serve(listener, places, router, None, close.clone()));
     tracing::info!(%address, "the page is open");
     Ok(OpenPort { address, names, guard, close })
 }
