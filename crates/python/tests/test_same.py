@@ -1529,6 +1529,26 @@ class Same(unittest.TestCase):
         """
         self.prints(text, "2\n3\n2001\n")
 
+    def test_options_of_libraries_that_workers_lack_are_named(self):
+        text = """
+            import joblib, matplotlib, pandas, re, sklearn
+            def set_up():
+                pandas.set_option("display.precision", 2)
+                sklearn.set_config(transform_output="pandas")
+                matplotlib.rcParams["savefig.dpi"] = 300
+            def work(): return bool(pandas and sklearn and matplotlib)
+            def initialized():
+                with Pool(initializer=set_up) as pool: pool.submit(work).result()
+            def named(text): print(sorted(re.findall(r"program has [(](.*)[)]", text)))
+            pandas.set_option("display.max_rows", 5)
+            named(notes(lambda: call(work)))
+            set_up()
+            for run in lambda: call(work), initialized, lambda: joblib.Parallel(2, backend="filch")([joblib.delayed(work)()]): named(notes(run))
+            named(str(first_pool.submit(lambda: work() / 0).exception().__cause__))
+        """
+        lacking = "['display.precision', 'savefig.dpi', 'transform_output']\n"
+        self.assertEqual(self.run_program(NOTES + text, "filch"), f"[]\n{lacking}[]\n[]\n{lacking}")
+
     def test_who_may_write_into_a_memmap_is_told_that_it_is_a_copy(self):
         text = """
             import numpy as np

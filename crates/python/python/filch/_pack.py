@@ -26,7 +26,7 @@ from typing import Any, NamedTuple
 
 import cloudpickle
 
-from . import _environment, _files, _imports, _main, _names, _pickler, _sharing, _surroundings, _worker
+from . import _environment, _files, _imports, _main, _names, _options, _pickler, _sharing, _surroundings, _worker
 from ._classes import Nth
 from ._imports import is_own
 from ._inside import Inside
@@ -538,6 +538,7 @@ def head(private: bool, env: Mapping[str, str], words: frozenset[str]) -> Callab
             "argv": sys.argv, "environment": environment, "env": dict(env), "zone": zone,
             "near": _surroundings.near(), "above": _surroundings.near(".."),
             "umask": _surroundings.umask(), "settings": uses.settings, "versions": uses.versions(),
+            "options": _options.changed() if _options.expected.get() else {},
             "past": _imports.past(), "start": _start_method(), "loggers": _loggers(), "withheld": sorted(_surroundings.variables(os.environ).keys() - environment.keys() - env.keys()),
         }
 

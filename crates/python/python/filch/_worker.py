@@ -375,6 +375,8 @@ class Functions:
         self.levels = set()
         #: Versions of the caller's packages that are to be compared after the next call.
         self.versions = {}
+        #: Options that the caller has set in libraries. They are compared after the first call that has the library.
+        self.options = {}
         first = os.path.join(home, "initializer")
         #: The `PATH` of functions whose program sends none.
         self.path = os.environ.get("PATH", os.defpath)
@@ -408,7 +410,7 @@ class Functions:
                     function, steps = filch_main.with_steps(self.load, file)
                     known = filch_main.as_prepared(function), head, steps, tuple(filch_main.drawing), file.tell()
                     self.drop_outdated(head["name"])
-                    self.versions = head["versions"]
+                    self.versions, self.options = head["versions"], {**head["options"]}
             else:
                 self.prepare(known[1])
                 filch_main.restore(known[1]["imported"])
@@ -469,6 +471,16 @@ class Functions:
                 text = "%s has %s %s, this program %s: `Filch(environment=\"same\")` brings your versions along"
                 notes.append(text % (os.environ.get("FILCH_NODE"), name, found, version))
         self.versions = {}
+
+    def compare_options(self) -> None:
+        """Notes which options of the caller the libraries here lack."""
+        for library in [name for name in self.options if name in sys.modules]:
+            wanted = self.options.pop(library)
+            try:
+                from filch import _options
+            except Exception:  # The function may have changed `sys.path`. Its result counts all the same.
+                return
+            notes.extend(_options.notes(library, wanted))
 
     def prepare(self, head: dict) -> None:
         """Makes the surroundings those of the caller, and calls the initializer before anything else."""
@@ -593,6 +605,7 @@ def hinted(error: BaseException) -> BaseException:
         add_note(error, "only notebooks know this name by themselves: write `from IPython.display import display`")
     if isinstance(error, (OSError, ImportError)) and "cannot open shared object" in text_of(error):
         add_note(error, 'a node that somebody has started looks where its system does: env={"LD_LIBRARY_PATH": …} names further directories')
+    functions.compare_options()
     for text in notes[-4:]:  # One of them may be the reason.
         add_note(error, text)
     for text in sought.paths and sought.missed(), sought.unset and sought.withheld():
@@ -1192,6 +1205,8 @@ def serve(tasks, answers, functions, main, memory) -> None:
             parts = pack_result(call(function, given, task["dir"], dumps, draw), dumps)
             if functions.versions:
                 functions.compare()
+            if functions.options:
+                functions.compare_options()
             said = noted() if look_around(task["dir"], function, given, parts[0]) else b""
             if len(parts) > 1 or len(said) + len(parts[0]) > LONG:
                 # Only the program takes care of files in memory.

@@ -20,7 +20,7 @@ from typing import Any
 
 from joblib.parallel import AutoBatchingMixin, ParallelBackendBase
 
-from . import _main, _worker
+from . import _main, _options, _worker
 from ._app import OPTIONS, Filch, task_in
 from ._executor import Executor
 
@@ -91,8 +91,10 @@ class FilchBackend(AutoBatchingMixin, ParallelBackendBase):
             _worker.tell("the options of a task do not count under joblib: give them to parallel_config()")
         func.items = [(_main.each_alone, (func.items,), {})]
         began = time.perf_counter()
+        context = self._context.copy()
+        context.run(_options.expected.set, False)
         try:
-            future = self._context.copy().run(self._pool.submit, func)
+            future = context.run(self._pool.submit, func)
         except Exception as error:  # Later batches are sent in callbacks, whose errors nobody sees.
             future = Future()
             future.set_exception(error)
