@@ -314,3 +314,11 @@ fn hidden_files_of_data_come_back_where_they_were_put() {
     transcript(&c.nodes[0], &[(line, "1\n")]);
     c.down();
 }
+
+#[test]
+fn a_retry_makes_no_second_version_of_the_same_number() {
+    let c = Cluster::start(1);
+    let line = "echo 1 > x; filch data put x; filch retry $(filch data log x | awk 'NR == 2 { print $NF }')";
+    c.nodes[0].shell(line).run().tells(&["is a version of named data", "`filch data put` again"]);
+    c.down();
+}

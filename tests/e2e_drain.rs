@@ -108,3 +108,11 @@ fn a_killed_node_is_missed_until_it_is_forgotten() {
     });
     c.down();
 }
+
+#[test]
+fn no_time_is_too_long_for_the_clock() {
+    let mut c = Cluster::start(1);
+    let line = "FILCH_RECONNECT=500000000000y filch down --grace 500000000000y";
+    c.nodes[0].shell(line).run().ok();
+    assert!(c.nodes[0].ended().success());
+}

@@ -119,7 +119,9 @@ pub(crate) fn plain_path(text: &str) -> Result<PathBuf, &'static str> {
 }
 
 pub(crate) fn time(text: &str) -> Result<Duration, String> {
-    humantime::parse_duration(text).map_err(|e| format!("{e}; write it like 500ms, 90s, 5m or 2h"))
+    humantime::parse_duration(text)
+        .map(|time| time.min(filch_types::limits::MAX_TIME))
+        .map_err(|e| format!("{e}; write it like 500ms, 90s, 5m or 2h"))
 }
 
 /// Parses the time limit of a task: a time, or a share of the median one.

@@ -127,6 +127,7 @@ impl Client {
 pub fn patience() -> Result<Duration, String> {
     match std::env::var("FILCH_RECONNECT") {
         Ok(text) if !text.is_empty() => humantime::parse_duration(&text)
+            .map(|time| time.min(filch_types::limits::MAX_TIME))
             .map_err(|e| format!("FILCH_RECONNECT=`{text}` is not a time: {e}")),
         _ => Ok(Duration::from_secs(60)),
     }

@@ -109,3 +109,5 @@ pub const MAX_LOST: usize = 4096;
 pub const MIN_BUCKET_BITS: u32 = 8;
 /// Maximum number of these bits, for 40 KiB of buckets in a request.
 pub const MAX_BUCKET_BITS: u32 = 12;
+/// Longest time that a person can mean, about a million years. A clock can add it without an overflow.
+pub const MAX_TIME: std::time::Duration = std::time::Duration::from_secs(1 << 45);

@@ -84,6 +84,12 @@ impl Names {
             let why = "only the node of a task knows its slot; use {#}";
             return Err(JobError::misplaced("{%}", "an option for results", text, why).into());
         }
+        if template.0.iter().any(|part| matches!(part, Part::In(_) | Part::Out(_))) {
+            let why = "only the node of a task knows its files; use {}";
+            return Err(
+                JobError::misplaced("{in}` or `{out}", "an option for results", text, why).into()
+            );
+        }
         template.check(self.width, 0, 0).map_err(JobError::from)?;
         Ok(template)
     }

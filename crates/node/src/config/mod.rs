@@ -245,7 +245,7 @@ fn period(
             if period < SHORTEST {
                 return Err(value(key, text, "shorter than 1s; to switch it off, write `off`"));
             }
-            Ok(Some(period))
+            Ok(Some(period.min(filch_types::limits::MAX_TIME)))
         }
     }
 }

@@ -39,6 +39,10 @@ pub async fn retry(
 ) -> Result<Response, Fail> {
     let request: RetryRequest = input::json(body).await?;
     let (mut view, mut manifest) = input::current_job(&app, &id).await?;
+    if manifest.spec.data.is_some() {
+        let why = format_args!("job {} is a version of named data", view.job.short());
+        return Err(fail(Code::Refused, why).hint("give `filch data put` again"));
+    }
     let (mut failed, foreign, mut home) = (request.failed, is_foreign(&app, &manifest), view.job);
     // Notes on retries by other nodes, whose files are not here.
     let mut elsewhere = Vec::new();
