@@ -218,3 +218,58 @@ fn the_name_of_a_job_file_needs_no_utf8() {
     assert_eq!(c.nodes[0].bash(lines).run().ok().text(), "1\n");
     c.down();
 }
+
+#[test]
+fn a_file_of_an_earlier_step_keeps_its_name_wherever_it_stands() {
+    let c = Cluster::start(1);
+    let n = &c.nodes[0];
+    let everywhere = r#"run = '''P=./; cat {in} "{in}" '{in}' $P{in} \{in} "$F" {in}>all
+echo $(cat all) "`cat {in}`" "$(sh show.sh)"'''"#;
+    std::fs::write(n.work().join("show.sh"), "cat \"$F\"").unwrap();
+    for (first, link) in [
+        (r#"values = ["a $(echo RAN) 'b\" *"], output = "{}""#, "needs"),
+        (r#"output = "1""#, "needs"),
+        (r#"values = ["x"], output = "my res/{}.txt""#, "over"),
+        (r#"values = ["x"], output = "r{#}.txt""#, "over"),
+        (r#"values = { r = [1], s = [2] }, output = "{}.txt""#, "over"),
+    ] {
+        let first = format!("step.a = {{ {first}, run = 'echo A > {{out}}' }}");
+        let second = format!("[step.b]\n{link} = 'a'\nenv = ['F={{in}}']\n{everywhere}");
+        std::fs::write(n.work().join("j.toml"), format!("{first}\n{second}")).unwrap();
+        let done = n.shell("filch wait $(filch submit j.toml)").run().ok();
+        assert_eq!(done.text(), "A A A A A A A A A\n", "{first}");
+    }
+    // The system has a program of this name, too.
+    let programs = r##"cat >j.toml <<'END'
+step.a = { run = 'printf "#!/bin/sh\necho mine" > {out}; chmod +x {out}', output = "true" }
+step.b = { needs = "a", run = "{in} | cat" }
+step.c = { needs = "a", run = ["{in}"] }
+step.d = { needs = "a", after = ["b", "c"], run = "case true in x) ;; {in}) echo $(echo un){in};; esac; cat <<E\n{in}\nE" }
+END
+        filch wait $(filch submit j.toml)"##;
+    transcript(n, &[(programs, "mine\nmine\nuntrue\ntrue\n")]);
+    c.down();
+}
+
+#[test]
+fn no_other_file_takes_the_place_of_one_from_an_earlier_step() {
+    let c = Cluster::start(1);
+    let n = &c.nodes[0];
+    let own = r#"over = "a", input = "j.toml", run = "cat {in}""#;
+    for (first, second, why) in [
+        (r#"output = "?x""#, own, "not known in advance"),
+        (r#"input = "j.toml=k", output = "{in}.1""#, own, "not known in advance"),
+        (
+            r#"output = "{}""#,
+            r#"needs = "a", run = "true", output = "{in}.*""#,
+            "would be a pattern",
+        ),
+        (r#"output = "{}""#, r#"needs = "a", run = "cat <<'E'\n{in}\nE""#, "without quotes"),
+    ] {
+        let first = format!("step.a = {{ values = ['a[1]'], run = 'echo {{}}', {first} }}");
+        std::fs::write(n.work().join("j.toml"), format!("{first}\nstep.b = {{ {second} }}"))
+            .unwrap();
+        n.filch(["submit", "j.toml"]).run().expect(2).tells(&["`{in}` cannot be used", why]);
+    }
+    c.down();
+}

@@ -103,3 +103,17 @@ fn an_option_that_names_a_file_gets_its_bytes_or_refuses_them() {
     assert_eq!(done.err.matches("is not UTF-8").count(), 3, "{done:?}");
     c.down();
 }
+
+#[test]
+fn a_variable_names_the_file_that_it_has_in_the_task() {
+    let c = Cluster::start(1);
+    transcript(
+        &c.nodes[0],
+        &[
+            ("echo 1 > log; filch run --env L=log --collect 'echo 2 >> $L'; cat log", "1\n2\n"),
+            ("touch private ref; REF=private filch run --env REF=ref 'ls; : $REF'", "ref\n"),
+            ("echo a > a.txt; filch map --env F={}.txt 'cat $F; : {}' ::: a", "a\n"),
+        ],
+    );
+    c.down();
+}

@@ -1,9 +1,11 @@
 //! Lines of shell with placeholders: puts the values of a task into them, and finds their words. Nothing outside of
 //! this module knows what a character means to a shell.
 
+mod paste;
 mod scan;
 mod words;
 
+pub use paste::paste;
 pub use scan::{alternatives, is_line, joined, may_have_pipe, pieces, quote, variables};
 pub use words::{Word, words};
 
@@ -71,16 +73,14 @@ fn fill(
             if one.is_file() && !reader.in_word && !reader.has_program {
                 words.iter_mut().for_each(|path| *path = paths::as_program(path));
             }
-            reader.in_word = true;
+            (reader.in_word, reader.has_words) = (true, true);
             for (n, word) in words.iter().enumerate() {
                 out.push_str(if n == 0 { "" } else { " " });
                 put(&reader, word, &mut out);
             }
             continue;
         };
-        for (at, c) in text.char_indices() {
-            reader.read(c, &text[at + c.len_utf8()..]);
-        }
+        reader.read_all(text);
         out.push_str(text);
     }
     out
@@ -89,9 +89,10 @@ fn fill(
 /// Context of a position in a line.
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum Inside {
-    /// Commands. `open` is the number of parentheses that end with them.
+    /// Commands. `open` is the number of parentheses that end with them. Within their open `cases`, a parenthesis ends a pattern.
     Commands {
         open: u32,
+        cases: u32,
     },
     Backquotes,
     Double,
@@ -156,6 +157,8 @@ struct Reader {
     in_braces: bool,
     /// True behind the first word of a command.
     has_program: bool,
+    /// True where no keyword can stand: behind other words of an inner command than `do` and the like.
+    has_words: bool,
 }
 
 impl Reader {
@@ -169,6 +172,13 @@ impl Reader {
         self.begins = false;
         self.inside.pop();
         CharRole::Inner
+    }
+
+    /// Takes the text between two placeholders.
+    fn read_all(&mut self, text: &str) {
+        for (at, c) in text.char_indices() {
+            self.read(c, &text[at + c.len_utf8()..]);
+        }
     }
 
     /// Takes the next character; `rest` is the text behind it.
@@ -231,10 +241,24 @@ impl Reader {
                 self.command(c, rest, begins_word)
             }
         };
+        self.advance(role);
+        role
+    }
+
+    /// Notes where in its command the reader is behind a character.
+    fn advance(&mut self, role: CharRole<'_>) {
         self.has_program = match role {
             CharRole::End | CharRole::Inner => false,
             CharRole::Space | CharRole::Output => self.has_program || self.in_word,
             _ => self.has_program,
+        };
+        self.has_words = match role {
+            CharRole::End => false,
+            CharRole::Inner => !self.begins,
+            CharRole::Space | CharRole::Skipped | CharRole::Text { quoted: false } => {
+                self.has_words
+            }
+            _ => true,
         };
         self.in_word = match role {
             CharRole::Space | CharRole::Output | CharRole::End | CharRole::Inner => false,
@@ -242,7 +266,6 @@ impl Reader {
             _ => true,
         };
         self.in_braces &= self.in_word;
-        role
     }
 
     /// Takes an unquoted character of a command.
@@ -276,8 +299,8 @@ impl Reader {
             }
             ';' | '|' | '&' => return CharRole::End,
             '(' | ')' => {
-                if let Some(Inside::Commands { open }) = self.inside.last_mut() {
-                    *open = if c == '(' { *open + 1 } else { *open - 1 };
+                if let Some(Inside::Commands { open, cases }) = self.inside.last_mut() {
+                    *open = if c == '(' { *open + 1 } else { (*open - 1).max((*cases).min(1)) };
                     if *open == 0 {
                         return self.leave();
                     }
@@ -285,11 +308,27 @@ impl Reader {
                 return CharRole::End;
             }
             _ => {
+                if begins_word {
+                    self.count_cases(c, rest);
+                }
                 self.in_braces = c == '{' || self.in_braces && c != '}';
                 return CharRole::Text { quoted: false };
             }
         }
         CharRole::Syntax
+    }
+
+    /// Takes the first character of a word, which may be `case` or `esac`.
+    fn count_cases(&mut self, c: char, rest: &str) {
+        let Some(Inside::Commands { cases, .. }) = self.inside.last_mut() else { return };
+        match c {
+            'c' if rest.starts_with("ase ") && !self.has_words => *cases += 1,
+            'e' if name(rest).0 == "sac" => *cases = cases.saturating_sub(1),
+            _ => {}
+        }
+        let leads =
+            matches!((c, name(rest).0), ('d', "o") | ('t', "hen") | ('e', "lse") | ('{', ""));
+        self.has_words |= !leads;
     }
 
     /// Takes a dollar: a variable, a command, or a sum.
@@ -299,7 +338,7 @@ impl Reader {
             return CharRole::Unknown;
         }
         if rest.starts_with('(') {
-            return self.enter(Inside::Commands { open: 1 }, 1);
+            return self.enter(Inside::Commands { open: 1, cases: 0 }, 1);
         }
         if rest.starts_with('\'') && self.inside.last() != Some(&Inside::Double) {
             self.is_unsure = true;
@@ -528,6 +567,9 @@ mod tests {
         for line in [
             r#"printf '%s.%s.%s' {} "{}" '{}'"#,
             r#"f() { printf "$1%s.%s" {} "{}."; }; set -- x; f '' y; printf %s {}"#,
+            r#"printf %s "$(case a in b) ;; a) printf %s. {};; esac; printf %s. {})"{}"#,
+            r#"printf %s "$(for x in 1; do case a in (b) ;; a) printf %s. {};; esac; done){}."{}"#,
+            r#"printf %s "$(: $(:) case a; true case b){}.{}."{}"#,
             "cat <<E | head -c -1; printf %s {}\n{}.{}.\nE\n",
             r#"printf '%s.%s.%s' "`printf %s {}`" "$(printf %s {})" `printf %s "{}" > /dev/null`{}"#,
         ] {

@@ -239,6 +239,22 @@ impl Template {
         Self(vec![Part::Text(text.into())])
     }
 
+    /// Adds a part. Texts that follow each other become one.
+    pub fn push(&mut self, part: Part) {
+        match (self.0.last_mut(), part) {
+            (Some(Part::Text(old)), Part::Text(new)) => old.push_str(&new),
+            (_, part) => self.0.push(part),
+        }
+    }
+
+    /// Returns a relative path as a program, which would be looked for in `PATH` without a slash.
+    pub fn as_program(&self) -> Self {
+        let has_slash = self.0.iter().any(|part| matches!(part, Part::Text(t) if t.contains('/')));
+        let mut path = if has_slash { Self::default() } else { Self::literal("./") };
+        self.0.iter().for_each(|part| path.push(part.clone()));
+        path
+    }
+
     /// Returns whether the template contains any placeholder.
     pub fn varies(&self) -> bool {
         self.0.iter().any(|part| !matches!(part, Part::Text(_)))

@@ -258,7 +258,7 @@ pub(crate) fn set_for_commands(plan: &mut Plan) {
 fn files_of(plan: &Plan) -> BTreeSet<PathBuf> {
     let (mut inputs, mut names, mut modules) = (BTreeSet::new(), HashSet::new(), BTreeSet::new());
     let look = &mut |task: PlannedTask| {
-        let inner = task.argv.iter().flat_map(|line| words_of(line));
+        let inner = task.argv.iter().flat_map(|line| words_of(line, plan));
         let mut is_module = false;
         for word in inner.chain(task.argv.iter().cloned()) {
             if std::mem::replace(&mut is_module, word == "-m") {
@@ -301,13 +301,15 @@ fn files_of(plan: &Plan) -> BTreeSet<PathBuf> {
     files
 }
 
-/// Returns the words of a line, with the exported variables and `~` filled in.
-fn words_of(line: &str) -> impl Iterator<Item = String> + use<> {
-    shell::words(&Template::literal(line), &exported).into_iter().map(move |word| {
-        match word.in_home {
-            true => format!("{}/{}", exported("HOME").unwrap_or_default(), word.text),
-            false => word.text.to_string(),
-        }
+/// Returns the words of a line, with the variables of the plan, the exported ones and `~` filled in.
+fn words_of(line: &str, plan: &Plan) -> impl Iterator<Item = String> + use<> {
+    let value = |name: &str| {
+        let set = plan.step().env.iter().find(|(known, _)| known == name);
+        set.map(|(_, value)| value.clone()).or_else(|| exported(name).map(Template::literal))
+    };
+    shell::words(&Template::literal(line), &value).into_iter().map(move |word| match word.in_home {
+        true => format!("{}/{}", exported("HOME").unwrap_or_default(), word.text),
+        false => word.text.to_string(),
     })
 }
 

@@ -155,8 +155,9 @@ impl SourceArgs {
             .iter()
             .filter(|_| self.whole_words)
             .filter_map(|line| Template::parse(line).ok());
-        let mut words =
-            lines.flat_map(|line| shell::words(&line, &|_| Some("$".into()))).map(|word| word.text);
+        let mut words = lines
+            .flat_map(|line| shell::words(&line, &|_| Some(Template::literal("$"))))
+            .map(|word| word.text);
         let is_all = |part: &Part| matches!(part, Part::Value { source: None, .. });
         let word = words.find(|word| word.0.len() > 1 && word.0.iter().any(is_all));
         word.map_or(Ok(()), |word| Err(PlanError::Context(word.to_string())))

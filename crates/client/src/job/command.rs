@@ -40,6 +40,7 @@ impl Scope<'_> {
             (true, _, false) => Template::parse_files(text),
             _ => Template::parse(text)?,
         };
+        self.earlier.check(&t, place)?;
         t.check(self.values, inputs, self.outputs.len())?;
         self.earlier.sort(&mut t, self.inputs.len());
         let is_pattern = |(n, output): (u8, &Output)| {

@@ -32,6 +32,7 @@ pub(super) struct Implicit {
     /// Sorted entries of the working directory. Most values name none of them, which is known at once.
     here: Arc<Vec<String>>,
     listings: Listings,
+    variables: Arc<Variables>,
     /// The last components of the working directory, if tasks name something above it: tasks run in
     /// a directory of this path then.
     pub(super) base: Vec<String>,
@@ -78,13 +79,17 @@ impl Name {
     }
 }
 
-/// Returns the words of a line, in which exported variables have their values.
-fn words(line: &Template) -> Vec<Word> {
-    let here = |name: &str| match name {
-        "PWD" => Some(".".to_owned()),
-        name => std::env::var_os(name).map(|value| text::from_path(value.as_ref()).into_owned()),
+/// Variables that a step sets, with their values.
+type Variables = [(String, Template)];
+
+/// Returns the words of a line, in which these variables have their values, and so have other exported ones.
+fn words(line: &Template, variables: &Variables) -> Vec<Word> {
+    let value = |name: &str| match variables.iter().find(|(known, _)| known == name) {
+        _ if name == "PWD" => Some(Template::literal(".")),
+        Some((_, value)) => Some(value.clone()),
+        None => Some(Template::literal(text::from_path(std::env::var_os(name)?.as_ref()))),
     };
-    shell::words(line, &here)
+    shell::words(line, &value)
 }
 
 impl Implicit {
@@ -97,7 +102,7 @@ impl Implicit {
         above: Option<usize>,
     ) -> Self {
         let named = named && step.program.is_command();
-        let mut all = Self { declared, ..Self::default() };
+        let mut all = Self { declared, variables: step.env.as_slice().into(), ..Self::default() };
         if named || !all.declared.is_empty() {
             all.here = all.listings.entries("");
         }
@@ -107,7 +112,7 @@ impl Implicit {
         let line = step.program.line();
         // What is made from the values of a step that gets files is there already.
         (all.lines, all.values) = (line.is_text(""), !step.needs.iter().any(|need| need.files));
-        let words = words(&line);
+        let words = words(&line, &step.env);
         if let Some(above) = above {
             all.base = base(words.iter().map(|word| up(&word.text)).fold(above, usize::max));
         } else {
@@ -120,7 +125,9 @@ impl Implicit {
         // Shell scripts among the files may read others into themselves.
         for next in 0..MATCHES {
             let Some(name) = all.command.get(next) else { break };
-            sourced(&text::to_path(&name.text)).into_iter().for_each(|path| all.add(path, false));
+            sourced(&text::to_path(&name.text), &step.env)
+                .into_iter()
+                .for_each(|path| all.add(path, false));
         }
         match step.tasks {
             Generator::Items { .. } => {}
@@ -207,7 +214,7 @@ impl Implicit {
         if self.lines {
             let (here, listings) = (self.here.clone(), self.listings.clone());
             let mut line = Self { here, listings, base: self.base.clone(), ..Self::default() };
-            words(&Template::literal(cx.values.join(" ")))
+            words(&Template::literal(cx.values.join(" ")), &self.variables)
                 .into_iter()
                 .for_each(|word| line.take(word));
             all.extend(line.command.into_iter().map(|name| Name { varies: true, ..name }));
@@ -318,13 +325,13 @@ impl Implicit {
             let is_dir = Path::new(path).is_dir();
             self.place(path).filter(|place| is_dir && place != ".")
         };
-        words(&program.line()).into_iter().filter_map(directory).collect()
+        words(&program.line(), &self.variables).into_iter().filter_map(directory).collect()
     }
 }
 
 /// Returns the paths after `source` and `.` in a shell script, as far as they are plain text; none for
 /// other files.
-fn sourced(path: &Path) -> Vec<Template> {
+fn sourced(path: &Path, variables: &Variables) -> Vec<Template> {
     if !std::fs::metadata(path).is_ok_and(|m| m.is_file() && m.len() <= MAX_SCRIPT) {
         return Vec::new();
     }
@@ -335,7 +342,7 @@ fn sourced(path: &Path) -> Vec<Template> {
     if !is_named && !is_marked {
         return Vec::new();
     }
-    let words = words(&Template::literal(String::from_utf8_lossy(&bytes)));
+    let words = words(&Template::literal(String::from_utf8_lossy(&bytes)), variables);
     let pairs = words.windows(2).filter_map(|pair| match pair {
         [first, file] if first.text.is_text("source") || first.text.is_text(".") => Some(file),
         _ => None,

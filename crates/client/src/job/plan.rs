@@ -147,7 +147,7 @@ impl Plan {
         };
         plan.moved = plan.find_moved()?;
         follow(&mut plan.step.program, &plan.inputs, &plan.moved, values);
-        earlier.name(&mut plan.step.program, plan.inputs.len());
+        earlier.name(&mut plan.step, plan.inputs.len(), values)?;
         Ok(plan)
     }
 
@@ -410,9 +410,10 @@ fn outputs(
     }
     let parse = |text: &String| {
         let mut output = Output::parse(text)?;
+        earlier.check(&output.path, "the output")?;
         check_path(&output.path, text, values, Some(inputs + earlier.len()))?;
         earlier.sort(&mut output.path, inputs);
-        earlier.fill(&mut output.path, inputs, false);
+        earlier.name_output(&mut output, inputs)?;
         Ok(output)
     };
     texts.iter().map(parse).collect()

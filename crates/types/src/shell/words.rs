@@ -22,11 +22,11 @@ pub struct Word {
 
 /// Returns the words of a line, also those of commands within words, but not those that depend on more than the
 /// values of `variable`.
-pub fn words(line: &Template, variable: &dyn Fn(&str) -> Option<String>) -> Vec<Word> {
+pub fn words(line: &Template, variable: &dyn Fn(&str) -> Option<Template>) -> Vec<Word> {
     let (mut reader, mut words) = (Reader::default(), Words::default());
     for part in &line.0 {
         let Part::Text(text) = part else {
-            (reader.escaped, reader.in_word) = (false, true);
+            (reader.escaped, reader.in_word, reader.has_words) = (false, true, true);
             words.part(part);
             continue;
         };
@@ -57,7 +57,7 @@ pub fn words(line: &Template, variable: &dyn Fn(&str) -> Option<String>) -> Vec<
                 }
                 CharRole::Home => (words.open.begun, words.open.in_home) = (true, true),
                 CharRole::Variable(name) => match variable(name) {
-                    Some(value) => value.chars().for_each(|c| words.letter(c, true)),
+                    Some(value) => value.0.iter().for_each(|part| words.part(part)),
                     None => words.open.is_unknown = true,
                 },
                 CharRole::Skipped => {}
@@ -109,7 +109,11 @@ const KEYWORDS: [&str; 12] =
     ["case", "do", "done", "elif", "else", "esac", "fi", "for", "if", "then", "until", "while"];
 
 impl Words {
+    /// Takes a placeholder, or text that has no meaning to the shell.
     fn part(&mut self, part: &Part) {
+        if let Part::Text(text) = part {
+            return text.chars().for_each(|c| self.letter(c, true));
+        }
         self.open.begun = true;
         self.open.text.push(part.clone());
         self.open.pattern.push(part.clone());
@@ -171,7 +175,7 @@ mod tests {
     use super::*;
 
     fn of(line: &str) -> Vec<String> {
-        let variable = |name: &str| (name == "REF").then(|| "ref/hg38.fa".to_owned());
+        let variable = |name: &str| (name == "REF").then(|| Template::literal("ref/hg38.fa"));
         let show = |word: Word| {
             let part = |p: &Part| match p {
                 Part::Text(text) => text.clone(),
