@@ -1050,6 +1050,8 @@ PROGRAMS = {
 
 
 class Same(unittest.TestCase):
+    maxDiff = None
+
     def run_program(self, text, how, *flags, **env):
         with tempfile.TemporaryDirectory() as directory:
             for name, content in {**FILES, "program.py": HEAD + textwrap.dedent(text)}.items():
@@ -1528,6 +1530,32 @@ class Same(unittest.TestCase):
             print(call(run))
         """
         self.prints(text, "2\n3\n2001\n")
+
+    def test_texts_bring_tables_for_duckdb_and_nothing_that_cannot_travel(self):
+        text = """
+            import duckdb, pandas
+            def total():
+                "@file program.py, for @first_pool and me@secret"
+                for query in "select 1", "select sum(y) from df": found = duckdb.connect().sql(query).df()
+                return int(found.query("index in@rows").iat[0, 0]), hasattr(sys.modules["__main__"], "SECRET".lower())
+            with open(__file__) as file: secret, rows = pandas.DataFrame(), [0]
+            for y in 1, 5:
+                df = pandas.DataFrame({"y": [y]})
+                print(first_pool.submit(total).result())
+        """
+        self.assertEqual(self.run_program(text, "filch"), "(1, False)\n(5, False)\n")
+
+    def test_files_that_go_away_fail_no_call(self):
+        text = """
+            import app.config, far, os, pathlib, filch._pack as pack
+            os.mkdir("tmp"); pathlib.Path("tmp/1").touch(); pathlib.Path("spool.py").write_text("DIR = 'tmp'")
+            import spool
+            os.rename("app/config.py", "app/other.py"); os.remove("far.py")
+            archive = pack._archive
+            pack._archive = lambda files: pathlib.Path("tmp/1").unlink(True) or archive(files)
+            print(call(lambda: (app.config.RATE, far.far(), spool.DIR)))
+        """
+        self.prints(text, "(1, 1, 'tmp')\n")
 
     def test_options_of_libraries_that_workers_lack_are_named(self):
         text = """

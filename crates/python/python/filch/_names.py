@@ -7,6 +7,7 @@ import functools
 import itertools
 import pathlib
 import re
+import sys
 import types
 from collections.abc import Iterable
 from typing import Any, NamedTuple
@@ -159,9 +160,8 @@ def inner(code: types.CodeType) -> list[types.CodeType]:
 
 @functools.lru_cache(maxsize=1024)
 def overlooked(code: types.CodeType) -> frozenset[str]:
-    """Returns the global variables of a function that cloudpickle misses: those behind an `@` in its texts, as in `df.query("x > @limit")`, and those in
-    the bodies and annotations of its classes."""
-    found = {name for one in (code, *inner(code)) for name in _quoted(one)}
+    """Returns the global variables of a function that cloudpickle misses: those in the bodies and annotations of its classes."""
+    found: set[str] = set()
     for body in [one for one in inner(code) if dis.opmap["LOAD_NAME"] in one.co_code[::2]]:
         first = {step.argval: step.opname for step in reversed(_steps(body)) if step.opname in ("LOAD_NAME", "STORE_NAME")}
         found.update(name for name, how in first.items() if how == "LOAD_NAME" and not _imports.is_special(name))
@@ -170,5 +170,35 @@ def overlooked(code: types.CodeType) -> frozenset[str]:
     return frozenset(found)
 
 
+def in_texts(function: types.FunctionType) -> set[str]:
+    """Returns the variables that libraries find by the texts of a function: behind an `@`, as in `df.query("x > @limit")`, and tables, if it may use DuckDB."""
+    variables = function.__globals__
+    quoted, words, names_duckdb = _words_of(function.__code__, function.__doc__ if type(function.__doc__) is str else None)
+    if not names_duckdb and "duckdb" not in sys.modules:
+        words = frozenset()
+    tables = [name for name in variables.keys() & words if module_of(type(variables.get(name))).partition(".")[0] in ("pandas", "polars", "pyarrow")]
+    return (variables.keys() & quoted).union(tables)
+
+
+#: Words of SQL behind which a table stands.
+_SQL = frozenset("describe from pivot summarize unpivot".split())
+
+
+@functools.lru_cache(maxsize=1024)
+def _words_of(code: types.CodeType, docstring: str | None) -> tuple[frozenset[str], frozenset[str], bool]:
+    """Returns the names behind an `@` in the texts of a function, the words in them that SQL may mean as global variables, and whether it names DuckDB."""
+    codes = code, *inner(code)
+    words = frozenset(re.findall(r"\w+", " ".join(text for one in codes for text in _texts(one.co_consts) if text != docstring)))
+    words = frozenset() if _SQL.isdisjoint(map(str.lower, words)) else words.difference(code.co_varnames, code.co_cellvars)
+    return frozenset().union(*map(_quoted, codes)), words, any("duckdb" in one.co_names for one in codes)
+
+
+def _texts(constant: Any) -> list[str]:
+    """Returns the texts in a constant of code. Python makes one of a whole list of them."""
+    return [text for one in constant for text in _texts(one)] if type(constant) in (tuple, frozenset) else [constant] * (type(constant) is str)
+
+
 def _quoted(code: types.CodeType) -> list[str]:
-    return [name for text in code.co_consts if isinstance(text, str) and "@" in text for name in re.findall(r"@(\w+)", text)]
+    """Returns the names behind an `@` in the texts of code, but not those of addresses."""
+    found = (pair for text in _texts(code.co_consts) if "@" in text for pair in re.findall(r"(?<!\w)(\w*)@(?=(\w+))", text))
+    return [name for before, name in found if before in ("", "and", "in", "not", "or")]

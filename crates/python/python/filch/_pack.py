@@ -216,6 +216,7 @@ def _sources() -> dict[str, pathlib.Path]:
             elif path.suffix == ".so" and path.is_file() and is_own(path) and path.stat().st_size <= MAX_DATA:
                 if b"$ORIGIN" not in path.read_bytes():  # Else it needs libraries from beside it.
                     add(path, with_data=False)
+    found.update(_removed())
     program = sys.modules.get("__main__")
     main = pathlib.Path(getattr(program, "__file__", None) or "").resolve()
     if not main.is_file() or not is_own(main):
@@ -248,6 +249,21 @@ def _sources() -> dict[str, pathlib.Path]:
     for path in beside.values():
         add(path, with_data=False)
     return found
+
+
+def _removed() -> Iterator[tuple[str, pathlib.Path]]:
+    """Yields the imported modules whose files are gone, as after a `git checkout`, with their names in the archive."""
+    for module in _imports.own():
+        name, file = module.__name__, pathlib.Path(vars(module).get("__file__") or "")
+        place = name.replace(".", "/") + ("/__init__.py" if file.name == "__init__.py" else ".py")
+        if str(file).endswith(f"/{place}") and name != "__main__" and not os.path.exists(file) and _imports.has_run(file):
+            yield place, file
+
+
+def _size(file: pathlib.Path) -> int:
+    """Returns the length of a file, or 0 if it is gone."""
+    stamp = _stamp(str(file))
+    return stamp[1] if stamp else 0
 
 
 def _can_travel(file: pathlib.Path) -> bool:
@@ -297,7 +313,7 @@ def _below(directory: pathlib.Path) -> list[pathlib.Path] | None:
     linked = {*(files or ())}.difference(own)
     if files and len(linked) <= _MAX_LINKED and all(os.access(file, os.R_OK) and str(file).isprintable() for file in linked):
         return files
-    if files != own:
+    if files is None or any(map(os.path.exists, linked)):
         _worker.tell(f"the linked directories below {directory} do not go along: they hold too much, or what cannot be sent. Pass them as `filch.File`")
     return own
 
@@ -310,7 +326,7 @@ def _within_limits(directory: pathlib.Path, all_links: bool) -> list[pathlib.Pat
         for file in (pathlib.Path(place, name) for name in sorted(names) if not name.startswith(".")):
             if file.is_file():
                 files.append(file)
-                data += 0 if file.suffix == ".py" else file.stat().st_size
+                data += 0 if file.suffix == ".py" else _size(file)
             if len(files) > MAX_FILES or data > MAX_DATA:
                 return None
     return files
@@ -325,7 +341,7 @@ def _named(module: pathlib.Path, changed: int) -> list[pathlib.Path]:
         place = module.with_name(name)
         if place.is_dir() and not place.joinpath("__init__.py").exists():
             found += _below(place) or []
-        elif place.suffix != ".py" and place.is_file() and place.stat().st_size <= MAX_DATA:
+        elif place.suffix != ".py" and place.is_file() and _size(place) <= MAX_DATA:
             found.append(place)
     return found
 
@@ -374,7 +390,7 @@ class DataFiles:
     def _has_grown(self, folder: pathlib.Path) -> bool:
         try:
             files = _within_limits(folder, all_links=False)
-        except OSError:  # One was removed in this moment.
+        except OSError:  # It may not be entered any more.
             return False
         new = {*(files or ())} - self.packed
         return files is None or any(_can_travel(file) and not file.name.endswith(_NO_DATA) for file in new)
@@ -439,13 +455,13 @@ def _archive(files: dict[str, pathlib.Path]) -> Modules:
     for path in pathlib.Path(cloudpickle.__file__).parent.glob("*.py"):
         compiled = pathlib.Path(importlib.util.cache_from_source(path))
         files["cloudpickle/" + (path.name + "c" if compiled.exists() else path.name)] = compiled if compiled.exists() else path
-    total = sum(path.stat().st_size for path in files.values())
+    total = sum(map(_size, files.values()))
     if len(files) > MAX_FILES or total > MAX_BYTES:
         shares = collections.Counter[str]()
         for name, path in files.items():
-            shares[name.partition("/")[0]] += path.stat().st_size if total > MAX_BYTES else 1
+            shares[name.partition("/")[0]] += _size(path) if total > MAX_BYTES else 1
         raise ValueError(
-            f"your own modules are {len(files)} files of {total >> 20} MiB, more than travels with a call, most of all {shares.most_common(1)[0][0]}; "
+            f"your own modules, with the files and folders that their texts name, are {len(files)} files of {total >> 20} MiB, more than travels with a call, most of all {shares.most_common(1)[0][0]}; "
             "move data and links to data out of them, or start your program in a directory that holds less beside it"
         )
     data = DataFiles({name: path for name, path in files.items() if not name.endswith((".py", ".pyc"))})
@@ -459,7 +475,8 @@ def _archive(files: dict[str, pathlib.Path]) -> Modules:
             entry = zipfile.ZipInfo(name, DATE)
             if os.access(path, os.X_OK):
                 entry.external_attr = 0o700 << 16
-            archive.writestr(entry, _imports.source(path) if path.suffix in (".py", ".pyc") else _files.read(path))
+            with contextlib.suppress(FileNotFoundError):  # Files come and go in a folder such as `tmp`.
+                archive.writestr(entry, _imports.source(path) if path.suffix in (".py", ".pyc") else _files.read(path))
     return Modules(out.getvalue(), frozenset(calling), frozenset().union(*map(_words, texts)), data if data.stamps else None)
 
 

@@ -20,7 +20,7 @@ import zlib
 from _locale import LC_ALL, setlocale  # Faster than that of `locale`.
 from collections import deque
 from collections.abc import Callable, Collection, Iterable, Mapping
-from concurrent.futures import Future
+from concurrent.futures import Executor, Future
 from typing import Any, NamedTuple
 
 from cloudpickle import cloudpickle
@@ -895,8 +895,9 @@ class Pickler(cloudpickle.Pickler):
         except Exception:  # cloudpickle would fail at that.
             func.__annotations__ = _main.annotations(func)
         named, unnamed = cloudpickle._extract_code_globals(func.__code__), _names.overlooked(func.__code__)
+        quoted = _names.in_texts(func)
         if _main.LAZY_IMPORT:
-            _imports.resolve_lazy(func.__globals__, [*named, *unnamed], _names.in_values(func.__code__)[0].plain)
+            _imports.resolve_lazy(func.__globals__, [*named, *unnamed, *quoted], _names.in_values(func.__code__)[0].plain)
         space = space_with(func.__globals__)
         if self.first is None:
             self.first = func.__globals__
@@ -924,6 +925,8 @@ class Pickler(cloudpickle.Pickler):
             values[func.__qualname__] = func
         if space.own and not _names.INDIRECT.isdisjoint(named):  # It would find what other functions have brought, however old.
             unnamed |= self.uses.every(space.sent)
+        # A text may mean something else, as `@file` in a docstring does.
+        unnamed |= {name for name in quoted - values.keys() if _is_sendable(space.look(name))}
         for name in unnamed & space.variables.keys() - values.keys():
             values[name] = space.variables[name]
         for name in named:
@@ -965,6 +968,10 @@ def dumps(value: Any, protocol: int = 5, buffer_callback: Any = None, uses: Uses
         space.sent.update(names)
     with file:
         return file.getvalue()
+
+
+def _is_sendable(known: _Known) -> bool:
+    return known.inside.can_travel() and not issubclass(type(known.value), (io.IOBase, Executor))
 
 
 def _of_special_module(module: Any) -> tuple | None:
