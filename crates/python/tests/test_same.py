@@ -1542,8 +1542,10 @@ class Same(unittest.TestCase):
             for y in 1, 5:
                 df = pandas.DataFrame({"y": [y]})
                 print(first_pool.submit(total).result())
+            df = df * 2
+            print(call(lambda query: duckdb.connect().sql(query).fetchall(), "select y from df"))
         """
-        self.assertEqual(self.run_program(text, "filch"), "(1, False)\n(5, False)\n")
+        self.assertEqual(self.run_program(text, "filch"), "(1, False)\n(5, False)\n[(10,)]\n")
 
     def test_files_that_go_away_fail_no_call(self):
         text = """

@@ -176,8 +176,12 @@ def in_texts(function: types.FunctionType) -> set[str]:
     quoted, words, names_duckdb = _words_of(function.__code__, function.__doc__ if type(function.__doc__) is str else None)
     if not names_duckdb and "duckdb" not in sys.modules:
         words = frozenset()
-    tables = [name for name in variables.keys() & words if module_of(type(variables.get(name))).partition(".")[0] in ("pandas", "polars", "pyarrow")]
-    return (variables.keys() & quoted).union(tables)
+    return variables.keys() & quoted | tables(words, variables)
+
+
+def tables(names: Iterable[str], variables: dict[str, Any]) -> set[str]:
+    """Returns those of some variables that DuckDB can read."""
+    return {name for name in names if module_of(type(variables.get(name))).partition(".")[0] in ("pandas", "polars", "pyarrow")}
 
 
 #: Words of SQL behind which a table stands.

@@ -925,6 +925,8 @@ class Pickler(cloudpickle.Pickler):
             values[func.__qualname__] = func
         if space.own and not _names.INDIRECT.isdisjoint(named):  # It would find what other functions have brought, however old.
             unnamed |= self.uses.every(space.sent)
+        elif space.own and "duckdb" in _names.in_values(func.__code__)[0].plain:  # So would SQL from elsewhere.
+            quoted |= _names.tables(self.uses.every(space.sent), space.variables)
         # A text may mean something else, as `@file` in a docstring does.
         unnamed |= {name for name in quoted - values.keys() if _is_sendable(space.look(name))}
         for name in unnamed & space.variables.keys() - values.keys():
