@@ -244,7 +244,7 @@ echo $(cat all) "`cat {in}`" "$(sh show.sh)"'''"#;
 step.a = { run = 'printf "#!/bin/sh\necho mine" > {out}; chmod +x {out}', output = "true" }
 step.b = { needs = "a", run = "{in} | cat" }
 step.c = { needs = "a", run = ["{in}"] }
-step.d = { needs = "a", after = ["b", "c"], run = "case true in x) ;; {in}) echo $(echo un){in};; esac; cat <<E\n{in}\nE" }
+step.d = { needs = "a", after = ["b", "c"], run = "case true in x) ;; y|{in}) echo $(echo un){in};; esac; cat <<E\n{in}\nE" }
 END
         filch wait $(filch submit j.toml)"##;
     transcript(n, &[(programs, "mine\nmine\nuntrue\ntrue\n")]);
@@ -271,5 +271,23 @@ fn no_other_file_takes_the_place_of_one_from_an_earlier_step() {
             .unwrap();
         n.filch(["submit", "j.toml"]).run().expect(2).tells(&["`{in}` cannot be used", why]);
     }
+    c.down();
+}
+
+#[test]
+fn an_odd_name_from_an_earlier_step_is_named_if_another_shell_reads_it() {
+    let c = Cluster::start(1);
+    let n = &c.nodes[0];
+    let dry = |output: &str, run: &str| {
+        let first = format!("step.a = {{ run = 'true', output = '{output}' }}");
+        let job = format!("{first}\nstep.b = {{ needs = 'a', run = {run} }}");
+        std::fs::write(n.work().join("j.toml"), job).unwrap();
+        n.filch(["submit", "--dry-run", "j.toml"]).run().ok()
+    };
+    for run in [r#"'sh -c "cat {in}"'"#, "['sh', '-c', 'cat {in}']"] {
+        dry("a;b", run).tells(&["reads the name \"a;b\" as code"]);
+    }
+    assert!(!dry("a=1", "'if {in}; then :; fi'").text().contains("if a=1"), "no assignment");
+    dry("lr=1,a+b", r#""cat <<'E'\n{in}\nE""#);
     c.down();
 }

@@ -5,7 +5,7 @@ mod paste;
 mod scan;
 mod words;
 
-pub use paste::paste;
+pub use paste::{PASTED, paste};
 pub use scan::{alternatives, is_line, joined, may_have_pipe, pieces, quote, variables};
 pub use words::{Word, words};
 
@@ -159,6 +159,10 @@ struct Reader {
     has_program: bool,
     /// True where no keyword can stand: behind other words of an inner command than `do` and the like.
     has_words: bool,
+    /// True directly behind quotes or an inner command, where no comment begins.
+    is_joined: bool,
+    /// True in a comment. It goes on behind a placeholder.
+    in_comment: bool,
 }
 
 impl Reader {
@@ -183,11 +187,13 @@ impl Reader {
 
     /// Takes the next character; `rest` is the text behind it.
     fn read<'a>(&mut self, c: char, rest: &'a str) -> CharRole<'a> {
-        if self.skip > 0 {
-            self.skip -= 1;
+        self.in_comment &= c != '\n';
+        if self.skip > 0 || self.in_comment {
+            self.skip = self.skip.saturating_sub(1);
             return CharRole::Skipped;
         }
         if std::mem::take(&mut self.escaped) {
+            self.is_joined = c != '\n';
             return CharRole::Text { quoted: true };
         }
         let begins_word = !self.in_word;
@@ -260,6 +266,7 @@ impl Reader {
             }
             _ => true,
         };
+        self.is_joined = role == CharRole::Syntax || role == CharRole::Inner && !self.begins;
         self.in_word = match role {
             CharRole::Space | CharRole::Output | CharRole::End | CharRole::Inner => false,
             CharRole::Syntax => self.in_word,
@@ -279,9 +286,8 @@ impl Reader {
             }
             ' ' | '\t' => return CharRole::Space,
             '>' => return CharRole::Output,
-            '#' if begins_word => {
-                let comment = rest.split('\n').next().unwrap_or_default();
-                self.skip = comment.chars().count();
+            '#' if begins_word && !self.is_joined => {
+                self.in_comment = true;
                 return CharRole::Space;
             }
             '<' => {
@@ -570,6 +576,9 @@ mod tests {
             r#"printf %s "$(case a in b) ;; a) printf %s. {};; esac; printf %s. {})"{}"#,
             r#"printf %s "$(for x in 1; do case a in (b) ;; a) printf %s. {};; esac; done){}."{}"#,
             r#"printf %s "$(: $(:) case a; true case b){}.{}."{}"#,
+            "# print {}, don't sort\nprintf %s {}.{}.{}",
+            ": a \\\n# it's {}\nprintf %s {}.{}.{}",
+            r#": $(:)#{} ''#{}; printf %s "{}.{}.{}""#,
             "cat <<E | head -c -1; printf %s {}\n{}.{}.\nE\n",
             r#"printf '%s.%s.%s' "`printf %s {}`" "$(printf %s {})" `printf %s "{}" > /dev/null`{}"#,
         ] {

@@ -89,11 +89,23 @@ pub(crate) fn value_as_code(plan: &Plan) -> Option<String> {
     let argv = match &plan.step().program {
         Program::Command { argv } => argv.clone(),
         Program::Shell { line, .. } => {
-            shell::words(line, &|_| None).into_iter().map(|word| word.text).collect()
+            let path = |name: &str| {
+                let (_, value) = plan.step().env.iter().find(|(known, _)| known == name)?;
+                name.starts_with(shell::PASTED).then(|| value.clone())
+            };
+            shell::words(line, &path).into_iter().map(|word| word.text).collect()
         }
         _ => return None,
     };
     let text = argv.get(code_at(&argv.iter().map(Template::to_string).collect::<Vec<_>>())?)?;
+    let is_odd =
+        |path: &&Template| shell::is_line(&path.expand_path(&template::Context::default()));
+    let mut odd = plan.earlier_paths().iter().filter(is_odd).map(Template::to_string);
+    if let Some(path) = odd.find(|path| text.to_string().contains(path)) {
+        return Some(format!(
+            "filch: the shell of `-c` reads the name {path:?} as code; without `sh -c`, `{{in}}` is one word"
+        ));
+    }
     // A text that is only a placeholder is meant to be a command.
     if text.0.len() == 1 || !text.varies() {
         return None;

@@ -43,6 +43,10 @@ impl Earlier {
         earlier
     }
 
+    pub(super) fn paths(&self) -> &[Template] {
+        &self.paths
+    }
+
     pub(super) fn len(&self) -> usize {
         self.paths.len()
     }
@@ -109,8 +113,9 @@ impl Earlier {
 
     /// Replaces them in an output. Refuses a name that has a meaning there, as `a[1]` has.
     pub(super) fn name_output(&self, output: &mut Output, inputs: usize) -> Result<(), JobError> {
-        let is_odd = |path: &String| {
-            path.contains(is_wild) || path.starts_with('+') && output.kind == OutputKind::Directory
+        let is_odd = |path: &String| match output.kind {
+            OutputKind::Path => path.starts_with('?'),
+            _ => path.contains(is_wild) || path.starts_with('+'),
         };
         let named = output.path.0.iter().filter_map(|part| self.find(part, inputs));
         if let Some(path) = named.map(Template::to_string).find(is_odd) {

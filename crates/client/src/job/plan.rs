@@ -24,6 +24,7 @@ const MOST_NAMED: usize = 255;
 /// Checked job, or step of one. Only the contents of its input files are missing.
 #[derive(Clone, Debug)]
 pub struct Plan {
+    earlier: Earlier,
     /// The step, still without `inputs`.
     pub(super) step: Step,
     /// Its index in the job.
@@ -132,6 +133,7 @@ impl Plan {
         let (index, own_inputs) = (before.len(), false);
         let (moved, files, made, of_parts, script_variables) = Default::default();
         let mut plan = Self {
+            earlier,
             step,
             index,
             settings,
@@ -147,7 +149,7 @@ impl Plan {
         };
         plan.moved = plan.find_moved()?;
         follow(&mut plan.step.program, &plan.inputs, &plan.moved, values);
-        earlier.name(&mut plan.step, plan.inputs.len(), values)?;
+        plan.earlier.name(&mut plan.step, plan.inputs.len(), values)?;
         Ok(plan)
     }
 
@@ -166,6 +168,11 @@ impl Plan {
     /// the present one then.
     pub fn below(&self) -> String {
         self.implicit.base.join("/")
+    }
+
+    /// Returns the paths of the files from earlier steps that `{in}` can name.
+    pub fn earlier_paths(&self) -> &[Template] {
+        self.earlier.paths()
     }
 
     /// Returns the number of tasks.

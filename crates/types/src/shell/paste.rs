@@ -3,6 +3,9 @@
 use super::{Inside, Reader};
 use crate::template::{Part, Template};
 
+/// Beginning of the names of variables that hold such a path.
+pub const PASTED: &str = "filch_in";
+
 /// Replaces each placeholder of a line for which `path_of` returns a path. Tasks have this number of `values`.
 /// A path that a shell might read as more than text becomes one of the `variables`, which tasks must get.
 ///
@@ -40,7 +43,7 @@ pub fn paste<'p>(
         } else if matches!(reader.inside.last(), Some(Inside::Here { quoted: true, .. })) {
             return Err(path);
         } else {
-            let (name, mut text) = (format!("filch_in{}", variables.len() + 1), String::new());
+            let (name, mut text) = (format!("{PASTED}{}", variables.len() + 1), String::new());
             reader.refer(&format!("${{{name}}}"), "", &mut text);
             out.push(Part::Text(text));
             variables.push((name, path));
@@ -52,19 +55,27 @@ pub fn paste<'p>(
 /// Returns true if a program follows this beginning of a line: no text of a here-document, rest of a word, or pattern of `case`.
 fn is_at_program(reader: &Reader, before: &Template) -> bool {
     let before = before.to_string();
-    let before = before.trim_end_matches([' ', '\t', '\n', '"', '\'']);
-    !reader.in_word
-        && !reader.has_program
-        && !matches!(reader.inside.last(), Some(Inside::Here { .. }))
-        && (!reader.has_words || !before.ends_with([')', '`']))
-        && ![";;", " in"].iter().any(|end| before.ends_with(end))
+    let is_blank = |c: char| c.is_whitespace() || "\"'".contains(c);
+    let before = before.trim_end_matches(is_blank);
+    let mut before_patterns = before;
+    while let Some(rest) = before_patterns.strip_suffix('|') {
+        let is_of_pattern = |c: char| !c.is_whitespace() && !";|)".contains(c);
+        before_patterns = rest.trim_end().trim_end_matches(is_of_pattern).trim_end();
+    }
+    let is_pattern =
+        before.contains("case") && [";;", " in"].iter().any(|end| before_patterns.ends_with(end));
+    let is_in_here = matches!(reader.inside.last(), Some(Inside::Here { .. }));
+    let follows_command = reader.has_words && before.ends_with([')', '`']);
+    !(reader.in_word || reader.has_program || is_in_here || follows_command || is_pattern)
 }
 
 /// Returns true if a path is one word that means nothing to a shell. A number does, as in `cat 1>out`.
 fn is_plain(path: &Template, values: usize, reader: &Reader) -> bool {
     let is_end = |inside: &Inside| matches!(inside, Inside::Here { end, .. } if path.is_text(end));
+    let is_in_here = matches!(reader.inside.last(), Some(Inside::Here { .. }));
+    let signs = if is_in_here { "_-./=,:+" } else { "_-./" };
     let is_text = |part: &Part| match part {
-        Part::Text(text) => text.chars().all(|c| c.is_alphanumeric() || "_-./".contains(c)),
+        Part::Text(text) => text.chars().all(|c| c.is_alphanumeric() || signs.contains(c)),
         Part::Value { source: None, .. } => values == 1,
         _ => true,
     };
