@@ -104,18 +104,21 @@ fn unchecked(job: JobId, by: u8, signer: u8, runs: Vec<ResultRun>) -> SignedFact
 
 /// Each of these was dropped without a word, and the task stayed with the node that had sent it.
 #[test]
-fn what_breaks_a_rule_or_has_a_wrong_signature_is_a_failed_attempt() {
+fn what_is_unreadable_breaks_a_rule_or_has_a_wrong_signature_is_a_failed_attempt() {
     let outside =
         OutFile { path: "../x".into(), mode: Default::default(), content: Default::default() };
     let outside = Outcome::Success(TaskOutput { files: vec![outside], ..TaskOutput::default() });
-    for (signer, outcome, why) in [(2, outside, "out of bounds"), (9, ok(), "signature")] {
+    for (signer, outcome, cut, why) in
+        [(2, outside, 0, "\"../x\""), (9, ok(), 0, "signature"), (2, ok(), 1, "malformed")]
+    {
         let mut a = Alone::with(1, config(1, 0));
         a.peer(2);
         let (job, _) = a.submit(1, 1);
         let claim = Request::Claim { job, want: 1, idle: 1 };
         let (Response::Grant { runs, .. }, _) = a.ask(2, claim.clone()) else { panic!("a grant") };
         let result = ResultRun::one(0, runs[0].attempt, 5, outcome);
-        let bad = unchecked(job, 2, signer, vec![result]);
+        let mut bad = unchecked(job, 2, signer, vec![result]);
+        bad.bytes.truncate(bad.bytes.len() - cut);
         // It may have been damaged on its way.
         assert!(facts(&a.tell(2, vec![bad.clone()])).is_empty());
         let out = a.tell(2, vec![bad]);

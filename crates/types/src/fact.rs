@@ -84,7 +84,10 @@ pub enum FactError {
     /// The signature is invalid.
     #[error("fact: the signature is not its author's")]
     Signature,
-    /// The fact breaks a rule.
+    /// A result has a file with this path, which is no place in its task's directory.
+    #[error("fact: {0:?} is no path in the directory of a task")]
+    Path(String),
+    /// The fact breaks another rule.
     #[error("fact: {0}")]
     Rule(&'static str),
 }
@@ -121,6 +124,10 @@ impl Fact {
     fn check(&self) -> Result<(), FactError> {
         let ok = match &self.body {
             FactBody::ResultBatch(runs) => {
+                let mut files = runs.iter().flat_map(|run| &run.outcome.output().files);
+                if let Some(file) = files.find(|file| !crate::paths::is_place(&file.path)) {
+                    return Err(FactError::Path(file.path.chars().take(100).collect()));
+                }
                 !runs.is_empty()
                     && runs.len() <= limits::MAX_RESULT_BATCH_RUNS
                     && runs.iter().all(ResultRun::is_valid)
@@ -161,6 +168,12 @@ impl SignedFact {
     /// Decodes the fact without any check, to find out which results a refused one was to have.
     pub fn claimed(&self) -> Option<Fact> {
         codec::decode(&self.bytes, limits::MAX_FACT).ok()
+    }
+    /// Decodes only the job and the author, without any check, if the fact begins as a batch of results does.
+    pub fn claimed_batch(&self) -> Option<(JobId, NodeId)> {
+        let (head, _) = postcard::take_from_bytes(self.bytes.get(1..)?).ok()?;
+        let (job, by, kind): (JobId, NodeId, u32) = head;
+        (kind == 0).then_some((job, by))
     }
     /// Decodes the fact and checks its rules but not its signature, for facts that this node
     /// checked before it stored them.

@@ -241,12 +241,15 @@ impl Node {
         by_job.into_iter().map(|(id, facts)| self.on_job_facts(from, id, facts)).sum()
     }
 
-    /// Drops a fact that breaks a rule or has a wrong signature.
+    /// Drops a fact that cannot be read, breaks a rule or has a wrong signature.
     fn on_bad_fact(&mut self, from: NodeId, signed: &SignedFact, why: &str) {
-        let own = signed.claimed().filter(|fact| fact.by == from);
-        match own.and_then(|fact| Some((self.jobs.get_mut(&fact.job)?, fact))) {
-            Some((job, fact)) => job.on_bad_fact(signed.id(), &fact, why, &mut self.cx),
-            None => self.cx.reject(from, why),
+        self.cx.reject(from, why);
+        let fact = signed.claimed();
+        let head = fact.as_ref().map(|fact| (fact.job, fact.by)).or_else(|| signed.claimed_batch());
+        if let Some(job) =
+            head.filter(|(_, by)| *by == from).and_then(|(id, _)| self.jobs.get_mut(&id))
+        {
+            job.on_bad_fact(signed.id(), from, fact.map(|fact| fact.body), why, &mut self.cx);
         }
     }
 

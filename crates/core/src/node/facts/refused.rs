@@ -30,14 +30,22 @@ impl Job {
     }
 
     /// Drops a fact of the node that sent it, which breaks a rule or has a wrong signature. If it was damaged on its way, it comes again in
-    /// good order. If it comes like this again, its results are failed attempts.
-    pub fn on_bad_fact(&mut self, id: FactId, fact: &Fact, why: &str, cx: &mut Cx) {
-        cx.reject(fact.by, why);
+    /// good order. If it comes like this again, its results are failed attempts. Without a `body` that can be read, they may be those
+    /// of any task that the node holds.
+    pub fn on_bad_fact(
+        &mut self,
+        id: FactId,
+        by: NodeId,
+        body: Option<FactBody>,
+        why: &str,
+        cx: &mut Cx,
+    ) {
         if self.facts.bad.len() >= MAX_REFUSED {
             self.facts.bad.clear();
         }
         if !self.facts.bad.insert(id) {
-            self.attempts_refused(fact.by, tasks_of(&fact.body).0, why, cx);
+            let tasks = body.map_or_else(|| self.attempts_held_by(by), |body| tasks_of(&body).0);
+            self.attempts_refused(by, tasks, why, cx);
         }
     }
 

@@ -12,6 +12,12 @@ use crate::node::facts::Attempts;
 use crate::node::job::Job;
 
 impl Job {
+    /// As steward, returns the attempts that a node holds, in the order of the tasks.
+    pub fn attempts_held_by(&self, node: NodeId) -> Attempts<Range> {
+        let held = self.stewardship.steward().into_iter().flat_map(|s| s.leased.held_by(node));
+        held.map(|(tasks, tag)| (tasks, tag.attempt)).collect()
+    }
+
     /// As steward, counts attempts of `by` as failed by a fault of that node, as far as it holds these tasks.
     pub fn attempts_refused(&mut self, by: NodeId, tasks: Attempts<Range>, why: &str, cx: &mut Cx) {
         let (id, now) = (self.id, cx.now);
