@@ -411,3 +411,33 @@ fn neither_a_closed_directory_nor_named_data_hide_what_became_of_an_input() {
     );
     c.down();
 }
+
+/// Found with a modified member, but an honest task could do it, too.
+#[test]
+fn a_hidden_directory_gets_no_files_that_are_meant_for_another_one() {
+    let c = Cluster::start(1);
+    let prepare = "for d in far/src src other; do mkdir -p $d/.git; echo $d > $d/.git/HEAD; done
+        echo 'cd $1; echo x > .git/hook' > t.sh";
+    transcript(
+        &c.nodes[0],
+        &[
+            (prepare, ""),
+            (
+                "filch run --collect -i far/src=src sh t.sh {in} 2> said; echo $?; ls src/.git; grep -c 'another `src/.git`' said",
+                "125\nHEAD\n1\n",
+            ),
+            (
+                "cd src; job=$(filch submit -q --collect -i . --output-dir ../other 'touch .git/hook new')
+                filch wait $job; echo $?; ls ../other ../other/.git; cd ../far/src; filch fetch $job >&2; ls .git",
+                "4\n../other:\nnew\n\n../other/.git:\nHEAD\nHEAD\n",
+            ),
+            // What jobs have made is nobody's repository.
+            (
+                "for n in 1 2; do filch run --collect -i far/src=new \"cd {in}; touch .git/$n; ln -s $n .git/l$n\" || exit; done; ls new/.git",
+                "1\n2\nl1\nl2\n",
+            ),
+            ("filch run --collect -i src sh t.sh src && ls src/.git", "HEAD\nhook\n"),
+        ],
+    );
+    c.down();
+}

@@ -157,6 +157,14 @@ impl Declared {
         !self.names(path) && (!known || self.is_from_elsewhere(path))
     }
 
+    /// Returns the first hidden directory on the way to a path that no output names. Those around the working directory and
+    /// [`FAILED`] do not count.
+    pub fn hidden_directory<'p>(&self, path: &'p Path) -> Option<&'p Path> {
+        let hides = |dir: &&Path| has_hidden_name(dir) && !self.here.starts_with(dir);
+        let first = path.ancestors().skip(1).filter(hides).last()?;
+        (!self.names(path) && self.of_failure(path).is_none()).then_some(first)
+    }
+
     /// Returns the content of the input file at this path, if all changes are outputs.
     pub fn content(&self, path: &Path) -> Option<BlobRef> {
         self.contents.get(path).copied()
@@ -184,7 +192,10 @@ impl Declared {
     /// Returns whether the submitter has sent what is at this path, if all changes are outputs.
     pub fn was_sent(&self, path: &Path) -> bool {
         let is_sent = |inner: &Path| inner.iter().all(|name| name != FAILED);
-        let has_it = |input| path.strip_prefix(input).is_ok_and(is_sent);
+        let has_it = |input: &PathBuf| match self.contents.contains_key(input) {
+            true => path == input,
+            false => path.strip_prefix(input).is_ok_and(is_sent),
+        };
         !path.starts_with(DATA_DIR) && self.changes.iter().flatten().any(has_it)
     }
 
@@ -225,7 +236,7 @@ impl Declared {
         let mut hidden = HiddenPlaces::default();
         let Some(dir) = file.path.strip_suffix('/') else {
             let path = text::to_path(&file.path);
-            hidden.add(self, &path);
+            hidden.add_file(self, &path);
             let stray =
                 if self.has(&path) { hidden.new_one(host) } else { Some(path.into_owned()) };
             return Ok(stray.as_deref().map(undeclared));
@@ -234,11 +245,14 @@ impl Declared {
         if !dir.as_os_str().is_empty() && !self.has(&dir) {
             return Ok(Some(undeclared(&dir)));
         }
+        hidden.add_directory(self, &dir);
         let mut found = None;
         let mut take = |path: &Path, _, node: Node<'_>| {
             if self.has_entry(&dir, path, &node) {
-                if matches!(node, Node::File(..) | Node::Link(_)) {
-                    hidden.add(self, &dir.join(path));
+                match node {
+                    Node::File(..) | Node::Link(_) => hidden.add_file(self, &dir.join(path)),
+                    Node::Directory => hidden.add_directory(self, &dir.join(path)),
+                    Node::Removed => {}
                 }
                 return Ok(());
             }

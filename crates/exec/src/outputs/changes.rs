@@ -107,9 +107,18 @@ impl Changes<'_> {
         let is_single = || self.singles.iter().any(|one| one == path);
         match self.workspace.changed(path) {
             _ if self.is_new_hidden(path) && path.parent() == Some(self.here) => Pick::Skip,
+            Pick::Take if self.is_new_hidden(path) && self.is_copy_of_directory(path) => Pick::Skip,
             Pick::Take | Pick::Open if !self.is_declared(path) || is_single() => Pick::Skip,
             pick => pick,
         }
+    }
+
+    /// Returns whether this is a link that would come back as a directory.
+    fn is_copy_of_directory(&self, path: &Path) -> bool {
+        let at = self.dir.join(path);
+        let is_copied =
+            |real: PathBuf| real.strip_prefix(self.dir).is_ok_and(|to| !self.may_lead(to));
+        at.is_symlink() && at.is_dir() && at.canonicalize().is_ok_and(is_copied)
     }
 
     fn is_taken(&self, path: &Path) -> bool {

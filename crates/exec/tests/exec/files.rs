@@ -7,7 +7,9 @@ use filch_exec::{Checker, HostError, tree};
 use filch_types::items::Item;
 use filch_types::manifest::InFile;
 use filch_types::result::OutFile;
-use filch_types::{BlobId, BlobRef, Cause, Content, Mode, Outcome, ResultRun, TaskOutput};
+use filch_types::{
+    BlobId, BlobRef, Cause, Content, Manifest, Mode, Outcome, ResultRun, TaskOutput,
+};
 
 use crate::world::{With, World, command, eventually, shell};
 
@@ -21,6 +23,7 @@ tests![
     links_inside_the_directory_are_followed,
     a_task_leaves_what_its_job_declares,
     an_input_directory_gets_no_new_hidden_places,
+    no_hidden_place_is_reached_by_way_of_a_file,
     all_kinds_of_outputs_are_taken_by_other_nodes,
     outputs_need_success,
     escaping_and_colliding_paths_fail,
@@ -179,24 +182,57 @@ fn an_input_directory_gets_no_new_hidden_places() {
         fs::create_dir_all(sent.join(file).parent().unwrap()).unwrap();
         fs::write(sent.join(file), "x").unwrap();
     }
-    let mut archive = Vec::new();
-    tree::pack(&sent, tree::Outside::Follow, &|_| tree::Pick::Take, &mut archive).unwrap();
     let taken = ".gitignore .git/config .git/new src/.cfg/b src/.new .named/a .plots/other";
     let mut step = shell(&format!("mkdir -p .named .ssh; echo y | tee {taken} .ssh/keys .profile"));
-    step.inputs = vec![w.store.input("./", &archive, false)];
+    step.inputs = vec![w.store.input("./", &packed(&sent), false)];
     let job = step.outputs(&["+", ".named/a", "?.plots/*.png"]).job();
     assert!(w.one(&job).is_success(), "all that an honest node sends is taken");
 
     let refused = ".profile .ssh/keys src/.git/hooks/x .git/.x/y .filch-failed/j-0/.profile";
     for (paths, want) in [(taken, true), (refused, false)] {
         for path in paths.split(' ') {
-            let content = Content::Inline(b"x".to_vec());
-            let files = vec![OutFile { path: path.into(), mode: Mode::PLAIN, content }];
-            let outcome = Outcome::Success(TaskOutput { files, ..TaskOutput::default() });
-            let check = Checker::new(&job, &*w.store).check(&[ResultRun::one(0, 1, 5, outcome)]);
-            assert_eq!(check.is_ok(), want, "{path}: {check:?}");
+            assert_eq!(is_taken(&w, &job, path, b"x"), want, "{path}");
         }
     }
+    for (dir, want) in [(".git/new", true), (".ssh", false), ("src/.git", false)] {
+        let empty = tempfile::tempdir().unwrap();
+        assert_eq!(is_taken(&w, &job, &format!("{dir}/"), &packed(empty.path())), want, "{dir}");
+        fs::create_dir_all(empty.path().join(dir)).unwrap();
+        assert_eq!(is_taken(&w, &job, "./", &packed(empty.path())), want, "{dir}");
+    }
+}
+
+/// Found with a modified member: everything below the path of an input file counted as sent.
+fn no_hidden_place_is_reached_by_way_of_a_file() {
+    let mut w = World::new();
+    let mut step =
+        shell("rm data .rc; mkdir -p data/.git .rc .d e; touch data/y; ln -s ../.d e/.l");
+    step.inputs = ["data", ".rc"].map(|path| w.store.input(path, b"x", false)).to_vec();
+    let job = step.outputs(&["+"]).job();
+    let outcome = w.one(&job);
+    assert!(outcome.is_success(), "all that an honest node sends is taken: {outcome:?}");
+
+    for (path, want) in [("data/y", true), (".rc", true), ("data/.git/x", false), (".rc/x", false)]
+    {
+        assert_eq!(is_taken(&w, &job, path, b"x"), want, "{path}");
+    }
+    let empty = tempfile::tempdir().unwrap();
+    assert!(!is_taken(&w, &job, "new/.git/", &packed(empty.path())));
+}
+
+/// Returns the archive of a directory.
+fn packed(dir: &Path) -> Vec<u8> {
+    let mut archive = Vec::new();
+    tree::pack(dir, tree::Outside::Follow, &|_| tree::Pick::Take, &mut archive).unwrap();
+    archive
+}
+
+/// Returns whether other nodes take a result with this one output.
+fn is_taken(w: &World, job: &Manifest, path: &str, bytes: &[u8]) -> bool {
+    let content = Content::Inline(bytes.to_vec());
+    let files = vec![OutFile { path: path.into(), mode: Mode::PLAIN, content }];
+    let outcome = Outcome::Success(TaskOutput { files, ..TaskOutput::default() });
+    Checker::new(job, &*w.store).check(&[ResultRun::one(0, 1, 5, outcome)]).is_ok()
 }
 
 fn all_kinds_of_outputs_are_taken_by_other_nodes() {

@@ -118,11 +118,23 @@ impl TaskOutputs<'_> {
         self.refused(path, "the job does not declare it as an output, so it is not touched")
     }
 
-    /// Fails for a name that the directory [distrusts](Destination::distrusts), unless the job has written that file before.
+    /// Fails for a name that the directory [distrusts](Destination::distrusts), unless the job has written that file before, and for one in a
+    /// hidden directory of the user that has not gone along.
     pub(super) fn check_name(&self, target: &Target, path: &str) -> Result<(), DeliverError> {
         if self.to.distrusts(path) && !target.has_written(path) {
             return Err(DeliverError::Changed(format!(
                 "`{path}` is hidden, and the job was not submitted here; unless you trust it, fetch it into a new directory"
+            )));
+        }
+        let place = text::to_path(path);
+        if let Some(dir) = self.declared.hidden_directory(&place)
+            && self.to.read_ms != Destination::FORCE
+            && (self.to.only_adds || self.declared.is_from_elsewhere(&place))
+            && target.has_own_files(&self.to.dir.join(dir))
+        {
+            return Err(DeliverError::Changed(format!(
+                "`{path}` is not written: the task got another `{}` than the one that is here",
+                dir.display()
             )));
         }
         Ok(())

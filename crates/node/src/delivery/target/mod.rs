@@ -5,6 +5,7 @@ mod file;
 mod replace;
 
 use std::borrow::Cow;
+use std::cell::RefCell;
 use std::fs::File;
 use std::io::{self, Read, Write};
 use std::os::fd::{AsFd, AsRawFd, BorrowedFd, OwnedFd};
@@ -81,6 +82,8 @@ pub struct Target {
     /// Subdirectory that was used last. Most outputs of a job go to few directories.
     last: Option<(String, OwnedFd)>,
     spelling: filch_disk::Spelling,
+    /// Directory of which [`Target::has_own_files`] was asked last, with the answer.
+    looked_at: RefCell<Option<(PathBuf, bool)>>,
     store: BlobStore,
 }
 
@@ -112,6 +115,7 @@ impl Target {
             shared,
             last,
             spelling,
+            looked_at: RefCell::default(),
             store,
         })
     }

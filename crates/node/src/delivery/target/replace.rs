@@ -11,7 +11,10 @@ use super::{Target, Written};
 use crate::clock::Clock;
 use crate::delivery::sent::SentFiles;
 use crate::delivery::stamps::Stamp;
-use crate::delivery::{Destination, changed_ms};
+use crate::delivery::{Destination, changed_ms, is_temporary};
+
+/// Maximum number of entries that tell whose a directory is.
+const MAX_LOOKED_AT: usize = 10_000;
 
 /// What the job has said of the path that is written.
 #[derive(Default)]
@@ -127,6 +130,30 @@ impl Target {
         stat.is_ok_and(|stat| {
             self.shared.stamps.get(&stat).is_some_and(|stamp| self.has_made(stamp))
         })
+    }
+
+    /// Returns true if there is a file below a directory that no job has written. The path is absolute.
+    pub(in crate::delivery) fn has_own_files(&self, dir: &Path) -> bool {
+        let mut last = self.looked_at.borrow_mut();
+        last.take_if(|(other, _)| other != dir);
+        last.get_or_insert_with(|| (dir.to_owned(), self.find_own_file(dir))).1
+    }
+
+    fn find_own_file(&self, dir: &Path) -> bool {
+        let (mut dirs, mut left) = (vec![dir.to_owned()], MAX_LOOKED_AT);
+        while let Some(dir) = dirs.pop() {
+            for entry in std::fs::read_dir(dir).into_iter().flatten().flatten().take(left) {
+                left -= 1;
+                let path = entry.path();
+                let Ok(stat) = rustix::fs::lstat(&path) else { continue };
+                match FileType::from_raw_mode(stat.st_mode) {
+                    FileType::Directory => dirs.push(path),
+                    _ if is_temporary(&path) || self.shared.stamps.get(&stat).is_some() => {}
+                    _ => return true,
+                }
+            }
+        }
+        false
     }
 
     /// Returns the reason why what is in this place must not be replaced, by a file with this `mode` or else by a link.
