@@ -1576,14 +1576,17 @@ class Meaning(unittest.TestCase):
     def test_variables_of_the_environment_that_have_not_travelled_are_named(self):
         done = self.run_program(
             """
-            import os, settings, shutil, sys
+            import os, settings, shutil, string, sys
             from filch import Executor
-            for name in "currency", "tax", "rate": os.environ["SHOP_" + name.upper()] = "secret"
+            for name in "currency", "tax", "rate", "data", "logs": os.environ["SHOP_" + name.upper()] = "secret"
             os.environ["columns".upper()] = "7"
             def tax(): return os.getenv("SHOP_" + "tax".upper())
             def rate(): return float(settings.get("rate"))
             def fine(): return settings.get("nothing"), shutil.get_terminal_size().columns
-            with Executor() as pool:
+            def data(path): return os.path.expandvars(path)
+            def logs(path): return string.Template(path).safe_substitute(os.environ, other="")
+            with Executor(env={"SLOT": "{%}"}) as pool:
+                for function in data, logs: pool.submit(function, "$SHOP_" + function.__name__.upper()).result()
                 print(pool.submit(settings.get, "currency").result(), pool.submit(tax).result())
                 print(sys.version_info < (3, 11) or "$SHOP_" + "rate".upper() in str(pool.submit(rate).exception().__cause__))
                 pool.submit(fine).result()
@@ -1593,7 +1596,8 @@ class Meaning(unittest.TestCase):
         )
         self.assertEqual(done.stdout, "None None\nTrue\n", done.stderr)
         said = [line.partition(",")[0] for line in done.stderr.splitlines()]
-        self.assertEqual(said, ["filch: get() has looked for $SHOP_CURRENCY", "filch: tax() has looked for $SHOP_TAX"])
+        sought = [f"filch: {name}() has looked for $SHOP_{what}" for name, what in (("data", "DATA"), ("logs", "LOGS"), ("get", "CURRENCY"), ("tax", "TAX"))]
+        self.assertEqual(said, ["filch: env['SLOT'] keeps its {%}", *sought])
 
     def test_calls_come_from_threads_that_end(self):
         self.check(

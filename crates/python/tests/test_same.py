@@ -1547,6 +1547,47 @@ class Same(unittest.TestCase):
         """
         self.assertEqual(self.run_program(text, "filch"), "(1, False)\n(5, False)\n[(10,)]\n")
 
+    def test_duckdb_finds_the_present_arrays_and_tables_of_own_classes(self):
+        text = """
+            import duckdb, numpy, pandas
+            class Sales(pandas.DataFrame): pass
+            def total(): return duckdb.connect().sql("select column0, x, y from plain, columns_, sales").fetchall()
+            for n in 1, 5:
+                plain, columns_, sales = numpy.array([n]), {"x": numpy.array([n])}, Sales({"y": [n]})
+                print(first_pool.submit(total).result())
+        """
+        self.assertEqual(self.run_program(text, "filch"), "[(1, 1, 1)]\n[(5, 5, 5)]\n")
+
+    def test_a_variable_that_only_a_text_names_may_come_late_or_stop_being_a_table(self):
+        text = """
+            import duckdb, numpy, pandas
+            def total(): return duckdb.sql("select sum(x) from orders").fetchall()[0][0]
+            def below(): return len(pandas.DataFrame({"x": range(9)}).query("x < @limit"))
+            def plain(): return "no data from the file", hasattr(sys.modules["__main__"], "DATA".lower())
+            def show(function): print("error" if (future := first_pool.submit(function)).exception() else future.result(), end=" ")
+            data = numpy.zeros(3)
+            show(total); show(below)
+            for limit in 3, 7: show(below)
+            for orders in pandas.DataFrame({"x": [2]}), None, pandas.DataFrame({"x": [5]}): show(total)
+            print(call(plain)[1])
+            orders = duckdb.sql("select 50 x")
+            try: call(total)
+            except TypeError as error: print("orders" in str(error))
+        """
+        self.assertEqual(self.run_program(text, "filch"), "error error 3 7 2 error 5 False\nTrue\n")
+
+    def test_the_traceback_of_a_spawned_process_has_file_and_line(self):
+        text = """
+            import multiprocessing
+            def inner(): return 1 / 0
+            def outer():
+                with multiprocessing.get_context("spawn").Pool(1) as pool:
+                    try: pool.apply(inner)
+                    except ZeroDivisionError as error: return [word in str(error.__cause__) for word in ("program.py", "return 1 / 0")]
+            if __name__ == "__main__": print(call(outer))
+        """
+        self.prints(text, "[True, True]\n")
+
     def test_files_that_go_away_fail_no_call(self):
         text = """
             import app.config, far, os, pathlib, filch._pack as pack

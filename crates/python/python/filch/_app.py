@@ -171,6 +171,8 @@ def _checked(
     for name, value in env.items():
         if not isinstance(value, str):
             raise TypeError(f"env[{name!r}] is {value!r}: variables are texts")
+        if "{%}" in value:
+            _worker.tell(f"env[{name!r}] keeps its {{%}}, which only commands replace: use gpus=1, or read os.environ['FILCH_SLOT'] in the function")
     if not isinstance(retries, int) or not 0 <= retries <= _MAX_RETRIES:
         raise ValueError(f"retries={retries!r}: expected a number from 0 to {_MAX_RETRIES}")
     if copies is not None and (not isinstance(copies, int) or not 1 <= copies <= _MAX_COPIES):

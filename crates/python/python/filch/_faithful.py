@@ -9,6 +9,8 @@ import sys
 import types
 from typing import Any
 
+from cloudpickle import cloudpickle
+
 from . import _imports, _main
 
 #: A class with one of these says itself how it is copied.
@@ -22,6 +24,12 @@ _HOOKS: dict[type, tuple[set[str], str]] = {
 }
 #: Flag of a class whose attributes cannot be set, as those of compiled ones: `Py_TPFLAGS_IMMUTABLETYPE`.
 _IMMUTABLE = 1 << 8
+
+
+def of_code(code: types.CodeType) -> tuple:
+    """Reduces code with the name of its file, which cloudpickle leaves out."""
+    make, args = cloudpickle._code_reduce(code)
+    return make, tuple(code.co_filename if type(arg) is str and arg == "<dynamic-code>" else arg for arg in args)
 
 
 def _is_of_user(kind: type) -> bool:

@@ -170,30 +170,37 @@ def overlooked(code: types.CodeType) -> frozenset[str]:
     return frozenset(found)
 
 
-def in_texts(function: types.FunctionType) -> set[str]:
-    """Returns the variables that libraries find by the texts of a function: behind an `@`, as in `df.query("x > @limit")`, and tables, if it may use DuckDB."""
-    variables = function.__globals__
-    quoted, words, names_duckdb = _words_of(function.__code__, function.__doc__ if type(function.__doc__) is str else None)
-    if not names_duckdb and "duckdb" not in sys.modules:
-        words = frozenset()
-    return variables.keys() & quoted | tables(words, variables)
+def in_texts(function: types.FunctionType) -> tuple[frozenset[str], frozenset[str]]:
+    """Returns the names that libraries look up by the texts of a function: those behind an `@`, as in `df.query("x > @limit")`, and those of tables, if it may use DuckDB."""
+    quoted, in_sql, names_duckdb = _words_of(function.__code__, function.__doc__ if type(function.__doc__) is str else None)
+    return quoted, in_sql if names_duckdb or "duckdb" in sys.modules else frozenset()
 
 
 def tables(names: Iterable[str], variables: dict[str, Any]) -> set[str]:
     """Returns those of some variables that DuckDB can read."""
-    return {name for name in names if module_of(type(variables.get(name))).partition(".")[0] in ("pandas", "polars", "pyarrow")}
+    return {name for name in names if _is_table(variables.get(name))}
 
 
-#: Words of SQL behind which a table stands.
-_SQL = frozenset("describe from pivot summarize unpivot".split())
+def _is_table(value: Any) -> bool:
+    """Whether a value is a table or an array, or a dictionary or list of them."""
+    if type(value) in (dict, list):
+        value = next(iter(value.values() if type(value) is dict else value), None)
+    kinds = [(module_of(kind).partition(".")[0], kind.__name__) for kind in type(value).__mro__]
+    return ("numpy", "ndarray") in kinds or any(library in ("pandas", "polars", "pyarrow") for library, _ in kinds)
+
+
+#: A text that is SQL, or its beginning.
+_SQL = re.compile(r"\bselect\s|^[\s(]*(describe|from|pivot|summarize|unpivot)\s", re.IGNORECASE)
+#: A name that may be that of a table: behind such a word or a comma, or alone in its text.
+_TABLE = re.compile(r'(?:\b(?:describe|from|join|pivot|summarize|unpivot|using)\s|,|^(?=\w+$))[\s("]*(?=(\w+))', re.IGNORECASE)
 
 
 @functools.lru_cache(maxsize=1024)
 def _words_of(code: types.CodeType, docstring: str | None) -> tuple[frozenset[str], frozenset[str], bool]:
     """Returns the names behind an `@` in the texts of a function, the words in them that SQL may mean as global variables, and whether it names DuckDB."""
     codes = code, *inner(code)
-    words = frozenset(re.findall(r"\w+", " ".join(text for one in codes for text in _texts(one.co_consts) if text != docstring)))
-    words = frozenset() if _SQL.isdisjoint(map(str.lower, words)) else words.difference(code.co_varnames, code.co_cellvars)
+    texts = [text for one in codes for text in _texts(one.co_consts) if text != docstring]
+    words = frozenset().union(*map(_TABLE.findall, texts if any(map(_SQL.search, texts)) else ())).difference(code.co_varnames, code.co_cellvars)
     return frozenset().union(*map(_quoted, codes)), words, any("duckdb" in one.co_names for one in codes)
 
 

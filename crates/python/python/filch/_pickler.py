@@ -183,8 +183,8 @@ class _Space:
         file = self.variables.get("__file__")
         #: Whether it is the user's, who may change it at any time.
         self.own = not file or module.__name__ == "__main__" or is_own(file)
-        #: The variables as they were last, and the names of those that workers may have.
-        self.known, self.sent = _histories.setdefault(module.__name__, ({}, set()))
+        #: The variables as they were last, the names of those that workers may have, and of those that have gone along for a text.
+        self.known, self.sent, self.by_text = _histories.setdefault(module.__name__, ({}, set(), set()))
         attributes = {key: self.variables[key] for key in _ATTRIBUTES if key in self.variables}
         # A task that calls another one passes the variables of its program on as they have come: under its name, and in their versions.
         _, self.arrived, owner, _ = variables.get(_main.STATE) or (None, None, program(), None)
@@ -678,8 +678,8 @@ _spaces: weakref.WeakValueDictionary[int, _Space] = weakref.WeakValueDictionary(
 #: Keeps the last `_RUNS` of each name, also when no function uses them. Streamlit runs a script again at each click, with a new dictionary.
 _latest: dict[str, deque[_Space]] = {}
 _RUNS = 8
-#: Their `known` and `sent`, by their module's name. A script that runs again has another dictionary here, but the same one on workers.
-_histories: dict[str, tuple[dict[str, _Known], set[str]]] = {}
+#: Their `known`, `sent` and `by_text`, by their module's name. A script that runs again has another dictionary here, but the same one on workers.
+_histories: dict[str, tuple[dict[str, _Known], set[str], set[str]]] = {}
 
 
 def _after_fork() -> None:
@@ -772,11 +772,10 @@ class Pickler(cloudpickle.Pickler):
     def reducer_override(self, obj: Any) -> Any:
         kind = type(obj)
         if kind is types.CodeType:
-            make, args = cloudpickle._code_reduce(obj)
             self.uses.files.add(obj.co_filename)
             self.uses.note(_names.in_code(obj))
             self.uses.texts.update(text for text in obj.co_consts if isinstance(text, str))
-            return make, tuple(obj.co_filename if type(arg) is str and arg == "<dynamic-code>" else arg for arg in args)
+            return _faithful.of_code(obj)
         if kind is types.MethodType or kind is types.BuiltinMethodType:
             module = offered(obj)
             return (getattr, (self._owner(module, obj), obj.__name__)) if module else NotImplemented
@@ -895,7 +894,7 @@ class Pickler(cloudpickle.Pickler):
         except Exception:  # cloudpickle would fail at that.
             func.__annotations__ = _main.annotations(func)
         named, unnamed = cloudpickle._extract_code_globals(func.__code__), _names.overlooked(func.__code__)
-        quoted = _names.in_texts(func)
+        quoted, in_sql = _names.in_texts(func)
         if _main.LAZY_IMPORT:
             _imports.resolve_lazy(func.__globals__, [*named, *unnamed, *quoted], _names.in_values(func.__code__)[0].plain)
         space = space_with(func.__globals__)
@@ -926,12 +925,14 @@ class Pickler(cloudpickle.Pickler):
         if space.own and not _names.INDIRECT.isdisjoint(named):  # It would find what other functions have brought, however old.
             unnamed |= self.uses.every(space.sent)
         elif space.own and "duckdb" in _names.in_values(func.__code__)[0].plain:  # So would SQL from elsewhere.
-            quoted |= _names.tables(self.uses.every(space.sent), space.variables)
-        # A text may mean something else, as `@file` in a docstring does.
-        unnamed |= {name for name in quoted - values.keys() if _is_sendable(space.look(name))}
+            in_sql |= _names.tables(self.uses.every(space.sent), space.variables)
+        # A text may mean something else, as `@file` in a docstring does. What has once gone along for one must not stay old on workers.
+        wanted = space.variables.keys() & quoted | _names.tables(in_sql, space.variables)
+        space.by_text.update(name for name in wanted - values.keys() if _is_sendable(space.look(name)))
+        unnamed |= space.by_text & (quoted | in_sql)
         for name in unnamed & space.variables.keys() - values.keys():
             values[name] = space.variables[name]
-        for name in named:
+        for name in *named, *quoted, *in_sql:  # Also those that are not there yet.
             self.uses.add(space, name)
         versions = {name: self.uses.add(space, name).version for name in values}
         values.update({name: self.uses.add(space, name).value for name in values})  # Those of these versions, whatever other threads have set.

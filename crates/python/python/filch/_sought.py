@@ -10,6 +10,8 @@ worker = sys.modules["filch_worker"]
 EVENTS = frozenset(["open", "os.listdir", "os.scandir", "glob.glob", "pathlib.Path.glob", "pathlib.Path.rglob", "sqlite3.connect"])
 #: Modules that list directories for others.
 LISTING = frozenset(["glob", "pathlib", "pathlib._local", "pathlib._abc", "importlib._bootstrap_external"])
+#: Modules that read variables of the environment for others.
+READING = frozenset(["os", "collections", "collections.abc", "_collections_abc", "posixpath", "string"])
 #: Paths that were looked for since the last call, the first ones.
 paths: list = []
 MOST = 64
@@ -48,7 +50,7 @@ def variable(environment, name):
         return _variable(environment, name)
     except KeyError:
         frame = sys._getframe(1)
-        while frame.f_back and frame.f_globals.get("__name__") in ("os", "collections.abc", "_collections_abc"):
+        while frame.f_back and frame.f_globals.get("__name__") in READING:
             frame = frame.f_back
         if "__filch__" in frame.f_globals or frame.f_code.co_filename.startswith(MODULES) and frame.f_globals.get("__package__") != "filch":
             unset.add(name)

@@ -5,6 +5,7 @@ import functools
 import hashlib
 import importlib.util
 import io
+import linecache
 import os
 import pickle
 import sys
@@ -50,8 +51,8 @@ def tidy(path: str, now: float) -> None:
 
 
 def bequest() -> tuple:
-    """Returns what such a process gets of the program: the variables that it has changed in its modules, its functions and classes, its settings, and
-    the levels of its loggers."""
+    """Returns what such a process gets of the program: the variables that it has changed in its modules, its functions and classes, its settings,
+    the levels of its loggers, and its lines for tracebacks."""
     found, changed, logging = {}, {}, sys.modules.get("logging")
     for name, value in list(vars(sys.modules["__main__"]).items()):
         if isinstance(value, (type, types.FunctionType, functools._lru_cache_wrapper, filch_main.SENTINEL or ())) and value.__module__ == "__main__":
@@ -71,7 +72,8 @@ def bequest() -> tuple:
     loggers = [(name, int(logging.getLogger(name).level), bool(handler)) for name, handler in sorted(worker.loggers.items())] if worker else []
     variables = vars(sys.modules["__main__"])
     anchor = types.FunctionType((lambda: None).__code__, variables)  # It shares its variables with the other functions there, too.
-    return changed, [*found], dumps((found, anchor, imported(variables))), filch_main.dumps(settings), level, loggers
+    lines = {name: entry for name, entry in list(linecache.cache.items()) if entry[1:2] == (None,)}
+    return changed, [*found], dumps((found, anchor, imported(variables))), filch_main.dumps(settings), level, loggers, lines
 
 
 def imported(variables: dict) -> dict:
@@ -93,7 +95,8 @@ def inherit(path: str, seeds: dict) -> dict:
     import filch_worker
 
     with open(path, "rb") as file:
-        changed, names, found, settings, level, loggers = pickle.load(file)
+        changed, names, found, settings, level, loggers, lines = pickle.load(file)
+    linecache.cache.update(lines)
     if level is not None:
         logging.basicConfig(level=level)
     filch_worker.functions = filch_worker.Functions(os.path.dirname(__file__))
@@ -150,6 +153,8 @@ def refuse(name: str, why: str, /, *_, **__):
 
 def of_program(faithful, value, known) -> tuple | None:
     """Reduces what a process that a function starts does not get as a copy. `known`: the types that the pickler reduces itself."""
+    if type(value) is types.CodeType:
+        return sys.modules["filch._faithful"].of_code(value)
     if type(value) in filch_main.local():
         return filch_main.local()[type(value)], ()
     if home := filch_main.only_one(value):
