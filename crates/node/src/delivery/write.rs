@@ -133,7 +133,7 @@ impl TaskOutputs<'_> {
             && target.has_own_files(&self.to.dir.join(dir))
         {
             return Err(DeliverError::Changed(format!(
-                "`{path}` is not written: the task got another `{}` than the one that is here",
+                "`{path}` is for another `{}` than the one that is here",
                 dir.display()
             )));
         }
