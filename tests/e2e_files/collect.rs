@@ -423,9 +423,11 @@ fn a_hidden_directory_gets_no_files_that_are_meant_for_another_one() {
         &[
             (prepare, ""),
             (
-                "filch run --collect -i far/src=src sh t.sh {in} 2> said; echo $?; ls src/.git; grep -c 'another `src/.git`' said",
+                "filch run --collect -i far/src=src sh t.sh {in} 2> said; echo $?; ls src/.git; grep -c 'another `src/.git`' said; ! grep -e --force said",
                 "125\nHEAD\n1\n",
             ),
+            ("filch run --collect -i far/src=src 'rm {in}/.git/HEAD' && cat src/.git/HEAD", "src\n"),
+            ("(cd src; filch run --collect -i . --output-dir ../other rm .git/HEAD) && cat other/.git/HEAD", "other\n"),
             (
                 "cd src; job=$(filch submit -q --collect -i . --output-dir ../other 'touch .git/hook new')
                 filch wait $job; echo $?; ls ../other ../other/.git; cd ../far/src; filch fetch $job >&2; ls .git",

@@ -35,7 +35,10 @@ pub(super) fn write(target: &mut Target, from: &TaskOutputs<'_>, out: &mut Outco
     let made = match declared.has(&at) {
         _ if dir.is_empty() => Ok(()),
         true if from.to.distrusts(dir) && target.leads_here(dir) => Ok(()),
-        true => from.check_name(target, dir).and_then(|()| target.directory(dir, file.mode)),
+        true => from
+            .check_name(target, dir)
+            .and_then(|()| from.check_directory(target, dir))
+            .and_then(|()| target.directory(dir, file.mode)),
         false => Err(from.undeclared(&file.path)),
     };
     out.note(file, made.map(|()| None));
@@ -46,7 +49,11 @@ pub(super) fn write(target: &mut Target, from: &TaskOutputs<'_>, out: &mut Outco
         if !declared.has_entry(&at, inner, &node) {
             return Err(from.undeclared(path));
         }
-        if let Err(e) = from.check_name(target, path) {
+        let may_write = || match node {
+            Node::Removed => Ok(()),
+            _ => from.check_directory(target, path),
+        };
+        if let Err(e) = from.check_name(target, path).and_then(|()| may_write()) {
             let is_here = matches!(node, Node::Directory) && target.leads_here(path);
             return if is_here { Ok(None) } else { Err(e) };
         }

@@ -118,22 +118,27 @@ impl TaskOutputs<'_> {
         self.refused(path, "the job does not declare it as an output, so it is not touched")
     }
 
-    /// Fails for a name that the directory [distrusts](Destination::distrusts), unless the job has written that file before, and for one in a
-    /// hidden directory of the user that has not gone along.
+    /// Fails for a name that the directory [distrusts](Destination::distrusts), unless the job has written that file before.
     pub(super) fn check_name(&self, target: &Target, path: &str) -> Result<(), DeliverError> {
         if self.to.distrusts(path) && !target.has_written(path) {
             return Err(DeliverError::Changed(format!(
                 "`{path}` is hidden, and the job was not submitted here; unless you trust it, fetch it into a new directory"
             )));
         }
+        Ok(())
+    }
+
+    /// Fails for a path in a hidden directory of the user, if the task got another one of that name.
+    pub(super) fn check_directory(&self, target: &Target, path: &str) -> Result<(), DeliverError> {
         let place = text::to_path(path);
         if let Some(dir) = self.declared.hidden_directory(&place)
             && self.to.read_ms != Destination::FORCE
             && (self.to.only_adds || self.declared.is_from_elsewhere(&place))
             && target.has_own_files(&self.to.dir.join(dir))
         {
-            return Err(DeliverError::Changed(format!(
-                "`{path}` is for another `{}` than the one that is here",
+            // For a file that has changed, commands recommend `--force`.
+            return Err(DeliverError::Failed(format!(
+                "`{path}` is for another `{}` than the one that is here; if you need it, fetch the job into a new directory",
                 dir.display()
             )));
         }
@@ -214,6 +219,7 @@ fn write(target: &mut Target, from: &TaskOutputs<'_>, out: &mut Outcome) {
     let written = match from.declared.has(&path) {
         true => from
             .check_name(target, &file.path)
+            .and_then(|()| from.check_directory(target, &file.path))
             .and_then(|()| target.write(file, from.may_clash.then_some(&may))),
         false => Err(from.undeclared(&file.path)),
     };
