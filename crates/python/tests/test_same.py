@@ -1558,6 +1558,16 @@ class Same(unittest.TestCase):
         """
         self.assertEqual(self.run_program(text, "filch"), "[(1, 1, 1)]\n[(5, 5, 5)]\n")
 
+    def test_tables_are_found_in_each_form_of_sql(self):
+        from filch import _names
+
+        for query in (
+            "create table u as from t", "with u as (from t) from u", "-- all\nfrom t", "select x from -- which\n t", "select* from t", 'from"t"', "from 't'",
+            "insert into u from t", "select 1 from u, t", "select 1 from /* it */ t", "SELECT 1 FROM u\nJOIN t ON true",
+        ):
+            self.assertIn("t", _names._words_of(compile(f"sql({query!r})", "", "eval"), None)[1], query)
+        self.assertFalse(_names._words_of(compile("print('reading t from part')", "", "eval"), None)[1])
+
     def test_a_variable_that_only_a_text_names_may_come_late_or_stop_being_a_table(self):
         text = """
             import duckdb, numpy, pandas

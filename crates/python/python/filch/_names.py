@@ -190,9 +190,9 @@ def _is_table(value: Any) -> bool:
 
 
 #: A text that is SQL, or its beginning.
-_SQL = re.compile(r"\bselect\s|^[\s(]*(describe|from|pivot|summarize|unpivot)\s", re.IGNORECASE)
-#: A name that may be that of a table: behind such a word or a comma, or alone in its text.
-_TABLE = re.compile(r'(?:\b(?:describe|from|join|pivot|summarize|unpivot|using)\s|,|^(?=\w+$))[\s("]*(?=(\w+))', re.IGNORECASE)
+_SQL = re.compile(r"\bselect\b|(^|[(;]|\bas\s|\b(into|copy)\s.{0,200})\s*\b(describe|from|pivot|summarize|unpivot)\b", re.IGNORECASE | re.MULTILINE)
+#: A name that may be that of a table: behind such a word, a comma or a comment, or alone in its text.
+_TABLE = re.compile(r"""(?:\b(?:copy|describe|from|join|pivot|summarize|table|unpivot|using)\b|,|\*/|--.{0,200}\n|^(?=\w+$))[\s("']*(?=(\w+))""", re.IGNORECASE)
 
 
 @functools.lru_cache(maxsize=1024)
