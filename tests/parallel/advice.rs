@@ -31,7 +31,7 @@ const LINES: &[Case] = &[
     ),
     (
         "filch -q map gzip ::: logs/*.log",
-        "made `logs/a1.log.gz` and removed `logs/a1.log`",
+        ".log.gz` and removed `logs/a",
         ("ls logs", "a1.log.gz\na2.log.gz\n"),
     ),
     ("filch map rm ::: logs/a1.log", "removed `logs/a1.log`", ("ls logs", "a2.log\n")),

@@ -278,8 +278,8 @@ const LINES: &[(&str, &str)] = &[
     // Values that come later count on, whether or not those before are in the log.
     (
         "slow() { for value; do echo $value; sleep 0.5; done; }
-        filch map --joblog slow.tsv echo ::: a b; slow a b c | filch map --joblog slow.tsv --resume echo
-        sed -i '/^1/d; /^3/d' slow.tsv; slow a b c d | filch map --joblog slow.tsv --resume echo",
+        filch map -k --joblog slow.tsv echo ::: a b; slow a b c | filch map -k --joblog slow.tsv --resume echo
+        sed -i '/^1/d; /^3/d' slow.tsv; slow a b c d | filch map -k --joblog slow.tsv --resume echo",
         "a\nb\nc\na\nc\nd\n",
     ),
     // A log that was cut off, as by a power loss.
