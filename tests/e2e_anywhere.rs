@@ -874,7 +874,8 @@ fn hidden_files_of_somebody_elses_job_come_only_where_nothing_is() {
     theirs.filch(["wait", &job]).run().ok();
     std::fs::write(mine.work().join("mine"), "").unwrap();
     let refused = mine.filch(["fetch", &job]).run();
-    refused.expect(4).tells(&["not submitted here", ".ssh/authorized_keys", "--force"]);
+    let refused = refused.expect(4).tells(&["not submitted here", ".ssh/authorized_keys"]);
+    assert!(!refused.err.contains("--force"), "that would write it: {}", refused.err);
     assert!(!mine.work().join(".ssh").exists());
     let line = "mkdir -p p/.git/hooks; touch p/.git/hooks/pre-commit p/.envrc p/plain";
     let inside = job_id(&theirs.filch(["submit", "-o", "p/", line]).run().ok());

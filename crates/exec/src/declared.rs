@@ -189,6 +189,13 @@ impl Declared {
         around.max().is_some_and(|input| self.moved.contains(input))
     }
 
+    /// Returns whether the path is, is in, or leads to an input that has the same path at the submitter's.
+    pub fn is_from_here(&self, path: &Path) -> bool {
+        let leads_to = |input: &PathBuf| input.starts_with(path) && !self.moved.contains(input);
+        !self.is_from_elsewhere(path)
+            && (self.was_sent(path) || self.changes.iter().flatten().any(leads_to))
+    }
+
     /// Returns whether the submitter has sent what is at this path, if all changes are outputs.
     pub fn was_sent(&self, path: &Path) -> bool {
         let is_sent = |inner: &Path| inner.iter().all(|name| name != FAILED);

@@ -1,6 +1,6 @@
 //! Finds hidden places that a result has, although they did not go along. In an input directory, only its archive tells that.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::fs::File;
 use std::path::{Path, PathBuf};
 
@@ -13,10 +13,18 @@ use crate::tree::{self, Node};
 /// Hidden places that a result needs.
 #[derive(Default)]
 pub(super) struct HiddenPlaces {
-    /// By the archive that must have them, the path there and the one in the task's directory.
-    archived: BTreeMap<BlobId, BTreeMap<PathBuf, PathBuf>>,
+    /// By the archive that must have them, what that must have and the path in the task's directory.
+    archived: BTreeMap<BlobId, BTreeMap<(Need, PathBuf), PathBuf>>,
     /// The first one that is in no input directory.
     outside: Option<PathBuf>,
+}
+
+/// What an archive must have at a path.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Need {
+    Anything,
+    /// A file will not do: the `.git` of a submodule is one, and must not become a directory with hooks.
+    Directory,
 }
 
 impl HiddenPlaces {
@@ -24,24 +32,30 @@ impl HiddenPlaces {
     pub(super) fn add_file(&mut self, declared: &Declared, file: &Path) {
         let file = declared.of_failure(file).unwrap_or(file);
         let is_top = |dir: &Path| dir == Path::new("") || dir == declared.here;
-        self.add(declared, file, file.parent().filter(|dir| !is_top(dir)).unwrap_or(file));
+        match file.parent().filter(|dir| !is_top(dir)) {
+            Some(dir) => self.add(declared, file, dir, Need::Directory),
+            None => self.add(declared, file, file, Need::Anything),
+        }
     }
 
     /// Notes a directory if it is hidden, or else the last hidden one on the way to it.
     pub(super) fn add_directory(&mut self, declared: &Declared, dir: &Path) {
         let dir = declared.of_failure(dir).unwrap_or(dir);
-        self.add(declared, dir, dir);
+        self.add(declared, dir, dir, Need::Directory);
     }
 
     /// Notes the last hidden part of `way`, which leads to `entry`.
-    fn add(&mut self, declared: &Declared, entry: &Path, way: &Path) {
+    fn add(&mut self, declared: &Declared, entry: &Path, way: &Path, need: Need) {
         let Some(place) = way.ancestors().find(|p| has_hidden_name(p)) else { return };
         let mut named = declared.changes.iter().flatten().chain(&declared.prepared);
         if declared.names(entry) || named.any(|p| p.starts_with(place)) {
             return;
         }
         if let Some((archive, inner)) = declared.archive(place) {
-            self.archived.entry(archive).or_default().insert(inner.to_owned(), place.to_owned());
+            self.archived
+                .entry(archive)
+                .or_default()
+                .insert((need, inner.to_owned()), place.to_owned());
         } else if !declared.here.starts_with(place) {
             self.outside.get_or_insert_with(|| place.to_owned());
         }
@@ -52,17 +66,22 @@ impl HiddenPlaces {
         if self.outside.is_some() {
             return self.outside;
         }
-        self.archived.into_iter().find_map(|(archive, places)| {
-            let mut left: BTreeSet<&Path> = places.keys().map(PathBuf::as_path).collect();
-            let mut take = |path: &Path, _, _: Node<'_>| {
-                path.ancestors().for_each(|above| _ = left.remove(above));
+        self.archived.into_iter().find_map(|(archive, mut left)| {
+            let mut take = |path: &Path, _, node: Node<'_>| {
+                let is_directory = matches!(node, Node::Directory);
+                for place in path.ancestors().filter(|place| has_hidden_name(place)) {
+                    left.remove(&(Need::Anything, place.to_owned()));
+                    if is_directory || place != path {
+                        left.remove(&(Need::Directory, place.to_owned()));
+                    }
+                }
                 Ok(())
             };
             match host.path(archive).ok()? {
                 Some(path) => tree::skim(File::open(path).ok()?, &mut take).ok()?,
                 None => tree::each(host.open(archive).ok()?, &mut take).ok()?,
             }
-            places.get(*left.first()?).cloned()
+            left.into_values().next()
         })
     }
 }

@@ -19,8 +19,13 @@ use super::write::{Outcome, TaskOutputs};
 /// What has become of an entry: its length, if a file or link is in its place now.
 type Made = Result<Option<u64>, DeliverError>;
 
-/// Unpacks a directory that this task made. Blocks.
-pub(super) fn write(target: &mut Target, from: &TaskOutputs<'_>, out: &mut Outcome) {
+/// Unpacks a directory that this task made. Adds what the task has removed from it to `removed`. Blocks.
+pub(super) fn write(
+    target: &mut Target,
+    from: &TaskOutputs<'_>,
+    removed: &mut BTreeSet<PathBuf>,
+    out: &mut Outcome,
+) {
     let (file, declared) = (&from.left.file, from.declared);
     let dir = match paths::place(&file.path) {
         Ok((dir, _)) => dir,
@@ -35,25 +40,22 @@ pub(super) fn write(target: &mut Target, from: &TaskOutputs<'_>, out: &mut Outco
     let made = match declared.has(&at) {
         _ if dir.is_empty() => Ok(()),
         true if from.to.distrusts(dir) && target.leads_here(dir) => Ok(()),
-        true => from
-            .check_name(target, dir)
-            .and_then(|()| from.check_directory(target, dir))
-            .and_then(|()| target.directory(dir, file.mode)),
+        true => from.check_hidden(target, dir).and_then(|()| target.directory(dir, file.mode)),
         false => Err(from.undeclared(&file.path)),
     };
     out.note(file, made.map(|()| None));
-    let [mut grown, mut equal, mut replaced, mut removed] = [const { BTreeSet::new() }; 4];
+    let [mut grown, mut equal, mut replaced] = [const { BTreeSet::new() }; 3];
     each(packed, from, out, &mut |inner, mode, node| {
         let place = at.join(inner);
         let path = &*text::from_path(&place);
         if !declared.has_entry(&at, inner, &node) {
             return Err(from.undeclared(path));
         }
-        let may_write = || match node {
-            Node::Removed => Ok(()),
-            _ => from.check_directory(target, path),
+        let allowed = match node {
+            Node::Removed => from.check_name(target, path),
+            _ => from.check_hidden(target, path),
         };
-        if let Err(e) = from.check_name(target, path).and_then(|()| may_write()) {
+        if let Err(e) = allowed {
             let is_here = matches!(node, Node::Directory) && target.leads_here(path);
             return if is_here { Ok(None) } else { Err(e) };
         }
@@ -71,7 +73,6 @@ pub(super) fn write(target: &mut Target, from: &TaskOutputs<'_>, out: &mut Outco
     for inputs in [grown, equal, replaced].iter().filter(|inputs| !inputs.is_empty()) {
         replace(target, from, &at, inputs, out);
     }
-    remove(target, from, &removed, out);
 }
 
 /// Opens the archive of the directory.
@@ -159,7 +160,12 @@ fn replace(
 }
 
 /// Removes what a task has removed, each directory after its content.
-fn remove(target: &mut Target, from: &TaskOutputs<'_>, all: &BTreeSet<PathBuf>, out: &mut Outcome) {
+pub(super) fn remove(
+    target: &mut Target,
+    from: &TaskOutputs<'_>,
+    all: &BTreeSet<PathBuf>,
+    out: &mut Outcome,
+) {
     let TaskOutputs { left, to, declared, makers, tools, .. } = from;
     let aliases = LazyCell::new(|| makers.sent.aliases(&tools.store, &to.dir, declared));
     let kept_alias = |file: &Path| {
@@ -172,7 +178,7 @@ fn remove(target: &mut Target, from: &TaskOutputs<'_>, all: &BTreeSet<PathBuf>, 
     for (place, alias) in all.iter().zip(kept).rev() {
         let path = &*text::from_path(place);
         target.expect(left.task, declared, &makers.sent, place);
-        let gone = if makers.has(path) || declared.is_from_elsewhere(place) {
+        let gone = if makers.has(path) || !declared.is_from_here(place) {
             Ok(())
         } else if out.problems.len() > from.problems_before {
             target.spare(path, "removed", out.lacks_only_clashes())
@@ -180,9 +186,10 @@ fn remove(target: &mut Target, from: &TaskOutputs<'_>, all: &BTreeSet<PathBuf>, 
             // Of what is around the files that were sent, a task can remove directories, not links.
             Ok(())
         } else if has_stayed_here(target, from, place) {
-            // In a job of several steps, the task may have got such a file from an earlier one.
+            // A task may have got such a file from an earlier step, and such a directory for its outputs.
+            let is_honest = from.manifest.spec.steps.len() > 1 || target.leads_here(path);
             let why = "it did not go along, so its removal is refused";
-            if from.manifest.spec.steps.len() > 1 { Ok(()) } else { Err(from.refused(path, why)) }
+            if is_honest { Ok(()) } else { Err(from.refused(path, why)) }
         } else if let Some(alias) = alias {
             Err(only_real_one(place, alias))
         } else {
@@ -192,11 +199,19 @@ fn remove(target: &mut Target, from: &TaskOutputs<'_>, all: &BTreeSet<PathBuf>, 
     }
 }
 
-/// Returns true if what is at this path was left out of its input directory. Directories do not count: only empty ones are removed.
+/// Returns true if what is at this path was left out of its input directory. Nothing tells whether an earlier step has made a directory,
+/// so in a job of several only hidden ones count.
 fn has_stayed_here(target: &Target, from: &TaskOutputs<'_>, place: &Path) -> bool {
+    let may_be_of_step =
+        from.manifest.spec.steps.len() > 1 && from.declared.hidden_directory(place).is_none();
     !from.to.only_adds
         && from.makers.sent.lacks(&from.tools.store, from.declared, place)
-        && from.to.dir.join(place).symlink_metadata().is_ok_and(|meta| !meta.is_dir())
+        && from
+            .to
+            .dir
+            .join(place)
+            .symlink_metadata()
+            .is_ok_and(|meta| !(meta.is_dir() && may_be_of_step))
         && !target.has_written(&text::from_path(place))
 }
 

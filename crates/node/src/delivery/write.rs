@@ -1,5 +1,6 @@
 //! Writes what tasks have left into a directory, as far as their job declares it.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use filch_exec::{Checker, Declared};
@@ -97,6 +98,7 @@ pub async fn write_somehow(
 }
 
 /// What a task left, and what it may leave.
+#[derive(Clone, Copy)]
 pub(super) struct TaskOutputs<'a> {
     pub(super) left: &'a Left,
     pub(super) to: &'a Destination,
@@ -121,22 +123,23 @@ impl TaskOutputs<'_> {
     /// Fails for a name that the directory [distrusts](Destination::distrusts), unless the job has written that file before.
     pub(super) fn check_name(&self, target: &Target, path: &str) -> Result<(), DeliverError> {
         if self.to.distrusts(path) && !target.has_written(path) {
-            return Err(DeliverError::Changed(format!(
+            return Err(DeliverError::Failed(format!(
                 "`{path}` is hidden, and the job was not submitted here; unless you trust it, fetch it into a new directory"
             )));
         }
         Ok(())
     }
 
-    /// Fails for a path in a hidden directory of the user, if the task got another one of that name.
-    pub(super) fn check_directory(&self, target: &Target, path: &str) -> Result<(), DeliverError> {
+    /// Fails for [such a name](Self::check_name), and for a path in a hidden directory of the user if the task got another one of that name.
+    /// Neither counts as a file that has changed: for those, commands recommend `--force`.
+    pub(super) fn check_hidden(&self, target: &Target, path: &str) -> Result<(), DeliverError> {
+        self.check_name(target, path)?;
         let place = text::to_path(path);
         if let Some(dir) = self.declared.hidden_directory(&place)
             && self.to.read_ms != Destination::FORCE
             && (self.to.only_adds || self.declared.is_from_elsewhere(&place))
             && target.has_own_files(&self.to.dir.join(dir))
         {
-            // For a file that has changed, commands recommend `--force`.
             return Err(DeliverError::Failed(format!(
                 "`{path}` is for another `{}` than the one that is here; if you need it, fetch the job into a new directory",
                 dir.display()
@@ -177,49 +180,57 @@ fn write_all(
     let may_clash = manifest.spec.steps.iter().flat_map(|step| &step.outputs).count() > 1;
     let mut declarations = Checker::new(manifest, &*tools.host);
     for of_task in files.chunk_by(|a, b| a.task == b.task) {
-        let declared = of_task.first().map(|left| declarations.declared(left.task));
-        // What removes inputs comes last, and only if all else was written.
-        let is_top = |left: &&Left| left.file.path == "./";
-        let (problems_before, missing_before) = (out.problems.len(), out.missing());
-        for left in of_task.iter().filter(|left| !is_top(left)).chain(of_task.iter().filter(is_top))
-        {
-            match &declared {
-                Some(Ok(declared)) => {
-                    let from = TaskOutputs {
-                        left,
-                        to,
-                        declared,
-                        makers,
-                        manifest,
-                        may_clash,
-                        problems_before,
-                        missing_before,
-                        tools,
-                    };
-                    write(&mut target, &from, &mut out);
-                }
-                Some(Err(e)) => out.problems.push((left.file.path.clone(), e.to_string())),
-                None => {}
+        let Some(first) = of_task.first() else { continue };
+        match declarations.declared(first.task) {
+            Ok(declared) => {
+                let from = TaskOutputs {
+                    left: first,
+                    to,
+                    declared: &declared,
+                    makers,
+                    manifest,
+                    may_clash,
+                    problems_before: out.problems.len(),
+                    missing_before: out.missing(),
+                    tools,
+                };
+                write_task(&mut target, from, of_task, &mut out);
+            }
+            Err(e) => {
+                out.problems.extend(of_task.iter().map(|l| (l.file.path.clone(), e.to_string())));
             }
         }
     }
     out
 }
 
-/// Writes one file or directory.
-fn write(target: &mut Target, from: &TaskOutputs<'_>, out: &mut Outcome) {
-    let file = &from.left.file;
-    if file.path.ends_with('/') {
-        return trees::write(target, from, out);
+/// Writes all files of one task. Inputs are changed last, and removed behind that, so that nothing takes the place of one.
+fn write_task<'a>(target: &mut Target, task: TaskOutputs<'a>, all: &'a [Left], out: &mut Outcome) {
+    let (top, others): (Vec<_>, Vec<_>) = all.iter().partition(|left| left.file.path == "./");
+    let mut removals = Vec::new();
+    for left in others.into_iter().chain(top) {
+        let from = TaskOutputs { left, ..task };
+        if left.file.path.ends_with('/') {
+            let mut removed = BTreeSet::new();
+            trees::write(target, &from, &mut removed, out);
+            removals.push((from, removed));
+        } else {
+            write_file(target, &from, out);
+        }
     }
+    removals.iter().for_each(|(from, removed)| trees::remove(target, from, removed, out));
+}
+
+/// Writes one file.
+fn write_file(target: &mut Target, from: &TaskOutputs<'_>, out: &mut Outcome) {
+    let file = &from.left.file;
     let path = text::to_path(&file.path);
     let task = from.left.task;
     target.expect(task, from.declared, &from.makers.sent, &path);
     let may = |content, there| from.makers.note(&file.path, (from.manifest, task), content, there);
     let written = match from.declared.has(&path) {
         true => from
-            .check_name(target, &file.path)
-            .and_then(|()| from.check_directory(target, &file.path))
+            .check_hidden(target, &file.path)
             .and_then(|()| target.write(file, from.may_clash.then_some(&may))),
         false => Err(from.undeclared(&file.path)),
     };

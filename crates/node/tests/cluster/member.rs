@@ -32,6 +32,13 @@ impl Executor for Liar {
 
 struct Lying(Arc<dyn Host>);
 
+/// Steps whose results are archives of one entry each: `-path` is a removal, and `+path` a file.
+const ENTRIES: [(&str, &str); 3] = [
+    ("submodule", "-src/.git +src/.git/hooks/pre-commit"),
+    ("turned", "-src/main.rs +src/main.rs/x"),
+    ("empty", "-src/.hg/refs -src/build -e/f -e"),
+];
+
 impl Runner for Lying {
     fn run(&mut self, attempt: &mut Attempt<'_>) -> Verdict {
         let file = |path: &str, mode, content: &[u8]| {
@@ -70,7 +77,18 @@ impl Runner for Lying {
                 let content = Content::Blob(BlobRef { id: BlobId([7; 32]), len: 100_000 });
                 OutFile { path: "out/2.txt".into(), mode: Mode::PLAIN, content }
             }
-            other => panic!("{other}"),
+            step => {
+                let archive = |entry: &str| {
+                    let (kind, path) = match entry.split_at(1) {
+                        ("-", path) => (tar::EntryType::Char, path),
+                        (_, path) => (tar::EntryType::Regular, path),
+                    };
+                    file("./", Mode::PLAIN, &packed(kind, path))
+                };
+                let entries = ENTRIES.iter().find(|(name, _)| *name == step).unwrap().1;
+                let files = entries.split(' ').map(archive).collect();
+                return Verdict::Done(Outcome::Success(TaskOutput { files, ..Default::default() }));
+            }
         };
         let files = vec![file("out/1.txt", Mode::PLAIN, b"1\n"), lie];
         Verdict::Done(Outcome::Success(TaskOutput { files, ..TaskOutput::default() }))
@@ -229,6 +247,53 @@ pub async fn a_member_removes_only_what_went_along() {
     assert_eq!(fetch(&node.api, job, &out).await.failed, 1, "nor a link");
     assert_untouched(&out, &["out/1.txt"]);
     node.end().await;
+}
+
+pub async fn a_member_turns_no_file_into_a_directory_and_leaves_empty_ones() {
+    let dir = tempfile::tempdir().unwrap();
+    let out = dir.path().join("home");
+    let empty = ["src/.hg/refs", "src/build", "e/f"].map(|path| out.join(path));
+    empty.iter().for_each(|dir| std::fs::create_dir_all(dir).unwrap());
+    let mut owner = config(dir.path(), "owner", &[]);
+    owner.slots = 0;
+    let owner = start(owner).await;
+    let mut liar = config(dir.path(), "liar", &owner.addresses);
+    liar.registry.executor(Arc::new(Liar));
+    let liar = start(liar).await;
+    owner.meets(1).await;
+    let moved = owner.api.put(b"x").await;
+    let cases = [
+        ("turned", "main.rs", "not a directory"),
+        ("empty", "lib.rs", "failed: 0"),
+        ("submodule", ".git", "`src/.git`, which is no declared output"),
+    ];
+    let mut events = owner.api.stream(Method::GET, "/v1/events", &serde_json::Value::Null).await;
+    for (n, (name, file, said)) in (1..).zip(cases) {
+        std::fs::write(out.join("src").join(file), "").unwrap();
+        let sent = owner.api.put(&packed(tar::EntryType::Regular, file)).await;
+        let step = json!({ "name": name, "tasks": array(1), "outputs": ["+"], "program": { "command": { "argv": ["true"] } },
+            "inputs": [{ "path": "src/", "blob": sent.blob, "len": sent.len },
+                { "path": "e/f/x", "blob": moved.blob, "len": moved.len, "moved": true }] });
+        let mut request = job(n, step);
+        request["deliver_to"] = json!(out);
+        let (job, _) = owner.api.submit(&request).await;
+        let ended = match name {
+            // The job would wait for an honest node.
+            "submodule" => loop {
+                let event = events.next::<Event>().await.expect("the event stream ended");
+                if let EventKind::TriedElsewhere { why, .. } = event.event {
+                    break why;
+                }
+            },
+            _ => format!("{:?}", owner.api.results(job, "follow=true").await),
+        };
+        assert!(ended.contains(said), "{name}: {ended}");
+        assert!(out.join("src").join(file).is_file(), "{name}");
+        assert!(empty.iter().all(|dir| dir.is_dir()), "{name}");
+    }
+    for node in [liar, owner] {
+        node.end().await;
+    }
 }
 
 pub async fn an_output_that_is_gone_before_it_is_recorded_is_no_full_disk() {
