@@ -33,6 +33,12 @@ pub(crate) fn one(pid: i32) -> Option<Proc> {
     parse(pid, &read(format!("/proc/{pid}/stat")).ok()?)
 }
 
+/// Returns true if a debugger has stopped a process. Its parent does not learn that by waiting.
+pub(crate) fn is_held_by_tracer(pid: u32) -> bool {
+    let is_held = |stat: String| stat.rsplit(')').next().is_some_and(|rest| rest.starts_with(" t"));
+    read(format!("/proc/{pid}/stat")).is_ok_and(is_held)
+}
+
 /// Parses a line of `/proc/PID/stat`. The process name may contain anything, so the fields are
 /// counted from its closing parenthesis.
 fn parse(pid: i32, stat: &str) -> Option<Proc> {

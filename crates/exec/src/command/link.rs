@@ -166,11 +166,14 @@ impl Link {
     /// end.
     pub(crate) fn check(&mut self) -> Result<(), LinkError> {
         let how = WaitIdOptions::STOPPED | WaitIdOptions::NOHANG | WaitIdOptions::NOWAIT;
-        let stopped = matches!(waitid(WaitId::Pid(self.pid), how), Ok(Some(_)));
+        let stopped = matches!(waitid(WaitId::Pid(self.pid), how), Ok(Some(_)))
+            || crate::procs::is_held_by_tracer(self.id());
         self.stopped = stopped.then(|| self.stopped.unwrap_or_else(Instant::now));
         if self.stopped.is_some_and(|since| since.elapsed() >= STOPPED) {
             let _ = self.child.kill();
-            let why = "something had stopped it (SIGSTOP), so the node ended it";
+            // Nobody can wait for it as long as its tracer lives. What remains is told when the link is dropped.
+            let _ = orphans::kill_slot(&self.slot);
+            let why = "something had stopped it (SIGSTOP or a debugger), so the node ended it";
             return Err(LinkError::Dead(io::Error::other(why)));
         }
         Ok(())

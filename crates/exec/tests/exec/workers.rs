@@ -24,6 +24,7 @@ tests![
     a_worker_may_end_between_two_tasks,
     a_worker_that_ends_after_each_task_costs_no_attempt,
     a_worker_that_stops_its_spawner_costs_one_attempt,
+    a_worker_that_traces_its_spawner_costs_one_attempt,
     a_worker_does_not_outlive_its_spawner,
     a_worker_that_writes_without_end_makes_way_for_the_next,
     output_that_is_opened_anew_stays_apart,
@@ -317,6 +318,14 @@ fn a_worker_that_stops_its_spawner_costs_one_attempt() {
     let all = w.run(&worker(SHELL).items(&w.store, &tasks(&scripts)).job());
     assert!(matches!(&all[0], Ok(Outcome::Failed(Cause::Fault(_), _))), "{all:?}");
     assert_eq!(value(&w, all[1].as_ref().unwrap()), "1");
+}
+
+fn a_worker_that_traces_its_spawner_costs_one_attempt() {
+    // 16 is `PTRACE_ATTACH`. Where that is forbidden, or Python is missing, a signal does it.
+    let attach = "import ctypes, sys, time; ctypes.CDLL(None).ptrace(16, int(sys.argv[1]), 0, 0) and sys.exit(1); time.sleep(600)";
+    let script = format!("python3 -c '{attach}' $PPID || kill -STOP $PPID; sleep 600");
+    let outcome = World::new().one(&worker(&script).job());
+    assert!(matches!(outcome, Outcome::Failed(Cause::Fault(_), _)), "{outcome:?}");
 }
 
 fn a_worker_does_not_outlive_its_spawner() {
