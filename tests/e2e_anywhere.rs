@@ -881,6 +881,12 @@ fn hidden_files_of_somebody_elses_job_come_only_where_nothing_is() {
     let inside = job_id(&theirs.filch(["submit", "-o", "p/", line]).run().ok());
     mine.filch(["fetch", &inside]).run().expect(4).tells(&["`p/.envrc` is hidden"]);
     assert_eq!(mine.shell("ls -A p").run().ok().text(), "plain\n");
+    let again = mine.filch(["fetch", "--json", &inside]).run().expect(4).text();
+    assert_eq!(serde_json::from_str::<serde_json::Value>(&again).unwrap()["files"], 1);
+    let line = "echo key | tee mine > .ssh/authorized_keys";
+    let both = ["submit", "-o", "mine", "-o", ".ssh/authorized_keys", line];
+    let both = job_id(&theirs.filch(both).run().ok());
+    mine.filch(["fetch", &both]).run().expect(4).tells(&["--force", "only if you trust"]);
     for _ in 0..2 {
         mine.filch(["fetch", &job, "new"]).run().ok();
         mine.filch(["fetch", &inside, "other"]).run().ok();

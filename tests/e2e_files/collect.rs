@@ -443,3 +443,25 @@ fn a_hidden_directory_gets_no_files_that_are_meant_for_another_one() {
     );
     c.down();
 }
+
+#[test]
+fn a_task_replaces_no_file_that_has_come_into_its_input_and_no_hidden_one_by_a_directory() {
+    let c = Cluster::start(1);
+    transcript(
+        &c.nodes[0],
+        &[
+            (
+                "mkdir src older; echo 1 > src/a; echo mine > older/f; go=$PWD/go
+                job=$(filch submit -q --collect -i src \"until test -e $go; do sleep 0.1; done; cd src; mkdir k; cp a k/f\")
+                mv older src/k; touch go; filch wait $job; echo $?; cat src/k/f src/k/f.filch-*",
+                "4\nmine\n1\n",
+            ),
+            ("echo 1 > .rc; filch run --collect -i .rc 'rm .rc; mkdir .rc; touch .rc/x'; echo $?; cat .rc", "1\n1\n"),
+            (
+                "touch src/.l; filch run --collect -i src 'cd src; rm .l; mkdir .l; touch .l/x; exit 3'; echo $?; ls .filch-failed/*/src/.l",
+                "3\nx\n",
+            ),
+        ],
+    );
+    c.down();
+}

@@ -152,9 +152,13 @@ impl Declared {
     /// Returns whether the job has said nothing of this path: the task may make such a file, but not replace one of the submitter.
     /// `elsewhere` is true if files go into another directory than that of the inputs.
     pub fn is_addition(&self, path: &Path, elsewhere: bool) -> bool {
-        let is_written = || self.written.iter().any(|output| path.starts_with(output));
-        let known = if self.was_sent(path) { !elsewhere } else { is_written() };
+        let known = if self.was_sent(path) { !elsewhere } else { self.is_output(path) };
         !self.names(path) && (!known || self.is_from_elsewhere(path))
+    }
+
+    /// Returns whether an output names this path, or the command sends output there.
+    pub fn is_output(&self, path: &Path) -> bool {
+        self.names(path) || self.written.iter().any(|output| path.starts_with(output))
     }
 
     /// Returns the first hidden directory on the way to a path that no output names. Those around the working directory and

@@ -30,25 +30,31 @@ enum Need {
 impl HiddenPlaces {
     /// Notes the last hidden directory on the way to a file, or the file if it is hidden at the top.
     pub(super) fn add_file(&mut self, declared: &Declared, file: &Path) {
-        let file = declared.of_failure(file).unwrap_or(file);
+        let (file, need) = Self::origin(declared, file);
         let is_top = |dir: &Path| dir == Path::new("") || dir == declared.here;
         match file.parent().filter(|dir| !is_top(dir)) {
-            Some(dir) => self.add(declared, file, dir, Need::Directory),
+            Some(dir) => self.add(declared, file, dir, need),
             None => self.add(declared, file, file, Need::Anything),
         }
     }
 
     /// Notes a directory if it is hidden, or else the last hidden one on the way to it.
     pub(super) fn add_directory(&mut self, declared: &Declared, dir: &Path) {
-        let dir = declared.of_failure(dir).unwrap_or(dir);
-        self.add(declared, dir, dir, Need::Directory);
+        let (dir, need) = Self::origin(declared, dir);
+        self.add(declared, dir, dir, need);
+    }
+
+    /// Returns the path that an entry had in the task's directory, and what its directories need. Those of a failed task replace nothing.
+    fn origin<'p>(declared: &Declared, path: &'p Path) -> (&'p Path, Need) {
+        declared.of_failure(path).map_or((path, Need::Directory), |inner| (inner, Need::Anything))
     }
 
     /// Notes the last hidden part of `way`, which leads to `entry`.
     fn add(&mut self, declared: &Declared, entry: &Path, way: &Path, need: Need) {
         let Some(place) = way.ancestors().find(|p| has_hidden_name(p)) else { return };
         let mut named = declared.changes.iter().flatten().chain(&declared.prepared);
-        if declared.names(entry) || named.any(|p| p.starts_with(place)) {
+        let was_file = need == Need::Directory && declared.contents.contains_key(place);
+        if declared.names(entry) || !was_file && named.any(|p| p.starts_with(place)) {
             return;
         }
         if let Some((archive, inner)) = declared.archive(place) {

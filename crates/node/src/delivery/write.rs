@@ -24,6 +24,8 @@ pub struct Outcome {
     pub clashes: u64,
     /// Number of those that somebody has changed since the job took them.
     pub changed: u64,
+    /// Number of those that were refused because they are hidden.
+    pub hidden: u64,
     /// True if some lack their blob for now: those that have it are away, or there is no room for it.
     pub may_pass: bool,
 }
@@ -50,6 +52,7 @@ impl Outcome {
             Err(e) => {
                 self.clashes += u64::from(matches!(e, DeliverError::Clash(_)));
                 self.changed += u64::from(matches!(e, DeliverError::Changed(_)));
+                self.hidden += u64::from(matches!(e, DeliverError::Hidden(_)));
                 self.problems.push((output.path.clone(), e.to_string()));
             }
         }
@@ -84,8 +87,8 @@ pub async fn write_somehow(
         };
         all.files += written.files;
         all.bytes = all.bytes.saturating_add(written.bytes);
-        // A second try changes nothing about files that somebody else has made.
-        if last || written.missing() == written.clashes {
+        // A second try changes nothing about files that somebody else has made, or that are refused.
+        if last || written.missing() == written.clashes + written.hidden {
             all.may_pass = may_pass && !written.problems.is_empty();
             all.problems = written.problems;
             (all.clashes, all.changed) = (written.clashes, written.changed);
@@ -123,7 +126,7 @@ impl TaskOutputs<'_> {
     /// Fails for a name that the directory [distrusts](Destination::distrusts), unless the job has written that file before.
     pub(super) fn check_name(&self, target: &Target, path: &str) -> Result<(), DeliverError> {
         if self.to.distrusts(path) && !target.has_written(path) {
-            return Err(DeliverError::Failed(format!(
+            return Err(DeliverError::Hidden(format!(
                 "`{path}` is hidden, and the job was not submitted here; unless you trust it, fetch it into a new directory"
             )));
         }
@@ -140,7 +143,7 @@ impl TaskOutputs<'_> {
             && (self.to.only_adds || self.declared.is_from_elsewhere(&place))
             && target.has_own_files(&self.to.dir.join(dir))
         {
-            return Err(DeliverError::Failed(format!(
+            return Err(DeliverError::Hidden(format!(
                 "`{path}` is for another `{}` than the one that is here; if you need it, fetch the job into a new directory",
                 dir.display()
             )));

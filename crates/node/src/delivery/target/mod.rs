@@ -36,6 +36,8 @@ pub enum DeliverError {
     Clash(String),
     /// The file has changed here since the job was submitted.
     Changed(String),
+    /// It is hidden, and the job has no right to it.
+    Hidden(String),
     Failed(String),
 }
 

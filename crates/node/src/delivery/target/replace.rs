@@ -40,19 +40,30 @@ impl Target {
         path: &Path,
     ) {
         self.task = task;
+        // Most jobs only add files, and then no archive is read.
+        let there = || {
+            let stat = statat(&self.dir, path, AtFlags::SYMLINK_NOFOLLOW).ok()?;
+            Some(FileType::from_raw_mode(stat.st_mode))
+        };
         let archived = || {
             let (archive, inner) = declared.archive(path)?;
-            // Most jobs only add files, and then no archive is read.
-            let there = statat(&self.dir, path, AtFlags::SYMLINK_NOFOLLOW).ok()?;
-            let is_file = FileType::from_raw_mode(there.st_mode) == FileType::RegularFile;
-            is_file.then(|| sent.content(&self.store, archive, inner))?
+            (there()? == FileType::RegularFile)
+                .then(|| sent.content(&self.store, archive, inner))?
+        };
+        let has_stayed = || {
+            there().is_some_and(|kind| kind != FileType::Directory)
+                && !declared.is_output(path)
+                && sent.lacks(&self.store, declared, path)
         };
         self.expected = if self.read_ms == Destination::FORCE {
             Expected::Output
         } else if declared.is_addition(path, self.only_adds) {
             Expected::Addition
         } else if !self.only_adds && declared.was_sent(path) && !declared.is_from_elsewhere(path) {
-            Expected::Sent(declared.content(path).or_else(archived))
+            match declared.content(path).or_else(archived) {
+                None if has_stayed() => Expected::Addition,
+                content => Expected::Sent(content),
+            }
         } else if !self.only_adds && declared.got_protected(path) {
             Expected::InPlace
         } else {
