@@ -1580,7 +1580,7 @@ class Meaning(unittest.TestCase):
             from filch import Executor
             for name in "currency", "tax", "rate", "data", "logs": os.environ["SHOP_" + name.upper()] = "secret"
             os.environ["columns".upper()] = "7"
-            def tax(): return os.getenv("SHOP_" + "tax".upper())
+            def tax(): return os.getenvb(b"SHOP_" + b"tax".upper())
             def rate(): return float(settings.get("rate"))
             def fine(): return settings.get("nothing"), shutil.get_terminal_size().columns
             def data(path): return os.path.expandvars(path)

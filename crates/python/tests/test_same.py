@@ -49,6 +49,18 @@ FILES = {
         @app.task
         def first(self): csv.field_size_limit(5); return logging and calendar.firstweekday()
     """,
+    "depot.py": """
+        import filch, functools, os, sys
+        sys.path.insert(0, "vendor")
+        DB, VAT, DATA = "dev", [os.environ.get("VAT")], filch.File(".")
+        class Stale(Warning): pass
+        class Client:
+            def __getstate__(self): return 1
+            def __setstate__(self, _): self.db = DB, os.environ.get("REGION")
+            def where(self, _): return self.db
+        @functools.cache
+        def db(): return DB
+    """,
     "hidden.py": """
         import os
         os.umask(0o027)
@@ -1779,6 +1791,71 @@ class Same(unittest.TestCase):
                 for RATE in 1, 2, 3: print(set(pool.map(price, range(8))), end="")
         """
         self.prints(text, "{10}{20}{30}")
+
+    def test_caches_are_found_below_decorators_and_follow_the_environment(self):
+        text = """
+            import functools, os, depot
+            def logged(f): return lambda: f()
+            class Counted:
+                def __init__(self, f): self.f = f
+                def __call__(self): return self.f()
+            first, second = logged(functools.cache(lambda: RATE)), Counted(functools.cache(lambda: RATE))
+            named = {"third": functools.cache(lambda: RATE)}
+            @functools.cache
+            def mode(): return os.environ["MODE"]
+            def read(_): return first(), second(), named["third"](), depot.db(), mode()
+            for RATE, depot.DB, os.environ["MODE"] in (1, "a", "x"), (2, "b", "x"), (2, "b", "y"):
+                with Pool() as pool: print(*set(pool.map(read, range(8))))
+        """
+        self.prints(text, "(1, 1, 1, 'a', 'x')\n(2, 2, 2, 'b', 'x')\n(2, 2, 2, 'b', 'y')\n")
+
+    def test_the_module_of_a_warning_is_imported_with_the_environment(self):
+        text = """
+            import os, warnings
+            os.environ["VAT"] = "25"
+            import depot
+            warnings.simplefilter("error", depot.Stale)
+            def check():
+                try: warnings.warn("old", depot.Stale)
+                except depot.Stale: return depot.VAT
+            print(call(check))
+        """
+        self.prints(text, "['25']\n")
+
+    def test_arguments_are_unpickled_after_the_changes_of_the_program(self):
+        text = """
+            import os, depot
+            for depot.DB, os.environ["REGION"] in ("prod", "eu"), ("test", "us"):
+                with Pool() as pool: print(*set(pool.map(depot.Client().where, range(8))), pool.submit(getattr, depot.Client(), "db").result())
+        """
+        self.prints(text, "('prod', 'eu') ('prod', 'eu')\n('test', 'us') ('test', 'us')\n")
+
+    def test_a_variable_that_is_as_it_once_was_is_new_on_workers(self):
+        text = """
+            seen = []
+            def add(x): seen.append(x); return [*seen]
+            def look(): return [*seen]
+            [one.result() for one in [first_pool.submit(add, "old") for _ in range(8)]]
+            seen.append("mine"); first_pool.submit(look).result(); seen.clear()
+            print(first_pool.submit(add, "new").result())
+        """
+        self.prints(text, "['new']\n")
+
+    def test_a_file_in_a_variable_is_watched_below_links_and_named_in_a_module(self):
+        text = """
+            import filch, os, pathlib
+            sys.stderr = sys.stdout
+            for name in "set", "far_away": os.makedirs(name, exist_ok=True)
+            os.path.exists("set/train") or os.symlink("../far_away", "set/train")
+            DATA = filch.File("set")
+            def read(): return pathlib.Path(DATA, "train/a").read_text()
+            for content in "one", "other":
+                pathlib.Path("far_away/a").write_text(content)
+                print(first_pool.submit(read).result())
+            import depot
+            call(lambda: depot.DATA and None)
+        """
+        self.prints(text, "one\nother\nfilch: depot.DATA has a File, which does not travel from a module: pass it as an argument\n")
 
     def test_a_distribution_of_scipy_draws_other_numbers_in_each_call(self):
         text = """

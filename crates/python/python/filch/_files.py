@@ -6,6 +6,7 @@ import atexit
 import contextlib
 import contextvars
 import errno
+import itertools
 import mmap
 import os
 import pathlib
@@ -112,7 +113,8 @@ def remove_with(owner: Any, path: str) -> str:
 
 def states(file: File) -> list[tuple]:
     """Returns what differs after a change of a file, or of one in a directory."""
-    inside = [os.path.join(directory, name) for directory, _, names in os.walk(file.path) for name in names]
+    walk = itertools.islice(os.walk(file.path, followlinks=True), MAX_FILES)  # Links may form a circle.
+    inside = [os.path.join(directory, name) for directory, _, names in walk for name in names]
     return [(path, *_state(path)) for path in [str(file.path), *inside] if os.path.exists(path)]
 
 

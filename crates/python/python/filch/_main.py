@@ -428,25 +428,58 @@ def forget() -> None:
 
 
 def caches():
-    """Yields the functions of the program that have a cache."""
-    modules = [module for module in list(sys.modules.values()) if (getattr(module, "__file__", None) or "").startswith(sys.path[0])]
-    left = [vars(module) for own in programs.values() for module in own.values()] + [vars(module) for module in modules]
-    for variables in left:
-        for value in list(variables.values()):
-            value = value.__func__ if type(value) in (staticmethod, classmethod) else value.fget if type(value) is property else value
-            for _ in range(8):  # Decorators around it.
-                value = vars(value).get("__wrapped__", value) if type(value) is type(caches) else value
-            if type(value) is functools._lru_cache_wrapper:  # `isinstance` would wake a lazy object.
-                yield value
-            elif issubclass(type(value), type) and value.__module__ == variables.get("__name__") and "__name__" in variables:
-                left.append(vars(value))
+    """Yields the functions of the program that have a cache: those in its variables and classes, also below decorators and in short lists."""
+    place = os.path.join(os.path.dirname(__file__), "modules")
+    modules = [module for module in list(sys.modules.values()) if (getattr(module, "__file__", None) or "").startswith(place)]
+    modules += [module for own in programs.values() for module in own.values()]
+    names = {module.__name__ for module in modules}
+    level, seen = [value for module in modules for value in list(vars(module).values())], set()
+    for depth in range(10):
+        new = {id(value): value for value in level if id(value) not in seen}
+        seen.update(new)
+        yield from (value for value in new.values() if type(value) is functools._lru_cache_wrapper)  # `isinstance` would wake a lazy object.
+        level = [part for value in new.values() for part in _around_cache(value, names, depth < 2)]
 
 
-def numbered(number: int, imported: dict, settings: dict, environment: dict, seeds: dict) -> int:
-    """Returns the number of a call, once the worker has what the code in its arguments needs."""
-    if imported:
-        restore(imported)
-    sys.modules["filch_worker"].functions.add(settings, environment, seeds)
+def _around_cache(value, modules: set, is_near: bool) -> list:
+    """Returns the parts of a value that may be or lead to a function with a cache. `modules`: the names of the program's. `is_near`: lists count."""
+    kind = type(value)
+    if kind is types.FunctionType:
+        return [*vars(value).values(), *(cell.cell_contents for cell in value.__closure__ or () if cell != types.CellType())]
+    if kind in (staticmethod, classmethod, types.MethodType, property, functools.partial):
+        return [getattr(value, name, None) for name in ("__func__", "fget", "func")]
+    if kind in (dict, list, tuple):
+        return [*(value.values() if kind is dict else value)] if is_near and len(value) <= 100 else []
+    if issubclass(kind, type):
+        return [*vars(value).values()] if vars(value).get("__module__") in modules else []
+    is_decorator = kind is functools._lru_cache_wrapper or callable(value) and kind.__module__ in modules and kind.__dictoffset__
+    return [*object.__getattribute__(value, "__dict__").values()] if is_decorator else []
+
+
+def restore_changed(imported: dict) -> None:
+    """Does what `restore` does, but only for variables that the program or a later call has changed. The others need their modules first."""
+    restore({place: {name: one for name, one in variables.items() if one[0] or (place, name) in replaced} for place, variables in imported.items()})
+
+
+#: Variables of modules that code in the arguments which are unpickled now may name.
+_of_arguments: dict = {}
+
+
+def before_arguments(packed: bytes) -> None:
+    """Gives the worker what the code in the arguments of a call needs. Some of it runs while they are unpickled, as `__setstate__` does."""
+    global _of_arguments
+    _of_arguments, settings, environment = pickle.loads(packed)
+    sys.modules["filch_worker"].functions.add(settings, environment)
+    if _of_arguments:
+        restore_changed(_of_arguments)
+
+
+def numbered(number: int, seeds: dict) -> int:
+    """Returns the number of a call whose arguments have code, once they have brought their modules."""
+    if unchanged := {place: {name: one for name, one in variables.items() if not one[0]} for place, variables in _of_arguments.items()}:
+        restore(unchanged)
+    found = sys.modules["filch_worker"].found
+    drawing.extend([(sys.modules[name], seed) for name, seed in seeds.items() if found(name)])
     return number
 
 

@@ -92,14 +92,23 @@ def _pack(value: Any, dumps: Callable[..., bytes]) -> list[Any]:
 
 
 class Number:
-    """The number of a call, from which random numbers on workers follow. It is pickled after the arguments, and brings along what their code
-    uses: changes in the user's modules, settings, variables of the environment, generators."""
+    """The number of a call, from which random numbers on workers follow. It is pickled after the arguments, when it is known what their code uses."""
 
     def __init__(self, number: int, uses: _pickler.Uses):
         self.number, self.uses = number, uses
 
     def __reduce__(self) -> tuple:
-        return _main.numbered, (self.number, *_needs(self.uses), self.uses.seeds())
+        self.needs = _needs(self.uses)
+        return _main.numbered, (self.number, self.uses.seeds())
+
+
+def _with_code(value: Callable[[Any], Any], number: int, uses: _pickler.Uses) -> list[Any]:
+    """Packs calls whose arguments have code. What that needs goes in front of them, by instructions that leave the memo of the pickle empty."""
+    last = Number(number, uses)
+    first, *buffers = _pack(value(last), functools.partial(_pickler.dumps, uses=uses))
+    needs = _pickler.dumps(last.needs)
+    call = pickle.GLOBAL + b"filch_main\nbefore_arguments\n" + pickle.BINBYTES8 + len(needs).to_bytes(8, "little")
+    return [b"".join([pickle.PROTO, b"\5", call, needs, pickle.TUPLE1, pickle.REDUCE, pickle.POP, first]), *buffers]
 
 
 def _needs(uses: _pickler.Uses) -> tuple[dict, dict, dict]:
@@ -154,7 +163,7 @@ def _calls(value: Callable[[Any], Any], calls: int, own: bool, draws: bool, is_b
             if not any(map(packed[0].__contains__, _imports.marks(_imports.count))):
                 return packed
     number = _number(calls, "code in arguments") if number is None else number
-    packed, uses = _settled(lambda uses: _pack(value(Number(number, uses)), functools.partial(_pickler.dumps, uses=uses)))
+    packed, uses = _settled(functools.partial(_with_code, value, number))
     luggage = _files.travelling.get()
     if luggage:
         luggage.classes += uses.pickled

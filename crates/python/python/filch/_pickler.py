@@ -185,6 +185,8 @@ class _Space:
         self.own = not file or module.__name__ == "__main__" or is_own(file)
         #: The variables as they were last, the names of those that workers may have, and of those that have gone along for a text.
         self.known, self.sent, self.by_text = _histories.setdefault(module.__name__, ({}, set(), set()))
+        #: What `look` has returned last. A variable may be as it once was, and yet workers have changed their object of that version.
+        self.latest: dict[str, _Known] = {}
         attributes = {key: self.variables[key] for key in _ATTRIBUTES if key in self.variables}
         # A task that calls another one passes the variables of its program on as they have come: under its name, and in their versions.
         _, self.arrived, owner, _ = variables.get(_main.STATE) or (None, None, program(), None)
@@ -223,6 +225,7 @@ class _Space:
             can_travel = home is None or inside.can_travel() and not streams
             inside = inside if can_travel else Inside(None)
             known = self.known[name] = _Known(next(_versions), value, inside, home, can_travel, name_cells(inside), home or origin)
+        self.latest[name] = known
         return known
 
 
@@ -363,6 +366,8 @@ class Uses:
                     self._missing.append((space.variables, missing))
                 for name, known in names.items():
                     self._checks.append((space.variables, name, known.value))
+                    if known.inside.data and space.arrived is None:
+                        self._checks.append((space.latest, name, known))
                     if known.origin:
                         self._checks.append((vars(known.origin), name, vars(known.origin).get(name)))
                     self._inside.add(known.inside)
@@ -519,6 +524,8 @@ class Uses:
                         elif isinstance(error, _sharing.Refused) and _sharing.is_temporary_file(value):
                             _worker.tell(f"workers have {place}.{name} as its file says: {error}")
                 else:  # A worker may have had a later call before.
+                    if known.inside.files:
+                        _worker.tell(f"{place}.{name} has a File, which does not travel from a module: pass it as an argument")
                     about = self._about(module, name, known)
                     # A fingerprint is compared once, so it waits until workers import its module.
                     if type(about) is not bytes or self._is_imported.get(place, True):

@@ -53,7 +53,7 @@ def variable(environment, name):
         while frame.f_back and frame.f_globals.get("__name__") in READING:
             frame = frame.f_back
         if "__filch__" in frame.f_globals or frame.f_code.co_filename.startswith(MODULES) and frame.f_globals.get("__package__") != "filch":
-            unset.add(name)
+            unset.add(os.fsdecode(name))
         raise
 
 

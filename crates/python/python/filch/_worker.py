@@ -230,17 +230,19 @@ def _set_inline(matplotlib, is_inline: bool) -> None:
 
 
 def _set_filters(module, value: list) -> None:
+    filters = [sys.modules["filch_main"].optional(one) if type(one) is bytes else one for one in value]
     module.resetwarnings()
-    module.filters[:] = filter(None, value)
+    module.filters[:] = filter(None, filters)
 
 
 class Filter(tuple):
-    """A filter of warnings. Packages add some when they are imported, and a node that lacks the package needs none of them."""
+    """A filter of warnings. Packages add some when they are imported, and a node that lacks the package needs none of them. It
+    arrives as bytes: its package must not be imported before the worker has the program's environment."""
 
     def __reduce__(self):
         from filch._pickler import dumps
 
-        return sys.modules["filch_main"].optional, (dumps(tuple(self)),)
+        return bytes, (dumps(tuple(self)),)
 
 
 def _locale(module) -> tuple:
@@ -365,6 +367,8 @@ class Functions:
         self.last = None
         #: Variables of the caller's environment that were set here. The node sets these three for all who do not say.
         self.environment = {"LC_CTYPE": "", "TZ": "", "HOME": ""}
+        #: The last value of each that the program itself has had.
+        self.of_program = {}
         #: Settings of the caller that were set here.
         self.settings = {}
         #: Names of those that the initializer has changed, which stay so.
@@ -452,13 +456,10 @@ class Functions:
         finally:
             lasting = None
 
-    def add(self, settings: dict, environment: dict, seeds: dict) -> None:
+    def add(self, settings: dict, environment: dict) -> None:
         """Adds what code in the arguments of a call needs to the surroundings of its function."""
-        import filch_main
-
-        self.set(settings)
         self.set_environment(running[1], environment)
-        filch_main.drawing += [(sys.modules[name], seed) for name, seed in seeds.items() if found(name)]
+        self.set(settings)
 
     def compare(self) -> None:
         """Notes which packages that a function has used have another version here."""
@@ -504,9 +505,9 @@ class Functions:
         if self.initializer:
             with open(self.initializer, "rb") as file:
                 _, imported, settings, environment, may_seed = pickle.load(file)
-                filch_main.restore({place: {name: one for name, one in variables.items() if one[0]} for place, variables in imported.items()})
-                self.set(settings)
                 self.set_environment(head, environment)
+                self.set(settings)
+                filch_main.restore_changed(imported)
                 first, args = self.load(file)
                 filch_main.restore(imported)  # Now its modules are there, for the variables that the program has not changed.
             before = {name: read(sys.modules[name]) for name, (read, _) in SETTINGS.items() if name in sys.modules}
@@ -537,6 +538,10 @@ class Functions:
             if directory not in environment.get(name, ""):
                 environment[name] = os.pathsep.join(filter(None, [directory, environment.get(name)]))
         if environment != self.environment:
+            sent = {**further, **head["environment"]}
+            if any(self.of_program.get(name, value) != value for name, value in sent.items()):
+                sys.modules["filch_main"].forget()
+            self.of_program.update(sent)
             for name in self.environment.keys() - environment.keys() - self.own:
                 os.environ.pop(name, None)
             for name, value in environment.items():
