@@ -493,6 +493,11 @@ fn commands_that_wait_leave_a_way_to_end_them() {
     });
     assert!(node.filch(["ls"]).run().ok().text().contains(&job[..10]));
     assert!(node.filch(["doctor"]).run().text().contains(" runs\n"));
+    // Those that have a place need a second one for long outputs, and at their end.
+    let (blob, _) = harness::http::open(&node.socket, &format!("/v1/blobs/{job}")).unwrap();
+    assert!(blob.contains(" 404 "), "{blob}");
+    let receipt = harness::http::post(&node.socket, &format!("/v1/jobs/{job}/receipt"), "{}");
+    assert!(!receipt.unwrap().contains("no connection left"));
     node.filch(["cancel", &job[..10]]).run().ok();
     waiting.into_iter().for_each(|wait| drop(wait.wait().expect(3)));
     c.down();

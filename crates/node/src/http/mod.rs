@@ -169,9 +169,11 @@ pub fn brief(router: Router) -> Router {
 }
 
 async fn only_brief(request: Request, next: Next) -> Response {
-    use routes::{CANCEL, DOWN, JOB, JOBS, MEMBERS, NODE, NODES, PAUSE, RESUME};
+    use routes::{BLOB, CANCEL, DOWN, JOB, JOBS, MEMBERS, NODE, NODES, PAUSE, RECEIPT, RESUME};
     let is_brief = match request.extensions().get::<MatchedPath>().map(MatchedPath::as_str) {
         Some(NODE | NODES | JOB | CANCEL | PAUSE | RESUME | DOWN) => true,
+        // Commands ask for these while their stream of results has a place, so all of them would wait for each other.
+        Some(BLOB | RECEIPT) => true,
         Some(JOBS | MEMBERS) => request.method() == Method::GET,
         _ => false,
     };
