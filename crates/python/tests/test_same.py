@@ -60,6 +60,16 @@ FILES = {
             def where(self, _): return self.db
         @functools.cache
         def db(): return DB
+        class Lazy:
+            __dict__ = property(lambda self: 1 / 0)
+            def __call__(self): pass
+        LAZY, KINDS = Lazy(), []
+    """,
+    "crates.py": """
+        import depot
+        depot.KINDS.append("box")
+        class Box:
+            def kinds(self): return depot.KINDS
     """,
     "hidden.py": """
         import os
@@ -1792,22 +1802,20 @@ class Same(unittest.TestCase):
         """
         self.prints(text, "{10}{20}{30}")
 
-    def test_caches_are_found_below_decorators_and_follow_the_environment(self):
+    def test_caches_are_found_below_decorators_without_waking_a_proxy(self):
         text = """
-            import functools, os, depot
+            import functools, depot
             def logged(f): return lambda: f()
             class Counted:
                 def __init__(self, f): self.f = f
                 def __call__(self): return self.f()
             first, second = logged(functools.cache(lambda: RATE)), Counted(functools.cache(lambda: RATE))
             named = {"third": functools.cache(lambda: RATE)}
-            @functools.cache
-            def mode(): return os.environ["MODE"]
-            def read(_): return first(), second(), named["third"](), depot.db(), mode()
-            for RATE, depot.DB, os.environ["MODE"] in (1, "a", "x"), (2, "b", "x"), (2, "b", "y"):
+            def read(_): return first(), second(), named["third"](), depot.db()
+            for RATE, depot.DB in (1, "a"), (2, "b"):
                 with Pool() as pool: print(*set(pool.map(read, range(8))))
         """
-        self.prints(text, "(1, 1, 1, 'a', 'x')\n(2, 2, 2, 'b', 'x')\n(2, 2, 2, 'b', 'y')\n")
+        self.prints(text, "(1, 1, 1, 'a')\n(2, 2, 2, 'b')\n")
 
     def test_the_module_of_a_warning_is_imported_with_the_environment(self):
         text = """
@@ -1829,6 +1837,15 @@ class Same(unittest.TestCase):
                 with Pool() as pool: print(*set(pool.map(depot.Client().where, range(8))), pool.submit(getattr, depot.Client(), "db").result())
         """
         self.prints(text, "('prod', 'eu') ('prod', 'eu')\n('test', 'us') ('test', 'us')\n")
+
+    def test_the_module_of_an_argument_registers_itself_once(self):
+        text = """
+            import crates, operator
+            def keep(box): global kept; kept = box
+            with Pool(initializer=keep, initargs=(crates.Box(),)) as pool: print(pool.submit(lambda: kept.kinds()).result())
+            print(*first_pool.map(operator.methodcaller("kinds"), [crates.Box()]))
+        """
+        self.prints(text, "['box']\n['box']\n")
 
     def test_a_variable_that_is_as_it_once_was_is_new_on_workers(self):
         text = """

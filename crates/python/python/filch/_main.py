@@ -434,31 +434,38 @@ def caches():
     modules += [module for own in programs.values() for module in own.values()]
     names = {module.__name__ for module in modules}
     level, seen = [value for module in modules for value in list(vars(module).values())], set()
-    for depth in range(10):
+    for _ in range(10):
         new = {id(value): value for value in level if id(value) not in seen}
         seen.update(new)
         yield from (value for value in new.values() if type(value) is functools._lru_cache_wrapper)  # `isinstance` would wake a lazy object.
-        level = [part for value in new.values() for part in _around_cache(value, names, depth < 2)]
+        level = [part for value in new.values() for part in _around_cache(value, names)]
 
 
-def _around_cache(value, modules: set, is_near: bool) -> list:
-    """Returns the parts of a value that may be or lead to a function with a cache. `modules`: the names of the program's. `is_near`: lists count."""
+def _around_cache(value, modules: set) -> list:
+    """Returns the parts of a value that may be or lead to a function with a cache. `modules`: the names of the program's."""
     kind = type(value)
     if kind is types.FunctionType:
         return [*vars(value).values(), *(cell.cell_contents for cell in value.__closure__ or () if cell != types.CellType())]
     if kind in (staticmethod, classmethod, types.MethodType, property, functools.partial):
         return [getattr(value, name, None) for name in ("__func__", "fget", "func")]
     if kind in (dict, list, tuple):
-        return [*(value.values() if kind is dict else value)] if is_near and len(value) <= 100 else []
+        return [*filter(callable, value.values() if kind is dict else value)] if len(value) <= 100 else []
     if issubclass(kind, type):
         return [*vars(value).values()] if vars(value).get("__module__") in modules else []
-    is_decorator = kind is functools._lru_cache_wrapper or callable(value) and kind.__module__ in modules and kind.__dictoffset__
-    return [*object.__getattribute__(value, "__dict__").values()] if is_decorator else []
+    owner = next((base for base in kind.__mro__ if "__dict__" in vars(base)), object) if callable(value) else object
+    attributes = vars(owner).get("__dict__")  # That of a proxy would run its code.
+    is_decorator = kind is functools._lru_cache_wrapper or owner.__module__ in modules and type(attributes) is types.GetSetDescriptorType
+    return [*attributes.__get__(value).values()] if is_decorator else []
 
 
-def restore_changed(imported: dict) -> None:
-    """Does what `restore` does, but only for variables that the program or a later call has changed. The others need their modules first."""
-    restore({place: {name: one for name, one in variables.items() if one[0] or (place, name) in replaced} for place, variables in imported.items()})
+def restore_changed(imported: dict, modules: list) -> None:
+    """Does what `restore` does for the variables that the program or a later call has changed, before a pickle is read. Its `modules` come first:
+    their import has added to such variables in the program, too."""
+    changed = {place: {name: one for name, one in variables.items() if one[0] or (place, name) in replaced} for place, variables in imported.items()}
+    if any(changed.values()):
+        for name in modules:
+            sys.modules["filch_worker"].found(name)
+        restore(changed)
 
 
 #: Variables of modules that code in the arguments which are unpickled now may name.
@@ -468,10 +475,9 @@ _of_arguments: dict = {}
 def before_arguments(packed: bytes) -> None:
     """Gives the worker what the code in the arguments of a call needs. Some of it runs while they are unpickled, as `__setstate__` does."""
     global _of_arguments
-    _of_arguments, settings, environment = pickle.loads(packed)
+    _of_arguments, modules, settings, environment = pickle.loads(packed)
     sys.modules["filch_worker"].functions.add(settings, environment)
-    if _of_arguments:
-        restore_changed(_of_arguments)
+    restore_changed(_of_arguments, modules)
 
 
 def numbered(number: int, seeds: dict) -> int:

@@ -111,10 +111,10 @@ def _with_code(value: Callable[[Any], Any], number: int, uses: _pickler.Uses) ->
     return [b"".join([pickle.PROTO, b"\5", call, needs, pickle.TUPLE1, pickle.REDUCE, pickle.POP, first]), *buffers]
 
 
-def _needs(uses: _pickler.Uses) -> tuple[dict, dict, dict]:
-    """Returns what code needs that is no function of a task: variables of modules, settings, variables of the environment."""
+def _needs(uses: _pickler.Uses) -> tuple[dict, list, dict, dict]:
+    """Returns what code needs that is no function of a task: variables of modules, the modules of its pickle, settings, variables of the environment."""
     imported, texts = uses.imported(_names_in_unimported), [uses.texts, *map(_words, uses.sources().values())]
-    return imported, uses.named_settings(), _surroundings.variables(name for name in os.environ if any(name in words for words in texts))
+    return imported, [*uses.modules], uses.named_settings(), _surroundings.variables(name for name in os.environ if any(name in words for words in texts))
 
 
 def _names_in_unimported(name: str) -> list[_names.Names]:

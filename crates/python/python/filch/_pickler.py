@@ -524,7 +524,7 @@ class Uses:
                         elif isinstance(error, _sharing.Refused) and _sharing.is_temporary_file(value):
                             _worker.tell(f"workers have {place}.{name} as its file says: {error}")
                 else:  # A worker may have had a later call before.
-                    if known.inside.files:
+                    if self._is_imported.get(place, True) and any(not file._path.is_absolute() for file, _ in known.inside.files):
                         _worker.tell(f"{place}.{name} has a File, which does not travel from a module: pass it as an argument")
                     about = self._about(module, name, known)
                     # A fingerprint is compared once, so it waits until workers import its module.

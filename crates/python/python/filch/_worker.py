@@ -367,8 +367,6 @@ class Functions:
         self.last = None
         #: Variables of the caller's environment that were set here. The node sets these three for all who do not say.
         self.environment = {"LC_CTYPE": "", "TZ": "", "HOME": ""}
-        #: The last value of each that the program itself has had.
-        self.of_program = {}
         #: Settings of the caller that were set here.
         self.settings = {}
         #: Names of those that the initializer has changed, which stay so.
@@ -504,10 +502,10 @@ class Functions:
         self.set(head["settings"])
         if self.initializer:
             with open(self.initializer, "rb") as file:
-                _, imported, settings, environment, may_seed = pickle.load(file)
+                _, imported, modules, settings, environment, may_seed = pickle.load(file)
                 self.set_environment(head, environment)
                 self.set(settings)
-                filch_main.restore_changed(imported)
+                filch_main.restore_changed(imported, modules)
                 first, args = self.load(file)
                 filch_main.restore(imported)  # Now its modules are there, for the variables that the program has not changed.
             before = {name: read(sys.modules[name]) for name, (read, _) in SETTINGS.items() if name in sys.modules}
@@ -538,10 +536,6 @@ class Functions:
             if directory not in environment.get(name, ""):
                 environment[name] = os.pathsep.join(filter(None, [directory, environment.get(name)]))
         if environment != self.environment:
-            sent = {**further, **head["environment"]}
-            if any(self.of_program.get(name, value) != value for name, value in sent.items()):
-                sys.modules["filch_main"].forget()
-            self.of_program.update(sent)
             for name in self.environment.keys() - environment.keys() - self.own:
                 os.environ.pop(name, None)
             for name, value in environment.items():
