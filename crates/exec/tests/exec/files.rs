@@ -205,8 +205,7 @@ fn an_input_directory_gets_no_new_hidden_places() {
 /// Found with a modified member: everything below the path of an input file counted as sent.
 fn no_hidden_place_is_reached_by_way_of_a_file() {
     let mut w = World::new();
-    let mut step =
-        shell("rm data .rc; mkdir -p data/.git .rc .d e; touch data/y; ln -s ../.d e/.l");
+    let mut step = shell("rm data .rc; mkdir -p data/.git .d e; touch data/y; ln -s ../.d e/.l");
     step.inputs = ["data", ".rc"].map(|path| w.store.input(path, b"x", false)).to_vec();
     let job = step.outputs(&["+"]).job();
     let outcome = w.one(&job);
@@ -217,7 +216,12 @@ fn no_hidden_place_is_reached_by_way_of_a_file() {
         assert_eq!(is_taken(&w, &job, path, b"x"), want, "{path}");
     }
     let empty = tempfile::tempdir().unwrap();
-    assert!(!is_taken(&w, &job, "new/.git/", &packed(empty.path())));
+    assert!(["new/.git/", ".rc/"].iter().all(|dir| !is_taken(
+        &w,
+        &job,
+        dir,
+        &packed(empty.path())
+    )));
 }
 
 /// Returns the archive of a directory.
