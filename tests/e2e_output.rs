@@ -227,3 +227,17 @@ fn bytes_of_a_task_are_counted_once() {
     assert!(all.contains(&used.read) && all.contains(&used.written), "{used:?}");
     c.down();
 }
+
+#[test]
+fn nobody_is_told_to_wait_for_the_output_of_a_task_that_will_not_run() {
+    let c = Cluster::start(1);
+    let steps = "[step.a]\nrun = 'false'\n[step.b]\nafter = 'a'\nrun = 'true'\n";
+    std::fs::write(c.nodes[0].work().join("job.toml"), steps).unwrap();
+    let id = job_id(&c.filch(["submit", "job.toml"]).run().ok());
+    c.nodes[0].over(&id, LONG);
+    for follow in [&[][..], &["--follow"]] {
+        let logs = c.filch(["logs", &id, "1"]).args(follow).run();
+        assert_ne!(logs.tells(&["waited for one that failed", "filch retry"]).code(), 0);
+    }
+    c.down();
+}
