@@ -483,22 +483,37 @@ fn commands_that_wait_leave_a_way_to_end_them() {
     let wrap = limited.map(Into::into).to_vec();
     let c = Cluster::of(&[NodeOptions { wrap, ..NodeOptions::default() }]);
     let node = &c.nodes[0];
-    let job = node.filch(["submit", "sleep", "600"]).start().id();
+    let long = node.filch(["run", "seq", "500000"]).run().ok().text();
+    let long = format!("/v1/blobs/{}", blake3::hash(long.as_bytes()));
+    let done = job_id(&node.filch(["submit", "-o", "x", "touch x"]).run().ok());
+    node.succeeded(&done, LONG);
+    let job = node.filch(["submit", "sleep {}; echo over", ":::", "0", "600"]).start().id();
     // Each of them is a source of its own, with a right to one of the 64 places.
     let waiting: Vec<_> = (0..70).map(|_| node.filch(["wait", &job]).start()).collect();
     until("all places are taken", LONG, || {
-        let (status, _) =
-            harness::http::open(&node.socket, "/v1/events").map_err(|e| e.to_string())?;
-        check(status.contains(" 503 "), status)
+        let following = waiting.iter().filter(|wait| wait.out() == "over\n").count();
+        check(following == 64, following)
     });
     assert!(node.filch(["ls"]).run().ok().text().contains(&job[..10]));
     assert!(node.filch(["doctor"]).run().text().contains(" runs\n"));
     // Those that have a place need a second one for long outputs, and at their end.
     let (blob, _) = harness::http::open(&node.socket, &format!("/v1/blobs/{job}")).unwrap();
     assert!(blob.contains(" 404 "), "{blob}");
-    let receipt = harness::http::post(&node.socket, &format!("/v1/jobs/{job}/receipt"), "{}");
-    assert!(!receipt.unwrap().contains("no connection left"));
+    let (file, _) = harness::http::open(&node.socket, &format!("{long}/file")).unwrap();
+    assert!(file.contains(" 200 "), "{file}");
+    for notice in ["receipt", "wanted"] {
+        let answer = harness::http::post(&node.socket, &format!("/v1/jobs/{job}/{notice}"), "{}");
+        assert!(!answer.unwrap().contains("no connection left"));
+    }
+    // Outputs that nobody reads, as behind `| less`, cannot take all of these.
+    let open = |_| harness::http::open(&node.socket, &long).unwrap();
+    let (statuses, unread): (Vec<_>, Vec<_>) = (0..40).map(open).unzip();
+    assert!(statuses[0].contains(" 200 ") && statuses[39].contains(" 503 "), "{statuses:?}");
+    let mut fetch = node.filch(["fetch", &done, "new"]).start();
+    fetch.until("it waits", |_, err| err.contains("waiting up to").then_some(()));
     node.filch(["cancel", &job[..10]]).run().ok();
+    drop(unread);
+    fetch.wait().ok();
     waiting.into_iter().for_each(|wait| drop(wait.wait().expect(3)));
     c.down();
 }

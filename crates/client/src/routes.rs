@@ -455,7 +455,8 @@ impl Client {
     }
     /// Writes a job's output files into an existing directory, given by its absolute path. Those
     /// that are only for later tasks of the job are written if `all` is true. Files that have changed
-    /// there since the job was submitted are replaced only if `force` is true.
+    /// there since the job was submitted are replaced only if `force` is true. To wait for nodes that are away, call it
+    /// in [`Client::persist`].
     pub async fn fetch(
         &self,
         job: JobId,
@@ -469,7 +470,7 @@ impl Client {
         let (dir, umask) = (dir.to_owned(), crate::umask());
         let body = Body::json(&FetchRequest { dir, umask, now, all, force })?;
         Ok(Lines::new(
-            self.send(Method::POST, &routes::of(routes::FETCH, job), body).await?.into_body(),
+            self.send_once(Method::POST, &routes::of(routes::FETCH, job), body).await?.into_body(),
         ))
     }
     /// Returns the events on the node from now on.

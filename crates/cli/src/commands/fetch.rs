@@ -95,7 +95,7 @@ pub(crate) async fn run(args: FetchArgs, cx: &mut Context) -> Result<u8, Error> 
         None => usual_dir(cx, job).await?,
     };
     let had_files = std::fs::read_dir(&dir).is_ok_and(|mut all| all.next().is_some());
-    let (client, dir) = (cx.client.impatient(), dir.as_ref());
+    let (client, dir) = (&cx.client, dir.as_ref());
     // What is written already stays when the request is repeated.
     let fetch = || async {
         written(cx, job, client.fetch(job, dir, args.now, args.all, args.force).await?).await

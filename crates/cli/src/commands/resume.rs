@@ -173,7 +173,8 @@ impl OutputArgs {
             return Ok(0);
         }
         let dir = delivery_dir(Some(Path::new(&d.dir)))?;
-        let lines = cx.client.fetch(job, dir.as_ref(), false, false, false).await?;
+        let fetch = || cx.client.fetch(job, dir.as_ref(), false, false, false);
+        let lines = cx.client.persist(fetch).await?;
         let last = written(cx, job, lines).await?;
         if last.failed > 0 {
             not_written(job, &last).iter().for_each(|line| cx.warn(line));

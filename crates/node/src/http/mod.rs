@@ -2,6 +2,7 @@
 
 pub mod attend;
 mod blobs;
+pub(crate) mod brief;
 mod divide;
 mod events;
 pub mod explain;
@@ -37,7 +38,7 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use axum::Router;
-use axum::extract::{DefaultBodyLimit, MatchedPath, Request, State};
+use axum::extract::{DefaultBodyLimit, Request, State};
 use axum::http::Method;
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
@@ -161,26 +162,6 @@ pub fn router(app: SharedApp) -> Router {
         .layer(DefaultBodyLimit::disable())
         .layer(axum::middleware::from_fn_with_state(app.clone(), count))
         .with_state(app)
-}
-
-/// Limits the [`router`] to requests that wait for no task. They are enough to see and to end what has taken all connections.
-pub fn brief(router: Router) -> Router {
-    router.layer(axum::middleware::from_fn(only_brief))
-}
-
-async fn only_brief(request: Request, next: Next) -> Response {
-    use routes::{BLOB, CANCEL, DOWN, JOB, JOBS, MEMBERS, NODE, NODES, PAUSE, RECEIPT, RESUME};
-    let is_brief = match request.extensions().get::<MatchedPath>().map(MatchedPath::as_str) {
-        Some(NODE | NODES | JOB | CANCEL | PAUSE | RESUME | DOWN) => true,
-        // Commands ask for these while their stream of results has a place, so all of them would wait for each other.
-        Some(BLOB | RECEIPT) => true,
-        Some(JOBS | MEMBERS) => request.method() == Method::GET,
-        _ => false,
-    };
-    match is_brief {
-        true => next.run(request).await,
-        false => serve::no_place("try again later; `filch ls` and `filch cancel` still work"),
-    }
 }
 
 /// Returns the router with the routes that the page may use. Everything else is refused.

@@ -28,7 +28,7 @@ use crate::http::problem::fail;
 /// its connection open between scrapes.
 const REQUEST: Duration = Duration::from_secs(70);
 /// Number of further connections, for one request each, when all others are taken.
-const SPARES: usize = 32;
+pub(super) const SPARES: usize = 32;
 
 /// Accepts connections, and tells where they come from.
 pub(crate) trait Port: Send + 'static {

@@ -294,6 +294,6 @@ fn serve(
     }
     let ending = app.ending.clone();
     let router = http::router(app);
-    let brief = Some(http::brief(router.clone()));
+    let brief = Some(http::brief::only(router.clone()));
     fatal::vital_task(serve::serve(listener, rlimits::places(4), router, brief, ending))
 }
