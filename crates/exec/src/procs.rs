@@ -90,12 +90,14 @@ pub(crate) fn own_memory_of_children() -> u64 {
     family(std::process::id()).iter().filter_map(kib).sum::<u64>() * 1024
 }
 
+/// `IOPRIO_WHO_PROCESS` of ioprio_set(2).
+pub(crate) const IO_OF_PROCESS: libc::c_int = 1;
+
 /// Gives the disk access of a process, and of those that it starts, the lowest of the usual priorities.
 pub(crate) fn lower_io(pid: Pid) {
-    const OF_PROCESS: libc::c_int = 1;
     const LOWEST: libc::c_int = 2 << 13 | 7;
     // SAFETY: the call takes three numbers.
-    unsafe { libc::syscall(libc::SYS_ioprio_set, OF_PROCESS, pid.as_raw_pid(), LOWEST) };
+    unsafe { libc::syscall(libc::SYS_ioprio_set, IO_OF_PROCESS, pid.as_raw_pid(), LOWEST) };
 }
 
 /// Returns a size from `/proc/PID/status`.

@@ -6,6 +6,8 @@ use std::io;
 use rustix::process::{Resource, Rlimit, getpriority_process, getrlimit};
 use rustix::thread::{CpuSet, sched_getaffinity};
 
+use crate::procs::IO_OF_PROCESS;
+
 const LIMITS: [Resource; 16] = [
     Resource::Cpu,
     Resource::Fsize,
@@ -29,6 +31,8 @@ const LIMITS: [Resource; 16] = [
 pub(super) struct Inherited {
     limits: [Rlimit; LIMITS.len()],
     nice: i32,
+    /// What `chrt` and `ionice` set.
+    scheduling: [libc::c_long; 2],
     processors: CpuSet,
 }
 
@@ -36,6 +40,13 @@ impl Inherited {
     /// Returns what a task would inherit now.
     pub(super) fn now() -> io::Result<Self> {
         let (nice, processors) = (getpriority_process(None)?, sched_getaffinity(None)?);
-        Ok(Self { limits: LIMITS.map(getrlimit), nice, processors })
+        // SAFETY: both calls take only numbers.
+        let scheduling = unsafe {
+            [
+                libc::syscall(libc::SYS_sched_getscheduler, 0),
+                libc::syscall(libc::SYS_ioprio_get, IO_OF_PROCESS, 0),
+            ]
+        };
+        Ok(Self { limits: LIMITS.map(getrlimit), nice, scheduling, processors })
     }
 }

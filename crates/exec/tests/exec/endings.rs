@@ -227,12 +227,14 @@ fn lost_spawner_costs_one_attempt(signal: &str) {
 
 fn a_task_leaves_nothing_to_the_next_one() {
     let mut w = World::new();
-    let state = "ulimit -f -n; ulimit -Hn; nice; taskset -p $$ | sed 's/.*mask//'; touch file";
+    let state = "ulimit -f -n; ulimit -Hn; nice; ionice; chrt -p $$ | cut -d: -f2; taskset -p $$ | sed 's/.*mask//'; touch file";
     let before = w.one(&shell(state).job());
     for change in [
         "prlimit --pid $PPID --nofile=4:4",
         "prlimit --pid $PPID --fsize=0",
         "renice -n 7 -p $PPID",
+        "ionice -c 3 -p $PPID",
+        "chrt --idle -p 0 $PPID",
         "taskset -p 1 $PPID",
         "chmod 0 .. ../..",
         "d=$(dirname $PWD); mv $d $d.old; touch $d",
