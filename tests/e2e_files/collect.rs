@@ -465,3 +465,48 @@ fn a_task_replaces_no_file_that_has_come_into_its_input_and_no_hidden_one_by_a_d
     );
     c.down();
 }
+
+#[test]
+fn a_file_stays_that_has_come_where_the_task_had_a_link_or_a_directory() {
+    let c = Cluster::start(1);
+    let line = "mkdir -p d/x other; touch d/a; ln -s a d/l; ln -s a d/m; echo mine | tee other/l other/m > other/x; go=$PWD/go
+        job=$(filch submit -q --collect -i d \"until test -e $go; do sleep 0.1; done; $CHANGE\")
+        mv d old; mv other d; touch go; filch wait $job; echo $?; cat d/l d/m d/x; rm -r d old go";
+    for change in ["rm d/l", "ln -sf x d/m", "rmdir d/x"] {
+        let done = c.nodes[0].shell(line).env("CHANGE", change).run();
+        assert_eq!(done.text(), "4\nmine\nmine\nmine\n", "{change}: {done:?}");
+    }
+    c.down();
+}
+
+/// Only the stored copy of a directory tells which contents its files had for the task.
+#[test]
+fn changes_of_another_job_stay_when_the_stored_input_directory_is_damaged() {
+    let slots = |n| NodeOptions { slots: Some(n), ..NodeOptions::default() };
+    let alone = (vec![slots(2)], "cannot be compared", "0\n1\n0\n");
+    let with_copy = (vec![slots(0), slots(2)], "has changed here", "0\n1\n0\n2\n");
+    for (nodes, said, files) in [alone, with_copy] {
+        let c = Cluster::of(&nodes);
+        let n = &c.nodes[0];
+        let submit = "mkdir d; head -c 3M /dev/urandom > d/big; echo 0 | tee d/log > d/other
+            filch submit -q --collect -i d/log \"until test -e $PWD/begun; do sleep 0.1; done; echo 1 >> d/log\"
+            filch submit -q --collect -i d \"touch $PWD/begun; until test -e $PWD/go; do sleep 0.1; done; cd d; echo 2 | tee -a log other\"";
+        let jobs = n.shell(submit).run().ok().text();
+        let (first, second) = jobs.trim().split_once('\n').unwrap();
+        n.filch(["wait", first]).run().ok();
+        super::damage(n);
+        n.shell(&format!("touch go; filch wait {second}")).run().expect(4).tells(&[said]);
+        assert_eq!(n.shell("cat d/log d/other").run().text(), files);
+        c.down();
+    }
+}
+
+#[test]
+fn a_large_input_stays_where_the_task_has_moved_its_directory() {
+    let c = Cluster::of(&[NodeOptions { slots: Some(1), ..NodeOptions::default() }]);
+    let line = "mkdir d archive; head -c 2M /dev/urandom > d/big
+        echo \"mv d $PWD/archive && ln -s $PWD/archive/d d\" > move.sh
+        filch run -i d/big sh move.sh; filch run true; ls archive/d";
+    transcript(&c.nodes[0], &[(line, "big\n")]);
+    c.down();
+}

@@ -40,7 +40,7 @@ pub struct Declared {
     /// Contents of those that are files.
     contents: HashMap<PathBuf, BlobRef>,
     /// Paths and archives of those that are directories.
-    archives: Vec<(PathBuf, BlobId)>,
+    archives: Vec<(PathBuf, BlobRef)>,
     /// Paths of the inputs that are write-protected, or directories.
     protected: Vec<PathBuf>,
     /// Files to which the command sends output, if all changes are outputs.
@@ -83,7 +83,7 @@ impl Declared {
                 for (file, path) in task.inputs().zip(&paths.inputs) {
                     let path = text::to_path(if path == "." { "" } else { path }).into_owned();
                     match file.path.ends_with('/') {
-                        true => all.archives.push((path, file.blob)),
+                        true => all.archives.push((path, file.content())),
                         false => drop(all.contents.insert(path, file.content())),
                     }
                 }
@@ -175,15 +175,16 @@ impl Declared {
     }
 
     /// Returns the paths of the inputs, with the archive of each directory, if all changes are outputs.
-    pub fn inputs(&self) -> impl Iterator<Item = (&Path, Option<BlobId>)> {
+    pub fn inputs(&self) -> impl Iterator<Item = (&Path, Option<BlobRef>)> {
         let directories = self.archives.iter().map(|(dir, archive)| (&**dir, Some(*archive)));
         self.contents.keys().map(|file| (&**file, None)).chain(directories)
     }
 
     /// Returns the archive of the input directory that this path leads into, and the path in it, if all changes are outputs.
-    pub fn archive<'p>(&self, path: &'p Path) -> Option<(BlobId, &'p Path)> {
-        let (dir, archive) = self.archives.iter().filter(|(dir, _)| path.starts_with(dir)).max()?;
-        Some((*archive, path.strip_prefix(dir).ok()?))
+    fn archive<'p>(&self, path: &'p Path) -> Option<(BlobId, &'p Path)> {
+        let around = self.archives.iter().filter(|(dir, _)| path.starts_with(dir));
+        let (dir, archive) = around.max_by_key(|(dir, _)| dir)?;
+        Some((archive.id, path.strip_prefix(dir).ok()?))
     }
 
     /// Returns whether the task got what is at this path from another path, as with `-i ../a` or `-i a=b`. What the submitter has at this

@@ -122,6 +122,8 @@ impl LargeInputs {
         if filch_disk::space(slot).is_some_and(|space| space.free >= FREE) {
             let moved = used
                 .iter()
+                // A task may have moved a directory away, and left a link to it.
+                .filter(|copy| copy.path.canonicalize().is_ok_and(|real| real == copy.path))
                 .enumerate()
                 .filter_map(|(n, copy)| copy.move_to(slot.join(format!("i{n}"))));
             self.spare.extend(moved);

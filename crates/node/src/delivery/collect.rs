@@ -54,18 +54,23 @@ pub fn named_data(manifest: &Manifest) -> Option<Left> {
     Some(Left { task: 0, by: manifest.owner, file })
 }
 
-/// Fetches the blobs of these files, as far as any node has them. A missing one is reported when
+/// Fetches the blobs of these files and some `inputs`, as far as any node has them. A missing one is reported when
 /// its file is written. Returns true if a later attempt may get more of them.
 pub async fn bring(
     fetcher: &Fetcher,
     manifest: &Manifest,
     files: &[Left],
+    inputs: &[BlobRef],
     from: &[NodeId],
 ) -> bool {
     // The values of the tasks are in the paths of their outputs.
     let values = item_lists(manifest).filter(|_| !files.is_empty());
-    let blobs: Vec<BlobRef> =
-        files.iter().filter_map(|left| left.file.content.blob()).chain(values).collect();
+    let blobs: Vec<BlobRef> = files
+        .iter()
+        .filter_map(|left| left.file.content.blob())
+        .chain(values)
+        .chain(inputs.iter().copied())
+        .collect();
     let Err(e) = fetcher.fetch(&blobs, from, &|_| ()).await else { return false };
     tracing::info!(%e, "output files cannot be fetched now");
     e.kind == crate::transfer::Kind::Full || !e.away.is_empty()

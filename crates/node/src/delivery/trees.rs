@@ -13,6 +13,7 @@ use filch_exec::tree::{self, Node};
 use filch_types::{Content, Mode, paths, text};
 
 use super::Destination;
+use super::sent::{Got, Unreadable};
 use super::target::{DeliverError, Target, unreadable};
 use super::write::{Outcome, TaskOutputs};
 
@@ -115,7 +116,7 @@ fn entry(
     node: Node<'_>,
 ) -> Made {
     let (task, path) = (from.left.task, &*text::from_path(place));
-    target.expect(task, from.declared, &from.makers.sent, place);
+    target.expect(task, from.declared, &from.makers.sent, place)?;
     let may = |content, there| from.makers.note(path, (from.manifest, task), content, there);
     match node {
         Node::Directory => target.directory(path, Mode::of(mode)).map(|()| None),
@@ -168,16 +169,18 @@ pub(super) fn remove(
 ) {
     let TaskOutputs { left, to, declared, makers, tools, .. } = from;
     let aliases = LazyCell::new(|| makers.sent.aliases(&tools.store, &to.dir, declared));
-    let kept_alias = |file: &Path| {
+    let kept_alias = |file: &PathBuf| -> Result<_, Unreadable> {
+        if !from.guards(file) || to.dir.join(file).symlink_metadata().is_err() {
+            return Ok(None);
+        }
+        let aliases = aliases.as_ref().map_err(|e| *e)?;
         let mut aliases = aliases.iter().filter_map(|of_input| of_input.get(file)).flatten();
-        aliases.find(|alias| !all.contains(*alias) && from.leads_to(alias, file))
+        Ok(aliases.find(|alias| !all.contains(*alias) && from.leads_to(alias, file)))
     };
     // Before any link on the way is gone.
-    let kept =
-        Vec::from_iter(all.iter().map(|place| from.guards(place).then(|| kept_alias(place))?));
+    let kept = Vec::from_iter(all.iter().map(kept_alias));
     for (place, alias) in all.iter().zip(kept).rev() {
         let path = &*text::from_path(place);
-        target.expect(left.task, declared, &makers.sent, place);
         let gone = if makers.has(path) || !declared.is_from_here(place) {
             Ok(())
         } else if out.problems.len() > from.problems_before {
@@ -190,10 +193,14 @@ pub(super) fn remove(
             let is_honest = from.manifest.spec.steps.len() > 1 || target.leads_here(path);
             let why = "it did not go along, so its removal is refused";
             if is_honest { Ok(()) } else { Err(from.refused(path, why)) }
-        } else if let Some(alias) = alias {
-            Err(only_real_one(place, alias))
         } else {
-            target.remove(path)
+            match alias {
+                Ok(None) => target
+                    .expect(left.task, declared, &makers.sent, place)
+                    .and_then(|()| target.remove(path)),
+                Ok(Some(alias)) => Err(only_real_one(place, alias)),
+                Err(e) => Err(e.at(place)),
+            }
         };
         out.note(&left.file, gone.map(|()| None));
     }
@@ -205,7 +212,7 @@ fn has_stayed_here(target: &Target, from: &TaskOutputs<'_>, place: &Path) -> boo
     let may_be_of_step =
         from.manifest.spec.steps.len() > 1 && from.declared.hidden_directory(place).is_none();
     !from.to.only_adds
-        && from.makers.sent.lacks(&from.tools.store, from.declared, place)
+        && matches!(from.makers.sent.got(&from.tools.store, from.declared, place), Ok(Got::Nothing))
         && from
             .to
             .dir

@@ -71,7 +71,9 @@ pub async fn write_somehow(
 ) -> Outcome {
     let mut all = Outcome::default();
     for last in [false, true] {
-        let may_pass = collect::bring(&tools.fetcher, manifest, &files, from).await;
+        let inputs = makers.sent.take_unreadable();
+        let inputs = if last { &inputs[..] } else { &[] };
+        let may_pass = collect::bring(&tools.fetcher, manifest, &files, inputs, from).await;
         let (to, makers) = (to.clone(), makers.clone());
         let (tools, manifest) = (tools.clone(), manifest.clone());
         let work = move || {
@@ -229,11 +231,11 @@ fn write_file(target: &mut Target, from: &TaskOutputs<'_>, out: &mut Outcome) {
     let file = &from.left.file;
     let path = text::to_path(&file.path);
     let task = from.left.task;
-    target.expect(task, from.declared, &from.makers.sent, &path);
     let may = |content, there| from.makers.note(&file.path, (from.manifest, task), content, there);
     let written = match from.declared.has(&path) {
         true => from
             .check_hidden(target, &file.path)
+            .and_then(|()| target.expect(task, from.declared, &from.makers.sent, &path))
             .and_then(|()| target.write(file, from.may_clash.then_some(&may))),
         false => Err(from.undeclared(&file.path)),
     };

@@ -7,9 +7,9 @@ use filch_types::{BlobRef, Mode};
 use rustix::fs::{AtFlags, FileType, Stat, statat};
 
 use super::file::TargetFile;
-use super::{Target, Written};
+use super::{DeliverError, Target, Written};
 use crate::clock::Clock;
-use crate::delivery::sent::SentFiles;
+use crate::delivery::sent::{Got, SentFiles};
 use crate::delivery::stamps::Stamp;
 use crate::delivery::{Destination, changed_ms, is_temporary};
 
@@ -31,44 +31,51 @@ pub(super) enum Expected {
 }
 
 impl Target {
-    /// Notes which task has left the path that is written next, and what the job has said of it.
+    /// Notes which task has left the path that is written next, and what the job has said of it. Fails if that cannot be
+    /// known now.
     pub(in crate::delivery) fn expect(
         &mut self,
         task: u32,
         declared: &Declared,
         sent: &SentFiles,
         path: &Path,
-    ) {
+    ) -> Result<(), DeliverError> {
         self.task = task;
-        // Most jobs only add files, and then no archive is read.
-        let there = || {
-            let stat = statat(&self.dir, path, AtFlags::SYMLINK_NOFOLLOW).ok()?;
-            Some(FileType::from_raw_mode(stat.st_mode))
-        };
-        let archived = || {
-            let (archive, inner) = declared.archive(path)?;
-            (there()? == FileType::RegularFile)
-                .then(|| sent.content(&self.store, archive, inner))?
-        };
-        let has_stayed = || {
-            there().is_some_and(|kind| kind != FileType::Directory)
-                && !declared.is_output(path)
-                && sent.lacks(&self.store, declared, path)
-        };
         self.expected = if self.read_ms == Destination::FORCE {
             Expected::Output
         } else if declared.is_addition(path, self.only_adds) {
             Expected::Addition
         } else if !self.only_adds && declared.was_sent(path) && !declared.is_from_elsewhere(path) {
-            match declared.content(path).or_else(archived) {
-                None if has_stayed() => Expected::Addition,
-                content => Expected::Sent(content),
-            }
+            self.in_input(declared, sent, path)?
         } else if !self.only_adds && declared.got_protected(path) {
             Expected::InPlace
         } else {
             Expected::Output
         };
+        Ok(())
+    }
+
+    /// Returns what is expected at the path of an input, or in one.
+    fn in_input(
+        &self,
+        declared: &Declared,
+        sent: &SentFiles,
+        path: &Path,
+    ) -> Result<Expected, DeliverError> {
+        let there = statat(&self.dir, path, AtFlags::SYMLINK_NOFOLLOW);
+        let kind = there.ok().map(|stat| FileType::from_raw_mode(stat.st_mode));
+        if matches!(kind, None | Some(FileType::Directory)) {
+            // Most jobs only add files, and then no archive is read.
+            return Ok(Expected::Sent(declared.content(path)));
+        }
+        Ok(match sent.got(&self.store, declared, path) {
+            Ok(Got::File(content)) => Expected::Sent(Some(content)),
+            Err(_) if self.has_written(&filch_types::text::from_path(path)) => Expected::Sent(None),
+            Err(e) => return Err(e.at(path)),
+            Ok(_) if declared.is_output(path) => Expected::Sent(None),
+            Ok(Got::Other) if kind != Some(FileType::RegularFile) => Expected::Sent(None),
+            Ok(Got::Other | Got::Nothing) => Expected::Addition,
+        })
     }
 
     /// Returns the task of this job that has written what is in this place.
