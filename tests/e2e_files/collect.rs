@@ -479,6 +479,17 @@ fn a_file_stays_that_has_come_where_the_task_had_a_link_or_a_directory() {
     c.down();
 }
 
+#[test]
+fn a_link_stays_that_another_job_has_changed() {
+    let c = Cluster::of(&[NodeOptions { slots: Some(2), ..NodeOptions::default() }]);
+    let both = r#"mkdir d; touch d/a d/b d/c; ln -s ./a d/l
+        set_to() { filch submit -q --collect -i d "until test -e $PWD/go-$1; do sleep 0.1; done; ln -sf $1 d/l"; }
+        first=$(set_to b); second=$(set_to c)
+        touch go-b; filch wait $first; echo $?; touch go-c; filch wait $second; echo $?; readlink d/l"#;
+    transcript(&c.nodes[0], &[(both, "0\n4\nb\n")]);
+    c.down();
+}
+
 /// Only the stored copy of a directory tells which contents its files had for the task.
 #[test]
 fn changes_of_another_job_stay_when_the_stored_input_directory_is_damaged() {

@@ -7,8 +7,8 @@ use filch_types::result::OutFile;
 use filch_types::{BlobRef, JobId, Manifest, NodeId};
 
 use crate::store::result_batches::ResultBatches;
-use crate::transfer::Fetcher;
 use crate::transfer::closure::item_lists;
+use crate::transfer::{Fetcher, Kind, TransferError};
 
 /// Maximum number of tasks whose results are read in one go.
 pub const SPAN: u32 = 16 * 1024;
@@ -55,14 +55,14 @@ pub fn named_data(manifest: &Manifest) -> Option<Left> {
 }
 
 /// Fetches the blobs of these files and some `inputs`, as far as any node has them. A missing one is reported when
-/// its file is written. Returns true if a later attempt may get more of them.
+/// its file is written. Returns the error if a later attempt may get more of them.
 pub async fn bring(
     fetcher: &Fetcher,
     manifest: &Manifest,
     files: &[Left],
     inputs: &[BlobRef],
     from: &[NodeId],
-) -> bool {
+) -> Option<TransferError> {
     // The values of the tasks are in the paths of their outputs.
     let values = item_lists(manifest).filter(|_| !files.is_empty());
     let blobs: Vec<BlobRef> = files
@@ -71,9 +71,9 @@ pub async fn bring(
         .chain(values)
         .chain(inputs.iter().copied())
         .collect();
-    let Err(e) = fetcher.fetch(&blobs, from, &|_| ()).await else { return false };
+    let e = fetcher.fetch(&blobs, from, &|_| ()).await.err()?;
     tracing::info!(%e, "output files cannot be fetched now");
-    e.kind == crate::transfer::Kind::Full || !e.away.is_empty()
+    (e.kind == Kind::Full || !e.away.is_empty()).then_some(e)
 }
 
 /// Cuts ranges into spans of at most `SPAN` tasks.

@@ -372,7 +372,7 @@ impl Deliveries {
             }
             Err(why) => Outcome { problems: vec![("results".into(), why)], ..Outcome::default() },
         };
-        if job.progress.lock().waits(written.may_pass) {
+        if job.progress.lock().waits(written.obstacle.is_some()) {
             return None;
         }
         job.progress.lock().kept.add(&written);

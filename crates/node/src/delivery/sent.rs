@@ -3,7 +3,7 @@
 use std::collections::HashMap;
 use std::collections::hash_map::Entry;
 use std::io;
-use std::path::{Path, PathBuf};
+use std::path::{Component, Path, PathBuf};
 use std::sync::Arc;
 
 use filch_blobs::BlobStore;
@@ -33,10 +33,20 @@ type Entries = HashMap<PathBuf, Got>;
 pub(super) enum Got {
     /// A file with this content.
     File(BlobRef),
+    /// A symbolic link, with a hash of its target.
+    Link(BlobId),
     /// Nothing, though the directory around it went along.
     Nothing,
-    /// A link or a directory; or the path is in no input.
+    /// A directory; or the path is in no input.
     Other,
+}
+
+impl Got {
+    /// Returns a link to this target, however its dots and slashes are written.
+    pub(super) fn link(to: &Path) -> Self {
+        let plain: PathBuf = to.components().filter(|part| *part != Component::CurDir).collect();
+        Self::Link(BlobId::of(plain.as_os_str().as_encoded_bytes()))
+    }
 }
 
 /// The archive of an input directory is missing on this node, or damaged.
@@ -46,7 +56,7 @@ pub(super) struct Unreadable;
 impl Unreadable {
     /// Returns the error for a file that stays as it is because of that.
     pub(super) fn at(self, path: &Path) -> DeliverError {
-        let why = "it cannot be compared with what the task got, as this node has lost that; `filch fetch --force` goes ahead";
+        let why = "it cannot be compared with what the task got, as this node has lost that; fetch the job into a new directory";
         DeliverError::new(&text::from_path(path), why)
     }
 }
@@ -164,6 +174,7 @@ fn list(store: &BlobStore, archive: BlobId) -> Option<Entries> {
     let read = tree::each(store.open_read(archive, 0).ok()?, &mut |path, _, node| {
         let content = match node {
             Node::File(bytes, _) => Got::File(copy(bytes, &mut io::sink())?),
+            Node::Link(to) => Got::link(&to),
             _ => Got::Other,
         };
         files.insert(path.to_owned(), content);

@@ -11,6 +11,7 @@ use super::collect::{self, Left};
 use super::target::{DeliverError, Target};
 use super::{Destination, Makers, trees};
 use crate::tools::Tools;
+use crate::transfer::TransferError;
 
 /// Result of writing files.
 #[derive(Default)]
@@ -26,8 +27,8 @@ pub struct Outcome {
     pub changed: u64,
     /// Number of those that were refused because they are hidden.
     pub hidden: u64,
-    /// True if some lack their blob for now: those that have it are away, or there is no room for it.
-    pub may_pass: bool,
+    /// Reason why some lack a blob for now: those that have it are away, or there is no room for it.
+    pub obstacle: Option<TransferError>,
 }
 
 impl Outcome {
@@ -73,7 +74,7 @@ pub async fn write_somehow(
     for last in [false, true] {
         let inputs = makers.sent.take_unreadable();
         let inputs = if last { &inputs[..] } else { &[] };
-        let may_pass = collect::bring(&tools.fetcher, manifest, &files, inputs, from).await;
+        let obstacle = collect::bring(&tools.fetcher, manifest, &files, inputs, from).await;
         let (to, makers) = (to.clone(), makers.clone());
         let (tools, manifest) = (tools.clone(), manifest.clone());
         let work = move || {
@@ -91,7 +92,7 @@ pub async fn write_somehow(
         all.bytes = all.bytes.saturating_add(written.bytes);
         // A second try changes nothing about files that somebody else has made, or that are refused.
         if last || written.missing() == written.clashes + written.hidden {
-            all.may_pass = may_pass && !written.problems.is_empty();
+            all.obstacle = obstacle.filter(|_| !written.problems.is_empty());
             all.problems = written.problems;
             (all.clashes, all.changed) = (written.clashes, written.changed);
             break;

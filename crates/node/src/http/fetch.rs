@@ -22,7 +22,6 @@ use super::{App, SharedApp, input, relay};
 use crate::delivery::collect::{self, Left};
 use crate::delivery::{Destination, Note, write_somehow};
 use crate::events::Happening;
-use crate::transfer::{Kind, TransferError};
 
 /// Time between two lines.
 const PACE: Duration = Duration::from_millis(100);
@@ -144,9 +143,6 @@ async fn write(
         let beat = Duration::from_millis(routes::HEARTBEAT_MS);
         let mut write = std::pin::pin!(async {
             let _in_use = app.tools.reads(&blobs).await;
-            let brought = app.fetcher.fetch(&blobs, &from, &|_| ()).await;
-            let may_pass = |e: &TransferError| !e.away.is_empty() || e.kind == Kind::Full;
-            missing = brought.err().filter(may_pass).or(missing.take());
             write_somehow(&app.tools, manifest, &to, &makers, files, &from).await
         });
         let written = loop {
@@ -156,13 +152,14 @@ async fn write(
             }
         };
         done.add(&written);
+        missing = written.obstacle.or(missing);
         if told.elapsed() >= PACE {
             told = Instant::now();
             lines.now(&FetchLine::Progress(done.view())).await?;
         }
     }
     app.deliveries.note_files();
-    if let Some(why) = missing.filter(|e| e.kind != Kind::Full || done.view().failed > 0) {
+    if let Some(why) = missing {
         // All others are written. The same request goes on here once those nodes are back.
         return Err(input::not_fetched(app, "output files", &why).await.into());
     }

@@ -1,10 +1,12 @@
 //! Decides whether a job may replace what is in the submitter's directory, and notes which job has written a file.
 
+use std::ffi::OsStr;
+use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
 
 use filch_exec::Declared;
 use filch_types::{BlobRef, Mode};
-use rustix::fs::{AtFlags, FileType, Stat, statat};
+use rustix::fs::{AtFlags, FileType, Stat, readlinkat, statat};
 
 use super::file::TargetFile;
 use super::{DeliverError, Target, Written};
@@ -28,6 +30,8 @@ pub(super) enum Expected {
     Addition,
     /// It went along from here, by itself or in a directory. With the content that the task got, if that is known.
     Sent(Option<BlobRef>),
+    /// It went along as a link or a directory, and something else is there now.
+    Replaced,
 }
 
 impl Target {
@@ -68,13 +72,19 @@ impl Target {
             // Most jobs only add files, and then no archive is read.
             return Ok(Expected::Sent(declared.content(path)));
         }
+        let link = || {
+            let to = readlinkat(&self.dir, path, Vec::new()).ok()?;
+            Some(Got::link(OsStr::from_bytes(to.as_bytes()).as_ref()))
+        };
         Ok(match sent.got(&self.store, declared, path) {
             Ok(Got::File(content)) => Expected::Sent(Some(content)),
             Err(_) if self.has_written(&filch_types::text::from_path(path)) => Expected::Sent(None),
             Err(e) => return Err(e.at(path)),
             Ok(_) if declared.is_output(path) => Expected::Sent(None),
             Ok(Got::Other) if kind != Some(FileType::RegularFile) => Expected::Sent(None),
-            Ok(Got::Other | Got::Nothing) => Expected::Addition,
+            Ok(got @ Got::Link(_)) if link() == Some(got) => Expected::Sent(None),
+            Ok(Got::Other | Got::Link(_)) => Expected::Replaced,
+            Ok(Got::Nothing) => Expected::Addition,
         })
     }
 
@@ -229,6 +239,7 @@ impl Target {
             Expected::Sent(Some(got)) if is_file && !is_own => {
                 is_later && written.is_some() || !place.holds(&got.into())
             }
+            Expected::Replaced if !is_own => true,
             _ => is_later || self.is_foreign(stat),
         }
     }
