@@ -65,6 +65,25 @@ FILES = {
             def __call__(self): pass
         LAZY, KINDS = Lazy(), []
     """,
+    "tariffs.py": """
+        import types
+        RATES, LOADED, SITE = {"eu": 1}, {}, types.SimpleNamespace(db={"host": "dev"})
+        DB = SITE.db
+        def price(n): return n * RATES["eu"]
+        def move(): DB["host"] = "far"; return SITE
+        def load(into=LOADED): into["eu"] = 7
+    """,
+    "billing.py": """
+        import tariffs
+        def host(name=tariffs.SITE.db["host"]): return name
+    """,
+    "quotes.py": """
+        import wrapt
+        from tariffs import RATES
+        COLUMNS, PROXY = ["eu"], wrapt.ObjectProxy({})
+        def rate(): return RATES["eu"]
+    """,
+    "offers.py": "from quotes import PROXY, rate",
     "crates.py": """
         import depot
         depot.KINDS.append("box")
@@ -1150,6 +1169,67 @@ class Same(unittest.TestCase):
         """
         self.assertRegex(self.run_program(text % 9, "filch"), "the import of keeps finds another value of plans.rate on workers")
         self.assertEqual(self.run_program(text % 1, "filch"), "1\n")
+
+    def test_a_program_hears_of_an_import_that_finds_another_entry(self):
+        text = """
+            import tariffs
+            sys.stderr, tariffs.SITE.db[%r] = sys.stdout, "prod"
+            import billing
+            print(call(billing.host))
+        """
+        self.assertIn("the import of billing finds another value of tariffs.SITE.db.host", self.run_program(text % "host", "filch"))
+        self.assertEqual(self.run_program(text % "user", "filch"), "dev\n")
+
+    def test_a_program_hears_of_an_import_that_changes_what_it_has_sent(self):
+        text = """
+            import crates, depot
+            sys.stderr = sys.stdout
+            def early(): import crates
+            with Pool(initializer=%s) as pool: print(pool.submit(lambda _: depot.KINDS, crates.Box()).result())
+        """
+        self.assertIn("workers import crates after they have got depot.KINDS", self.run_program(text % None, "filch"))
+        self.assertEqual(self.run_program(text % "early", "filch"), "['box']\n")
+
+    def test_what_is_imported_by_name_is_that_of_a_module_which_comes_later(self):
+        text = """
+            from tariffs import LOADED, RATES, SITE, load, move, price
+            def set_rate(rate): RATES["eu"] = rate
+            def look(): len(RATES), len(LOADED)
+            def swept(rate): return set_rate(rate) or load() or (price(10), LOADED)
+            def late(rate):
+                set_rate(rate)
+                import tariffs
+                return tariffs.price(10)
+            with Pool(initializer=set_rate, initargs=(5,)) as pool: print(*pool.map(price, [1, 2]))
+            with Pool(initializer=look) as pool: print(*pool.map(swept, [2, 3]))
+            print(call(late, 4))
+            with Pool(initializer=lambda: setattr(SITE, "debug", True)) as pool: print(pool.submit(move).result())
+        """
+        self.compare("imported by name", text)
+
+    def test_a_module_that_comes_later_adds_nothing_twice_and_takes_nothing_away(self):
+        text = """
+            from depot import KINDS
+            from tariffs import RATES, price
+            from crates import Box
+            def keep(): global kept; kept = [KINDS, RATES]
+            def change():
+                RATES["us"] = 3
+                KINDS.append("bag")
+                return kept, price(1), Box().kinds()
+            with Pool(initializer=keep) as pool: print(pool.submit(change).result())
+        """
+        self.compare("kept by an initializer", text)
+
+    def test_no_note_for_an_entry_that_an_import_does_not_read(self):
+        text = """
+            import tariffs
+            sys.stderr, tariffs.RATES["eu"] = sys.stdout, 5
+            import offers
+            tariffs.RATES["us"] = 2
+            print(call(offers.rate))
+        """
+        self.prints(text, "5\n")
 
     def test_functions_start_processes_as_the_program_does(self):
         text = """

@@ -2,14 +2,17 @@
 
 In the program such an import is past, and what the program or an initializer has set since counts. So here it does not undo settings, the
 environment, the umask, the working directory or a seed; nor does it fail because the program has become strict since. If it finds other values in the modules that
-it reads, the program is told.
+it reads, or changes what the program has sent, the program is told.
 """
 
 import contextlib
+import gc
+import itertools
 import os
 import re
 import sys
 import time
+import types
 import zipimport
 from importlib.machinery import SourceFileLoader
 
@@ -17,6 +20,8 @@ import filch_main
 
 #: Methods that read and set the state of the modules that have a generator.
 STATES = {"random": ("getstate", "setstate"), "numpy.random": ("get_state", "set_state"), "torch": ("get_rng_state", "set_rng_state")}
+#: Longest pickle, in bytes, of a variable of the program whose change by an import is told.
+WATCHED = 1 << 16
 #: The modules that the program has imported, each with what `_imports.past` says of it.
 past: dict = {}
 #: Those of them that were imported here.
@@ -43,6 +48,7 @@ def again(execute):
         mine = around = around or Surroundings()
         mine.may_seed |= may_seed
         mine.roots.update(roots)
+        sent = outlines(key for key, (_, packed, _) in list(filch_main.replaced.items()) if is_outermost and len(packed or b"") <= WATCHED)
         try:
             execute(loader, module)
         finally:
@@ -51,15 +57,92 @@ def again(execute):
                 mine.put_back()
         done.add(name)
         compare(name, read)
+        tell_of_changes(name, sent)
+        unite(name, vars(module))
 
     # Python leaves the steps of an import out of tracebacks by the name of their file.
     exec_module.__code__ = exec_module.__code__.replace(co_filename="<frozen importlib._bootstrap_external>")
     return exec_module
 
 
+def unite(place: str, home: dict) -> None:
+    """Gives functions the objects of a module that has come in place of their copies in `filch_main.early`, with what they have changed in these.
+    A copy stays if the import has made another value, or if more than variables have it. What the program has changed comes by `filch_main.replace`."""
+    for name in [name for (module, name), (version, *_) in list(filch_main.early.items()) if module == place and not version and name in home]:
+        _, copy, at_arrival = filch_main.early.pop((place, name))
+        if copy is home[name]:
+            continue
+        tables = [one for one in gc.get_referrers(copy) if type(one) is dict and one.get(name) is copy]
+        given = [key for key, (one, _) in filch_main.given.items() if one is copy]
+        alone = object()  # What `getrefcount` itself adds depends on the version of Python.
+        is_free = sys.getrefcount(copy) - sys.getrefcount(alone) == len(tables) + len(given)
+        is_changed = filch_main.digest(copy) != at_arrival
+        if is_free and (are_equal(copy, home[name]) or is_changed and assign(home[name], copy)):
+            filch_main.named.add((place, name))
+            filch_main.given.update({key: (home[name], filch_main.given[key][1]) for key in given})
+            for table in tables:
+                table[name] = home[name]
+        elif is_changed:
+            text = "a function has changed a copy of %s before its worker imported %s: write %s.%s in functions"
+            sys.modules["filch_worker"].notes.append(text % (name, place, place, name))
+
+
+def assign(own, copy) -> bool:
+    """Gives a list, set, dictionary or namespace the content of its copy, and returns false for other values. Equal entries stay: other objects
+    may have them."""
+    kind = type(own)
+    if kind is not type(copy):
+        return False
+    if kind.__name__.endswith("Namespace"):
+        return assign(vars(own), vars(copy))
+    if kind is list:
+        own[:] = [old if are_equal(old, new) else new for old, new in zip(own, copy)] + copy[len(own) :]
+    elif kind is set:
+        own ^= own ^ copy
+    elif kind is dict:
+        for key in own.keys() - copy.keys():
+            del own[key]
+        own.update({key: new for key, new in copy.items() if key not in own or not are_equal(own[key], new)})
+    return kind in (list, set, dict)
+
+
+def are_equal(one, other) -> bool:
+    """Whether two values are known to be equal. Their pickles may differ all the same, as those of sets do."""
+    if type(one) in (str, int, float):  # A list may have millions.
+        return type(one) is type(other) and one == other
+    with contextlib.suppress(Exception):  # Such as arrays in them.
+        if type(one) in (dict, list, set) or type(one).__name__.endswith("Namespace"):
+            if one == other:
+                return True
+    with contextlib.suppress(Exception):
+        return vars(filch_main.Frozen(one)) == vars(filch_main.Frozen(other))
+    return False
+
+
+def outlines(variables) -> dict:
+    """Returns what tells whether variables of modules change, by module and name: their first plain values, and the functions among their entries."""
+    found = {}
+    for place, name in variables:
+        with contextlib.suppress(Exception):
+            value = vars(sys.modules[place])[name]
+            parts = dict(itertools.islice(dict.items(filch_main.entries(value)), filch_main.PARTS))
+            found[place, name] = filch_main.outline(parts or value, 50, None, ""), [part.__code__ for part in parts.values() if type(part) is types.FunctionType]
+    return found
+
+
+def tell_of_changes(module: str, before: dict) -> None:
+    """Says which variables an import has changed that the program has sent. `before`: their `outlines`."""
+    changed = [".".join(key) for key, now in outlines(before).items() if now != before[key]]
+    if changed:
+        sys.modules["filch_worker"].notes.append(
+            "workers import %s after they have got %s from this program, and that import changes it once more. "
+            "Import it in an initializer" % (module, ", ".join(changed[:10]))
+        )
+
+
 def compare(module: str, read: dict) -> None:
     """Says which variables of other modules an import has found with other values than in the program. `read`: their fingerprints there."""
-    others = [f"{place}.{name}" for (place, name), then in read.items() if filch_main.differs(sys.modules.get(place), name, then)]
+    others = [".".join(way) for way, then in read.items() if filch_main.differs(sys.modules.get(way[0]), way[1], then, way[2:])]
     if others:
         sys.modules["filch_worker"].notes.append(
             "the import of %s finds another value of %s on workers than it did in this program, so default arguments and classes may differ there. "

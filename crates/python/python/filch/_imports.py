@@ -5,6 +5,7 @@ from __future__ import annotations
 
 import ast
 import contextlib
+import dis
 import functools
 import itertools
 import os
@@ -22,7 +23,7 @@ from typing import Any, NamedTuple
 
 from ._inside import Inside, digest, has_identity, module_of
 from ._install import plain
-from ._main import LAZY_IMPORT, fingerprint, is_of_wrapt, is_random, root_of
+from ._main import LAZY_IMPORT, entries, fingerprint, is_of_wrapt, is_random, root_of
 
 #: Values up to this size are compared part by part, larger ones as a whole.
 MOST = 1 << 20
@@ -70,7 +71,7 @@ _texts: dict[str, bytes] = {}
 #: The names behind `global` in these texts, by the files of their modules.
 _global: dict[str, list[str]] = {}
 #: What `past` says of them.
-_past: dict[str, tuple[bool, list[str], dict[tuple[str, str], bytes]]] = {}
+_past: dict[str, tuple[bool, list[str], dict[tuple[str, ...], bytes]]] = {}
 #: What `fingerprint_of` has found, by module and name.
 _fingerprints: dict[tuple[str, str], tuple[Variable, bytes | None]] = {}
 #: Those that workers import, because a pickle has named them. Tasks and closures of the others travel without their module.
@@ -170,32 +171,56 @@ def own() -> list[types.ModuleType]:
     return [module for module in found if issubclass(type(module), types.ModuleType)]  # type: ignore[misc]
 
 
-def past() -> dict[str, tuple[bool, list[str], dict[tuple[str, str], bytes]]]:
+def past() -> dict[str, tuple[bool, list[str], dict[tuple[str, ...], bytes]]]:
     """Returns for each of them: whether its import names a function with `seed` in its name; the paths of its `root_of`; and the fingerprints of the
-    numbers, texts and paths of others that it names, as they were at its end."""
+    numbers, texts and paths of others that it names, also inside of their variables, as they were at its end."""
     return dict(_past)
 
 
-def _names_at_import(code: types.CodeType) -> set[str]:
-    """Returns the names in the code of a module and of its classes, but not of its functions."""
+def _run_at_import(code: types.CodeType) -> list[types.CodeType]:
+    """Returns the code of a module and of its classes, but not of its functions."""
     classes = [one for one in code.co_consts if isinstance(one, types.CodeType) and not one.co_flags & _FUNCTION]
-    return set(code.co_names).union(*map(_names_at_import, classes))
+    return [code, *itertools.chain.from_iterable(map(_run_at_import, classes))]
+
+
+def _is_plain(value: Any) -> bool:
+    """Whether a value is a number, a text or a path."""
+    return type(value) in (type(None), bool, int, float, str) or type(value).__module__ in ("pathlib", "pathlib._local")
+
+
+def _loads(codes: list[types.CodeType]) -> list[str]:
+    """Returns the names and texts that code reads, in their order. Anything else that it reads or sets is an empty one."""
+    steps = [step for code in codes for step in dis.get_instructions(code) if step.opname.startswith(("LOAD_", "STORE_"))]
+    words = [step.argval if step.opname.startswith("LOAD_") and type(step.argval) is str else "" for step in steps]
+    return [word for word in words if word != "get"]
+
+
+def _plain_parts(name: str, value: Any, loads: list[str]) -> Iterator[tuple[str, ...]]:
+    """Yields the keys by which code reads a plain part of a variable, as in `SETTINGS["db"].host`."""
+    for start in [at + 1 for at, word in enumerate(loads) if word == name]:
+        part, way = value, loads[start : start + 3]
+        for depth, key in enumerate(way, 1):
+            if _is_plain(part := dict.get(entries(part), key, ())):
+                yield tuple(way[:depth])
 
 
 def _note_past(module: types.ModuleType, is_new: bool) -> None:
     """Notes what `past` says of a module. Of one that is not new, nobody knows what it has found."""
-    names: set[str] = set()
+    codes: list[types.CodeType] = []
     with contextlib.suppress(Exception):  # Its loader may be any.
-        names = _names_at_import(vars(module)["__spec__"].loader.get_code(module.__name__))
+        codes = _run_at_import(vars(module)["__spec__"].loader.get_code(module.__name__))
+    names = {name for code in codes for name in code.co_names}
+    loads = functools.cache(lambda: _loads(codes))
     variables, found = vars(module), {}
     modules, words = {id(one) for one in variables.values()}, {name.rpartition(".")[2] for name in names}
     for other in [one for one in own() if one is not module] * is_new:
         is_named = id(other) in modules or other.__name__.rpartition(".")[2] in words
         for name in sorted(names & vars(other).keys()):
             value = vars(other).get(name)
-            is_plain = type(value) in (type(None), bool, int, float, str) or type(value).__module__ in ("pathlib", "pathlib._local")
-            if is_plain and not is_special(name) and (is_named or name in variables and variables[name] is value):
-                found[other.__name__, name] = fingerprint(other, name)
+            if not is_special(name) and (is_named or name in variables and variables[name] is value):
+                ways = [()] if _is_plain(value) else _plain_parts(name, value, loads()) if dict.__len__(entries(value)) else []
+                for way in ways:
+                    found[(other.__name__, name, *way)] = fingerprint(other, name, way)
     root = root_of(module)
     _past[module.__name__] = any("seed" in name for name in names), [root, os.path.realpath(root)], {key: one for key, one in found.items() if one}
 

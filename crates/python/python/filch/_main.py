@@ -195,6 +195,8 @@ replaced: dict = {}
 brought: dict = {}
 #: Those that functions have named, changed or not.
 named: set = set()
+#: Those that came, as imported by name, before their module: the version, the object that all functions get, and its first `digest`.
+early: dict = {}
 #: The number that came last for an unchanged one, and the generators of random numbers in it.
 searched: dict = {}
 
@@ -251,9 +253,9 @@ def as_imported(place: str, name: str, about: "bytes | int | None") -> bool:
     return True
 
 
-def differs(module: "types.ModuleType | None", name: str, there: bytes) -> bool:
+def differs(module: "types.ModuleType | None", name: str, there: bytes, keys: tuple = ()) -> bool:
     """Whether a variable is known to have another `fingerprint` here."""
-    here = module is not None and fingerprint(module, name)
+    here = module is not None and fingerprint(module, name, keys)
     return bool(here) and here[:2] != there[:2] and here[2:] != there[2:]
 
 
@@ -295,16 +297,28 @@ def root_of(module: types.ModuleType) -> str:
     return root
 
 
-def fingerprint(module: types.ModuleType, name: str) -> "bytes | None":
+def entries(value) -> dict:
+    """Returns a dictionary as it is, and the attributes of another object. It wakes no lazy object."""
+    if issubclass(type(value), dict):
+        return value
+    if type(value) is types.SimpleNamespace:
+        return vars(value)
+    slot = next((vars(base)["__dict__"] for base in type(value).__mro__ if "__dict__" in vars(base)), None)
+    is_plain = type(slot) is types.GetSetDescriptorType and slot.__doc__ == vars(Started)["__dict__"].__doc__  # A compiled proxy has one of its own.
+    return slot.__get__(value) if is_plain and not callable(value) else {}
+
+
+def fingerprint(module: types.ModuleType, name: str, keys: tuple = ()) -> "bytes | None":
     """Returns two hashes of data that are the same in each process: as they are, and without the place of the user's modules. Of large data only the
-    size and the beginning count. `None` for other values. They are too short to give a secret away."""
+    size and the beginning count. `None` for other values. They are too short to give a secret away. `keys` lead to one of its `entries`."""
     import hashlib
 
     root = root_of(module)
     # What is too large is looked at without its objects, and then only in part.
     for sample, has_objects in (PARTS, True), (PARTS, False), (8, True), (8, False):
         try:
-            found = outline(vars(module)[name], sample, module.__name__.partition(".")[0] if has_objects else None, root)
+            value = functools.reduce(lambda outer, key: dict.get(entries(outer), key), keys, vars(module)[name])
+            found = outline(value, sample, module.__name__.partition(".")[0] if has_objects else None, root)
             both = found, found.replace(os.path.realpath(root), "").replace(root, "")
             if found != "?" or has_objects:
                 return None if found == "?" or " at 0x" in found else b"".join(hashlib.blake2b(one.encode(), digest_size=2).digest() for one in both)
@@ -391,6 +405,8 @@ def replace(place: str, name: str, version: int, value, packed=None) -> None:
     known, _, first = replaced.pop(key, None) or (0, None, getattr(module, name, None))
     if version:
         replaced[key] = version, packed, first
+        if early.get(key, [None])[0] == version:
+            value = early.pop(key)[1]
     if known != version:
         setattr(module, name, value if version else first)
         if is_used:
@@ -402,7 +418,11 @@ def attribute(place: str, name: str, version: int, value):
     changed it."""
     module = sys.modules.get(place)
     if module is None:
-        return value
+        if place not in getattr(sys.modules.get("filch_again"), "past", ()):  # Only the user's modules have versions.
+            return value
+        if early.get((place, name), [None])[0] != version:
+            early[place, name] = version, value, None if version else digest(value)
+        return early[place, name][1]
     replace(place, name, version, value)
     return getattr(module, name, value)
 
