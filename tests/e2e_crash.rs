@@ -164,7 +164,7 @@ fn a_task_that_kills_its_node_at_once_fails_after_four_nodes() {
 fn a_node_goes_on_when_its_task_sends_sigterm_to_it() {
     let c = Cluster::start(1);
     let node = c.nodes[0].pid().as_raw_nonzero();
-    for signal in ["TERM", "INT", "HUP"] {
+    for signal in ["TERM", "INT", "HUP", "USR1", "USR2", "ALRM"] {
         let line = format!("kill -{signal} {node} $PPID; echo sent");
         assert_eq!(c.filch(["run", "--", "sh", "-c", &line]).run().ok().text(), "sent\n");
     }

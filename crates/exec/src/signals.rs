@@ -13,9 +13,15 @@ use std::time::Duration;
 
 use rustix::fs::{Mode, OFlags};
 
-/// The signals, with their names.
-const ENDS: [(c_int, &str); 3] =
-    [(libc::SIGTERM, "SIGTERM"), (libc::SIGINT, "SIGINT"), (libc::SIGHUP, "SIGHUP")];
+/// The signals, with their names. Programs use the last three to talk to each other, and batch systems to warn of a time limit.
+const ENDS: [(c_int, &str); 6] = [
+    (libc::SIGTERM, "SIGTERM"),
+    (libc::SIGINT, "SIGINT"),
+    (libc::SIGHUP, "SIGHUP"),
+    (libc::SIGUSR1, "SIGUSR1"),
+    (libc::SIGUSR2, "SIGUSR2"),
+    (libc::SIGALRM, "SIGALRM"),
+];
 /// Limit on the processes between a sender and this process.
 const DEPTH: usize = 256;
 /// Time for which a spawner reaps nothing after a signal of its task, so that the node still finds the sender.
@@ -33,15 +39,15 @@ pub struct EndSignal {
 }
 
 impl EndSignal {
-    /// Catches SIGTERM, SIGINT, and SIGHUP unless that is ignored, as under `nohup`. Returns a socket that does not block and gets a byte
-    /// for each signal, which [`EndSignal::from_byte`] reads.
+    /// Catches SIGTERM and SIGINT; and SIGHUP, SIGUSR1, SIGUSR2 and SIGALRM unless they are ignored, as under `nohup`. Returns a socket that
+    /// does not block and gets a byte for each signal, which [`EndSignal::from_byte`] reads.
     pub fn catch() -> io::Result<UnixStream> {
         let (reader, writer) = UnixStream::pair()?;
         reader.set_nonblocking(true)?;
         writer.set_nonblocking(true)?;
         let writer = Arc::new(writer);
         for ((signal, _), n) in ENDS.into_iter().zip(0u8..) {
-            if signal == libc::SIGHUP && is_ignored(signal) {
+            if ![libc::SIGTERM, libc::SIGINT].contains(&signal) && is_ignored(signal) {
                 continue;
             }
             let writer = writer.clone();

@@ -64,7 +64,7 @@ impl std::fmt::Display for Ready {
     }
 }
 
-/// Runs a node until it is told to shut down by SIGTERM, SIGINT, SIGHUP or `POST /v1/down`. A
+/// Runs a node until it is told to shut down by an [`EndSignal`] or `POST /v1/down`. A
 /// second request ends running tasks at once. Blocks. Calls `ready` once, when clients can connect.
 /// The process is to end when it returns.
 pub fn up(config: Config, ready: impl FnOnce(&Ready)) -> Result<(), UpError> {
@@ -104,7 +104,7 @@ async fn keep_a_thread() {
     }
 }
 
-/// Shuts the node down at SIGTERM, SIGINT, and SIGHUP, which comes when the terminal closes, unless one of its tasks has sent the signal.
+/// Shuts the node down at each [`EndSignal`] that none of its tasks has sent. SIGHUP comes when the terminal closes.
 fn signals(down: Down) -> std::io::Result<()> {
     let mut caught = tokio::net::UnixStream::from_std(EndSignal::catch()?)?;
     let mut warned: Option<Instant> = None;
