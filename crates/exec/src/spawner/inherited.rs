@@ -34,6 +34,8 @@ pub(super) struct Inherited {
     /// What `chrt` and `ionice` set.
     scheduling: [libc::c_long; 2],
     processors: CpuSet,
+    /// What `choom` sets.
+    oom_score: Option<Vec<u8>>,
 }
 
 impl Inherited {
@@ -47,6 +49,7 @@ impl Inherited {
                 libc::syscall(libc::SYS_ioprio_get, IO_OF_PROCESS, 0),
             ]
         };
-        Ok(Self { limits: LIMITS.map(getrlimit), nice, scheduling, processors })
+        let oom_score = std::fs::read("/proc/self/oom_score_adj").ok();
+        Ok(Self { limits: LIMITS.map(getrlimit), nice, scheduling, processors, oom_score })
     }
 }

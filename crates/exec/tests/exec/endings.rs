@@ -227,7 +227,7 @@ fn lost_spawner_costs_one_attempt(signal: &str) {
 
 fn a_task_leaves_nothing_to_the_next_one() {
     let mut w = World::new();
-    let state = "ulimit -f -n; ulimit -Hn; nice; ionice; chrt -p $$ | cut -d: -f2; taskset -p $$ | sed 's/.*mask//'; touch file";
+    let state = "ulimit -f -n; ulimit -Hn; nice; ionice; cat /proc/$PPID/oom_score_adj; chrt -p $$ | cut -d: -f2; taskset -p $$ | sed 's/.*mask//'; touch file";
     let before = w.one(&shell(state).job());
     for change in [
         "prlimit --pid $PPID --nofile=4:4",
@@ -236,6 +236,7 @@ fn a_task_leaves_nothing_to_the_next_one() {
         "ionice -c 3 -p $PPID",
         "chrt --idle -p 0 $PPID",
         "taskset -p 1 $PPID",
+        "echo 1000 > /proc/$PPID/oom_score_adj",
         "chmod 0 .. ../..",
         "d=$(dirname $PWD); mv $d $d.old; touch $d",
     ] {
