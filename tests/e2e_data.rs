@@ -250,6 +250,20 @@ fn a_put_does_not_rely_on_a_copy_that_it_cannot_check() {
 }
 
 #[test]
+fn a_put_waits_for_its_own_node_but_not_for_the_keeper_of_the_version_before() {
+    let mut c = one_keeper();
+    c.nodes[1].shell("filch run --data x true && echo 2 > x").run().ok();
+    c.nodes[0].kill();
+    c.nodes[1].kill();
+    let put = c.nodes[1].filch(["data", "put", "x", "--copies", "1"]);
+    let mut put = put.env("FILCH_RECONNECT", "1h").start();
+    put.until("it waits", |_, err| err.contains("waiting up to").then_some(()));
+    c.nodes[1].restart();
+    put.wait().ok();
+    transcript(&c.nodes[1], &[("rm x; filch data get x >/dev/null; cat x", "2\n")]);
+}
+
+#[test]
 fn commands_wait_for_those_that_may_keep_the_data() {
     let mut c = one_keeper();
     c.nodes[0].kill();

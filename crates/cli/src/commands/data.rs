@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use clap::{Args, Subcommand};
 use filch_api::{IngestedFile, JobSummary, NodeRef, SubmitRequest};
-use filch_client::{ClientError, Version, Versions};
+use filch_client::{Client, ClientError, Version, Versions};
 use filch_types::manifest::{DATA_DIR, InFile, JobSpec, NamedData, Program, Step};
 use filch_types::{BlobId, JobId, NodeId, limits};
 use tokio::signal::unix::{SignalKind, signal};
@@ -45,7 +45,7 @@ pub(crate) struct DataArgs {
 impl DataArgs {
     /// Returns true if the command waits for nodes that are away.
     pub(crate) fn waits(&self) -> bool {
-        matches!(self.what, What::Get { .. } | What::Rm { .. })
+        matches!(self.what, What::Put { .. } | What::Get { .. } | What::Rm { .. })
     }
 }
 
@@ -101,7 +101,7 @@ pub(crate) async fn run(args: DataArgs, cx: &mut Context) -> Result<u8, Error> {
         What::Log { name } => print(&named(cx, &name, "").await?.all, cx)?,
         What::Get { name, dir, force } => {
             let (_, job) = one(cx, &name).await?;
-            content(cx, &job).await?;
+            content(&cx.client, &job).await?;
             let args = FetchArgs::data(job.job, dir, force);
             return fetch::run(args, cx).await;
         }
@@ -208,7 +208,7 @@ pub(super) async fn inputs(
     let mut out: Vec<(InFile, Vec<NodeId>)> = Vec::new();
     for name in names {
         let (_, job) = one(cx, name).await?;
-        let (file, nodes) = content(cx, &job).await?;
+        let (file, nodes) = content(&cx.client, &job).await?;
         let file = InFile { path: format!("{DATA_DIR}{}", file.path), moved: true, ..file };
         let place = |file: &InFile| file.path.trim_end_matches('/').to_owned();
         if out.iter().any(|(other, _)| place(other) == place(&file) && *other != file) {
@@ -223,8 +223,8 @@ pub(super) async fn inputs(
 }
 
 /// Returns the file of a version, and the nodes that have it.
-async fn content(cx: &Context, job: &JobSummary) -> Result<(InFile, Vec<NodeId>), Error> {
-    let found = cx.client.file_of(job).await?;
+async fn content(client: &Client, job: &JobSummary) -> Result<(InFile, Vec<NodeId>), Error> {
+    let found = client.file_of(job).await?;
     found.filter(|(_, nodes)| !nodes.is_empty()).ok_or_else(|| {
         Error::failed(
             format!("no node that answers has `{}`", job.name),
@@ -262,7 +262,8 @@ async fn put(
     let mut file = read(cx, format!("{path}{end}")).await?;
     let (newest, only) = (before.all.first(), before.named("").len() == 1);
     let known = match newest {
-        Some((_, job)) => content(cx, job).await.ok(),
+        // The new version does not need the old one, so nobody waits for its keepers.
+        Some((_, job)) => content(&cx.client.impatient(), job).await.ok(),
         None => None,
     };
     let is_same =
