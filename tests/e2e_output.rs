@@ -231,13 +231,17 @@ fn bytes_of_a_task_are_counted_once() {
 #[test]
 fn nobody_is_told_to_wait_for_the_output_of_a_task_that_will_not_run() {
     let c = Cluster::start(1);
-    let steps = "[step.a]\nrun = 'false'\n[step.b]\nafter = 'a'\nrun = 'true'\n";
+    let steps = "[step.a]\nrun = 'false'\n[step.b]\nafter = 'a'\nrun = 'true'\n[step.c]\nrun = 'sleep 600'\n";
     std::fs::write(c.nodes[0].work().join("job.toml"), steps).unwrap();
     let id = job_id(&c.filch(["submit", "job.toml"]).run().ok());
-    c.nodes[0].over(&id, LONG);
+    until("the first step has failed", LONG, || {
+        let shown = c.filch(["show", &id, "--json"]).run().text();
+        check(shown.contains(r#""failed":1"#), shown)
+    });
     for follow in [&[][..], &["--follow"]] {
         let logs = c.filch(["logs", &id, "1"]).args(follow).run();
         assert_ne!(logs.tells(&["waited for one that failed", "filch retry"]).code(), 0);
     }
+    c.filch(["cancel", &id]).run().ok();
     c.down();
 }

@@ -351,6 +351,11 @@ impl Node {
         job.facts.fold().winners(range).into_iter().take(max).map(to).collect()
     }
 
+    /// Returns true if a task will not run, because one that it waits for has failed.
+    pub fn is_skipped(&self, id: JobId, task: u32) -> bool {
+        self.jobs.get(&id).is_some_and(|job| job.facts.fold().skipped().contains(task))
+    }
+
     /// Returns the tasks of a job that have no result in this store.
     pub fn without_result(&self, id: JobId) -> RangeSet {
         let Some(job) = self.jobs.get(&id) else { return RangeSet::default() };

@@ -97,7 +97,7 @@ pub async fn logs(
                 let detail = format_args!("task {task}, and nothing that it printed was kept");
                 Err(fail(Code::Cancelled, detail).hint("`filch retry JOB` runs it again"))
             }
-            None if wanted.is_skipped() => {
+            None if app.driver.read(move |n| n.is_skipped(job, task)).await? => {
                 let detail = format_args!("task {task} waited for one that failed");
                 Err(fail(Code::Cancelled, detail).hint("`filch retry JOB` runs both"))
             }
@@ -117,12 +117,6 @@ pub async fn logs(
 }
 
 impl WantedLog {
-    /// Returns true if the task, which has no result, will never run.
-    fn is_skipped(&self) -> bool {
-        let JobView { state, counts, behind, .. } = &self.view;
-        *state == JobState::Failed && counts.cancelled > 0 && !behind
-    }
-
     /// Returns the number of the winning attempt and its output, if the task has a result.
     async fn kept(&self, app: &SharedApp) -> Result<Option<(u64, Content)>, Fail> {
         let (job, stderr) = (self.view.job, self.stderr);
