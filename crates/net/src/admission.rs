@@ -1,11 +1,12 @@
 //! Admits connections to a port. The rule is the same for every port of a node: to the network of
-//! members, to the page, to metrics, and to the local API.
+//! members, to the page, to metrics, and to the local API; and for that of an invitation.
 //!
 //! A source may have as many connections as there are free places. So a single source gets half of
 //! them, two get a third each, and who has none finds a place. If a source has its share, or no
-//! place is free, the oldest connection goes that has proved nothing yet, of this source or of one
-//! that has at least as many.
+//! place is free, a connection goes that has proved nothing yet: the oldest one of the source that has
+//! most, if that has more than this one, and else of this one.
 
+use std::cmp::Reverse;
 use std::collections::{BTreeMap, HashMap};
 use std::net::IpAddr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -68,9 +69,10 @@ impl Admission {
         let mut places = self.places();
         let own = places.held.get(&source).copied().unwrap_or(0);
         if own >= places.most.saturating_sub(places.taken.len()) {
-            let more = |taken: &Taken| places.held.get(&taken.source).is_some_and(|n| *n >= own);
-            let oldest = places.taken.iter().find(|(_, taken)| !taken.proved && more(taken));
-            let oldest = oldest.map(|(number, _)| *number)?;
+            let rank = |taken: &Taken| (places.held.get(&taken.source), taken.source == source);
+            let unproved = places.taken.iter().filter(|(_, taken)| !taken.proved);
+            let first = unproved.map(|(number, taken)| (rank(taken), Reverse(*number))).max();
+            let (_, Reverse(oldest)) = first.filter(|((most, _), _)| *most >= Some(&own))?;
             places.free(oldest);
         }
         let (number, replaced) = (places.next, CancellationToken::new());
@@ -103,6 +105,11 @@ impl ConnectionSlot {
         }
     }
 
+    /// Returns true if the connection has had to make room for another one.
+    pub fn is_replaced(&self) -> bool {
+        self.replaced.is_cancelled()
+    }
+
     /// Does work for the connection. Returns `None` if it has to make room for another one before.
     pub async fn run<T>(&self, work: impl Future<Output = T>) -> Option<T> {
         self.replaced.run_until_cancelled(work).await
@@ -123,7 +130,7 @@ mod tests {
     const B: Remote = Remote::Process(2);
 
     fn gone(place: &ConnectionSlot) -> bool {
-        place.replaced.is_cancelled()
+        place.is_replaced()
     }
 
     #[test]
@@ -137,6 +144,15 @@ mod tests {
         assert!(gone(&many[96]) && !others.iter().any(gone), "who has more makes room");
         drop((many, others, third));
         assert!(port.places().taken.is_empty() && port.places().held.is_empty());
+    }
+
+    #[test]
+    fn a_stranger_with_many_addresses_replaces_its_own_connections() {
+        let port = Admission::new(8);
+        let guest = port.admit(A).unwrap();
+        let _all: Vec<_> =
+            (2..8).cycle().take(100).map(|n| port.admit(Remote::Process(n))).collect();
+        assert!(!gone(&guest));
     }
 
     #[test]

@@ -2,7 +2,6 @@
 //! (Noise, `NNpsk0`) before anything else is said; the key of the cluster then travels encrypted. Whoever listens, answers in place of the
 //! machine, or sends an old message again has nothing from it.
 
-use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::io::{BufRead, ErrorKind, IsTerminal, Read, Write};
 use std::net::{IpAddr, Shutdown, SocketAddr, TcpListener, TcpStream};
@@ -12,7 +11,9 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use clap::Args;
+use filch_node::{Admission, ConnectionSlot, Remote};
 use filch_types::NodeId;
+use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use serde::{Deserialize, Serialize};
 use snow::{Builder, TransportState};
 
@@ -33,8 +34,8 @@ const PART: usize = LONGEST - 1024;
 /// Time that the other side may take for a message, and for the start of its node.
 const ANSWER: Duration = Duration::from_secs(5);
 const START: Duration = Duration::from_secs(60);
-/// Connections that have not proved the secret yet. If there are more, the oldest is closed: who was invited needs a moment only.
-const STRANGERS: usize = 16;
+/// Places for connections that have not proved the secret yet. Each takes two of the 1,024 files that a process usually may open.
+const STRANGERS: usize = 400;
 
 /// Let a machine join the cluster that you do not reach with ssh
 ///
@@ -122,7 +123,11 @@ impl Channel {
         for turn in 0..2 {
             if (turn == 0) == invites {
                 let proof = receive(&mut stream)?;
-                let len = noise.read_message(&proof, &mut bytes).map_err(|_| unknown())?;
+                let Ok(len) = noise.read_message(&proof, &mut bytes) else {
+                    // A connection that only ends may have made room for others.
+                    let _ = send(&mut stream, &[]);
+                    return Err(unknown());
+                };
                 greeting = String::from_utf8_lossy(bytes.get(..len).unwrap_or_default()).into();
             } else {
                 let said = cluster.unwrap_or_default().as_bytes();
@@ -228,8 +233,9 @@ fn serve(
     args: &InviteArgs,
     global: &Global,
 ) -> Result<u8, Error> {
-    const LOOK: Duration = Duration::from_millis(50);
-    let (until, strangers) = (Instant::now() + args.time, Strangers::default());
+    const LOOK: Timespec = Timespec { tv_sec: 0, tv_nsec: 50_000_000 };
+    let (until, mut number) = (Instant::now() + args.time, 0);
+    let strangers = Strangers { places: Admission::new(STRANGERS), open: Mutex::default() };
     let guests = Guests { uses: args.uses as usize, came: Mutex::default() };
     listener.set_nonblocking(true)?;
     std::thread::scope(|scope| {
@@ -248,13 +254,20 @@ fn serve(
                     "`filch invite` makes another one",
                 ));
             }
-            let Ok((stream, from)) = listener.accept() else {
-                std::thread::sleep(LOOK);
-                continue;
+            let (stream, from) = match listener.accept() {
+                Ok(accepted) => accepted,
+                Err(e) => {
+                    // After another error, such as too many open files, the port is ready all the time.
+                    let is_idle = e.kind() == ErrorKind::WouldBlock;
+                    let port = is_idle.then(|| PollFd::new(listener, PollFlags::IN));
+                    let _ = poll(&mut Vec::from_iter(port), Some(&LOOK));
+                    continue;
+                }
             };
             let (guests, strangers) = (&guests, &strangers);
-            let Ok(number) = strangers.add(&stream, from.ip()) else { continue };
-            scope.spawn(move || {
+            number += 1;
+            let Some(()) = strangers.add(number, &stream, from.ip()) else { continue };
+            let answer = move || {
                 let opened = Channel::open(stream, line, Some(cluster));
                 // Whoever has listened can send the first message again, so only the second one is a proof.
                 let proved = opened.map(|mut channel| (channel.hear(START), channel));
@@ -273,45 +286,47 @@ fn serve(
                     )),
                     Err(e) => say(format_args!("{} has not joined: {e}", from.ip().to_canonical())),
                 }
-            });
+            };
+            if std::thread::Builder::new().spawn_scoped(scope, answer).is_err() {
+                strangers.remove(number);
+            }
         }
         Ok(0)
     })
 }
 
 /// Connections that have not proved the secret yet.
-#[derive(Default)]
-struct Strangers(Mutex<Invitation>);
+struct Strangers {
+    places: Admission,
+    /// Those that are open, by number.
+    open: Mutex<BTreeMap<u64, Stranger>>,
+}
 
-#[derive(Default)]
-struct Invitation {
-    /// Number of the last connection.
-    last: u64,
-    /// Those that are open, by number: the oldest first.
-    open: BTreeMap<u64, (IpAddr, TcpStream)>,
+struct Stranger {
+    place: ConnectionSlot,
+    stream: TcpStream,
 }
 
 impl Strangers {
-    fn lock(&self) -> MutexGuard<'_, Invitation> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<u64, Stranger>> {
+        self.open.lock().unwrap_or_else(PoisonError::into_inner)
     }
-    /// Adds a connection and returns its number. If there are many, closes the oldest one of the machine that has most.
-    fn add(&self, stream: &TcpStream, from: IpAddr) -> std::io::Result<u64> {
-        stream.set_nonblocking(false)?;
-        let mut all = self.lock();
-        let Invitation { last, open } = &mut *all;
-        let of = |ip| open.values().filter(|(other, _)| *other == ip).count();
-        let most = open.iter().max_by_key(|(number, (ip, _))| (of(*ip), Reverse(**number)));
-        if let Some(oldest) = most.map(|(number, _)| *number).filter(|_| open.len() >= STRANGERS) {
-            open.remove(&oldest).iter().for_each(|(_, old)| drop(old.shutdown(Shutdown::Both)));
-        }
-        *last += 1;
-        open.insert(*last, (from, stream.try_clone()?));
-        Ok(*last)
+    /// Adds a connection, and closes the one that has to make room for it. `None` if it gets no place.
+    fn add(&self, number: u64, stream: &TcpStream, from: IpAddr) -> Option<()> {
+        stream.set_nonblocking(false).ok()?;
+        let (stream, place) = (stream.try_clone().ok()?, self.places.admit(Remote::Host(from))?);
+        self.close(|old| old.place.is_replaced());
+        self.lock().insert(number, Stranger { place, stream });
+        Some(())
     }
     /// Takes a connection out. Returns false if it was closed.
     fn remove(&self, number: u64) -> bool {
-        self.lock().open.remove(&number).is_some()
+        self.lock().remove(&number).is_some()
+    }
+    fn close(&self, which: impl Fn(&Stranger) -> bool) {
+        for (_, old) in self.lock().extract_if(.., |_, one| which(one)) {
+            let _ = old.stream.shutdown(Shutdown::Both);
+        }
     }
 }
 
@@ -320,8 +335,7 @@ struct Closes<'a>(&'a Strangers);
 
 impl Drop for Closes<'_> {
     fn drop(&mut self) {
-        let open = std::mem::take(&mut self.0.lock().open);
-        open.values().for_each(|(_, stream)| drop(stream.shutdown(Shutdown::Both)));
+        self.0.close(|_| true);
     }
 }
 
@@ -429,8 +443,14 @@ fn reach(line: &Line) -> Result<Channel, Error> {
         match TcpStream::connect_timeout(address, ANSWER) {
             Ok(stream) => match Channel::open(stream, line, None) {
                 Ok(channel) => return Ok(channel),
-                // It closes the connection if it does not know the secret.
-                Err(e) => last = Some(if matches!(e, Error::Io(_)) { unknown() } else { e }),
+                Err(Error::Io(e)) => {
+                    tracing::debug!(%address, %e, "no answer to the proof");
+                    last.get_or_insert(Error::failed(
+                        format!("who is at {address} has given no answer to this invitation"),
+                        "run the line again; if that repeats, ask for a new one, or for `filch add`",
+                    ));
+                }
+                Err(e) => last = Some(e),
             },
             Err(e) => tracing::debug!(%address, %e, "the inviting machine is not there"),
         }
@@ -481,6 +501,18 @@ mod tests {
     }
 
     #[test]
+    fn a_stranger_with_many_addresses_does_not_take_the_place_of_a_guest() {
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        let stream = TcpStream::connect(listener.local_addr().unwrap()).unwrap();
+        let strangers = Strangers { places: Admission::new(STRANGERS), open: Mutex::default() };
+        strangers.add(0, &stream, [10, 0, 0, 0].into()).unwrap();
+        for (number, host) in (1..2000).zip((1..=250).cycle()) {
+            strangers.add(number, &stream, [10, 0, 0, host].into()).unwrap();
+        }
+        assert!(strangers.lock().len() <= STRANGERS && !strangers.remove(1) && strangers.remove(0));
+    }
+
+    #[test]
     fn only_who_knows_the_secret_gets_the_key_and_as_often_as_it_holds() {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let port = listener.local_addr().unwrap().port();
@@ -495,9 +527,8 @@ mod tests {
             let served = scope
                 .spawn(|| serve(&listener, (&line(1, port), ""), &welcome, &args, &cli.global));
             // Silent strangers and those who guess keep nobody away.
-            let silent: Vec<_> = (0..2 * STRANGERS)
-                .map(|_| TcpStream::connect(("127.0.0.1", port)).unwrap())
-                .collect();
+            let silent: Vec<_> =
+                (0..32).map(|_| TcpStream::connect(("127.0.0.1", port)).unwrap()).collect();
             // Nor do those who stop after the first message, and they get nothing when it is over.
             let mut late = reach(&line(1, port)).unwrap();
             let refused = come(&line(2, port), 1, true).unwrap_err().to_string();
