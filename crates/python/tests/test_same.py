@@ -84,6 +84,25 @@ FILES = {
         def rate(): return RATES["eu"]
     """,
     "offers.py": "from quotes import PROXY, rate",
+    "options.py": """
+        import configparser, threading
+        class Options:
+            def __init__(self, fast=True): self.fast, self.safe, self.lock = fast, not fast, threading.Lock()
+        flags, limits, parser, chosen = Options(), {"rows": 1}, configparser.ConfigParser(), None
+        TABLES = {"tags": {"a", "b", "c"}, "file": __file__, "columns": []}
+        COLUMNS = TABLES["columns"]
+    """,
+    "overrides.py": "import options; options.limits['rows'] = 3",
+    "report.py": """
+        from options import chosen, flags, limits as bounds, parser
+        def report(): return flags.fast, flags.safe, bounds, parser.sections(), chosen and chosen.fast
+    """,
+    "order_table.py": "from options import TABLES; TABLES['orders'] = 1",
+    "views.py": """
+        import options, order_table
+        from options import TABLES
+        def view(): return TABLES["orders"], TABLES["columns"] is options.COLUMNS, TABLES is options.TABLES
+    """,
     "crates.py": """
         import depot
         depot.KINDS.append("box")
@@ -1220,6 +1239,25 @@ class Same(unittest.TestCase):
             with Pool(initializer=keep) as pool: print(pool.submit(change).result())
         """
         self.compare("kept by an initializer", text)
+
+    def test_a_module_has_what_the_program_has_changed_before_it_was_imported(self):
+        text = """
+            import options, overrides
+            sys.stderr, options.flags.fast, options.flags.safe = sys.stdout, False, True
+            options.parser.add_section("db")
+            options.chosen = options.Options(False)
+            import report
+            from report import bounds
+            def by_name(): return bounds
+            def both(): return options.flags.fast, report.flags is options.flags
+            print(call(by_name), call(report.report), call(both))
+            options.limits["rows"] = 4
+            print(call(report.report))
+        """
+        self.compare("changed before an import", text)
+
+    def test_what_only_imports_have_changed_stays_the_object_of_its_module(self):
+        self.compare("changed by imports", "import views\nprint(call(views.view))")
 
     def test_no_note_for_an_entry_that_an_import_does_not_read(self):
         text = """

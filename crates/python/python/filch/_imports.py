@@ -282,6 +282,18 @@ def made_by(value: Any) -> tuple[types.ModuleType, str] | None:
     return None
 
 
+def first_holders() -> dict[int, tuple[types.ModuleType, str]]:
+    """Returns for the objects in their variables, by `id`, the first module that has each, and its name there."""
+    held = [(module, name, value) for module in own() for name, value in list(vars(module).items()) if not is_special(name)]
+    return {id(value): (module, name) for module, name, value in reversed(held)}
+
+
+def library_has(name: str, value: Any) -> bool:
+    """Whether a module that is not the user's has a value under this name."""
+    others = [module for place, module in list(sys.modules.items()) if place not in _known and not place.endswith("main__")]
+    return any(type(module) is types.ModuleType and vars(module).get(name) is value for module in others)
+
+
 def source(file: pathlib.Path) -> bytes:
     """Returns a file as workers get it. That of a module is as it was imported, or reloaded."""
     imported = _texts.get(os.path.realpath(file))

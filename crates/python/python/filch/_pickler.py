@@ -73,7 +73,20 @@ class _Attribute:
         if type(self.value) in (list, dict, set) and not is_own(getattr(self.home, "__file__", None) or ".") and self.home is not sys:
             return _main.of_library, (*key, self.value)
         version = _main.replaced[key][0] if key in _main.replaced else _imports.version(self.home, self.name)  # The former on a worker.
+        first = None if version else _imports.first_holders().get(id(self.value))
+        if first and first[1] != self.name and _imports.version(*first) and not _imports.library_has(first[1], self.value):
+            key, version = (first[0].__name__, first[1]), _imports.version(*first)  # It had changed there before its home imported it under this name.
         return _main.attribute, (*key, version, self.value)
+
+
+class _Call:
+    """Stands for what a function returns on a worker."""
+
+    def __init__(self, function: Callable[..., Any], *args: Any):
+        self.function, self.args = function, args
+
+    def __reduce__(self) -> tuple:
+        return self.function, self.args
 
 
 def _is_of_library(home: types.ModuleType, name: str, value: Any) -> bool:
@@ -96,16 +109,6 @@ def _library_with(name: str, value: Any, inside: Inside) -> types.ModuleType | N
         if variables.get(name) is value and variables.get("__spec__") and not ((file := variables.get("__file__")) and is_own(file)):
             return None if any(map(is_random, inside.parts())) else module
     return None
-
-
-class _Variables:
-    """Stands for all variables of a module that workers import."""
-
-    def __init__(self, module: types.ModuleType):
-        self.module = module
-
-    def __reduce__(self) -> tuple:
-        return vars, (self.module,)
 
 
 @functools.lru_cache(maxsize=4096)
@@ -162,16 +165,6 @@ _cell_numbers = itertools.count()
 def name_cells(inside: Inside) -> list[_Cell]:
     """Gives names to the cells in a value, for as long as the result is kept."""
     return [_cells.setdefault(id(cell), _Cell(cell)) for cell, _ in inside.cells]
-
-
-class _VariablesOf:
-    """The global variables of the functions of a loose module: on a worker, those of its copy."""
-
-    def __init__(self, module: types.ModuleType):
-        self.module = module
-
-    def __reduce__(self) -> tuple:
-        return vars, (self.module,)
 
 
 class _Space:
@@ -461,6 +454,7 @@ class Uses:
         found: dict[str, dict[str, tuple[int, bytes | int | None]]] = {}
         seen: set[tuple[str, str]] = set()
         followed: set[str] = set()
+        holders = functools.cache(_imports.first_holders)
         while True:
             near = self._near()
             new = {(module.__name__, name) for module in near for name in self._named(module)} - seen
@@ -504,7 +498,9 @@ class Uses:
                 self.note(names)
                 self.note_modules(*places)
                 self.pickled.update({one: None for one in known.code if isinstance(one, type) and _imports.defines(one) and "<" not in one.__qualname__})
-                if known.version:
+                if _imports.has_identity(value) and (sent := self._changed_before(module, name, known, holders().get(id(value)))):
+                    found.setdefault(place, {})[name] = sent
+                elif known.version:
                     if _imports.was_wrapped(place, name, value):
                         _worker.tell(f"{place}.{name} was wrapped under its own name, and workers call it as its file says: wrap it there")
                     home = _imports.home(module, name, value)
@@ -530,6 +526,28 @@ class Uses:
                     # A fingerprint is compared once, so it waits until workers import its module.
                     if type(about) is not bytes or self._is_imported.get(place, True):
                         found.setdefault(place, {})[name] = 0, about
+
+    def _changed_before(
+        self, module: types.ModuleType, name: str, known: _imports.Variable, first: tuple[types.ModuleType, str] | None
+    ) -> tuple[int, bytes] | None:
+        """Returns what `imported` has for a variable whose object had changed in its `first` module before another one imported it. For that
+        other one it has never changed."""
+        if not first or first == (module, name) and not known.version:
+            return None
+        value, version = vars(module)[name], self._is_imported.get(module.__name__, True) and _imports.version(*first)
+        if not version or _imports.library_has(first[1], value):
+            return None
+        if known.version and not ((home := _imports.home(module, name, value)) and not _imports.version(home, name)):
+            return None
+        with contextlib.suppress(Exception):  # What cannot be pickled stays as a worker imports it.
+            packed = dumps(_Attribute(*first, value), uses=self, shared=known.generators)
+            if not known.generators:  # Only those that have travelled are seeded.
+                there = _main.content(value, _main.root_of(module))
+                packed = pickle.dumps(_Call(_main.unless_alike, module.__name__, name, there, packed))
+            if not known.inside.large:
+                self.pickled[_changed(module.__name__, name)] = None
+            return version, packed
+        return None
 
     def _of_lazy(self, name: str, source: str) -> tuple[int, bytes | None]:
         """Returns what `imported` has for a lazy import. Workers carry it out themselves, and again when the program has changed its source."""
@@ -840,7 +858,7 @@ class Pickler(cloudpickle.Pickler):
                 _tell_if_misread(obj)
             sent_classes[obj.__module__, obj.__qualname__] = obj
         if is_loose(obj):
-            self.globals_ref.setdefault(id(vars(obj)), _VariablesOf(obj))
+            self.globals_ref.setdefault(id(vars(obj)), _Call(vars, obj))  # On a worker, those of its copy.
             return types.ModuleType, (vars(obj).get("__name__", ""),), {key: value for key, value in vars(obj).items() if key != "__builtins__"}
         reduced = _main.of_enumeration(obj) or _of_special_module(obj) or super().reducer_override(obj)
         is_wrapper = callable(obj) and kind.__module__ != "filch._app" and _imports.defines(obj) and isinstance(getattr(obj, "__qualname__", None), str)
@@ -911,7 +929,7 @@ class Pickler(cloudpickle.Pickler):
         if space is None or space.variables is not self.first and space.is_over():
             return super()._dynamic_function_reduce(func)
         is_imported = self._is_imported(space)
-        self.globals_ref.setdefault(id(space.variables), _Variables(space.module) if is_imported else space)
+        self.globals_ref.setdefault(id(space.variables), _Call(vars, space.module) if is_imported else space)
         make, args, (state, slots), *_ = super()._dynamic_function_reduce(func)
         values = slots["__globals__"]
         # cloudpickle misses `xml.etree` in comprehensions, lambdas and inner functions.
