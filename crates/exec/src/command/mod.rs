@@ -106,15 +106,13 @@ impl CommandRunner {
                 return Err(Stop::Failed(Cause::Exit(code), Some(message)));
             }
             FromSpawner::Fault { message, .. } => {
-                // An earlier task may have made them read-only.
-                self.logs = None;
+                // An earlier task may have made the logs read-only, and the spawner may have ended.
+                (self.link, self.logs) = (None, None);
+                attempt.workspace.remove();
                 return Err(Fault::lasting(message).into());
             }
         };
         *attempt.used = done.used;
-        if done.altered {
-            self.link = None;
-        }
         let mut outcome = self.conclude(attempt, &paths, &done);
         if let (Ok(Outcome::Success(output) | Outcome::Failed(_, output)), true) =
             (&mut outcome, self.loses_changes(attempt))
@@ -131,6 +129,10 @@ impl CommandRunner {
             }
         }
         self.reset_logs(&done);
+        if done.altered {
+            self.link = None;
+            attempt.workspace.remove();
+        }
         outcome.map_err(|fault| Stop::after_start(fault, attempt.task.step))
     }
 

@@ -131,7 +131,8 @@ pub(crate) struct Done {
     pub stderr: Written,
     /// True if both log files still have exactly one name, so that they can be used again.
     pub intact: bool,
-    /// True if the task has changed what others would inherit from its spawner, which must not be used again.
+    /// True if the task has changed what others would inherit from its spawner, or has left a process. Neither the spawner nor the
+    /// directory must be used again.
     pub altered: bool,
 }
 

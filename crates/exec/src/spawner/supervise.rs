@@ -149,10 +149,9 @@ pub(super) fn run(run: &Run, link: &mut Link, kept: &mut SpawnerState) -> io::Re
         return Ok(Next::End(None));
     }
     if !whole {
-        let message = "a process of the task runs as another user and cannot be killed".to_owned();
-        return Ok(Next::End(Some(FromSpawner::Fault { serial, message })));
+        return Ok(Next::End(Some(task.outlived()?)));
     }
-    let done = task.done()?;
+    let done = task.done(None)?;
     // A file with output may be moved into the store, or removed for its space.
     let is_unused = done.stdout.bytes == 0 && done.stderr.bytes == 0 && run.outputs.is_some();
     *files = is_unused.then(|| task.logs.into_files());
@@ -455,7 +454,23 @@ impl Supervised<'_> {
         }
     }
 
-    fn done(&mut self) -> io::Result<Done> {
+    /// Returns the end of a task that has left a process which cannot be killed. Its result counts, unless that has files, to which the
+    /// process may still write.
+    fn outlived(&mut self) -> io::Result<FromSpawner> {
+        let pid = children().iter().find(|p| !p.zombie).map_or(0, |p| p.pid);
+        let name = procs::name(pid);
+        let message = format!("`{name}` (process {pid}) runs as another user and cannot be killed");
+        let has_files = self.run.outputs.as_ref().is_some_and(|outputs| !outputs.is_empty());
+        if has_files && self.ended.is_none() && self.end == Some(Status::Exited(0)) {
+            let message = format!("{message}, so outputs may be incomplete; add `wait`");
+            return Ok(FromSpawner::Fault { serial: self.run.serial, message });
+        }
+        let done = self.done(Some(format!("{message}; what it prints from now on is lost")))?;
+        Ok(FromSpawner::Done(Done { intact: false, altered: true, ..done }))
+    }
+
+    /// Returns the end of the task. `note` is a last line for its stderr.
+    fn done(&mut self, note: Option<String>) -> io::Result<Done> {
         // The system may have ended a part of the task since the last look, and a shell may have gone on without it.
         if self.outgrown.is_none() && self.outgrows().is_some() {
             (self.outgrown, self.end) = (self.outgrows(), Some(Status::Signalled(libc::SIGKILL)));
@@ -463,9 +478,7 @@ impl Supervised<'_> {
         if !self.logs.finish()? {
             self.ended = Some(Ended::Full);
         }
-        if let Some(why) = self.explain() {
-            self.logs.say(&why);
-        }
+        self.explain().into_iter().chain(note).for_each(|line| self.logs.say(&line));
         let (out, err) = (self.logs.out.size()?, self.logs.err.size()?);
         Ok(Done {
             serial: self.run.serial,
