@@ -578,6 +578,10 @@ fn a_limit_on_the_size_of_files_does_not_end_the_node() {
     let much = node.filch(["run", "--retries", "0", "head -c 6000000 /dev/zero"]).run();
     much.expect(125).tells(&["ulimit -f"]);
     assert_eq!(node.filch(["run", "echo well"]).run().ok().text(), "well\n");
+    // Short files share a file of the store.
+    harness::write_files(&node.work(), (0..30).map(|n| (format!("short{n}"), 200_000 + n)));
+    let counted = node.shell("filch map 'wc -c {}' ::: short* | wc -l").run();
+    assert_eq!(counted.ok().text(), "30\n");
 }
 
 #[test]

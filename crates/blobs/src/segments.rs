@@ -145,6 +145,11 @@ impl Inner {
                 // frees the space now.
                 let _ = segment.file.set_len(start);
             }
+            if e.kind() == io::ErrorKind::FileTooLarge && start > 0 {
+                // The limit on files is below the length of a segment.
+                state.current = None;
+                return self.append(state, id, bytes);
+            }
             return Err(self.put_error(
                 &self.layout.segment(segment.number),
                 bytes.len() as u64,
