@@ -178,6 +178,31 @@ fn a_node_goes_on_when_its_task_sends_sigterm_to_it() {
 }
 
 #[test]
+fn a_task_that_leaves_a_process_of_another_user_runs_once() {
+    if !harness::root("a_task_that_leaves_a_process_of_another_user_runs_once") {
+        return;
+    }
+    // Without this right, root is to other users what an ordinary one is to `sudo`.
+    let wrap = ["setpriv", "--bounding-set=-kill", "--inh-caps=-kill"].map(Into::into).to_vec();
+    let c = Cluster::of(&[NodeOptions { wrap, slots: Some(1), ..NodeOptions::default() }]);
+    let pids = c.path("pids");
+    let leaves = format!(
+        "setpriv --reuid 65534 sleep 600 >/dev/null 2>&1 & echo $! >> {}
+        while kill -0 $! 2>/dev/null; do sleep 0.05; done; echo started",
+        pids.display()
+    );
+    let done = c.filch(["run", "--", "sh", "-c", &leaves]).run().ok();
+    assert_eq!(done.tells(&["runs as another user and cannot be killed"]).text(), "started\n");
+    let waits = format!("{leaves}; wait");
+    c.filch(["run", "--timeout", "2s", "--", "sh", "-c", &waits]).run().expect(124);
+    assert_eq!(c.filch(["run", "echo", "next"]).run().ok().text(), "next\n");
+    let pids = std::fs::read_to_string(pids).unwrap();
+    c.nodes[0].shell(&format!("kill {}", pids.replace('\n', " "))).run();
+    assert_eq!((pids.lines().count(), c.executions()), (2, 3));
+    c.down();
+}
+
+#[test]
 fn a_task_longer_than_many_leases_runs_once() {
     let options = NodeOptions { slots: Some(1), ..NodeOptions::default() };
     let c = Cluster::of(&[options.clone(), options.clone(), options]);
@@ -299,7 +324,11 @@ fn who_asks_for_a_job_waits_for_those_that_keep_it() {
     c.nodes[0].kill();
     let shown = c.nodes[1].filch(["show", "dead0000"]).run().expect(4);
     shown.tells(&["waiting up to 5s for an answer from n0", "n0 did not answer and may know it"]);
+    // Ids as filch prints them are waited for as whole ones are.
+    let mut wait = c.nodes[1].filch(["wait", "dead000000"]).env("FILCH_RECONNECT", "1h").start();
+    wait.until("it waits", |_, err| err.contains("waiting up to 1h").then_some(()));
     c.nodes[0].restart();
+    wait.wait().expect(2);
     c.down();
 }
 

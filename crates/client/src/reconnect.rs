@@ -16,8 +16,8 @@ use crate::{Client, ClientError};
 const RETRY: Duration = Duration::from_millis(250);
 /// Maximum time to wait for members that may know which job a shortened id means. It may be mistyped.
 const SHORTENED: Duration = Duration::from_secs(5);
-/// Number of digits of a whole id.
-const WHOLE: usize = 64;
+/// Number of digits of an id as filch prints it. One that has as many was hardly typed.
+const PRINTED: usize = 10;
 
 type Tell = dyn Fn(Option<(&ClientError, Duration)>) + Send + Sync;
 
@@ -108,7 +108,7 @@ impl Client {
 
     /// Returns the same client for a request with this id, which may be shortened.
     pub(crate) fn looking_for(&self, id: &str) -> Self {
-        Self { shortened: id.len() < WHOLE, ..self.clone() }
+        Self { shortened: id.len() < PRINTED, ..self.clone() }
     }
 
     /// Returns how long to wait after an error.
