@@ -10,7 +10,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use filch_api::files::StoredBlob;
 use filch_api::{
-    CallsRequest, Code, Data, SubmitRequest, TaskCause, TaskResult, TaskState, routes,
+    CallsRequest, Code, Data, JobState, Problem, SubmitRequest, TaskCause, TaskResult, TaskState,
+    routes,
 };
 use filch_types::items::{Item, Writer};
 use filch_types::manifest::{Generator, InFile, Program, Step, TaskLimits, Timeout};
@@ -295,12 +296,16 @@ impl Sender {
         let job =
             SubmitRequest { nonce, spec, deliver_to, umask, read_ms, elsewhere: false, copies };
         let request = CallsRequest::new(job, short.then_some(&list));
-        let submit = Submit { given: vec![StoredInput::List(list)], ..request.job.clone().into() };
+        let files = self.streams.kept(&self.function.files);
+        let given = files.iter().cloned().chain([list]).map(StoredInput::Bytes).collect();
+        let submit = Submit { given, ..request.job.clone().into() };
         let how = Follow { submit: Some(Arc::new(submit)), ..how() };
         let client = self.streams.client();
         let updates = match client.submit_calls(&request, &how).await {
             Err(ClientError::Problem(p)) if p.code == Code::NoSuchBlob => {
-                self.streams.put_again(&self.function.files).await?;
+                for file in files {
+                    client.put_blob(file).await?;
+                }
                 client.submit_calls(&request, &how).await
             }
             sent => sent,
@@ -421,7 +426,8 @@ async fn follow(
 ) {
     let end = async {
         let mut updates = updates?;
-        let (mut job, mut has_left) = (updates.job(), false);
+        let (first, mut has_left) = (updates.job(), false);
+        let mut job = first;
         while !open.is_empty() {
             match updates.next().await? {
                 Some(Update::Result(result)) => {
@@ -444,6 +450,13 @@ async fn follow(
                             return Ok(());
                         }
                     }
+                }
+                // It was sent again to a node that had lost it, which has dropped it.
+                Some(Update::End { state: JobState::Deleted, .. }) | None
+                    if updates.job() != first =>
+                {
+                    let why = "the node has lost the call and its arguments; make it again";
+                    return Err(Problem::new(Code::InputGone).detail(why).into());
                 }
                 Some(Update::End { .. }) | None => break,
                 Some(_) if updates.job() != job => {

@@ -78,16 +78,9 @@ impl Streams {
         Ok(stored)
     }
 
-    /// Stores those of a function's files again that were kept.
-    pub(crate) async fn put_again(
-        &self,
-        files: &[(String, StoredBlob)],
-    ) -> Result<(), ClientError> {
-        for (_, file) in files {
-            let Some(content) = self.files().get(file.blob) else { continue };
-            self.client().put_blob(content).await?;
-        }
-        Ok(())
+    /// Returns the contents of those of a function's files that were kept.
+    pub(crate) fn kept(&self, files: &[(String, StoredBlob)]) -> Vec<Bytes> {
+        files.iter().filter_map(|(_, file)| self.files().get(file.blob)).collect()
     }
 
     fn files(&self) -> MutexGuard<'_, FunctionFiles> {

@@ -25,8 +25,8 @@ pub struct Submit {
 pub(crate) enum StoredInput {
     /// Files and directories by absolute path, and what was left out of the directories.
     Files { paths: Vec<String>, without: Vec<String> },
-    /// A list of tasks.
-    List(Bytes),
+    /// A list of tasks, or a file of a function.
+    Bytes(Bytes),
 }
 
 impl From<SubmitRequest> for Submit {
@@ -79,7 +79,7 @@ impl Client {
                 let mut files = self.ingest(paths).without(without);
                 while files.next().await?.is_some() {}
             }
-            StoredInput::List(list) => drop(self.put_blob(list.clone()).await?),
+            StoredInput::Bytes(bytes) => drop(self.put_blob(bytes.clone()).await?),
         }
         Ok(())
     }

@@ -632,6 +632,21 @@ class Faults(unittest.TestCase):
         self.assertEqual([call.get(timeout=nodes.LIMIT) for call in calls], ["over"] * 3)
         self.assertEqual(task.delay(str(self.file)).get(timeout=nodes.LIMIT), "over", "new calls work, too")
 
+    def test_the_node_comes_back_without_its_data(self):
+        node = nodes.Node(self, "--slots", "1")
+        task = node.app().task(wait_for)
+        call = task.delay(str(self.file))
+        with_long_argument = node.app().task(len).delay(bytes(3_000_000))
+        call.id, with_long_argument.id
+        nodes.until(self, self.count, "a call runs")
+        node.kill()
+        shutil.rmtree(node.dir / node.name, ignore_errors=True)
+        node.start()
+        self.file.touch()
+        self.assertEqual(call.get(timeout=nodes.LIMIT), "over")
+        with self.assertRaisesRegex(NodeError, "has lost the call"):
+            with_long_argument.get(timeout=2 * nodes.LIMIT)
+
     def test_the_node_restarts_while_a_long_argument_is_sent(self):
         node = nodes.Node(self, "--slots", "1")
         size = node.app().task(len)

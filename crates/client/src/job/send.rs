@@ -76,7 +76,7 @@ impl StepsPlan {
             given.push(StoredInput::Files { paths, without });
             if let Some(list) = plan.add_to(&mut spec, &files)? {
                 client.put_blob(list.clone()).await?;
-                given.push(StoredInput::List(list.clone()));
+                given.push(StoredInput::Bytes(list.clone()));
                 lists.push(list);
             }
         }
