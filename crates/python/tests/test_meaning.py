@@ -2467,16 +2467,14 @@ class Meaning(unittest.TestCase):
     def test_a_limit_that_is_none_costs_nothing(self):
         self.check(
             """
-            import time
+            import os, time
             from filch import Executor, Filch
-            took = []
-            for limit in None, sum(node.slots for node in Filch().nodes()):
-                with Executor(limit) as pool:
-                    pool.submit(abs, 1).result()
-                    began = time.monotonic()
-                    for call in [pool.submit(abs, n) for n in range(1000)]: call.result()
-                    took.append(time.monotonic() - began)
-            print(took[1] < 3 * took[0] + 1 or took)
+            slots = sum(node.slots for node in Filch().nodes())
+            with Executor(slots) as pool:
+                calls = [pool.submit(time.sleep, 600) for _ in range(slots + 3)]
+                while not all(call.running() for call in calls): time.sleep(0.05)  # None of them waits in this program.
+                print(True, flush=True)
+                os._exit(0)
             """,
             "True\n",
         )
