@@ -2233,6 +2233,18 @@ class Same(unittest.TestCase):
         """
         self.assertIn("without the rows in rows.db-wal", self.run_program(text, "filch"))
 
+    def test_a_database_that_has_not_travelled_is_named(self):
+        text = """
+            import sqlite3
+            sys.stderr = sys.stdout
+            sqlite3.connect("shop.db").execute("create table t(x)")
+            def ask(name, sql): return sqlite3.connect(name, uri=True).execute(sql).fetchall()
+            for name in "shop.db", "file:shop.db?mode=ro", ":memory:", "other.db":
+                try: call(ask, name, "select * from t")
+                except sqlite3.Error as error: print("Pass filch.File('shop.db')" in str(error.__cause__) + str(vars(error)))
+        """
+        self.prints(text, "True\nTrue\nFalse\nFalse\n")
+
     def test_a_database_that_gets_rows_after_it_has_travelled_is_named(self):
         text = """
             import importlib, pathlib

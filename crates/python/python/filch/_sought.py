@@ -15,6 +15,8 @@ READING = frozenset(["os", "collections", "collections.abc", "_collections_abc",
 #: Paths that were looked for since the last call, the first ones.
 paths: list = []
 MOST = 64
+#: Those of them that SQLite has opened. It makes an empty file where there is none.
+databases: set = set()
 _stat = os.stat
 #: The directory of the user's modules.
 MODULES = os.path.join(os.path.dirname(worker.__file__), "modules")
@@ -97,7 +99,10 @@ def wanted(event: str, args: tuple, frame):
             copies.setdefault(path, stamp(path))
         if len(given) < MOST and in_given(path) and not (caller or "").startswith("filch"):
             given.setdefault(path, stamp(path))
-        return None
+        if event == "open" or len(databases) >= MOST:
+            return None
+        databases.add(path := os.path.abspath(os.fsdecode(args[0]).removeprefix("file:").partition("?")[0] or ":memory:"))
+        return path
     if event == "open":
         return path
     if event.startswith("os."):
@@ -175,9 +180,10 @@ def missed(directory: str = "") -> str:
             found = fitting(path, os.path.abspath(directory), worker.running[1]["near"], worker.running[1]["above"])
             if found and "__pycache__" not in path:
                 text = "has looked for %r, which is not there: functions run in a directory of their own. Pass filch.File(%r) to send it along; what they write there comes back only if they return it"
-                text %= path, found[0]
+                text %= os.path.basename(path) if path in databases else path, found[0]
                 break
     paths.clear()
+    databases.clear()
     return text
 
 
@@ -204,5 +210,6 @@ def fitting(path: str, directory: str, near: list, above: list) -> list:
                 return []
             if place in (HOME, SLOT):
                 found = [os.path.relpath(os.path.join(there, name), near[0][0]) for name in found]
-            return [] if not found or os.path.lexists(here) or glob.glob(here, recursive=True) else found
+            is_here = stamp(here) if here in databases else found and (os.path.lexists(here) or glob.glob(here, recursive=True))
+            return [] if is_here else found
     return []
