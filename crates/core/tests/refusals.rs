@@ -46,6 +46,37 @@ fn a_node_whose_results_are_refused_gets_no_more_tasks() {
     }
 }
 
+/// It has ended the job by its own results, and would never grant their tasks again.
+#[test]
+fn a_steward_whose_results_are_refused_is_replaced() {
+    for is_killed in [false, true] {
+        let mut w = World::new(2, 2);
+        w.liars.insert(id(2));
+        let job = w.submit(1, spec(12));
+        if is_killed {
+            w.kill(1)
+        } else {
+            w.sleep(1)
+        };
+        let work = |w: &mut World, seconds: u32| {
+            for _ in 0..10 * seconds {
+                w.pass_ms(100);
+                w.finish_one(1_000, left_a_file());
+            }
+        };
+        work(&mut w, 30);
+        assert_eq!(w.node(2).job(job).unwrap().state, JobState::Succeeded);
+        if is_killed {
+            w.restart(1, 2)
+        } else {
+            w.wake(1)
+        };
+        work(&mut w, 60);
+        let view = w.node(1).job(job).unwrap();
+        assert_eq!((view.state, view.counts.finals), (JobState::Succeeded, 12), "{view:?}");
+    }
+}
+
 #[test]
 fn tasks_end_that_only_a_node_can_run_whose_results_are_refused() {
     for tasks in [1, 20] {

@@ -5,7 +5,7 @@
 //! - Only the believed one itself can show that it is not the steward: by saying so, by asking this node as if this were the steward, or by
 //!   having restarted. Every member of R asks it in each heartbeat, so a wrong belief lasts no longer than one, whatever it came from.
 //! - A stewardship that nobody holds goes to the first member of R that lives, in a later epoch than any that was heard of. A returning higher member
-//!   does not pre-empt.
+//!   does not pre-empt, unless it has refused results of the steward.
 
 use filch_types::fact::FactBody;
 use filch_types::ranges::Range;
@@ -90,7 +90,7 @@ impl Job {
             && (if self.stewardship.steward_id == cx.me {
                 self.stewardship.steward.is_some()
             } else {
-                cx.alive(self.stewardship.steward_id)
+                cx.alive(self.stewardship.steward_id) && !self.must_replace_steward(cx)
             });
         if keeps {
             return;
@@ -102,6 +102,22 @@ impl Job {
             }
         } else {
             self.believe(next, true, cx);
+        }
+    }
+
+    /// Returns whether this node has refused results of the steward, and is the first to take its place.
+    fn must_replace_steward(&self, cx: &Cx) -> bool {
+        self.stewardship.refused.contains(&self.stewardship.steward_id)
+            && self.candidate(cx) == Some(cx.me)
+    }
+
+    /// Notes that results of `by` were refused, and takes over if that is the steward.
+    pub(super) fn distrust(&mut self, by: NodeId, cx: &mut Cx) {
+        if by != cx.me && self.replication.replicas().contains(&by) {
+            self.stewardship.refused.insert(by);
+        }
+        if self.must_replace_steward(cx) {
+            self.choose_steward(cx);
         }
     }
 
@@ -232,6 +248,9 @@ impl Job {
         self.step_down(cx);
         self.stewardship.epoch = epoch;
         self.believe(steward, newer, cx);
+        if self.must_replace_steward(cx) {
+            self.choose_steward(cx);
+        }
         if !self.outbox.is_empty() {
             cx.timers.sooner(Timer::Resend(self.id), cx.now);
         }

@@ -20,7 +20,7 @@ mod steward;
 mod suspects;
 mod views;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use filch_types::ranges::{RangeMap, RangeSet};
 use filch_types::{Epoch, JobSpec, NodeId, ResultRun};
@@ -60,6 +60,8 @@ pub(crate) struct Stewardship {
     handed: Option<handover::Handed>,
     /// How long tasks of the job take.
     pace: TaskTimes,
+    /// Members of R whose results this node has refused. As stewards they would count these, and never grant their tasks again.
+    refused: BTreeSet<NodeId>,
 }
 
 /// The job as its steward sees it. Any replica can rebuild this state (P7).
@@ -115,6 +117,7 @@ impl Stewardship {
             steward: None,
             handed: None,
             pace: TaskTimes::default(),
+            refused: BTreeSet::new(),
         }
     }
     /// Returns the node that is believed to be the steward.

@@ -18,8 +18,10 @@ impl Job {
         held.map(|(tasks, tag)| (tasks, tag.attempt)).collect()
     }
 
-    /// As steward, counts attempts of `by` as failed by a fault of that node, as far as it holds these tasks.
+    /// As steward, counts attempts of `by` as failed by a fault of that node, as far as it holds these tasks. If `by` is the steward, this
+    /// node may take its place.
     pub fn attempts_refused(&mut self, by: NodeId, tasks: Attempts<Range>, why: &str, cx: &mut Cx) {
+        self.distrust(by, cx);
         let (id, now) = (self.id, cx.now);
         let (fold, spec) = (self.facts.fold(), &self.manifest.spec);
         let Some(s) = self.stewardship.steward.as_mut() else { return };
