@@ -220,3 +220,17 @@ fn notes_on_a_directory_that_is_input_and_output() {
     let done = run("filch run -i '?d/' -o d/ 'ls d'");
     assert!(!done.err.contains("name it as an input"), "{done:?}");
 }
+
+#[test]
+fn who_appends_to_an_output_hears_that_it_begins_empty() {
+    let c = Cluster::start(1);
+    let tells = |line: &str| c.nodes[0].shell(line).run().ok().err.contains("`>>` begins with");
+    for line in ["run -o log 'echo 1 >> log'", "map -o '{}.log' 'echo {} >>{out}' ::: a"] {
+        let line = format!("filch {line}");
+        assert_eq!([tells(&line), tells(&line)], [false, true], "{line}");
+    }
+    assert!(!tells("filch run -o log 'true > log; echo 1 >> log'"));
+    assert!(!tells("filch run -i log -o log 'echo 2 >> log'"));
+    transcript(&c.nodes[0], &[("cat log", "1\n2\n")]);
+    c.down();
+}

@@ -54,6 +54,11 @@ impl<'a> Review<'a> {
                 "filch: `{old}` is here already: files that are not made again stay beside the new ones"
             ));
         }
+        for file in self.each("appended", steps, Plan::begins_anew) {
+            self.cx.warn(format_args!(
+                "`{file}` is an output, so `>>` begins with an empty one, which replaces yours; to add to it, name it as an input, too"
+            ));
+        }
         if let Some((first, count)) = self.first("left out", steps, Plan::left_out) {
             let more = if count > 1 { format!(" and {} more", count - 1) } else { String::new() };
             self.cx.say(format_args!(

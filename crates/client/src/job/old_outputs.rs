@@ -4,7 +4,8 @@
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
-use filch_types::{Output, OutputKind, text};
+use filch_types::template::Template;
+use filch_types::{Output, OutputKind, shell, text};
 use glob::Pattern;
 
 use super::JobError;
@@ -147,6 +148,23 @@ impl Plan {
                 OutputKind::Directory => true,
                 _ => is_old(path) || path != "." && to.has(OutputKind::Directory, path),
             }
+        })
+    }
+
+    /// Returns an output file that is here already and to which the command appends, though its task does not get it.
+    pub fn begins_anew(&self) -> Option<String> {
+        shell::words(&self.step.program.line(), &|_| None).iter().find(|word| word.is_appended)?;
+        let to = PathBuf::from(&*text::to_path(&self.target()));
+        let is_here = |_: &Output, path: &str| {
+            to.join(text::to_path(path)).metadata().is_ok_and(|is| is.is_file() && is.len() > 0)
+        };
+        self.first_output(is_here, |_, path, task| {
+            let places = Vec::from_iter(task.inputs.iter().map(|(_, at)| at.trim_end_matches('/')));
+            let is_it = |word: &Template| word.is_text(path) || word.is_text(&format!("./{path}"));
+            // `a > log; b >> log` begins anew anywhere.
+            let words = shell::words(&Template::literal(&task.line), &|_| None);
+            let first = words.iter().find(|w| (w.is_written || w.is_appended) && is_it(&w.text));
+            !is_covered(path, &places) && first.is_some_and(|word| word.is_appended)
         })
     }
 

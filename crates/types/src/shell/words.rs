@@ -16,6 +16,8 @@ pub struct Word {
     pub in_home: bool,
     /// True if output goes there: `> word`.
     pub is_written: bool,
+    /// True if output is added to it: `>> word`.
+    pub is_appended: bool,
     /// True if it is the program of a command.
     pub is_program: bool,
 }
@@ -43,7 +45,8 @@ pub fn words(line: &Template, variable: &dyn Fn(&str) -> Option<Template>) -> Ve
                     words.end();
                     words.goes_on = true;
                     // Who appends needs what is there.
-                    words.writes = !rest.starts_with('>') && !text[..at].ends_with('>');
+                    words.appends = rest.starts_with('>') || text[..at].ends_with('>');
+                    words.writes = !words.appends;
                 }
                 CharRole::End => {
                     words.end_command();
@@ -93,6 +96,7 @@ struct Words {
     has_program: bool,
     /// True if the next word is written to.
     writes: bool,
+    appends: bool,
     /// True behind a redirection or an inner command, where the first word is no keyword.
     goes_on: bool,
 }
@@ -139,6 +143,7 @@ impl Words {
         }
         self.count += 1;
         let is_written = std::mem::take(&mut self.writes);
+        let is_appended = std::mem::take(&mut self.appends);
         let text = Template(if is_wild { pattern } else { text });
         if self.count == 1 {
             self.takes_in = text.is_text("for") || text.is_text("case");
@@ -159,6 +164,7 @@ impl Words {
                 has_braces,
                 in_home,
                 is_written,
+                is_appended,
                 is_program,
             });
         }
@@ -166,7 +172,7 @@ impl Words {
 
     fn end_command(&mut self) {
         self.end();
-        (self.count, self.writes, self.has_program) = (0, false, false);
+        (self.count, self.writes, self.appends, self.has_program) = (0, false, false, false);
     }
 }
 
