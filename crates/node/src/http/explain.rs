@@ -43,12 +43,13 @@ pub async fn waits(app: &App, view: &JobView) -> Result<Vec<Wait>, Fail> {
 
 /// Returns the reason why tasks that nothing else holds up do not start.
 async fn slot(app: &App, view: &JobView, waits: &Waits) -> Result<WaitsFor, Fail> {
-    let peers = app.driver.read(|n| n.peers()).await?.into_iter();
+    let (peers, load) = app.driver.read(|n| (n.peers().into_iter(), n.load())).await?;
     let is_any_busy = peers.as_slice().iter().any(|p| p.alive && p.slots > 0 && p.idle == 0)
         || !app.exec.running().is_empty();
     let mut free: Vec<NodeId> =
         peers.filter(|p| p.alive && !p.draining && p.idle > 0).map(|p| p.id).collect();
-    if app.exec.running().len() < usize::from(app.config.slots) && !app.down.asked() {
+    let takes_tasks = !app.down.asked() && load.is_none_or(|load| load.pause.is_none());
+    if app.exec.running().len() < usize::from(app.config.slots) && takes_tasks {
         free.push(app.net.id());
     }
     let limits = view.manifest.as_ref().and_then(|m| m.spec.limits.as_ref());
