@@ -2,6 +2,7 @@
 
 use filch_core::Event;
 use filch_types::JobSpec;
+use filch_types::manifest::Program;
 use filch_types::wire::JobState;
 
 use crate::common::{World, id, ok, spec};
@@ -21,6 +22,26 @@ fn three_nodes_share_a_job_and_each_task_runs_once() {
         assert_eq!(w.node(n).fingerprint(job), w.node(1).fingerprint(job));
     }
     assert!(w.executed.values().all(|n| *n == 1) && w.executed.len() == 3000);
+}
+
+/// Each change of the job in a slot starts another worker.
+#[test]
+fn jobs_with_workers_do_not_take_turns_for_each_task() {
+    let (mut w, mut calls) = (World::new(1, 1), spec(100));
+    calls.steps[0].program = Program::Worker { argv: vec!["python".into()], args: Vec::new() };
+    let jobs = [(); 4].map(|()| w.submit(1, calls.clone()));
+    let mut turns = Vec::new();
+    while let Some((_, launch)) = w.launched.front() {
+        let is_new = turns.last() != Some(&launch.job);
+        let ms = if is_new { 200 } else { 10 };
+        turns.extend(is_new.then_some(launch.job));
+        w.pass_ms(ms);
+        w.finish_one(1000 * ms, ok());
+    }
+    w.pass_ms(1000);
+    assert!(jobs.iter().all(|job| w.node(1).job(*job).unwrap().state == JobState::Succeeded));
+    assert!(turns.len() < 60, "{} workers for 400 tasks", turns.len());
+    assert!(jobs.iter().all(|job| turns[..8].contains(job)), "they still share the slot");
 }
 
 #[test]

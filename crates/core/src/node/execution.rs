@@ -121,9 +121,12 @@ impl Node {
 
     /// Starts queued tasks while there is room, each time of the first job in line that has one which fits.
     fn fill_slots(&mut self) {
-        while self.cx.slots.emptiest(SLOT_DEPTH).is_some() {
-            let mut kept = KeptRoom::default();
-            let begun = self.line().into_iter().any(|id| {
+        while let Some(slot) = self.cx.slots.emptiest(SLOT_DEPTH) {
+            let (line, mut kept) = (self.line(), KeptRoom::default());
+            if self.continue_turn(slot, &line) {
+                continue;
+            }
+            let begun = line.into_iter().any(|id| {
                 let job = self.jobs.get_mut(&id);
                 job.is_some_and(|job| job.launch_next(&mut kept, &mut self.cx))
             });
@@ -136,6 +139,16 @@ impl Node {
                 return;
             }
         }
+    }
+
+    /// Launches more of the job whose turn in a slot goes on, unless one with a higher priority waits. Returns whether it did.
+    fn continue_turn(&mut self, slot: usize, line: &[JobId]) -> bool {
+        let Some(id) = self.cx.slots.whose_turn(slot, self.cx.now) else { return false };
+        let priority = |id: &JobId| self.jobs.get(id).map(|job| job.manifest.spec.priority);
+        self.cx.slots.is_runnable(&id)
+            && line.first().is_some_and(|first| priority(first) <= priority(&id))
+            && (self.jobs.get_mut(&id))
+                .is_some_and(|job| job.launch_next(&mut KeptRoom::out_of_line(), &mut self.cx))
     }
 
     fn survey(&self, ids: &[JobId]) -> Survey {

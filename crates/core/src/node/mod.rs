@@ -32,6 +32,7 @@ mod sync;
 #[cfg(test)]
 mod testing;
 mod timers;
+mod turn;
 mod views;
 mod work;
 

@@ -11,6 +11,7 @@ use super::divide::Division;
 use super::job::Tag;
 use super::room::{Extra, Room};
 use super::shares::Shares;
+use super::turn::Turn;
 use super::work::{BEGUN, SLOT_DEPTH};
 use crate::io::LaunchId;
 
@@ -190,6 +191,8 @@ pub(super) struct Slots {
     room: Room,
     /// The first job in line that found no room, and since when.
     waits: Option<(JobId, Timestamp)>,
+    /// The turn in each slot whose last launch needed a worker.
+    turns: BTreeMap<usize, Turn>,
 }
 
 impl Slots {
@@ -202,6 +205,7 @@ impl Slots {
             shares: Shares::default(),
             room: Room::new(Resources { cpus: count, ..has }),
             waits: None,
+            turns: BTreeMap::new(),
         }
     }
     /// Returns the number of slots.
@@ -255,6 +259,16 @@ impl Slots {
         let since = self.waits.filter(|(id, _)| *id == job).map_or(now, |(_, since)| since);
         self.waits = Some((job, since));
         self.room.could_hold(needs, others_use) && (needs.is_plain() || has_turn(now.since(since)))
+    }
+
+    /// Notes a launch in a slot, with its job if that needs a worker.
+    pub fn note_turn(&mut self, slot: usize, job: Option<JobId>, now: Timestamp) {
+        let before = self.turns.remove(&slot);
+        self.turns.extend(job.map(|job| (slot, Turn::after(before, job, now))));
+    }
+    /// Returns the job whose [`Turn`] in a slot goes on.
+    pub fn whose_turn(&self, slot: usize, now: Timestamp) -> Option<JobId> {
+        self.turns.get(&slot).filter(|turn| turn.lasts(now)).map(|turn| turn.job)
     }
 
     /// Returns how long every slot has been busy with what it executes; zero if one is free.

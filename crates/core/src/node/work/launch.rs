@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use filch_types::manifest::Program;
 use filch_types::part::TaskRef;
 use filch_types::ranges::{Range, RangeSet};
 use filch_types::time::Span;
@@ -33,6 +34,13 @@ pub struct KeptRoom {
     somebody_waits: bool,
     /// The room that others leave, if that is due.
     room: Option<Resources>,
+}
+
+impl KeptRoom {
+    /// Returns that for a job which goes before the line: nobody leaves room for it.
+    pub fn out_of_line() -> Self {
+        Self { somebody_waits: true, room: None }
+    }
 }
 
 /// Returns a number for whoever started a job.
@@ -104,6 +112,8 @@ impl Job {
             }
             let (needs, others) = (self.needs_of(n, step, cx), cx.memory_of_others());
             if let Some(place) = cx.slots.find(&needs, depth, others, kept.room.as_ref()) {
+                let has_worker = matches!(step.program, Program::Worker { .. });
+                cx.slots.note_turn(place.0, has_worker.then_some(self.id), cx.now);
                 self.launch(place, first.intersect(all), tag, batch, short, cx);
                 return true;
             }
