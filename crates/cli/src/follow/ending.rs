@@ -54,13 +54,14 @@ pub(crate) fn unwritten(job: JobId, d: &Delivery, all: bool) -> Vec<String> {
     lines.extend((d.clashes > 0).then(|| CLASHES.to_owned()));
     let options = if all { "--force --all " } else { "--force " };
     let others = match d.failed > d.clashes + d.changed {
-        true => {
-            ", also hidden ones that are refused without it: use it only if you trust the nodes of the job"
-        }
+        true => ", also hidden ones that are refused without it",
         false => "",
     };
     let take = || {
-        format!("`{}` puts the files of the job in their places{others}", fetch(options, job, d))
+        format!(
+            "`{}` puts the files of the job in their places{others}: use it only if you trust the nodes of the job",
+            fetch(options, job, d)
+        )
     };
     lines.extend((d.changed > 0).then(take));
     lines
