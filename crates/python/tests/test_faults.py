@@ -632,6 +632,20 @@ class Faults(unittest.TestCase):
         self.assertEqual([call.get(timeout=nodes.LIMIT) for call in calls], ["over"] * 3)
         self.assertEqual(task.delay(str(self.file)).get(timeout=nodes.LIMIT), "over", "new calls work, too")
 
+    def test_a_returned_file_keeps_its_holes_on_the_node(self):
+        def make():
+            import filch
+
+            with open("sparse", "wb") as file:
+                file.seek(9_000_000), file.write(b"abc"), file.truncate(100_000_001)
+            return filch.File("sparse")
+
+        node = nodes.Node(self, "--slots", "1")
+        back = node.app().task(make).delay().get(timeout=nodes.LIMIT)
+        self.assertEqual(back.path.read_bytes(), bytes(9_000_000) + b"abc" + bytes(90_999_998))
+        stored = [file.stat() for file in (node.dir / node.name / "blobs").rglob("*")]
+        self.assertEqual([file.st_blocks < 20_000 for file in stored if file.st_size > 100_000_000], [True])
+
     def test_the_node_comes_back_without_its_data(self):
         node = nodes.Node(self, "--slots", "1")
         task = node.app().task(wait_for)

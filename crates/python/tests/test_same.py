@@ -2233,6 +2233,38 @@ class Same(unittest.TestCase):
         """
         self.assertIn("without the rows in rows.db-wal", self.run_program(text, "filch"))
 
+    def test_a_project_that_was_installed_with_e_knows_its_version(self):
+        text = """
+            import importlib.metadata, json, pathlib, shutil
+            top = pathlib.Path(__file__).parent
+            about = top / "site-packages/gadget-1.2.dist-info"
+            about.mkdir(parents=True)
+            (about / "METADATA").write_text("Name: gadget\\nVersion: 1.2\\n")
+            (about / "direct_url.json").write_text(json.dumps({"url": top.as_uri(), "dir_info": {"editable": True}}))
+            (top / "gadget.py").write_text("import importlib.metadata\\ndef about(): return importlib.metadata.version('gadget'), str(importlib.metadata.distribution('gadget').locate_file(''))")
+            sys.path.append(str(about.parent))
+            import gadget
+            sys.stderr, (version, place) = sys.stdout, call(gadget.about)
+            print(version, "modules" in place, call(gadget.about)[0])
+        """
+        self.prints(text, "1.2 True 1.2\n")
+
+    def test_shared_memory_of_the_program_is_not_left_to_the_tracker_of_a_worker(self):
+        text = """
+            from multiprocessing import resource_tracker, shared_memory
+            def read(name):
+                tracked, resource_tracker.register = [], lambda name, _: tracked.append(name)
+                block, own = shared_memory.SharedMemory(name), shared_memory.SharedMemory(create=True, size=1)
+                resource_tracker.unregister = lambda name, _: tracked.append(name)
+                own.unlink()
+                return block.buf[0], tracked == [own._name] * 2
+            block = shared_memory.SharedMemory(create=True, size=1)
+            block.buf[0] = 7
+            print(*call(read, block.name))
+            block.unlink()
+        """
+        self.prints(text, "7 True\n")
+
     def test_a_database_that_has_not_travelled_is_named(self):
         text = """
             import sqlite3

@@ -42,6 +42,10 @@ def again(execute):
     def exec_module(loader, module) -> None:
         global around
         name = module.__name__
+        if name == "multiprocessing.shared_memory":
+            execute(loader, module)
+            module.resource_tracker = OwnBlocks(module.resource_tracker)
+            return
         if name not in past or name in done:
             return execute(loader, module)
         (may_seed, roots, read), is_outermost = past[name], around is None  # Modules that import each other count as one.
@@ -63,6 +67,23 @@ def again(execute):
     # Python leaves the steps of an import out of tracebacks by the name of their file.
     exec_module.__code__ = exec_module.__code__.replace(co_filename="<frozen importlib._bootstrap_external>")
     return exec_module
+
+
+class OwnBlocks:
+    """Has the tracker of a worker look only after the blocks of shared memory that the worker has made: at its end it removes all that it knows."""
+
+    def __init__(self, tracker) -> None:
+        self.tracker, self.names = tracker, set()
+
+    def register(self, name: str, kind: str) -> None:
+        if sys._getframe(1).f_locals.get("create"):
+            self.names.add(name)
+            self.tracker.register(name, kind)
+
+    def unregister(self, name: str, kind: str) -> None:
+        if name in self.names:
+            self.names.remove(name)
+            self.tracker.unregister(name, kind)
 
 
 def unite(place: str, home: dict) -> None:

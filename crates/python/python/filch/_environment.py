@@ -101,6 +101,19 @@ def is_installed_project(name: str) -> bool:
     return False
 
 
+def metadata_of(sources: list[pathlib.Path]) -> Iterator[tuple[str, pathlib.Path]]:
+    """Yields what `importlib.metadata` reads of the projects with these files that were installed with `-e`, with the names below `sys.path`."""
+    from urllib.parse import unquote
+
+    for origin in [origin for place in sys.path if type(place) is str for origin in pathlib.Path(place).glob("*.dist-info/direct_url.json")]:
+        with contextlib.suppress(OSError, ValueError, KeyError):
+            about = json.loads(origin.read_bytes())
+            project = pathlib.Path(unquote(about["url"].removeprefix("file://"))).resolve()
+            if about["dir_info"]["editable"] and any(source.resolve().is_relative_to(project) for source in sources):
+                files = map(origin.with_name, ("METADATA", "entry_points.txt", "top_level.txt"))
+                yield from ((f"{origin.parent.name}/{file.name}", file) for file in files if file.is_file())
+
+
 def is_foreign(package: Any) -> bool:
     """Whether an installed package is neither a part of the system nor from a directory of the user."""
     origin = _origin(package)

@@ -457,6 +457,8 @@ def _archive(files: dict[str, pathlib.Path]) -> Modules:
     texts = [_imports.source(path).decode(errors="replace") for path in files.values() if path.suffix == ".py"]
     if any(".delay(" in text or ".apply_async(" in text for text in texts):
         calling |= {name.partition("/")[0].removesuffix(".py") for name in files}
+    if any("metadata" in text for text in texts):
+        files.update(_environment.metadata_of([path for path in files.values() if path.suffix == ".py"]))
     # Own modules may say `from filch import Filch` at their top.
     package = pathlib.Path(__file__).parent
     files.update({f"{package.name}/{path.name}": path for path in package.glob("*.py")})
@@ -473,7 +475,7 @@ def _archive(files: dict[str, pathlib.Path]) -> Modules:
             f"your own modules, with the files and folders that their texts name, are {len(files)} files of {total >> 20} MiB, more than travels with a call, most of all {shares.most_common(1)[0][0]}; "
             "move data and links to data out of them, or start your program in a directory that holds less beside it"
         )
-    data = DataFiles({name: path for name, path in files.items() if not name.endswith((".py", ".pyc"))})
+    data = DataFiles({name: path for name, path in files.items() if not name.endswith((".py", ".pyc")) and ".dist-info/" not in name})
     out = io.BytesIO()
     with zipfile.ZipFile(out, "w", zipfile.ZIP_STORED) as archive:
         archive.comment = b"%d" % _imports.reloads  # Workers must import such a module again, too.

@@ -689,14 +689,16 @@ def joined(parts: list):
         at += -at % 64 + len(buffer)
 
 
-def write(parts: list, to, said: bytes = b"") -> None:
-    """Writes notes and a packed value into a file, which is given by its path or descriptor. The memory of an old file is used again."""
-    with open(os.open(to, os.O_WRONLY | os.O_CREAT, 0o600) if isinstance(to, str) else to, "wb") as file:
+def write(parts: list, to, said: bytes = b"", is_sparse: bool = False) -> None:
+    """Writes notes and a packed value into a file, which is given by its path or descriptor. The memory of an old file is used again. With
+    `is_sparse` the file is emptied first, and long runs of zeros become holes."""
+    hole = bytes(PIECE * is_sparse)
+    with open(os.open(to, os.O_WRONLY | os.O_CREAT | os.O_TRUNC * is_sparse, 0o600) if isinstance(to, str) else to, "wb") as file:
         file.write(said)
         for piece in joined(parts):
             # The kernel slows down whoever writes much at once.
-            for at in range(0, len(piece), PIECE):
-                file.write(memoryview(piece)[at : at + PIECE])
+            for part in (memoryview(piece)[at : at + PIECE] for at in range(0, len(piece), PIECE)):
+                file.seek(len(part), os.SEEK_CUR) if hole.startswith(part) else file.write(part)
         file.truncate()
 
 
@@ -1212,7 +1214,7 @@ def serve(tasks, answers, functions, main, memory) -> None:
                 short = memory and not os.path.exists(task["call"] + "/nested") and share(parts, memory, "%s-%d" % (task["job"], task["task"]))
                 if not short:
                     os.chdir(task["dir"])
-                    write(parts, ".result", said)
+                    write(parts, ".result", said, is_sparse=True)
                     answer["file"] = ".result"
                 parts = [said + short if short else b""]
             elif said:
