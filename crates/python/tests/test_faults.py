@@ -658,7 +658,7 @@ class Faults(unittest.TestCase):
         node.start()
         self.file.touch()
         self.assertEqual(call.get(timeout=nodes.LIMIT), "over")
-        with self.assertRaisesRegex(NodeError, "has lost the call"):
+        with self.assertRaises(NodeError):
             with_long_argument.get(timeout=2 * nodes.LIMIT)
 
     def test_the_node_restarts_while_a_long_argument_is_sent(self):

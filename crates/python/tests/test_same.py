@@ -92,7 +92,8 @@ FILES = {
         TABLES = {"tags": {"a", "b", "c"}, "file": __file__, "columns": []}
         COLUMNS = TABLES["columns"]
     """,
-    "overrides.py": "import options; options.limits['rows'] = 3",
+    "overrides.py": "import options; options.flags.fast = False",
+    "more_tables.py": "from options import TABLES; TABLES['users'] = 1",
     "report.py": """
         from options import chosen, flags, limits as bounds, parser
         def report(): return flags.fast, flags.safe, bounds, parser.sections(), chosen and chosen.fast
@@ -1242,7 +1243,8 @@ class Same(unittest.TestCase):
 
     def test_a_module_has_what_the_program_has_changed_before_it_was_imported(self):
         text = """
-            import options, overrides
+            import options
+            options.limits["rows"] = 3
             sys.stderr, options.flags.fast, options.flags.safe = sys.stdout, False, True
             options.parser.add_section("db")
             options.chosen = options.Options(False)
@@ -1257,7 +1259,11 @@ class Same(unittest.TestCase):
         self.compare("changed before an import", text)
 
     def test_what_only_imports_have_changed_stays_the_object_of_its_module(self):
-        self.compare("changed by imports", "import views\nprint(call(views.view))")
+        self.compare("changed by imports", "import more_tables, views\nprint(call(views.view))")
+
+    def test_a_program_hears_of_a_setting_of_an_import_that_workers_do_not_repeat(self):
+        text = "sys.stderr = sys.stdout\nimport overrides, report\ncall(report.report)"
+        self.assertIn("another value than this program for options.flags.fast.", self.run_program(text, "filch"))
 
     def test_no_note_for_an_entry_that_an_import_does_not_read(self):
         text = """

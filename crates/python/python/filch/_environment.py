@@ -110,8 +110,7 @@ def metadata_of(sources: list[pathlib.Path]) -> Iterator[tuple[str, pathlib.Path
             about = json.loads(origin.read_bytes())
             project = pathlib.Path(unquote(about["url"].removeprefix("file://"))).resolve()
             if about["dir_info"]["editable"] and any(source.resolve().is_relative_to(project) for source in sources):
-                files = map(origin.with_name, ("METADATA", "entry_points.txt", "top_level.txt"))
-                yield from ((f"{origin.parent.name}/{file.name}", file) for file in files if file.is_file())
+                yield from ((f"{origin.parent.name}/{file.name}", file) for file in origin.parent.iterdir() if file.is_file())
 
 
 def is_foreign(package: Any) -> bool:

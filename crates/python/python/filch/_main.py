@@ -109,19 +109,16 @@ given: dict = {}
 made: set = set()
 
 
-class Sum:
-    """A file that keeps only the checksum of what is written to it."""
-
-    number = 0
-
-    def write(self, data) -> None:
-        import zlib
-
-        self.number = zlib.crc32(pickle.PickleBuffer(data).raw(), self.number)
-
-
 def digest(value) -> "int | None":
     """Returns a number that is another one if a value changes inside; `None` if it cannot be pickled."""
+    import zlib
+
+    class Sum:
+        number = 0
+
+        def write(self, data) -> None:
+            self.number = zlib.crc32(pickle.PickleBuffer(data).raw(), self.number)
+
     try:
         freeze(value, found := Sum())
     except Exception:
@@ -430,40 +427,21 @@ def attribute(place: str, name: str, version: int, value):
     return getattr(module, name, value)
 
 
-def unless_alike(place: str, name: str, there: "int | None", packed: bytes):
-    """Returns what the import has made of a variable if its `content` is that of the program, and else what is packed. Imports may have made the
-    whole change here, too, as plugins do in a registry, and the module's own object is the one that others have parts of."""
-    module = sys.modules[place]
-    own = replaced[place, name][2] if (place, name) in replaced else vars(module).get(name)
-    return own if content(own, root_of(module)) == there else pickle.loads(packed)
+def plain_attributes(value, root: str) -> dict:
+    """Returns the attributes of an object that are numbers or texts, except paths in `root`."""
+    plain = {name: one for name, one in dict.items(entries(value)) if type(one) in (type(None), bool, int, float, str)} if not issubclass(type(value), dict) else {}
+    return {name: one for name, one in plain.items() if one == one and root not in str(one) and not name.startswith("_")}
 
 
-def content(value, root: str) -> "int | None":
-    """Returns a hash of a value that is the same in each process; `None` if it cannot be pickled. `root`: the directory of the user's modules."""
-    import pathlib
-
-    roots = os.path.realpath(root), root
-
-    class Hasher(pickle.Pickler):
-        def persistent_id(self, obj):
-            if type(obj) is str or issubclass(type(obj), pathlib.PurePath):
-                return str(obj).replace(roots[0], "").replace(roots[1], "")
-            if type(obj) in (set, frozenset):  # Their order is another one in each process.
-                return repr(sorted(repr(one) if type(one) in (str, bytes, int, float) or isinstance(one, enum.Enum) else "" for one in obj))
-            if issubclass(type(obj), (type, types.FunctionType, types.ModuleType, functools._lru_cache_wrapper)):
-                return str(getattr(obj, "__name__", ""))
-
-        def reducer_override(self, obj):
-            try:
-                return NotImplemented if type(obj) in copyreg.dispatch_table else obj.__reduce_ex__(5)
-            except Exception:  # Such as a lock.
-                return int, ()
-
-    try:
-        Hasher(found := Sum(), 5).dump(value)
-    except Exception:
-        return None
-    return found.number
+def of_imports(place: str, name: str, value, there: dict):
+    """Returns the value for a variable that only imports have changed, and says if those here have made other `plain_attributes` of it."""
+    own = entries(replaced[place, name][2] if (place, name) in replaced else getattr(sys.modules.get(place), name, value))
+    if others := [".".join([place, name, key]) for key, one in there.items() if type(own.get(key)) is not type(one) or own.get(key) != one]:
+        sys.modules["filch_worker"].notes.append(
+            "workers have another value than this program for %s. If a module sets it when it is imported, import that one in the module of the function"
+            % ", ".join(others[:10])
+        )
+    return value
 
 
 def of_library(place: str, name: str, value):

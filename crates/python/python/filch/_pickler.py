@@ -73,9 +73,6 @@ class _Attribute:
         if type(self.value) in (list, dict, set) and not is_own(getattr(self.home, "__file__", None) or ".") and self.home is not sys:
             return _main.of_library, (*key, self.value)
         version = _main.replaced[key][0] if key in _main.replaced else _imports.version(self.home, self.name)  # The former on a worker.
-        first = None if version else _imports.first_holders().get(id(self.value))
-        if first and first[1] != self.name and _imports.version(*first) and not _imports.library_has(first[1], self.value):
-            key, version = (first[0].__name__, first[1]), _imports.version(*first)  # It had changed there before its home imported it under this name.
         return _main.attribute, (*key, version, self.value)
 
 
@@ -454,7 +451,6 @@ class Uses:
         found: dict[str, dict[str, tuple[int, bytes | int | None]]] = {}
         seen: set[tuple[str, str]] = set()
         followed: set[str] = set()
-        holders = functools.cache(_imports.first_holders)
         while True:
             near = self._near()
             new = {(module.__name__, name) for module in near for name in self._named(module)} - seen
@@ -498,14 +494,15 @@ class Uses:
                 self.note(names)
                 self.note_modules(*places)
                 self.pickled.update({one: None for one in known.code if isinstance(one, type) and _imports.defines(one) and "<" not in one.__qualname__})
-                if _imports.has_identity(value) and (sent := self._changed_before(module, name, known, holders().get(id(value)))):
-                    found.setdefault(place, {})[name] = sent
-                elif known.version:
+                if known.version:
                     if _imports.was_wrapped(place, name, value):
                         _worker.tell(f"{place}.{name} was wrapped under its own name, and workers call it as its file says: wrap it there")
                     home = _imports.home(module, name, value)
+                    sent = _Attribute(home, name, value) if home else value
+                    if home and _imports.has(home.__name__) and not _imports.version(home, name):
+                        sent = _Call(_main.of_imports, place, name, sent, _main.plain_attributes(value, _main.root_of(module)))
                     try:
-                        packed = dumps(_Attribute(home, name, value) if home else value, uses=self, shared=filter(is_random, known.inside.parts()))
+                        packed = dumps(sent, uses=self, shared=filter(is_random, known.inside.parts()))
                         found.setdefault(place, {})[name] = known.version, packed
                         _sent_changes.add((place, name))
                         if not known.inside.large:
@@ -526,28 +523,6 @@ class Uses:
                     # A fingerprint is compared once, so it waits until workers import its module.
                     if type(about) is not bytes or self._is_imported.get(place, True):
                         found.setdefault(place, {})[name] = 0, about
-
-    def _changed_before(
-        self, module: types.ModuleType, name: str, known: _imports.Variable, first: tuple[types.ModuleType, str] | None
-    ) -> tuple[int, bytes] | None:
-        """Returns what `imported` has for a variable whose object had changed in its `first` module before another one imported it. For that
-        other one it has never changed."""
-        if not first or first == (module, name) and not known.version:
-            return None
-        value, version = vars(module)[name], self._is_imported.get(module.__name__, True) and _imports.version(*first)
-        if not version or _imports.library_has(first[1], value):
-            return None
-        if known.version and not ((home := _imports.home(module, name, value)) and not _imports.version(home, name)):
-            return None
-        with contextlib.suppress(Exception):  # What cannot be pickled stays as a worker imports it.
-            packed = dumps(_Attribute(*first, value), uses=self, shared=known.generators)
-            if not known.generators:  # Only those that have travelled are seeded.
-                there = _main.content(value, _main.root_of(module))
-                packed = pickle.dumps(_Call(_main.unless_alike, module.__name__, name, there, packed))
-            if not known.inside.large:
-                self.pickled[_changed(module.__name__, name)] = None
-            return version, packed
-        return None
 
     def _of_lazy(self, name: str, source: str) -> tuple[int, bytes | None]:
         """Returns what `imported` has for a lazy import. Workers carry it out themselves, and again when the program has changed its source."""
