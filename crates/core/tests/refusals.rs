@@ -78,6 +78,21 @@ fn a_steward_whose_results_are_refused_is_replaced() {
 }
 
 #[test]
+fn the_keepers_of_an_absent_submitter_finish_without_a_liar_among_them() {
+    for liar in [2, 3] {
+        let mut w = World::new(3, 2);
+        w.liars.insert(id(liar));
+        let job = w.submit(1, spec(12));
+        w.kill(1);
+        for _ in 0..900 {
+            w.pass_ms(100);
+            w.finish_one(1_000, left_a_file());
+        }
+        assert_eq!(w.node(5 - liar).job(job).unwrap().counts.succeeded, 12, "{liar} lies");
+    }
+}
+
+#[test]
 fn tasks_end_that_only_a_node_can_run_whose_results_are_refused() {
     for tasks in [1, 20] {
         let mut w = World::with_slots(&[0, 2]);

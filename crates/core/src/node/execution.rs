@@ -1,9 +1,10 @@
 //! Work of all jobs in the slots of this node: what starts next, what is asked for, and what the executor reports.
 
+use filch_types::manifest::Step;
 use filch_types::time::Span;
 use filch_types::usage::Pause;
 use filch_types::wire::LeaseKind;
-use filch_types::{JobId, NodeId, Timestamp};
+use filch_types::{JobId, JobSpec, NodeId, Timestamp};
 
 use super::cx::Cx;
 use super::job::Job;
@@ -141,12 +142,18 @@ impl Node {
         }
     }
 
-    /// Launches more of the job whose turn in a slot goes on, unless one with a higher priority waits. Returns whether it did.
+    /// Launches more of the job whose turn in a slot goes on, unless the first one in line has a higher priority or needs
+    /// room. Returns whether it did.
     fn continue_turn(&mut self, slot: usize, line: &[JobId]) -> bool {
         let Some(id) = self.cx.slots.whose_turn(slot, self.cx.now) else { return false };
-        let priority = |id: &JobId| self.jobs.get(id).map(|job| job.manifest.spec.priority);
+        let spec = |id: &JobId| self.jobs.get(id).map(|job| &job.manifest.spec);
+        let may_wait = |first: &JobSpec, own: &JobSpec| {
+            let is_like_own = |g: &Step| own.steps.iter().any(|one| one.resources == g.resources);
+            first.priority <= own.priority
+                && first.steps.iter().all(|g| g.resources.is_plain() || is_like_own(g))
+        };
         self.cx.slots.is_runnable(&id)
-            && line.first().is_some_and(|first| priority(first) <= priority(&id))
+            && line.first().and_then(spec).zip(spec(&id)).is_some_and(|(a, b)| may_wait(a, b))
             && (self.jobs.get_mut(&id))
                 .is_some_and(|job| job.launch_next(&mut KeptRoom::out_of_line(), &mut self.cx))
     }

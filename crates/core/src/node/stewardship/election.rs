@@ -5,7 +5,7 @@
 //! - Only the believed one itself can show that it is not the steward: by saying so, by asking this node as if this were the steward, or by
 //!   having restarted. Every member of R asks it in each heartbeat, so a wrong belief lasts no longer than one, whatever it came from.
 //! - A stewardship that nobody holds goes to the first member of R that lives, in a later epoch than any that was heard of. A returning higher member
-//!   does not pre-empt, unless it has refused results of the steward.
+//!   does not pre-empt, unless it has refused a result, which the steward may believe.
 
 use filch_types::fact::FactBody;
 use filch_types::ranges::Range;
@@ -85,12 +85,15 @@ impl Job {
         {
             return;
         }
+        if self.must_replace_steward(cx) {
+            return self.become_steward(false, cx);
+        }
         let keeps = !self.stewardship.vacant
             && self.replication.replicas().contains(&self.stewardship.steward_id)
             && (if self.stewardship.steward_id == cx.me {
                 self.stewardship.steward.is_some()
             } else {
-                cx.alive(self.stewardship.steward_id) && !self.must_replace_steward(cx)
+                cx.alive(self.stewardship.steward_id)
             });
         if keeps {
             return;
@@ -105,20 +108,33 @@ impl Job {
         }
     }
 
-    /// Returns whether this node has refused results of the steward, and is the first to take its place.
+    /// Returns whether this node has refused results while another one is the steward, and is the first member of R that did not make
+    /// them. Nobody passes over the owner.
     fn must_replace_steward(&self, cx: &Cx) -> bool {
-        self.stewardship.refused.contains(&self.stewardship.steward_id)
-            && self.candidate(cx) == Some(cx.me)
+        let refused = &self.stewardship.refused;
+        let is_trusted = |n: &&NodeId| **n == self.manifest.owner || !refused.contains(n);
+        let mut trusted = self.replication.replicas().iter().filter(is_trusted);
+        !refused.is_empty()
+            && !self.stewardship.is_steward()
+            && self.replication.held()
+            && self.replication.role() == Role::Replica
+            && trusted.find(|n| self.is_fit(n, cx)) == Some(&cx.me)
     }
 
-    /// Notes that results of `by` were refused, and takes over if that is the steward.
+    /// Notes that results of `by` were refused, and takes over if it is for this node to do so.
     pub(super) fn distrust(&mut self, by: NodeId, cx: &mut Cx) {
-        if by != cx.me && self.replication.replicas().contains(&by) {
-            self.stewardship.refused.insert(by);
+        // One that is no member of R says no more than any other such node.
+        if self.stewardship.refused.is_empty() || self.replication.replicas().contains(&by) {
+            self.stewardship.refused.extend(Some(by).filter(|by| *by != cx.me));
         }
         if self.must_replace_steward(cx) {
             self.choose_steward(cx);
         }
+    }
+
+    /// Returns whether a member of R lives, keeps the job as far as is known, does not drain, and has room to write a round.
+    fn is_fit(&self, n: &NodeId, cx: &Cx) -> bool {
+        cx.alive(*n) && !self.sync.lacks(n) && !cx.drains(*n) && !cx.is_full(*n)
     }
 
     /// Adds this node to R if it keeps the job. Called when no member of R lives: the fact that
@@ -137,7 +153,7 @@ impl Job {
     /// drain, or that have no room to write a round come last.
     fn candidate(&self, cx: &Cx) -> Option<NodeId> {
         let lives = |n: &NodeId| cx.alive(*n);
-        let fit = |n: &NodeId| lives(n) && !self.sync.lacks(n) && !cx.drains(*n) && !cx.is_full(*n);
+        let fit = |n: &NodeId| self.is_fit(n, cx);
         let mut members = self.replication.replicas().iter().copied();
         members.find(fit).or_else(|| self.replication.replicas().iter().copied().find(lives))
     }
@@ -279,6 +295,7 @@ impl Job {
         self.facts.fold().lost_tasks().for_each(|i| s.suspects.charge(i, cx.now));
         (s.durable, s.grace_over) = (fresh, fresh);
         self.stewardship.steward = Some(s);
+        self.stewardship.refused.clear();
         self.divide.become_steward(self.facts.fold().tree().open());
         self.stewardship.steward_id = me;
         self.stewardship.vacant = false;

@@ -60,7 +60,8 @@ pub(crate) struct Stewardship {
     handed: Option<handover::Handed>,
     /// How long tasks of the job take.
     pace: TaskTimes,
-    /// Members of R whose results this node has refused. As stewards they would count these, and never grant their tasks again.
+    /// Nodes whose results this node has refused since it last became the steward. Another steward may count these results, and would
+    /// never grant their tasks again.
     refused: BTreeSet<NodeId>,
 }
 

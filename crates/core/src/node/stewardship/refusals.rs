@@ -18,8 +18,8 @@ impl Job {
         held.map(|(tasks, tag)| (tasks, tag.attempt)).collect()
     }
 
-    /// As steward, counts attempts of `by` as failed by a fault of that node, as far as it holds these tasks. If `by` is the steward, this
-    /// node may take its place.
+    /// As steward, counts attempts of `by` as failed by a fault of that node, as far as it holds these tasks. Another node may
+    /// become the steward for that.
     pub fn attempts_refused(&mut self, by: NodeId, tasks: Attempts<Range>, why: &str, cx: &mut Cx) {
         self.distrust(by, cx);
         let (id, now) = (self.id, cx.now);
