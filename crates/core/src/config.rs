@@ -5,6 +5,9 @@ use filch_types::wire::Unfinished;
 use filch_types::{MachineId, Resources, StoreId};
 use serde::{Deserialize, Serialize};
 
+/// Number of copies of a job whose submit names none, as far as there are nodes.
+pub const DEFAULT_COPIES: u8 = 3;
+
 /// Identity, abilities and time limits of a node. Times are safe defaults for a LAN; change them
 /// for the whole cluster at once.
 #[derive(Clone, Debug)]

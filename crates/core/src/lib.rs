@@ -9,7 +9,7 @@ pub mod io;
 pub mod node;
 pub mod view;
 
-pub use config::{Config, Timing};
+pub use config::{Config, DEFAULT_COPIES, Timing};
 pub use io::{
     AskId, ClientError, ClientId, Deadline, Event, FetchId, Input, Launch, LaunchId, Output, Part,
     Reply, ReqId, Ticket, Token,

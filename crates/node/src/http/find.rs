@@ -20,6 +20,18 @@ const MEETING: Duration = Duration::from_secs(3);
 /// Interval of checks whether it has connected.
 const LOOK: Duration = Duration::from_millis(100);
 
+/// Returns how many others a new job should wait for: as many as it needs for its `copies`, or else as far as this node knows members. It
+/// gets no further copies later.
+pub fn keepers(app: &App, copies: Option<u8>) -> usize {
+    let is_other = |id: &NodeId| *id != app.net.id() && !is_removed(app, *id);
+    let known = || app.remembered.all().iter().filter(|(id, _)| is_other(id)).count();
+    match copies {
+        Some(copies) => usize::from(copies).saturating_sub(1),
+        None if app.started.elapsed() >= MEETING => 0,
+        None => known().min(usize::from(filch_core::DEFAULT_COPIES) - 1),
+    }
+}
+
 /// Gives a node that has just started the time to meet so many others.
 pub async fn meet(app: &App, others: usize) {
     let met = move |n: &filch_core::Node| n.peers().iter().filter(|p| p.alive).count() >= others;

@@ -81,8 +81,8 @@ async fn start(
     {
         return Err(fail(Code::BadRequest, "`copies` must be 1 to 8"));
     }
-    if let Some(others @ 1..) = request.copies.map(|copies| copies - 1) {
-        find::meet(app, others.into()).await;
+    if let others @ 1.. = find::keepers(app, request.copies) {
+        find::meet(app, others).await;
     }
     let mut spec = request.spec;
     divide::resolve(&mut spec, app.config.registry.kinds())?;

@@ -148,7 +148,9 @@ impl Cx {
         let fits = |peer: &Peer| peer.has_room(spec.closure_bytes);
         let (mut peers, full): (Vec<_>, Vec<_>) =
             peers.into_iter().partition(|p| self.peers.get(p).is_some_and(fits));
-        let want = usize::from(copies.unwrap_or(3).clamp(1, limits::MAX_REPLICAS as u8)) - 1;
+        let want = usize::from(
+            copies.unwrap_or(crate::DEFAULT_COPIES).clamp(1, limits::MAX_REPLICAS as u8),
+        ) - 1;
         if copies.is_some() && peers.len() < want {
             peers.extend(full);
         }
