@@ -14,6 +14,7 @@ use clap::Args;
 use filch_node::{Admission, ConnectionSlot, Remote};
 use filch_types::NodeId;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
+use rustix::process::{Resource, getrlimit};
 use serde::{Deserialize, Serialize};
 use snow::{Builder, TransportState};
 
@@ -34,7 +35,7 @@ const PART: usize = LONGEST - 1024;
 /// Time that the other side may take for a message, and for the start of its node.
 const ANSWER: Duration = Duration::from_secs(5);
 const START: Duration = Duration::from_secs(60);
-/// Places for connections that have not proved the secret yet. Each takes two of the 1,024 files that a process usually may open.
+/// Places for connections that have not proved the secret yet. Each takes two open files; with a limit below 1,024 there are fewer.
 const STRANGERS: usize = 400;
 
 /// Let a machine join the cluster that you do not reach with ssh
@@ -235,7 +236,9 @@ fn serve(
 ) -> Result<u8, Error> {
     const LOOK: Timespec = Timespec { tv_sec: 0, tv_nsec: 50_000_000 };
     let (until, mut number) = (Instant::now() + args.time, 0);
-    let strangers = Strangers { places: Admission::new(STRANGERS), open: Mutex::default() };
+    let files = getrlimit(Resource::Nofile).current.and_then(|n| usize::try_from(n).ok());
+    let places = Admission::new(files.map_or(STRANGERS, |n| STRANGERS.min(n / 5 * 2)));
+    let strangers = Strangers { places, open: Mutex::default() };
     let guests = Guests { uses: args.uses as usize, came: Mutex::default() };
     listener.set_nonblocking(true)?;
     std::thread::scope(|scope| {
