@@ -192,13 +192,15 @@ fn a_task_that_leaves_a_process_of_another_user_runs_once() {
         pids.display()
     );
     let done = c.filch(["run", "--", "sh", "-c", &leaves]).run().ok();
-    assert_eq!(done.tells(&["runs as another user and cannot be killed"]).text(), "started\n");
+    assert_eq!(done.tells(&["cannot be killed: it runs as another user"]).text(), "started\n");
+    let with_file = format!("{leaves} > o");
+    c.filch(["run", "-o", "o", "--", "sh", "-c", &with_file]).run().expect(1).tells(&["`wait`"]);
     let waits = format!("{leaves}; wait");
     c.filch(["run", "--timeout", "2s", "--", "sh", "-c", &waits]).run().expect(124);
     assert_eq!(c.filch(["run", "echo", "next"]).run().ok().text(), "next\n");
     let pids = std::fs::read_to_string(pids).unwrap();
     c.nodes[0].shell(&format!("kill {}", pids.replace('\n', " "))).run();
-    assert_eq!((pids.lines().count(), c.executions()), (2, 3));
+    assert_eq!((pids.lines().count(), c.executions()), (3, 4));
     c.down();
 }
 

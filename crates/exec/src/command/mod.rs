@@ -106,9 +106,8 @@ impl CommandRunner {
                 return Err(Stop::Failed(Cause::Exit(code), Some(message)));
             }
             FromSpawner::Fault { message, .. } => {
-                // An earlier task may have made the logs read-only, and the spawner may have ended.
-                (self.link, self.logs) = (None, None);
-                attempt.workspace.remove();
+                // An earlier task may have made them read-only.
+                self.logs = None;
                 return Err(Fault::lasting(message).into());
             }
         };

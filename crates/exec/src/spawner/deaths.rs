@@ -2,6 +2,9 @@
 
 use std::io;
 use std::os::fd::{AsFd, BorrowedFd, FromRawFd, OwnedFd};
+use std::time::Duration;
+
+use rustix::event::{PollFd, PollFlags, Timespec, poll};
 
 /// Readable when a child has died or was stopped.
 pub(super) struct Deaths(OwnedFd);
@@ -19,6 +22,12 @@ impl Deaths {
                 fd => Ok(Self(OwnedFd::from_raw_fd(fd))),
             }
         }
+    }
+
+    /// Waits for news. Returns false if there is none in time.
+    pub(super) fn come_within(&self, limit: Duration) -> bool {
+        let limit = Timespec::try_from(limit).unwrap_or_default();
+        poll(&mut [PollFd::new(self, PollFlags::IN)], Some(&limit)) != Ok(0)
     }
 
     /// Takes the news. Several deaths are one signal, so all dead children must be reaped after this.

@@ -26,6 +26,8 @@ use crate::shortage::size;
 
 /// Maximum wait for processes that still write after a program that failed or is a worker.
 const LAST_WORDS: Duration = Duration::from_secs(1);
+/// Time in which a killed process must die. One that waits for a hung disk or driver does not.
+const DYING: Duration = Duration::from_secs(15);
 /// Time between two checks for processes that may still write: at first, and later.
 const LOOK: (Duration, Duration) = (Duration::from_millis(10), Duration::from_millis(500));
 /// Time after which the task's stderr names the process that is waited for.
@@ -168,36 +170,32 @@ impl Supervised<'_> {
     fn supervise(&mut self) -> io::Result<bool> {
         loop {
             if self.phase == Phase::Killing {
-                if !self.kill_round() {
-                    return Ok(false);
-                }
-                if !self.reap(true)? {
-                    return Ok(true);
+                if !self.kill_round() || !self.deaths.come_within(DYING) {
+                    return Ok(!self.reap()?);
                 }
             } else {
                 self.wait()?;
             }
-            if !self.reap(false)? {
+            if !self.reap()? {
                 return Ok(true);
             }
             self.advance(Instant::now())?;
         }
     }
 
-    /// Reaps dead processes, at least one if `block`. Returns false once no child is left.
-    fn reap(&mut self, mut block: bool) -> io::Result<bool> {
+    /// Reaps dead processes. Returns false once no child is left.
+    fn reap(&mut self) -> io::Result<bool> {
         let mut some = false;
         self.deaths.take();
         self.meter.before_reaping();
         loop {
-            match wait4(block)? {
+            match wait4()? {
                 Reaped::Child(pid, status, usage) => {
                     self.meter.reaped(&usage);
                     if pid == self.main.as_raw_pid() {
                         self.end = Some(status);
                     }
                     some = true;
-                    block = false;
                 }
                 Reaped::NoneYet => {
                     if some && self.end.is_some() {
@@ -454,18 +452,21 @@ impl Supervised<'_> {
         }
     }
 
-    /// Returns the end of a task that has left a process which cannot be killed. Its result counts, unless that has files, to which the
-    /// process may still write.
+    /// Returns the end of a task that has left a process which cannot be killed. One with output files fails, as the
+    /// process may still write to them.
     fn outlived(&mut self) -> io::Result<FromSpawner> {
         let pid = children().iter().find(|p| !p.zombie).map_or(0, |p| p.pid);
         let name = procs::name(pid);
-        let message = format!("`{name}` (process {pid}) runs as another user and cannot be killed");
+        let message = format!(
+            "`{name}` (process {pid}) cannot be killed: it runs as another user, or hangs in the kernel"
+        );
         let has_files = self.run.outputs.as_ref().is_some_and(|outputs| !outputs.is_empty());
-        if has_files && self.ended.is_none() && self.end == Some(Status::Exited(0)) {
-            let message = format!("{message}, so outputs may be incomplete; add `wait`");
-            return Ok(FromSpawner::Fault { serial: self.run.serial, message });
+        let mut result = "what it prints from now on is lost";
+        if has_files && self.end == Some(Status::Exited(0)) {
+            self.end = Some(Status::Exited(1));
+            result = "the task fails, as its files may be incomplete: add `wait`";
         }
-        let done = self.done(Some(format!("{message}; what it prints from now on is lost")))?;
+        let done = self.done(Some(format!("{message}; {result}")))?;
         Ok(FromSpawner::Done(Done { intact: false, altered: true, ..done }))
     }
 
@@ -513,13 +514,12 @@ enum Reaped {
     NoChildren,
 }
 
-fn wait4(block: bool) -> io::Result<Reaped> {
+fn wait4() -> io::Result<Reaped> {
     let mut status = 0;
     // SAFETY: all zeros are a valid value of this plain C struct.
     let mut usage: libc::rusage = unsafe { std::mem::zeroed() };
-    let flags = if block { 0 } else { libc::WNOHANG };
     // SAFETY: both pointers are to live local variables of the right types.
-    let pid = unsafe { libc::wait4(-1, &mut status, flags, &mut usage) };
+    let pid = unsafe { libc::wait4(-1, &mut status, libc::WNOHANG, &mut usage) };
     if pid > 0 {
         let status = if libc::WIFSIGNALED(status) {
             Status::Signalled(libc::WTERMSIG(status))
