@@ -88,15 +88,15 @@ FILES = {
         import configparser, threading
         class Options:
             def __init__(self, fast=True): self.fast, self.safe, self.lock = fast, not fast, threading.Lock()
-        flags, limits, parser, chosen = Options(), {"rows": 1}, configparser.ConfigParser(), None
+        flags, limits, parser = Options(), {"rows": 1}, configparser.ConfigParser()
+        parser["db"] = {"host": "near"}
         TABLES = {"tags": {"a", "b", "c"}, "file": __file__, "columns": []}
         COLUMNS = TABLES["columns"]
     """,
     "overrides.py": "import options; options.flags.fast = False",
-    "more_tables.py": "from options import TABLES; TABLES['users'] = 1",
     "report.py": """
-        from options import chosen, flags, limits as bounds, parser
-        def report(): return flags.fast, flags.safe, bounds, parser.sections(), chosen and chosen.fast
+        from options import flags, limits as bounds, parser
+        def report(): return flags.fast, flags.safe, bounds, parser["db"]["host"]
     """,
     "order_table.py": "from options import TABLES; TABLES['orders'] = 1",
     "views.py": """
@@ -1246,8 +1246,7 @@ class Same(unittest.TestCase):
             import options
             options.limits["rows"] = 3
             sys.stderr, options.flags.fast, options.flags.safe = sys.stdout, False, True
-            options.parser.add_section("db")
-            options.chosen = options.Options(False)
+            options.parser["db"]["host"] = "far"
             import report
             from report import bounds
             def by_name(): return bounds
@@ -1259,7 +1258,11 @@ class Same(unittest.TestCase):
         self.compare("changed before an import", text)
 
     def test_what_only_imports_have_changed_stays_the_object_of_its_module(self):
-        self.compare("changed by imports", "import more_tables, views\nprint(call(views.view))")
+        self.compare("changed by imports", "import views\nprint(call(views.view))")
+
+    def test_a_program_hears_of_an_object_that_it_has_replaced_before_an_import(self):
+        text = "import options\nsys.stderr, options.flags = sys.stdout, options.Options(False)\nimport report\ncall(report.report)"
+        self.assertIn("another value than this program for options.flags.fast", self.run_program(text, "filch"))
 
     def test_a_program_hears_of_a_setting_of_an_import_that_workers_do_not_repeat(self):
         text = "sys.stderr = sys.stdout\nimport overrides, report\ncall(report.report)"

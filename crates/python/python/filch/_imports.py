@@ -21,6 +21,7 @@ from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 from importlib.machinery import ModuleSpec, PathFinder, SourceFileLoader
 from typing import Any, NamedTuple
 
+from . import _settings
 from ._inside import Inside, digest, has_identity, module_of
 from ._install import plain
 from ._main import LAZY_IMPORT, entries, fingerprint, is_of_wrapt, is_random, root_of
@@ -29,8 +30,6 @@ from ._main import LAZY_IMPORT, entries, fingerprint, is_of_wrapt, is_random, ro
 MOST = 1 << 20
 #: Of still larger ones, a program hears that they are not compared.
 LARGEST = 1 << 30
-#: Of objects up to this size, filch knows whether the program or an import has changed them. It looks before and after each import.
-_SMALL = 1 << 14
 #: Flag of the code of a function: `inspect.CO_OPTIMIZED`.
 _FUNCTION = 1
 
@@ -80,12 +79,6 @@ _fingerprints: dict[tuple[str, str], tuple[Variable, bytes | None]] = {}
 needed: dict[str, bool] = {}
 #: What their lazy imports stand for, such as `shop.config.RATE`, by the names of module and variable.
 _lazy: dict[str, dict[str, str]] = {}
-#: Their variables with small objects, by module and name, as they were when the last import of the program ended.
-_after_import: dict[tuple[str, str], Variable] = {}
-#: The variables of these that the program has changed since, outside of any import.
-_set_by_program: set[tuple[str, str]] = set()
-#: Number of their imports that are under way.
-_depth = 0
 #: How often one was imported or reloaded.
 count = 0
 #: How often one was reloaded. It may have read other data then, though its text is the same.
@@ -426,14 +419,10 @@ def _variable(version: int, value: Any) -> Variable:
     whole = digest(value, parts, LARGEST) if inside.large else None
     code = tuple({id(one): one for one in parts if type(one) is types.FunctionType or issubclass(type(one), type)}.values())
     generators = tuple(filter(is_random, parts))
-    return Variable(version, _reference(value), inside, whole, code, generators)
-
-
-def _reference(value: Any) -> Callable[[], Any]:
     try:
-        return weakref.ref(value)
+        return Variable(version, weakref.ref(value), inside, whole, code, generators)
     except TypeError:
-        return lambda: value
+        return Variable(version, lambda: value, inside, whole, code, generators)
 
 
 def _set_before(module: types.ModuleType) -> set[str]:
@@ -458,35 +447,6 @@ def _set_before(module: types.ModuleType) -> set[str]:
     return {name for name, value in texts.items() if name in now and (type(now[name]) is not type(value) or now[name] != value)}
 
 
-def _with_changed_objects(module: types.ModuleType) -> set[str]:
-    """Returns the variables of a new module whose objects the program had changed in others. What only imports have changed, as plugins do in a
-    registry, does not count: workers repeat that, and a copy would part the object from the classes that have it."""
-    values = [(name, getattr(sys.modules.get(place), "__dict__", {}).get(name)) for place, name in list(_set_by_program) if place != module.__name__]
-    changed = {id(value): (name, value) for name, value in values if has_identity(value)}
-    found = {name: changed[id(value)] for name, value in list(vars(module).items()) if id(value) in changed}
-    return {name for name, there in found.items() if not _library_has(*there)}
-
-
-def _library_has(name: str, value: Any) -> bool:
-    """Whether a module that is not the user's has a value under this name."""
-    others = [module for module in list(sys.modules.values()) if type(module) is types.ModuleType and vars(module).get(name) is value]
-    return any(not module.__name__.endswith("main__") and not is_own(vars(module).get("__file__") or sysconfig.__file__) for module in others)
-
-
-def _look_at_objects(is_after_import: bool) -> None:
-    """Notes which variables the program has changed since its last import, or how an import leaves them."""
-    for module in own():
-        for name in list(_known[module.__name__]):
-            key, value = (module.__name__, name), vars(module).get(name)
-            last = _after_import.get(key)
-            if not last and not has_identity(value) or last and last.value() is value and last.inside.same():
-                continue
-            if is_after_import:
-                _after_import[key] = Variable(0, _reference(value), Inside(value, _SMALL), None, (), ())
-            elif last or _known[module.__name__][name].value() is not value:
-                _set_by_program.add(key)
-
-
 def _remember(module: types.ModuleType, is_new: bool = True) -> None:
     """Notes the variables of an own module. The program may have changed them if it is not new."""
     global reloads
@@ -507,7 +467,7 @@ def _remember(module: types.ModuleType, is_new: bool = True) -> None:
     # A reload leaves variables as they are that the module does not set.
     before = _known.get(module.__name__, {})
     changed = {name for name, known in before.items() if known.version and known.value() is vars(module).get(name)}
-    changed = changed | _with_changed_objects(module) if is_new else _set_before(module)
+    changed = changed | {name for name, value in list(vars(module).items()) if id(value) in _settings.changed} if is_new else _set_before(module)
     _code[module.__name__] = {name: value for name, value in vars(module).items() if type(value) is types.FunctionType or issubclass(type(value), type)}
     _classes[module.__name__] = list(_classes_in(vars(module), module.__name__))
     _lazy[module.__name__] = {name: repr(value).split("'")[1] for name, value in vars(module).items() if type(value) is LAZY_IMPORT}
@@ -515,6 +475,9 @@ def _remember(module: types.ModuleType, is_new: bool = True) -> None:
         name: _variable(next(_versions) if name in changed else 0, value)
         for name, value in list(vars(module).items()) if not is_special(name) and not isinstance(value, types.ModuleType)
     }
+    for name in list(_known[module.__name__]):
+        with contextlib.suppress(Exception):  # Its class may be any.
+            _settings.watch(vars(module)[name], defines)
 
 
 def _remember_text(file: str) -> None:
@@ -541,19 +504,16 @@ def _patching(patch: Any) -> Any:
 
 def _remembering(execute: Any) -> Any:
     def exec_module(self: Any, module: types.ModuleType) -> None:
-        global _depth
         file = vars(module).get("__file__")
-        is_counted = type(file) is str and is_own(file) and module.__name__.partition(".")[0] != "filch"
-        if is_counted and not _depth:
-            _look_at_objects(is_after_import=False)
-        _depth += is_counted
+        if type(file) is not str or not is_own(file):
+            execute(self, module)
+            return _remember(module)
+        _settings.import_begins()
         try:
             execute(self, module)
             _remember(module)
         finally:
-            _depth -= is_counted
-            if is_counted and not _depth:
-                _look_at_objects(is_after_import=True)
+            _settings.import_ends()
 
     # Python leaves the steps of an import out of tracebacks by the name of their file.
     exec_module.__code__ = exec_module.__code__.replace(co_filename="<frozen importlib._bootstrap_external>")
@@ -578,4 +538,3 @@ if "filch_worker" not in sys.modules:  # There, nobody asks.
     for _module in list(sys.modules.values()):
         if isinstance(_module, types.ModuleType):
             _remember(_module, is_new=False)
-    _look_at_objects(is_after_import=True)

@@ -428,17 +428,19 @@ def attribute(place: str, name: str, version: int, value):
 
 
 def plain_attributes(value, root: str) -> dict:
-    """Returns the attributes of an object that are numbers or texts, except paths in `root`."""
-    plain = {name: one for name, one in dict.items(entries(value)) if type(one) in (type(None), bool, int, float, str)} if not issubclass(type(value), dict) else {}
-    return {name: one for name, one in plain.items() if one == one and root not in str(one) and not name.startswith("_")}
+    """Returns the public attributes of an object that are numbers or texts, except paths in `root` and what properties have cached."""
+    cached = {name for base in type(value).__mro__ for name, one in vars(base).items() if type(one) is functools.cached_property}
+    own = {} if issubclass(type(value), dict) else entries(value)
+    plain = {name: one for name, one in own.items() if type(one) in (type(None), bool, int, float, str) and name not in cached}
+    return {name: one for name, one in plain.items() if one == one and root not in str(one) and not str(name).startswith("_")}
 
 
 def of_imports(place: str, name: str, value, there: dict):
-    """Returns the value for a variable that only imports have changed, and says if those here have made other `plain_attributes` of it."""
+    """Returns the value for a variable that had changed before another module imported it, and says if the imports here have made other `plain_attributes` of it."""
     own = entries(replaced[place, name][2] if (place, name) in replaced else getattr(sys.modules.get(place), name, value))
     if others := [".".join([place, name, key]) for key, one in there.items() if type(own.get(key)) is not type(one) or own.get(key) != one]:
         sys.modules["filch_worker"].notes.append(
-            "workers have another value than this program for %s. If a module sets it when it is imported, import that one in the module of the function"
+            "workers have another value than this program for %s. Set it after the imports, or import the module that sets it in that of the function"
             % ", ".join(others[:10])
         )
     return value

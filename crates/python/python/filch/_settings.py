@@ -1,0 +1,64 @@
+"""Notices when the program gives a number or a text in an object of its modules another value between two imports, as in `settings.rate = 3`.
+
+A module that imports such an object afterwards has never seen it change, yet it must get that of the program. Other changes do not count: imports
+fill registries, mere use fills caches, and a copy would part such an object from the classes that have it. All is compared twice for each import,
+so nothing is pickled here.
+"""
+
+from __future__ import annotations
+
+import itertools
+import operator
+from collections.abc import Callable
+from typing import Any
+
+from ._main import entries
+
+#: Most entries of one dictionary or object, and most of these in one variable.
+_ENTRIES, _TABLES = 200, 30
+#: Modules whose classes hold settings, besides those of the user.
+_HOLDERS = ("argparse", "collections", "configparser", "types")
+
+#: The entries that are watched: their dictionary, their key, their value after the last import, and the object of the variable.
+_tables: list[dict] = []
+_keys: list[Any] = []
+_values: list[Any] = []
+_owners: list[Any] = []
+#: The objects of variables by their `id`: all that are watched, and those that the program has changed.
+_watched: dict[int, Any] = {}
+changed: dict[int, Any] = {}
+#: Number of imports of the user's modules that are under way.
+_depth = 0
+
+
+def watch(value: Any, is_own: Callable[[type], bool]) -> None:
+    """Watches the public numbers and texts in the object of a variable."""
+    found, left = [], [value] * (id(value) not in _watched)
+    for one in itertools.islice(left, _TABLES):
+        kind = type(one)
+        table = entries(one) if kind is dict or kind.__module__ in _HOLDERS or is_own(kind) else {}
+        for key, part in list(dict.items(table)) if dict.__len__(table) <= _ENTRIES else ():
+            if type(part) not in (type(None), bool, int, float, str):
+                left.append(part)
+            elif type(key) is str and not key.startswith("_"):
+                found.append((table, key, part, value))
+    for column, new in zip((_tables, _keys, _values, _owners), zip(*found)):
+        column.extend(new)
+        _watched[id(value)] = value
+
+
+def import_begins() -> None:
+    """Notes what the program has changed before an import of one of the user's modules."""
+    global _depth
+    if not _depth:
+        others = map(operator.is_not, map(dict.get, _tables, _keys), _values)
+        changed.update({id(owner): owner for owner in itertools.compress(_owners, others)})
+    _depth += 1
+
+
+def import_ends() -> None:
+    """Notes how such an import has left the entries."""
+    global _depth
+    _depth -= 1
+    if not _depth:
+        _values[:] = map(dict.get, _tables, _keys)
