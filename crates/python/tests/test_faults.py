@@ -646,20 +646,23 @@ class Faults(unittest.TestCase):
         stored = [file.stat() for file in (node.dir / node.name / "blobs").rglob("*")]
         self.assertEqual([file.st_blocks < 20_000 for file in stored if file.st_size > 100_000_000], [True])
 
-    def test_the_node_comes_back_without_its_data(self):
+    def after_loss_of_data(self, *more):
+        """Returns a call with further arguments whose node has come back with an empty data directory while it ran."""
         node = nodes.Node(self, "--slots", "1")
-        task = node.app().task(wait_for)
-        call = task.delay(str(self.file))
-        with_long_argument = node.app().task(len).delay(bytes(3_000_000))
-        call.id, with_long_argument.id
+        call = node.app().task(lambda path, *_: wait_for(path)).delay(str(self.file), *more)
         nodes.until(self, self.count, "a call runs")
         node.kill()
         shutil.rmtree(node.dir / node.name, ignore_errors=True)
         node.start()
         self.file.touch()
-        self.assertEqual(call.get(timeout=nodes.LIMIT), "over")
+        return call
+
+    def test_a_call_runs_again_on_a_node_that_has_lost_its_data(self):
+        self.assertEqual(self.after_loss_of_data().get(timeout=nodes.LIMIT), "over")
+
+    def test_a_call_whose_long_argument_is_lost_with_the_data_is_not_called_cancelled(self):
         with self.assertRaises(NodeError):
-            with_long_argument.get(timeout=2 * nodes.LIMIT)
+            self.after_loss_of_data(bytes(3_000_000)).get(timeout=2 * nodes.LIMIT)
 
     def test_the_node_restarts_while_a_long_argument_is_sent(self):
         node = nodes.Node(self, "--slots", "1")
