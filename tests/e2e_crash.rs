@@ -177,6 +177,33 @@ fn a_node_goes_on_when_its_task_sends_sigterm_to_it() {
     c.down();
 }
 
+/// The node is stopped until the sender has been reaped, as it happens by chance on a busy machine.
+#[test]
+fn a_signal_whose_sender_is_gone_ends_the_node_and_counts_against_its_task() {
+    let options = NodeOptions { config: "grace = \"100ms\"".into(), ..NodeOptions::default() };
+    let mut c = Cluster::of(&[options]);
+    let (pid, sent) = (c.path("pid"), c.path("sent"));
+    let line = format!(
+        "until [ -s {0} ]; do sleep 0.02; done; n=$(cat {0}); kill -STOP $n
+        while grep -L '^State:.*T' /proc/$n/task/*/status | grep -q .; do sleep 0.02; done
+        sh -c \"kill $n\"; touch {1}; exec sleep 600",
+        pid.display(),
+        sent.display()
+    );
+    let id = job_id(&c.nodes[0].filch(["submit", "--", "sh", "-c", &line]).run().ok());
+    for _ in 0..filch_types::limits::FAULT_BUDGET {
+        std::fs::write(&pid, c.nodes[0].pid().as_raw_nonzero().to_string()).unwrap();
+        until("the signal is sent", LONG, || check(sent.exists(), ()));
+        c.nodes[0].signal(Signal::CONT);
+        assert!(c.nodes[0].ended().success());
+        [&pid, &sent].into_iter().for_each(|file| std::fs::remove_file(file).unwrap());
+        c.nodes[0].restart();
+    }
+    let why = "its node was ended by SIGTERM, which the task may have sent";
+    c.filch(["wait", &id]).run().expect(1).tells(&[why]);
+    c.down();
+}
+
 #[test]
 fn a_task_that_leaves_a_process_of_another_user_runs_once() {
     if !harness::root("a_task_that_leaves_a_process_of_another_user_runs_once") {

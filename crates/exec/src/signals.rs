@@ -2,16 +2,19 @@
 //!
 //! A careless `pkill -u $USER` in a task reaches the task's node, too. If the node ended for it, it would hand the task back in an
 //! orderly way, and the task would go on to end every other node. So neither a node nor a spawner ends for a signal from a process
-//! that descends from it. A sender that is gone by the time the signal arrives counts as somebody else.
+//! that descends from it. A sender that is gone by the time the signal arrives may have been anybody: the node ends, and it counts as a
+//! fault of each task that it could not finish.
 
 use std::ffi::{CStr, c_int, c_void};
 use std::io::{self, Write};
 use std::os::unix::net::UnixStream;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU8, Ordering};
+use std::sync::atomic::{AtomicI32, AtomicU8, Ordering};
 use std::time::Duration;
 
 use rustix::fs::{Mode, OFlags};
+use rustix::io::Errno;
+use rustix::process::{Pid, test_kill_process};
 
 /// The signals, with their names. Programs use the last three to talk to each other, and batch systems to warn of a time limit.
 const ENDS: [(c_int, &str); 6] = [
@@ -52,7 +55,11 @@ impl EndSignal {
             }
             let writer = writer.clone();
             let tell = move |info: &libc::siginfo_t| {
-                let _ = (&*writer).write(&[n << 1 | u8::from(is_of_descendant(info))]);
+                let sender = Sender::of(info);
+                if sender == Sender::Gone {
+                    UNEXPLAINED.store(signal, Ordering::Relaxed);
+                }
+                let _ = (&*writer).write(&[n << 1 | u8::from(sender == Sender::Descendant)]);
             };
             // SAFETY: `tell` only makes system calls; it does not allocate, lock or panic.
             unsafe { signal_hook_registry::register_sigaction(signal, tell) }?;
@@ -65,6 +72,21 @@ impl EndSignal {
         let (_, name) = ENDS.get(usize::from(byte >> 1))?;
         Some(Self { name, of_task: byte & 1 == 1 })
     }
+}
+
+/// Last signal that this node has got from a sender that was gone; 0 without one.
+static UNEXPLAINED: AtomicI32 = AtomicI32::new(0);
+
+/// Returns the fault of a task that is stopped because this node ends, if one of its tasks may have sent the signal.
+pub(crate) fn unexplained_end() -> Option<String> {
+    blame(UNEXPLAINED.load(Ordering::Relaxed)).map(|why| format!("its node {why}"))
+}
+
+/// Returns what to say of a process that has ended by a signal, if that is SIGKILL or one that asks for an end.
+pub(crate) fn blame(signal: c_int) -> Option<String> {
+    let mut known = ENDS.into_iter().chain([(libc::SIGKILL, "SIGKILL")]);
+    let (_, name) = known.find(|(end, _)| *end == signal)?;
+    Some(format!("was ended by {name}, which the task may have sent (kill, pkill, killall)"))
 }
 
 fn is_ignored(signal: c_int) -> bool {
@@ -86,7 +108,9 @@ pub(crate) fn outlive_tasks() {
         // SAFETY: the system passes a valid description, and this thread has an `errno`.
         let (info, errno) = unsafe { (&*info, &mut *libc::__errno_location()) };
         let before = *errno;
-        match is_of_descendant(info).then(|| TAKEN.fetch_add(1, Ordering::Relaxed)) {
+        match (Sender::of(info) == Sender::Descendant)
+            .then(|| TAKEN.fetch_add(1, Ordering::Relaxed))
+        {
             Some(0) => std::thread::sleep(HOLD),
             Some(..PATIENCE) => {}
             // SAFETY: both are plain system calls. The signal arrives again when this handler returns.
@@ -113,16 +137,37 @@ pub(crate) fn next_task() {
     TAKEN.store(0, Ordering::Relaxed);
 }
 
-/// Returns whether the sender of a signal descends from this process. Runs in handlers of signals.
-fn is_of_descendant(info: &libc::siginfo_t) -> bool {
-    // Codes above zero are those of the kernel, as for Ctrl-C.
-    if info.si_code > 0 {
-        return false;
+/// Who has sent a signal to this process.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Sender {
+    Descendant,
+    Other,
+    /// A process that does not exist any more.
+    Gone,
+}
+
+impl Sender {
+    /// Finds that out in the handler of the signal.
+    fn of(info: &libc::siginfo_t) -> Self {
+        // Codes above zero are those of the kernel, as for Ctrl-C.
+        if info.si_code > 0 {
+            return Self::Other;
+        }
+        // SAFETY: a signal that a process has sent has the id of that process. It is 0 for one outside of this container.
+        let Some(sender) = Pid::from_raw(unsafe { info.si_pid() }.max(0)) else {
+            return Self::Other;
+        };
+        let me = rustix::process::getpid().as_raw_pid();
+        let above = std::iter::successors(parent(sender.as_raw_pid()), |pid| parent(*pid));
+        if above.take(DEPTH).any(|pid| pid == me) {
+            Self::Descendant
+        } else if test_kill_process(sender) == Err(Errno::SRCH) {
+            // `/proc` may hide the processes of other users, so it cannot tell this.
+            Self::Gone
+        } else {
+            Self::Other
+        }
     }
-    // SAFETY: a signal that a process has sent has the id of that process.
-    let sender = unsafe { info.si_pid() };
-    let me = rustix::process::getpid().as_raw_pid();
-    std::iter::successors(parent(sender), |pid| parent(*pid)).take(DEPTH).any(|pid| pid == me)
 }
 
 /// Returns the parent of a process, without allocating.

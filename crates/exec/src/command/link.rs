@@ -18,6 +18,7 @@ use crate::handle::Handle;
 use crate::lock::lock;
 use crate::orphans;
 use crate::procs;
+use crate::signals;
 use crate::spawner::DIR_VAR;
 use crate::spawner::group::GROUP_VAR;
 use crate::spawner::proto::{self, Frames, FromSpawner, Run, ToSpawner};
@@ -183,7 +184,7 @@ impl Link {
     pub(crate) fn read(&mut self) -> Result<Option<FromSpawner>, LinkError> {
         let Self { frames, reader, .. } = self;
         match frames.fill(|buf| reader.read(buf)) {
-            Ok(0) => return Err(LinkError::Dead(io::ErrorKind::UnexpectedEof.into())),
+            Ok(0) => return Err(LinkError::Dead(self.end())),
             Ok(_) => {}
             Err(e) if e.kind() == io::ErrorKind::Interrupted => {}
             Err(e) if e.kind() == io::ErrorKind::WouldBlock => self.check()?,
@@ -194,6 +195,17 @@ impl Link {
                 Err(LinkError::Dead(io::Error::other("an answer to another task")))
             }
             reply => Ok(reply),
+        }
+    }
+
+    /// Returns how the spawner has ended, which has closed its socket.
+    fn end(&self) -> io::Error {
+        self.handle.ends(END_LIMIT);
+        let how = WaitIdOptions::EXITED | WaitIdOptions::NOHANG | WaitIdOptions::NOWAIT;
+        let status = waitid(WaitId::Pid(self.pid), how).ok().flatten();
+        match status.and_then(|status| signals::blame(status.terminating_signal()?)) {
+            Some(why) => io::Error::other(format!("it {why}")),
+            None => io::ErrorKind::UnexpectedEof.into(),
         }
     }
 }

@@ -17,6 +17,7 @@ use crate::dirs::{Trash, Workspace};
 use crate::executor::{Attempt, Executor, Fault, Runner, SlotInfo, Verdict};
 use crate::lock::lock;
 use crate::shortage::size;
+use crate::signals;
 use crate::slot::{Next, Slot};
 use crate::slot_history::since_zero;
 use crate::stop::Stop;
@@ -143,7 +144,11 @@ impl SlotThread {
             match verdict {
                 // The result of a stopped task may be incomplete.
                 _ if self.slot.is_stopped() => {
-                    self.bounce(batch, Range::new(index, index + 1), "stopped".to_owned())
+                    let has_process =
+                        program.is_command() || matches!(program, Program::Worker { .. });
+                    let blame = signals::unexplained_end().filter(|_| has_process);
+                    let fault = blame.map_or_else(|| Fault::passing("stopped"), Fault::once);
+                    self.not_run(batch, index, &fault, (took, used), now);
                 }
                 verdict if divisible => self.end_division(batch, verdict, took),
                 Verdict::Done(outcome) => self.finish(batch, index, (outcome, used), took, now),

@@ -217,7 +217,7 @@ fn lost_spawner_costs_one_attempt(signal: &str) {
     let all = w.run(&m);
     assert!(all[0].as_ref().is_ok_and(Outcome::is_success));
     assert!(
-        matches!(&all[1], Ok(Outcome::Failed(Cause::Fault(why), _)) if why.contains("watched over")),
+        matches!(&all[1], Ok(Outcome::Failed(Cause::Fault(why), _)) if why.contains("watched over") && why.contains(signal)),
         "{all:?}"
     );
     assert!(all[2].as_ref().is_ok_and(Outcome::is_success));
