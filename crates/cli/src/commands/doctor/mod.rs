@@ -122,8 +122,11 @@ async fn network(node: &NodeInfo, members: &MemberList) -> Vec<Finding> {
     };
     let beyond = node.addresses.iter().any(|a| !a.contains("/127.0.0.1/") && !a.contains("/::1/"));
     let unreached = unreached(&members.unreached);
-    if (beyond || !here.is_empty()) && as_root::is_root(node.pid) {
-        findings.push(Finding::wrong("user", as_root::WHAT, as_root::MEND));
+    if as_root::is_root(node.pid) {
+        findings.push(match beyond || !here.is_empty() {
+            true => Finding::wrong("user", as_root::WHAT, as_root::MEND),
+            false => Finding::unknown("user", as_root::WHAT),
+        });
     }
     findings.push(match (here.is_empty(), beyond) {
         (false, _) => Finding::good("others", format!("connected to {}", names(&here))),
