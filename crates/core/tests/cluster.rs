@@ -45,6 +45,23 @@ fn jobs_with_workers_do_not_take_turns_for_each_task() {
 }
 
 #[test]
+fn a_job_with_workers_leaves_its_slots_to_a_task_that_needs_them_all() {
+    let (mut w, mut calls, mut wide) = (World::new(1, 2), spec(10_000), spec(1));
+    calls.steps[0].program = Program::Worker { argv: vec!["python".into()], args: Vec::new() };
+    wide.steps[0].resources.cpus = 2;
+    w.submit(1, calls);
+    // A slow first call makes the turn last beyond the second in which others leave room.
+    w.pass_ms(4_000);
+    let wide = w.submit(1, wide);
+    let began = (0..300).any(|_| {
+        w.finish_one(1_000_000, ok());
+        w.pass_ms(10);
+        w.launched.iter().any(|(_, launch)| launch.job == wide)
+    });
+    assert!(began);
+}
+
+#[test]
 fn short_tasks_do_not_wait_behind_a_long_one() {
     let mut w = World::new(1, 2);
     w.submit(1, spec(1));

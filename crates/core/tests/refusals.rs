@@ -49,9 +49,9 @@ fn a_node_whose_results_are_refused_gets_no_more_tasks() {
 /// It has ended the job by its own results, and would never grant their tasks again.
 #[test]
 fn a_steward_whose_results_are_refused_is_replaced() {
-    for is_killed in [false, true] {
-        let mut w = World::new(2, 2);
-        w.liars.insert(id(2));
+    for (nodes, is_killed) in [(2, false), (2, true), (3, false), (3, true)] {
+        let mut w = World::new(nodes, 2);
+        w.liars.extend((2..=nodes).map(id));
         let job = w.submit(1, spec(12));
         if is_killed {
             w.kill(1)
@@ -65,7 +65,7 @@ fn a_steward_whose_results_are_refused_is_replaced() {
             }
         };
         work(&mut w, 30);
-        assert_eq!(w.node(2).job(job).unwrap().state, JobState::Succeeded);
+        assert!(nodes > 2 || w.node(2).job(job).unwrap().state == JobState::Succeeded);
         if is_killed {
             w.restart(1, 2)
         } else {

@@ -116,6 +116,16 @@ mod tests {
     use super::*;
 
     #[test]
+    fn the_hint_for_force_always_asks_for_trust() {
+        for failed in [1, 2] {
+            let d = Delivery { failed, changed: 1, ..Delivery::default() };
+            let hint = unwritten(JobId([1; 32]), &d, false).pop().unwrap();
+            assert!(hint.contains("--force") && hint.contains("only if you trust"), "{hint}");
+            assert_eq!(hint.contains("hidden"), failed == 2);
+        }
+    }
+
+    #[test]
     fn exit_codes() {
         let lost = Delivery { failed: 1, ..Delivery::default() };
         for (state, delivery, want) in [

@@ -20,7 +20,7 @@ const PATIENCE: Span = Span::secs(1);
 
 /// Returns whether others leave room for a task that has waited so long. They do for a second, then not for four, then for two, and so on:
 /// once that is longer than they take, it begins. What it waits for may last for hours, and would otherwise stop the whole node.
-fn has_turn(waited: Span) -> bool {
+fn gets_room(waited: Span) -> bool {
     let Some(us) = waited.0.checked_sub(PATIENCE.0) else { return false };
     let round = 1 << (us / (5 * PATIENCE.0) + 1).ilog2();
     us - 5 * PATIENCE.0 * (round - 1) < PATIENCE.0 * round
@@ -258,7 +258,7 @@ impl Slots {
     ) -> bool {
         let since = self.waits.filter(|(id, _)| *id == job).map_or(now, |(_, since)| since);
         self.waits = Some((job, since));
-        self.room.could_hold(needs, others_use) && (needs.is_plain() || has_turn(now.since(since)))
+        self.room.could_hold(needs, others_use) && (needs.is_plain() || gets_room(now.since(since)))
     }
 
     /// Notes a launch in a slot, with its job if that needs a worker.
@@ -483,10 +483,10 @@ mod tests {
 
     #[test]
     fn others_leave_room_for_ever_longer_times_but_for_a_fifth_of_all() {
-        let turn = |ms| has_turn(Span::millis(ms));
-        assert_eq!([900, 1000, 1999, 2000, 5999].map(turn), [false, true, true, false, false]);
-        assert_eq!([6000, 7999, 8000, 15_999, 16_000].map(turn), [true, true, false, false, true]);
-        let kept = (0..100_000).filter(|s| has_turn(Span::secs(*s))).count();
+        let room = |ms| gets_room(Span::millis(ms));
+        assert_eq!([900, 1000, 1999, 2000, 5999].map(room), [false, true, true, false, false]);
+        assert_eq!([6000, 7999, 8000, 15_999, 16_000].map(room), [true, true, false, false, true]);
+        let kept = (0..100_000).filter(|s| gets_room(Span::secs(*s))).count();
         assert!((15_000..35_000).contains(&kept), "{kept}");
     }
 

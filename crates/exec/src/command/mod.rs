@@ -128,7 +128,7 @@ impl CommandRunner {
             }
         }
         self.reset_logs(&done);
-        if done.altered {
+        if done.is_spoiled {
             self.link = None;
             attempt.workspace.remove();
         }

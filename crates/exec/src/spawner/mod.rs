@@ -132,8 +132,8 @@ fn serve() -> io::Result<()> {
         crate::signals::next_task();
         match supervise::run(&run, &mut link, &mut state)? {
             Next::Go(FromSpawner::Done(done)) => {
-                let altered = before != Inherited::now()?;
-                link.send(&FromSpawner::Done(Done { altered, ..done }))?;
+                let is_spoiled = before != Inherited::now()?;
+                link.send(&FromSpawner::Done(Done { is_spoiled, ..done }))?;
             }
             Next::Go(reply) => link.send(&reply)?,
             Next::End(reply) => return reply.map_or(Ok(()), |r| link.send(&r)),

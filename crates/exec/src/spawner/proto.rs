@@ -133,7 +133,7 @@ pub(crate) struct Done {
     pub intact: bool,
     /// True if the task has changed what others would inherit from its spawner, or has left a process. Neither the spawner nor the
     /// directory must be used again.
-    pub altered: bool,
+    pub is_spoiled: bool,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -467,7 +467,7 @@ impl Supervised<'_> {
             result = "the task fails, as its files may be incomplete: add `wait`";
         }
         let done = self.done(Some(format!("{message}; {result}")))?;
-        Ok(FromSpawner::Done(Done { intact: false, altered: true, ..done }))
+        Ok(FromSpawner::Done(Done { intact: false, is_spoiled: true, ..done }))
     }
 
     /// Returns the end of the task. `note` is a last line for its stderr.
@@ -490,7 +490,7 @@ impl Supervised<'_> {
             stdout: out.written,
             stderr: err.written,
             intact: out.intact && err.intact,
-            altered: false,
+            is_spoiled: false,
         })
     }
 }
