@@ -1743,6 +1743,22 @@ class Meaning(unittest.TestCase):
         )
         self.assertEqual((done.stdout, done.stderr), ("out 1\nout 2\nout 3\nout 4\n", "err 1\nerr 2\nerr 3\nerr 4\n"))
 
+    def test_what_functions_print_is_not_tied_to_the_cell_of_the_first_call(self):
+        """ipykernel 6 wraps `Thread.run` in this way."""
+        self.check(
+            """
+            import sys, threading, types
+            from filch import Executor
+            thread, run, shown = threading.local(), threading.Thread.run, []
+            def tied(self): thread.cell = "first"; run(self)
+            threading.Thread.run = tied
+            sys.stdout = types.SimpleNamespace(write=lambda text: shown.append((getattr(thread, "cell", "running"), text)), flush=int)
+            with Executor(1) as pool: pool.submit(print, "hello").result()
+            print([cell for cell, _ in shown], file=sys.__stdout__)
+            """,
+            "['running']\n",
+        )
+
     def test_what_functions_print_is_not_lost_without_a_word(self):
         self.check(
             r"""

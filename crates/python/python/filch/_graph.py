@@ -14,6 +14,8 @@ import threading
 from collections.abc import Callable, Iterable, Sequence
 from typing import TYPE_CHECKING, Any
 
+from . import _output
+
 if TYPE_CHECKING:
     from ._session import Pending
 
@@ -45,7 +47,7 @@ class Graph:
         """Keeps a call until the results that it needs are there."""
         if self._thread is None:
             # It may have to wait until the node takes more, and the one for results must not.
-            self._thread = threading.Thread(target=self._run, name="filch-graph", daemon=True)
+            self._thread = _output.Lasting(self._run, "filch-graph")
             self._thread.start()
         self.held[held.pending] = held
         for call in held.uses:

@@ -4,9 +4,25 @@ from __future__ import annotations
 
 import contextlib
 import sys
+import threading
+from collections.abc import Callable
 from typing import Any, TextIO
 
 from . import _worker
+
+
+class Lasting(threading.Thread):
+    """A daemon that serves the whole program. In a notebook it prints under the cell that runs.
+
+    ipykernel 6 wraps `Thread.run` to tie all output of a thread to the cell that has started it, so this one has its own.
+    """
+
+    def __init__(self, work: Callable[[], object], name: str) -> None:
+        super().__init__(name=name, daemon=True)
+        self._work = work
+
+    def run(self) -> None:
+        self._work()
 
 
 def _write(text: str, to: TextIO | None) -> None:

@@ -316,10 +316,10 @@ class Session:
         self.wanted: str | None = None
         #: Jobs that were seen with all their copies at the end of the program.
         self.copied: set[str] = set()
-        self.listener = threading.Thread(target=self._collect, name=_LISTENER, daemon=True)
+        self.listener = _output.Lasting(self._collect, _LISTENER)
         self.listener.start()
         if not _nested.worker:
-            threading.Thread(target=_waits.watch, args=(self,), name="filch-waits", daemon=True).start()
+            _output.Lasting(lambda: _waits.watch(self), "filch-waits").start()
 
     def call(
         self, function: Any, data: list[Any], luggage: _files.Luggage | None, future: Future, detached: bool = False, made: str = "",
@@ -398,7 +398,7 @@ class Session:
     def tell_of_packages(self) -> None:
         """From now on, shows the lines of nodes that install packages while calls wait for that."""
         if self.teller is None:
-            self.teller = threading.Thread(target=self._tell_of_packages, name="filch-packages", daemon=True)
+            self.teller = _output.Lasting(self._tell_of_packages, "filch-packages")
             self.teller.start()
 
     def _tell_of_packages(self) -> None:
