@@ -22,6 +22,8 @@ fn keywords_of_the_shell_are_no_files() {
     let c = Cluster::start(1);
     let lines = [
         ("touch done do in; filch run 'for i in 1; do for j in 2; do ls; done; done'", ""),
+        ("touch done do in; filch run -- sh -c 'for i in 1; do ls; done'", ""),
+        ("touch done do in; filch run -- sh -c 'for i in 1; do cat in; ls; done'", "in\n"),
         (
             "filch run ls done; filch run 'if ls done; then :; fi'; filch map ls ::: done",
             "done\ndone\ndone\n",

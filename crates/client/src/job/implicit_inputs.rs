@@ -153,7 +153,7 @@ impl Implicit {
                 .strip_suffix("=.")
                 .is_some_and(|name| name.chars().all(|c| c.is_alphanumeric() || c == '_'));
         }
-        let pieces = shell::pieces(&word.text);
+        let pieces = word.pieces();
         let is_dots =
             |piece: &Template| matches!(&piece.0[..], [Part::Text(text)] if is_only_dots(text));
         for piece in pieces.iter().filter(|piece| pieces.len() > 1 && (is_set || !is_dots(piece))) {

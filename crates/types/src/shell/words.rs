@@ -1,6 +1,6 @@
 //! Finds the words of a line of shell, some of which name files.
 
-use super::{CharRole, Reader};
+use super::{CharRole, Reader, pieces};
 use crate::template::{Part, Template, is_wild};
 
 /// A word of a line, without its quotes.
@@ -20,6 +20,22 @@ pub struct Word {
     pub is_appended: bool,
     /// True if it is the program of a command.
     pub is_program: bool,
+    /// True if it follows `-c`, as a line for another shell does.
+    pub is_line: bool,
+}
+
+impl Word {
+    /// Returns the parts of it that may be paths or names themselves. Those of a line lack the keywords of that.
+    pub fn pieces(&self) -> Vec<Template> {
+        let is_keyword = |piece: &Template| piece.is_text("in") || is_keyword(piece);
+        let mut all = pieces(&self.text);
+        if self.is_line && all.iter().any(is_keyword) {
+            let inner = words(&self.text, &|_| Some(Template::literal("$")));
+            let named: Vec<_> = inner.iter().flat_map(|word| pieces(&word.text)).collect();
+            all.retain(|piece| !is_keyword(piece) || named.contains(piece));
+        }
+        all
+    }
 }
 
 /// Returns the words of a line, also those of commands within words, but not those that depend on more than the
@@ -89,7 +105,7 @@ struct OpenWord {
 struct Words {
     open: OpenWord,
     found: Vec<Word>,
-    /// Number of words that the present command has so far, and true if it begins with `for` or `case`.
+    /// Number of words that the present command has so far, and true if it begins with `for`, `case` or `select`.
     count: usize,
     takes_in: bool,
     /// True if the present command has its program, behind words such as `NAME=VALUE`.
@@ -109,8 +125,14 @@ fn push(to: &mut Vec<Part>, c: char) {
 }
 
 /// Words that belong to the shell at the start of a command.
-const KEYWORDS: [&str; 12] =
-    ["case", "do", "done", "elif", "else", "esac", "fi", "for", "if", "then", "until", "while"];
+const KEYWORDS: [&str; 13] = [
+    "case", "do", "done", "elif", "else", "esac", "fi", "for", "if", "select", "then", "until",
+    "while",
+];
+
+fn is_keyword(text: &Template) -> bool {
+    KEYWORDS.iter().any(|word| text.is_text(word))
+}
 
 impl Words {
     /// Takes a placeholder, or text that has no meaning to the shell.
@@ -146,11 +168,10 @@ impl Words {
         let is_appended = std::mem::take(&mut self.appends);
         let text = Template(if is_wild { pattern } else { text });
         if self.count == 1 {
-            self.takes_in = text.is_text("for") || text.is_text("case");
+            self.takes_in = ["for", "case", "select"].iter().any(|word| text.is_text(word));
         }
         // `for x in` is the language of the shell.
-        let is_keyword =
-            self.count == 1 && !self.goes_on && KEYWORDS.iter().any(|word| text.is_text(word));
+        let is_keyword = self.count == 1 && !self.goes_on && is_keyword(&text);
         let is_language = is_keyword || self.takes_in && self.count == 3 && text.is_text("in");
         if is_keyword && !self.takes_in {
             self.count = 0;
@@ -158,6 +179,7 @@ impl Words {
         let sets = matches!(text.0.first(), Some(Part::Text(text)) if text.contains('='));
         let is_program = !sets && !std::mem::replace(&mut self.has_program, true);
         if !is_unknown && !is_language && !text.0.is_empty() {
+            let is_line = self.found.last().is_some_and(|last| last.text.is_text("-c"));
             self.found.push(Word {
                 text,
                 is_pattern: is_wild,
@@ -166,6 +188,7 @@ impl Words {
                 is_written,
                 is_appended,
                 is_program,
+                is_line,
             });
         }
     }
