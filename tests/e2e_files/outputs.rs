@@ -202,6 +202,23 @@ fn a_sparse_file_in_a_directory_comes_back_sparse() {
     assert!(back.len() == 20 << 20 && back.blocks() < 2048, "{back:?}");
 }
 
+/// Half of a disk takes minutes to read, even as a hole.
+#[test]
+fn a_cancel_frees_a_slot_that_reads_long_outputs() {
+    let c = Cluster::of(&[NodeOptions { slots: Some(1), ..NodeOptions::default() }]);
+    let disk = filch_disk::space(&c.nodes[0].data()).unwrap().total;
+    for output in ["d/", "d/hole"] {
+        let script = format!(
+            "rm -f pid; job=$(filch submit -q -o {output} \"mkdir -p d; truncate -s {} d/hole; echo \\$\\$ > $PWD/pid\")
+            until [ -s pid ] && ! kill -0 $(cat pid) 2>/dev/null; do sleep 0.05; done
+            filch cancel $job >&2; filch run echo free",
+            disk / 2
+        );
+        assert_eq!(c.nodes[0].shell(&script).run().ok().text(), "free\n");
+    }
+    c.down();
+}
+
 #[test]
 fn a_command_says_that_it_may_not_write_so_long_a_file() {
     let c = Cluster::start(1);

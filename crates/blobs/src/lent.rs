@@ -168,7 +168,7 @@ impl Inner {
         let temp = Temp { path: self.layout.temp() };
         let copy = create_new(&temp.path).map_err(|e| self.put_error(&temp.path, len, e))?;
         let span = Span { file, at, len, copy: Some(&copy) };
-        let id = self.adopt_unhashed(&temp, span, &temp.path, take)?;
+        let id = self.adopt_unhashed(&temp, span, &temp.path, take, &|| false)?;
         Ok(BlobRef { id, len })
     }
 
@@ -264,7 +264,7 @@ impl Inner {
     /// meanwhile.
     fn lend(self: &Arc<Self>, lent: Lent) -> Result<Option<BlobId>, PutError> {
         let outboard = Temp { path: self.layout.temp() };
-        let id = self.hash_new(&outboard, lent.span(None), &lent.source.path)?;
+        let id = self.hash_new(&outboard, lent.span(None), &lent.source.path, &|| false)?;
         self.relieve()?;
         self.drop_if_damaged(id);
         let mut state = self.state();

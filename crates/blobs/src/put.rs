@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Instant;
 
-use filch_disk::remove;
+use filch_disk::{Stoppable, remove};
 use filch_types::{BlobId, BlobRef};
 
 use crate::copied::Version;
@@ -33,7 +33,17 @@ impl BlobStore {
 
     /// Hashes and stores a regular file. The blob is visible at once and durable after `sync`.
     pub fn put_file(&self, path: &Path, take: Take) -> Result<BlobRef, PutError> {
-        self.with_room(|| self.try_put_file(path, take))
+        self.put_file_unless(path, take, &|| false)
+    }
+
+    /// Does the same, but fails as soon as `is_stopped` returns true. That is asked while a long file is read.
+    pub fn put_file_unless(
+        &self,
+        path: &Path,
+        take: Take,
+        is_stopped: &dyn Fn() -> bool,
+    ) -> Result<BlobRef, PutError> {
+        self.with_room(|| self.try_put_file(path, take, is_stopped))
     }
 
     fn try_put_bytes(&self, bytes: &[u8]) -> Result<BlobRef, PutError> {
@@ -50,11 +60,16 @@ impl BlobStore {
         written.map_err(|e| self.inner.put_error(&temp.path, len, e))?;
         let file = File::open(&temp.path).map_err(|e| PutError::io(&temp.path, e))?;
         let span = Span { file: &file, at: 0, len, copy: None };
-        let id = self.inner.adopt_unhashed(&temp, span, &temp.path, Take::Move)?;
+        let id = self.inner.adopt_unhashed(&temp, span, &temp.path, Take::Move, &|| false)?;
         Ok(BlobRef { id, len })
     }
 
-    fn try_put_file(&self, path: &Path, take: Take) -> Result<BlobRef, PutError> {
+    fn try_put_file(
+        &self,
+        path: &Path,
+        take: Take,
+        is_stopped: &dyn Fn() -> bool,
+    ) -> Result<BlobRef, PutError> {
         let mut file = File::open(path).map_err(|e| PutError::io(path, e))?;
         let meta = file.metadata().map_err(|e| PutError::io(path, e))?;
         if !meta.is_file() {
@@ -93,10 +108,10 @@ impl BlobStore {
             if !stays && alone && std::fs::rename(path, &temp.path).is_ok() {
                 return self
                     .inner
-                    .adopt_moved(&temp, len, path, take)
+                    .adopt_moved(&temp, len, path, take, is_stopped)
                     .map(|id| BlobRef { id, len });
             }
-            self.inner.copy_in(&file, len, path, &temp, take)?
+            self.inner.copy_in(&file, len, path, &temp, take, is_stopped)?
         };
         let after = file.metadata().ok().and_then(|meta| Version::of(&meta));
         if let Some(version) = version.filter(|v| Some(*v) == after) {
@@ -179,9 +194,10 @@ impl Inner {
         bytes: Span<'_>,
         source: &Path,
         take: Take,
+        is_stopped: &dyn Fn() -> bool,
     ) -> Result<BlobId, PutError> {
         let outboard = Temp { path: self.layout.temp() };
-        let id = self.hash_new(&outboard, bytes, source)?;
+        let id = self.hash_new(&outboard, bytes, source, is_stopped)?;
         self.state().offer(id);
         self.adopt(id, bytes.len, &temp.path, &outboard.path, take)?;
         Ok(id)
@@ -193,9 +209,10 @@ impl Inner {
         outboard: &Temp,
         bytes: Span<'_>,
         source: &Path,
+        is_stopped: &dyn Fn() -> bool,
     ) -> Result<BlobId, PutError> {
         let hashed = create_new(&outboard.path).and_then(|out| {
-            let mut out = BufWriter::with_capacity(COPY_BUFFER, out);
+            let mut out = Stoppable { to: BufWriter::with_capacity(COPY_BUFFER, out), is_stopped };
             let id = hash_large(bytes, &mut out)?;
             out.flush()?;
             Ok(id)
@@ -214,6 +231,7 @@ impl Inner {
         len: u64,
         path: &Path,
         take: Take,
+        is_stopped: &dyn Fn() -> bool,
     ) -> Result<BlobId, PutError> {
         let outboard = Temp { path: self.layout.temp() };
         let private = std::os::unix::fs::PermissionsExt::from_mode(0o600);
@@ -222,7 +240,7 @@ impl Inner {
             .map_err(|e| PutError::io(path, e))
             .and_then(|file| {
                 let bytes = Span { file: &file, at: 0, len, copy: None };
-                let id = self.hash_new(&outboard, bytes, path)?;
+                let id = self.hash_new(&outboard, bytes, path, is_stopped)?;
                 if file.metadata().map_err(|e| PutError::io(path, e))?.len() != len {
                     return Err(PutError::Changed { path: path.to_owned() });
                 }
@@ -280,6 +298,7 @@ impl Inner {
         source: &Path,
         temp: &Temp,
         take: Take,
+        is_stopped: &dyn Fn() -> bool,
     ) -> Result<BlobId, PutError> {
         let to = create_new(&temp.path).map_err(|e| self.put_error(&temp.path, len, e))?;
         let shared = self.reflink(from, &to);
@@ -295,7 +314,7 @@ impl Inner {
             self.check_room(len.min(blocks.saturating_mul(512)))?;
         }
         let (file, copy) = if shared { (&to, None) } else { (from, Some(&to)) };
-        self.adopt_unhashed(temp, Span { file, at: 0, len, copy }, source, take)
+        self.adopt_unhashed(temp, Span { file, at: 0, len, copy }, source, take, is_stopped)
     }
 
     /// Shares the blocks of `from` with `to`, if the file system can.

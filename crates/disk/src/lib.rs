@@ -10,6 +10,7 @@ pub mod links;
 mod reserve;
 mod sparse;
 mod spelling;
+mod stoppable;
 
 use std::fs::{File, OpenOptions, TryLockError};
 use std::io;
@@ -26,6 +27,7 @@ pub use guard::Guarded;
 pub use reserve::Reserve;
 pub use sparse::write_sparse_at;
 pub use spelling::Spelling;
+pub use stoppable::Stoppable;
 
 /// Space of a file system in bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

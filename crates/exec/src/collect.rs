@@ -6,15 +6,17 @@ use std::os::fd::{BorrowedFd, OwnedFd};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
+use filch_disk::Stoppable;
 use filch_types::limits;
 use filch_types::result::OutFile;
 use filch_types::{Cause, Content, Mode, TaskOutput, text};
 use rustix::fs::{AtFlags, FileType, Mode as Bits, OFlags, ResolveFlags, Stat, openat2};
 use rustix::io::Errno;
 
-use crate::dirs::{Workspace, new_file};
-use crate::executor::Fault;
+use crate::dirs::new_file;
+use crate::executor::{Attempt, Fault};
 use crate::host::{Host, HostError};
+use crate::slot::Slot;
 use crate::tree::{self, Outside, Selection, Sparse, TreeError};
 
 /// The reason why outputs were not collected.
@@ -76,6 +78,8 @@ pub(crate) struct Collector<'a> {
     pub(crate) dir: &'a Path,
     pub(crate) fd: BorrowedFd<'a>,
     host: &'a dyn Host,
+    /// The slot of the task. Once that is stopped, nobody waits for the outputs, which may take minutes to read.
+    slot: &'a Slot,
     /// Inline bytes that the result still has room for.
     room: usize,
 }
@@ -83,12 +87,12 @@ pub(crate) struct Collector<'a> {
 impl<'a> Collector<'a> {
     /// Returns the collector for a result that has `output` so far. `None` if the task has no directory.
     pub(crate) fn of(
-        workspace: &'a Workspace,
+        attempt: &'a Attempt<'_>,
         host: &'a dyn Host,
         output: &TaskOutput,
     ) -> Option<Self> {
-        let (dir, fd) = workspace.opened()?;
-        Some(Self { dir, fd, host, room: inline_room(output) })
+        let (dir, fd) = attempt.workspace.opened()?;
+        Some(Self { dir, fd, host, slot: attempt.control.slot, room: inline_room(output) })
     }
 
     /// Returns true if there is a directory of this path.
@@ -125,7 +129,7 @@ impl<'a> Collector<'a> {
                 self.dir.join(text::to_path(from))
             };
             drop(file);
-            self.host.keep(&at, self.inline_max()).map_err(|e| match e {
+            self.keep(&at).map_err(|e| match e {
                 HostError::Io(why) => HostError::Io(format!("output `{from}`: {why}")),
                 e => e,
             })?
@@ -167,7 +171,8 @@ impl<'a> Collector<'a> {
             CollectError::Fault(Fault::once(format!("cannot pack an output: {e}")))
         };
         let written = new_file(&archive).map_err(TreeError::from).and_then(|file| {
-            let mut file = BufWriter::new(Sparse(&file));
+            let is_stopped = &|| self.slot.is_stopped();
+            let mut file = BufWriter::new(Stoppable { to: Sparse(&file), is_stopped });
             let entries = tree::pack_changes(at, Outside::Within(self.dir), some, &mut file)?;
             file.flush()?;
             Ok(entries)
@@ -175,7 +180,7 @@ impl<'a> Collector<'a> {
         let kept = match written {
             Ok(0) if inner == Path::new("") => Ok(None),
             Ok(_) => {
-                let kept = self.host.keep(&archive, self.inline_max());
+                let kept = self.keep(&archive);
                 kept.map(Some).map_err(|e| CollectError::Fault(e.into()))
             }
             Err(TreeError::Odd { path, why }) => {
@@ -193,6 +198,10 @@ impl<'a> Collector<'a> {
         }
         let mode = Mode::of(fs::metadata(at).map_err(io)?.mode());
         Ok(kept?.map(|content| (mode, content)))
+    }
+
+    fn keep(&self, file: &Path) -> Result<Content, HostError> {
+        self.host.keep(file, self.inline_max(), &|| self.slot.is_stopped())
     }
 
     /// Returns the place for an archive or a copy: beside the task's directory, so that it is no part of it.

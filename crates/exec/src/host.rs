@@ -54,8 +54,13 @@ pub trait Host: Send + Sync {
     }
     /// Takes a collected file into the store. The file may be moved, unless it has a second name,
     /// through which somebody could change the store. At most `inline_max` bytes may come back
-    /// inline.
-    fn keep(&self, path: &Path, inline_max: usize) -> Result<Content, HostError>;
+    /// inline. Gives up a long file once `is_stopped` returns true.
+    fn keep(
+        &self,
+        path: &Path,
+        inline_max: usize,
+        is_stopped: &dyn Fn() -> bool,
+    ) -> Result<Content, HostError>;
     /// Returns a reader of a blob of any length, from its start.
     fn open(&self, blob: BlobId) -> Result<Box<dyn Read>, HostError>;
     /// Returns the bytes of a blob that the node has fetched before.

@@ -50,7 +50,7 @@ impl CapturedOutput<'_> {
         let kept = match self {
             CapturedOutput::Bytes(bytes) if bytes.len() <= inline => Content::Inline(bytes),
             CapturedOutput::Bytes(bytes) => host.keep_bytes(bytes, inline)?,
-            CapturedOutput::File(path) => host.keep(path, inline)?,
+            CapturedOutput::File(path) => host.keep(path, inline, &|| false)?,
         };
         Ok(Stream { total: kept.len(), kept })
     }

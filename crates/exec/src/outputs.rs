@@ -19,7 +19,6 @@ use rustix::fs::{Mode as Bits, OFlags, ResolveFlags, openat2};
 
 use crate::collect::{CollectError, Collector, Take, odd};
 use crate::declared::{Declared, FAILED};
-use crate::dirs::Workspace;
 use crate::executor::{Attempt, Fault};
 use crate::executor_pool::clip;
 use crate::host::Host;
@@ -48,7 +47,7 @@ pub(crate) fn of_failure(
         )
     });
     let mut output = printed(note.as_deref().unwrap_or_default())?;
-    let collector = Collector::of(workspace, host, &output);
+    let collector = Collector::of(attempt, host, &output);
     match collector.map(|mut from| changes(task, Ended::Failed, &[], workspace, &mut from)) {
         Some(Ok(Some(all))) if note.is_some() => {
             let path = Path::new(task.step.launch.below()).join(aside).display().to_string();
@@ -77,14 +76,13 @@ fn check(task: &Task<'_>, host: &dyn Host, output: &TaskOutput) -> Result<(), Co
 
 /// Returns the outcome of a task that has ended well, with all of its outputs.
 pub(crate) fn conclude(
-    task: &Task<'_>,
+    attempt: &Attempt<'_>,
     paths: &Paths,
-    workspace: &Workspace,
     host: &dyn Host,
     mut output: TaskOutput,
 ) -> Result<Outcome, Fault> {
-    let collected = collect(task, paths, workspace, host, &mut output);
-    let cause = match collected.and_then(|()| check(task, host, &output)) {
+    let collected = collect(attempt, paths, host, &mut output);
+    let cause = match collected.and_then(|()| check(&attempt.task, host, &output)) {
         Ok(()) => return Ok(Outcome::Success(output)),
         Err(CollectError::Task(cause)) => cause,
         Err(CollectError::Fault(f)) if f.passing => return Err(f),
@@ -96,15 +94,15 @@ pub(crate) fn conclude(
 
 /// Adds all outputs of a task that has ended to `output`, in their order: later steps get them so.
 fn collect(
-    task: &Task<'_>,
+    attempt: &Attempt<'_>,
     paths: &Paths,
-    workspace: &Workspace,
     host: &dyn Host,
     output: &mut TaskOutput,
 ) -> Result<(), CollectError> {
+    let (task, workspace) = (&attempt.task, &*attempt.workspace);
     let Some(first) = paths.outputs.first() else { return Ok(()) };
     let mut collector =
-        Collector::of(workspace, host, output).ok_or_else(|| CollectError::missing(first))?;
+        Collector::of(attempt, host, output).ok_or_else(|| CollectError::missing(first))?;
     // Links are followed before anything is moved away.
     let sources = paths.outputs.iter().map(|path| follow(collector.dir, collector.fd, path));
     let outputs = task.step.outputs.iter().zip(&paths.outputs).zip(sources).enumerate();

@@ -320,7 +320,7 @@ impl CommandRunner {
             let output = outputs::of_failure(attempt, host, printed)?;
             return Ok(Outcome::Failed(cause, output));
         }
-        outputs::conclude(&attempt.task, paths, attempt.workspace, host, printed("")?)
+        outputs::conclude(attempt, paths, host, printed("")?)
     }
 
     /// Returns true if a program in a pipe of the task is missing on this node.

@@ -180,7 +180,7 @@ impl FunctionRunner {
         }
         let mut output = TaskOutput::default();
         output.stdout = CapturedOutput::Bytes(value).keep(host, &output)?;
-        Ok(outputs::conclude(&attempt.task, &paths, attempt.workspace, host, output)?)
+        Ok(outputs::conclude(attempt, &paths, host, output)?)
     }
 }
 

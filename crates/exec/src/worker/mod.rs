@@ -281,8 +281,7 @@ impl WorkerRunner {
             None => CapturedOutput::Bytes(value).keep(&*self.info.host, &output)?.kept,
             Some(name) => {
                 let take = if paths.outputs.is_empty() { Take::Move } else { Take::Copy };
-                let from =
-                    Collector::of(attempt.workspace, &*self.info.host, &TaskOutput::default());
+                let from = Collector::of(attempt, &*self.info.host, &TaskOutput::default());
                 match from.map(|mut from| from.file(name, name, take)).transpose()?.flatten() {
                     Some(file) => file.content,
                     None => return Ok(Outcome::Failed(Cause::OutputMissing(name.clone()), output)),
@@ -294,7 +293,7 @@ impl WorkerRunner {
             return Ok(Outcome::Failed(Cause::Function(clip(&why).to_owned()), output));
         }
         let host = &*self.info.host;
-        Ok(outputs::conclude(&attempt.task, paths, attempt.workspace, host, output)?)
+        Ok(outputs::conclude(attempt, paths, host, output)?)
     }
 
     /// Returns the result of a task during which the worker ended, with the output until then.

@@ -70,7 +70,12 @@ impl Host for Store {
         fs::set_permissions(dest, fs::Permissions::from_mode(file.mode.bits()))
             .map_err(|e| HostError::Io(e.to_string()))
     }
-    fn keep(&self, path: &Path, inline_max: usize) -> Result<Content, HostError> {
+    fn keep(
+        &self,
+        path: &Path,
+        inline_max: usize,
+        _: &dyn Fn() -> bool,
+    ) -> Result<Content, HostError> {
         if let Some(hook) = &*self.on_keep.lock().unwrap() {
             hook(path)?;
         }

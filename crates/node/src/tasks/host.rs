@@ -125,14 +125,19 @@ impl Host for StoreHost {
         }
     }
 
-    fn keep(&self, path: &Path, inline_max: usize) -> Result<Content, HostError> {
+    fn keep(
+        &self,
+        path: &Path,
+        inline_max: usize,
+        is_stopped: &dyn Fn() -> bool,
+    ) -> Result<Content, HostError> {
         let io = |e: std::io::Error| HostError::Io(format!("{}: {e}", path.display()));
         let len = std::fs::metadata(path).map_err(io)?.len();
         if usize::try_from(len).is_ok_and(|len| len <= inline_max) {
             // No process is left that could make the file longer.
             return Ok(Content::Inline(std::fs::read(path).map_err(io)?));
         }
-        self.kept(self.store.put_file(path, Take::Move))
+        self.kept(self.store.put_file_unless(path, Take::Move, is_stopped))
     }
 
     fn keep_bytes(&self, bytes: Vec<u8>, inline_max: usize) -> Result<Content, HostError> {

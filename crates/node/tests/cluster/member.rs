@@ -57,7 +57,7 @@ impl Runner for Lying {
                 let packed = packed(tar::EntryType::Regular, &path);
                 let path = attempt.workspace.work().unwrap().join("packed");
                 std::fs::write(&path, packed).unwrap();
-                let content = self.0.keep(&path, 0).unwrap();
+                let content = self.0.keep(&path, 0, &|| false).unwrap();
                 OutFile { path: "./".into(), mode: Mode::PLAIN, content }
             }
             "cut" => {
