@@ -138,6 +138,31 @@ fn a_keeper_that_never_got_an_output_does_not_wait_for_it_when_all_copies_are_da
     c.down();
 }
 
+/// The values of a job and its short outputs lie side by side in one file.
+#[test]
+fn fetch_and_retry_get_all_that_is_damaged_from_another_node() {
+    let mut c = Cluster::start(2);
+    let submit = "filch submit -o 'o/{}' 'seq {} 20000 > o/{}; test {} != 3' ::: 1 2 3";
+    let job = job_id(&c.nodes[0].shell(submit).run().ok());
+    c.filch(["wait", &job]).run().expect(1);
+    c.nodes[1].filch(["fetch", &job]).run();
+    let mut rot = || {
+        c.nodes[0].down();
+        let packs = c.nodes[0].data().join("blobs/packs");
+        for (name, bytes) in tree(&packs) {
+            std::fs::write(packs.join(name), vec![0; bytes.len()]).unwrap();
+        }
+        c.nodes[0].restart();
+        c.meshed();
+        c.nodes[0].clone()
+    };
+    let n = rot();
+    n.filch(["fetch", &job, "again"]).run();
+    assert_eq!(n.shell("cat again/o/1 again/o/2 | wc -l").run().ok().text(), "39999\n");
+    rot().filch(["retry", &job]).run().tells(&["1 task again"]);
+    c.down();
+}
+
 #[test]
 fn a_node_goes_on_when_a_cleaner_has_removed_its_empty_directories() {
     let c = Cluster::start(1);

@@ -54,24 +54,17 @@ pub fn named_data(manifest: &Manifest) -> Option<Left> {
     Some(Left { task: 0, by: manifest.owner, file })
 }
 
-/// Fetches the blobs of these files and some `inputs`, as far as any node has them. A missing one is reported when
-/// its file is written. Returns the error if a later attempt may get more of them.
-pub async fn bring(
-    fetcher: &Fetcher,
-    manifest: &Manifest,
-    files: &[Left],
-    inputs: &[BlobRef],
-    from: &[NodeId],
-) -> Option<TransferError> {
+/// Returns the blobs that are needed to write these files.
+pub fn blobs(manifest: &Manifest, files: &[Left]) -> Vec<BlobRef> {
     // The values of the tasks are in the paths of their outputs.
     let values = item_lists(manifest).filter(|_| !files.is_empty());
-    let blobs: Vec<BlobRef> = files
-        .iter()
-        .filter_map(|left| left.file.content.blob())
-        .chain(values)
-        .chain(inputs.iter().copied())
-        .collect();
-    let e = fetcher.fetch(&blobs, from, &|_| ()).await.err()?;
+    files.iter().filter_map(|left| left.file.content.blob()).chain(values).collect()
+}
+
+/// Fetches blobs, as far as any node has them. A missing one is reported when its file is written. Returns the error if a later
+/// attempt may get more of them.
+pub async fn bring(fetcher: &Fetcher, blobs: &[BlobRef], from: &[NodeId]) -> Option<TransferError> {
+    let e = fetcher.fetch(blobs, from, &|_| ()).await.err()?;
     tracing::info!(%e, "output files cannot be fetched now");
     (e.kind == Kind::Full || !e.away.is_empty()).then_some(e)
 }

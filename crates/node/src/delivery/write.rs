@@ -60,8 +60,11 @@ impl Outcome {
     }
 }
 
+/// Limit on the tries to write a file. The values of its task, the file, and the input that it replaces may be damaged, and each try finds one.
+const TRIES: usize = 4;
+
 /// Fetches missing blobs and writes the files. The store drops a blob when it finds it damaged, so
-/// a second try can fetch it again from a node that has it intact.
+/// another try can fetch it again from a node that has it intact.
 pub async fn write_somehow(
     tools: &Arc<Tools>,
     manifest: &Arc<Manifest>,
@@ -71,17 +74,22 @@ pub async fn write_somehow(
     from: &[NodeId],
 ) -> Outcome {
     let mut all = Outcome::default();
-    for last in [false, true] {
-        let inputs = makers.sent.take_unreadable();
-        let inputs = if last { &inputs[..] } else { &[] };
-        let obstacle = collect::bring(&tools.fetcher, manifest, &files, inputs, from).await;
-        let (to, makers) = (to.clone(), makers.clone());
-        let (tools, manifest) = (tools.clone(), manifest.clone());
+    makers.sent.take_unreadable();
+    let mut inputs = Vec::new();
+    for number in 1..=TRIES {
+        let mut blobs = collect::blobs(manifest, &files);
+        blobs.extend_from_slice(&inputs);
+        let obstacle = collect::bring(&tools.fetcher, &blobs, from).await;
+        let owned = (to.clone(), tools.clone(), manifest.clone(), makers.clone());
         let work = move || {
+            let (to, tools, manifest, makers) = owned;
+            blobs.retain(|blob| tools.store.has(blob.id));
             let written = write_all(&to, &tools, &manifest, &makers, &files);
-            (files, written)
+            let dropped =
+                written.missing() > 0 && !blobs.iter().all(|blob| tools.store.has(blob.id));
+            (files, written, dropped)
         };
-        let (back, written) = match tokio::task::spawn_blocking(work).await {
+        let (back, written, dropped) = match tokio::task::spawn_blocking(work).await {
             Ok(done) => done,
             Err(e) => {
                 all.problems.push(("results".into(), format!("not all files were written: {e}")));
@@ -90,8 +98,10 @@ pub async fn write_somehow(
         };
         all.files += written.files;
         all.bytes = all.bytes.saturating_add(written.bytes);
-        // A second try changes nothing about files that somebody else has made, or that are refused.
-        if last || written.missing() == written.clashes + written.hidden {
+        let tried = std::mem::replace(&mut inputs, makers.sent.take_unreadable());
+        let has_news = number == 1 || dropped || inputs.iter().any(|input| !tried.contains(input));
+        // Another try changes nothing about files that somebody else has made, or that are refused.
+        if number == TRIES || !has_news || written.missing() == written.clashes + written.hidden {
             all.obstacle = obstacle.filter(|_| !written.problems.is_empty());
             all.problems = written.problems;
             (all.clashes, all.changed) = (written.clashes, written.changed);

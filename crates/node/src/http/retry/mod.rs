@@ -285,16 +285,25 @@ async fn left_out(
     Ok((is_over && !others.is_empty()).then(|| format!("without {cancelled}; {all}")))
 }
 
-/// Returns the lists of values. Fetches them if they are not here.
+/// Returns the lists of values. Fetches them if they are not here, or damaged: the store drops such a one when it is read.
 async fn lists(app: &App, view: &JobView, manifest: &Manifest) -> Result<Vec<Vec<u8>>, Fail> {
-    let wanted: Vec<_> = item_lists(manifest).collect();
-    if let Err(e) = app.fetcher.fetch(&wanted, &input::others(app, view), &|_| ()).await {
-        return Err(input::not_fetched(app, "the values of the tasks", &e).await);
+    let mut all = Vec::new();
+    for list in item_lists(manifest).collect::<Vec<_>>() {
+        let read = async || {
+            if let Err(e) = app.fetcher.fetch(&[list], &input::others(app, view), &|_| ()).await {
+                return Err(input::not_fetched(app, "the values of the tasks", &e).await);
+            }
+            let store = app.store.clone();
+            Ok(tokio::task::spawn_blocking(move || store.read(list.id, list.len))
+                .await
+                .map_err(internal)?)
+        };
+        all.push(match read().await? {
+            Ok(bytes) => bytes,
+            Err(_) => read().await?.map_err(internal)?,
+        });
     }
-    let store = app.store.clone();
-    let read = move || wanted.into_iter().map(|list| store.read(list.id, list.len)).collect();
-    let lists: Result<_, _> = tokio::task::spawn_blocking(read).await.map_err(internal)?;
-    Ok(lists.map_err(internal)?)
+    Ok(all)
 }
 
 /// Tasks of a job that run again.
