@@ -89,6 +89,17 @@ class Faults(unittest.TestCase):
             for place in (home, (home / "memory").resolve()):
                 self.assertEqual(place.stat().st_mode & 0o777, 0o700, place)
 
+    def test_a_private_node_is_no_member_although_its_user_has_a_cluster(self):
+        with tempfile.TemporaryDirectory() as home:
+            settings = pathlib.Path(home, "filch/config.toml")
+            settings.parent.mkdir()
+            settings.write_text('lan = true\ncluster_key = "key"\nwhen_idle = true\nslots = 0\nresources = { licence = 1 }\n')
+            text = "import filch; print(filch.Filch().task(abs, resources={'licence': 1}).delay(-1).get())"
+            env = {name: value for name, value in os.environ.items() if name != "FILCH_SOCKET"}
+            env.update(XDG_CONFIG_HOME=home, FILCH_DATA_DIR=f"{home}/none")
+            done = subprocess.run([sys.executable, "-c", text], env=env, capture_output=True, text=True, timeout=nodes.LIMIT)
+        self.assertEqual(done.stdout, "1\n", done.stderr)
+
     def test_calls_of_an_exit_handler_that_runs_after_that_of_filch_are_not_lost(self):
         node = nodes.Node(self, "--slots", "0")
         text = """

@@ -37,7 +37,7 @@ pub(crate) struct UpArgs {
     #[arg(long)]
     pub(super) detach: bool,
     /// Serve the program that starts the node: print the socket, shut down when standard input
-    /// closes, and leave no files
+    /// closes, and leave no files. Of the user's settings it takes only name, slots, labels and resources
     #[arg(long, conflicts_with = "detach")]
     pub(super) ephemeral: bool,
     /// Listen on all interfaces, and find other nodes by mDNS
@@ -97,6 +97,13 @@ impl UpArgs {
             metrics: self.metrics.clone(),
             ..Settings::default()
         };
+        if self.ephemeral && self.config.is_none() {
+            // The user's file is that of a member. Such a node must not join the cluster, take its ports, or wait for an idle machine.
+            let Settings { name, slots, labels, resources, .. } = Settings::of_user(&over)?;
+            let slots = slots.filter(|slots| *slots > 0);
+            let machine = Settings { name, slots, labels, resources, ..Settings::default() };
+            return Ok(Config::resolve(over.over(machine))?);
+        }
         Ok(Config::load(self.config.as_deref(), over)?)
     }
 }

@@ -38,7 +38,11 @@ def watch(session: Session) -> None:
                 if about not in told:
                     told.add(about)
                     _output.show(f"filch: {text}\n", sys.stderr)
-        except (errors.NodeError, OSError):  # Calls hear of it themselves.
+        except (errors.NodeError, OSError) as error:
+            # Calls hear themselves of a node that is gone, but of one that is silent only after minutes.
+            if "has not answered" in str(error) and "silent" not in told and session.open(1):
+                told.add("silent")
+                _output.show(f"filch: calls of this program wait: {error}\n", sys.stderr)
             continue
         pause, told = (min(2 * pause, _PAUSE[1]), told) if old else (_PAUSE[0], set())
 
