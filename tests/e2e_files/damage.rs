@@ -146,21 +146,37 @@ fn fetch_and_retry_get_all_that_is_damaged_from_another_node() {
     let job = job_id(&c.nodes[0].shell(submit).run().ok());
     c.filch(["wait", &job]).run().expect(1);
     c.nodes[1].filch(["fetch", &job]).run();
-    let mut rot = || {
-        c.nodes[0].down();
-        let packs = c.nodes[0].data().join("blobs/packs");
-        for (name, bytes) in tree(&packs) {
-            std::fs::write(packs.join(name), vec![0; bytes.len()]).unwrap();
-        }
-        c.nodes[0].restart();
-        c.meshed();
-        c.nodes[0].clone()
-    };
-    let n = rot();
+    zero_short_blobs(&mut c);
+    let n = &c.nodes[0];
     n.filch(["fetch", &job, "again"]).run();
     assert_eq!(n.shell("cat again/o/1 again/o/2 | wc -l").run().ok().text(), "39999\n");
-    rot().filch(["retry", &job]).run().tells(&["1 task again"]);
+    zero_short_blobs(&mut c);
+    c.filch(["retry", &job]).run().tells(&["1 task again"]);
     c.down();
+}
+
+#[test]
+fn all_damaged_inputs_of_a_task_are_found_by_one_attempt() {
+    let idle = NodeOptions { slots: Some(0), ..NodeOptions::default() };
+    let mut c = Cluster::of(&[idle.clone(), idle]);
+    let submit =
+        "for i in $(seq 100); do seq $i 3000 > f$i; done; filch submit -i 'f*' 'ls | wc -l'";
+    let job = job_id(&c.nodes[0].shell(submit).run().ok());
+    c.nodes[0].options.slots = Some(1);
+    zero_short_blobs(&mut c);
+    assert_eq!(c.filch(["wait", &job]).run().ok().text(), "100\n");
+    c.down();
+}
+
+/// Overwrites all short blobs of the first node while that is down.
+fn zero_short_blobs(c: &mut Cluster) {
+    c.nodes[0].down();
+    let packs = c.nodes[0].data().join("blobs/packs");
+    for (name, bytes) in tree(&packs) {
+        std::fs::write(packs.join(name), vec![0; bytes.len()]).unwrap();
+    }
+    c.nodes[0].restart();
+    c.meshed();
 }
 
 #[test]

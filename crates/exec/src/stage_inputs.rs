@@ -23,6 +23,8 @@ use crate::tree::{self, Node};
 
 /// Most by which the clock of files is behind. No input may seem newer than what the task makes of it.
 const TICK: Duration = Duration::from_millis(100);
+/// Bytes up to which a node keeps an input in a file with others.
+const SHORT: u64 = 1 << 20;
 
 /// Prepares the new directory of `task`.
 pub(crate) fn stage(
@@ -61,6 +63,23 @@ pub(crate) fn stage_own(
 }
 
 fn stage_some(
+    wanted: impl Fn(usize, &InFile) -> bool,
+    task: &Task<'_>,
+    paths: &Paths,
+    to: (&Path, &mut LargeInputs),
+    host: &dyn Host,
+) -> Result<(), Stop> {
+    let staged = put_all(wanted, task, paths, to, host);
+    if matches!(&staged, Err(Stop::Fault(fault)) if fault.passing) {
+        // Short files lie side by side, so damage comes in numbers. The host drops what it cannot read, and all is fetched at once.
+        for file in task.inputs().filter(|file| file.len <= SHORT) {
+            let _ = host.read(file.blob, file.len);
+        }
+    }
+    staged
+}
+
+fn put_all(
     wanted: impl Fn(usize, &InFile) -> bool,
     task: &Task<'_>,
     paths: &Paths,
