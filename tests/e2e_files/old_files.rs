@@ -28,7 +28,7 @@ fn old_files_do_not_lie_beside_new_results() {
     make("b").tells(&["`out` is here already"]);
     let tells = |line: &str| n.shell(line).run().ok().err.contains("here already");
     for line in
-        ["filch run -o 'part-*' 'touch part-$FILCH_JOB'", "filch run -o '?log' 'date > log'"]
+        ["filch run -o 'part-*' 'touch part-$FILCH_JOB'", "filch run -q -o '?log' 'date > log'"]
     {
         assert_eq!([tells(line), tells(line)], [false, true], "{line}");
     }

@@ -113,7 +113,7 @@ async fn of_job(cx: &Context, job: JobId, args: &LogsArgs) -> Result<(), Error> 
     }
     if cancelled > 0 {
         let (tasks, job) = (words::count(cancelled, "task"), job.short());
-        cx.say(format_args!(
+        cx.warn(format_args!(
             "without {tasks} that did not end: `filch logs {job} TASK` prints what one had written"
         ));
     }

@@ -50,7 +50,7 @@ impl<'a> Review<'a> {
 
     fn old_files(&mut self, steps: &[Plan]) {
         for old in self.each("stay", steps, Plan::may_stay) {
-            self.cx.say(format_args!(
+            self.cx.warn(format_args!(
                 "filch: `{old}` is here already: files that are not made again stay beside the new ones"
             ));
         }
