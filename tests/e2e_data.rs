@@ -279,6 +279,36 @@ fn commands_wait_for_those_that_may_keep_the_data() {
     c.down();
 }
 
+/// The keeper's file is a pipe until the kill, so the copy cannot end before.
+#[test]
+fn a_submit_outlasts_a_restart_during_the_copy_of_its_input() {
+    for (line, victim) in [("run --data x true", 0), ("retry $job", 0), ("retry $job", 1)] {
+        let mut c = Cluster::start(2);
+        c.nodes[1].down();
+        let (job, ok) = (c.path("job"), c.path("ok"));
+        let (job, ok) = (job.display(), ok.display());
+        let first = format!(
+            "seq 500000 > x; filch data put x --copies 1
+            filch submit --copies 1 -i x test -e {ok} > {job}; filch wait $(cat {job}); touch {ok}"
+        );
+        c.nodes[0].shell(&first).run().ok();
+        c.nodes[1].restart();
+        c.meshed();
+        let file =
+            format!("f=$(echo {}/*/*[0-9a-f]); ", c.nodes[0].data().join("blobs/files").display());
+        c.nodes[0].shell(&format!("{file} rm $f; mkfifo $f")).run().ok();
+        let command = c.nodes[1].shell(&format!("job=$(cat {job}); filch {line}")).start();
+        until("the copy has begun", LONG, || {
+            let jobs = c.nodes[1].jobs()?;
+            check(jobs.iter().any(|job| !job.state.is_over()), jobs)
+        });
+        c.nodes[victim].kill();
+        c.nodes[0].shell(&format!("{file} rm $f; cp x $f")).run().ok();
+        c.nodes[victim].restart();
+        command.wait().ok();
+    }
+}
+
 #[test]
 fn commands_wait_for_a_keeper_whose_jobs_their_node_has_seen() {
     let mut c = one_keeper();

@@ -5,7 +5,7 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use filch_api::{Code, JobState, SubmitLine};
+use filch_api::{Code, JobState, RetryRequest, SubmitLine};
 use filch_client::{Client, ClientError, Prepared, StepsPlan, Submission, Submit, Values};
 use filch_types::JobId;
 
@@ -31,6 +31,8 @@ pub(crate) struct Pending {
     pub(crate) submission: Submission,
     /// The request, which can be sent again if this is a submit.
     pub(crate) request: Option<Arc<Submit>>,
+    /// The old job and the request, which can be sent again if this is a retry.
+    pub(crate) retry: Option<(String, RetryRequest)>,
     client: Client,
     /// The same request once more, after the connection or an input was lost.
     again: Option<Pin<Box<Answer>>>,
@@ -44,7 +46,7 @@ impl Pending {
         request: Option<Arc<Submit>>,
         client: Client,
     ) -> Self {
-        Self { submission, request, client, again: None, lost_input: false }
+        Self { submission, request, retry: None, client, again: None, lost_input: false }
     }
 
     /// Returns the next line of the answer. If the connection or an input is lost, repeats the request: the same
@@ -69,9 +71,16 @@ impl Pending {
             }
             _ => false,
         };
-        let (client, request) =
-            (self.client.clone(), self.request.clone().filter(|_| helps).ok_or(error)?);
-        self.again = Some(Box::pin(async move { client.submit_again(&request).await }));
+        let client = self.client.clone();
+        self.again = Some(match (self.request.clone(), self.retry.clone()) {
+            (Some(request), _) if helps => {
+                Box::pin(async move { client.submit_again(&request).await })
+            }
+            (_, Some((old, request))) if helps => {
+                Box::pin(async move { client.retry(&old, &request).await })
+            }
+            _ => return Err(error),
+        });
         Ok(())
     }
 
@@ -106,9 +115,10 @@ impl Pending {
         Ok(self.replacement_of(job))
     }
 
-    /// Returns the id that the job has since its inputs were given again, unless that is `job`.
+    /// Returns the id that the job has since its inputs were given again, or since a retry was repeated, unless that is `job`.
     pub(crate) fn replacement_of(&self, job: JobId) -> Option<JobId> {
-        Some(self.submission.job).filter(|next| self.lost_input && *next != job)
+        Some(self.submission.job)
+            .filter(|next| (self.lost_input || self.retry.is_some()) && *next != job)
     }
 
     /// Returns the reason as an error if the node has dropped the job, which is gone. Waits for the last line of the answer.

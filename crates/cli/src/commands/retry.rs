@@ -55,7 +55,8 @@ pub(crate) async fn run(args: RetryArgs, cx: &mut Context) -> Result<u8, Error> 
     let submission = cx.client.retry(&args.job, &request).await?;
     let (job, known) = (submission.job, submission.known);
     submission.notes.iter().for_each(|note| cx.say(format_args!("job {}: {note}", job.short())));
-    let pending = Pending::new(submission, None, cx.client.clone());
+    let mut pending = Pending::new(submission, None, cx.client.clone());
+    pending.retry = Some((args.job.clone(), request));
     if args.detach {
         return super::submit::accepted(pending, cx).await;
     }

@@ -10,7 +10,7 @@ use filch_core::{FetchId, Input};
 use filch_disk::Size;
 use filch_exec::{CheckError, Checker, Host};
 use filch_types::fact::{Fact, FactBody};
-use filch_types::{BlobId, BlobRef, FactId, JobId, Load, Manifest};
+use filch_types::{BlobId, BlobRef, FactId, JobId, Load, Manifest, NodeId};
 use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 use tokio::task::AbortHandle;
@@ -26,6 +26,8 @@ const CLOSURES: usize = 4;
 const SETS: usize = 16;
 /// Time between two reports about the progress of a closure.
 pub const PROGRESS: Duration = Duration::from_millis(250);
+/// Time for which a submit waits for a node that has its inputs and is away.
+const AWAY: Duration = Duration::from_secs(60);
 /// Time between two lines of the log about results that do not fit.
 const SAY_FULL: Duration = Duration::from_secs(60);
 
@@ -101,10 +103,7 @@ impl Jobs {
         }
         let me = self.clone();
         let task = self.tools.runtime.spawn(async move {
-            let [heavy, light] = &me.closures;
-            let turns = if manifest.spec.closure_bytes < HEAVY { light } else { heavy };
-            let Ok(_permit) = turns.acquire().await else { return };
-            let result = me.holder.hold_closure(job, manifest, &from, &me.progress(job)).await;
+            let result = me.hold(job, manifest, &from).await;
             let mut at_work = me.at_work.lock();
             if at_work.remove(&job).is_none() {
                 return;
@@ -117,15 +116,41 @@ impl Jobs {
                 Err(e) => {
                     tracing::info!(?job, %e, "the inputs of a job cannot be held now");
                     me.full(&e);
-                    if e.missing.is_some() {
-                        me.tools.held.lack(job, e.to_string());
-                    }
                     let (why, full) = (e.to_string(), e.kind == Kind::Full);
                     me.tools.inbox.push(Input::ClosureFailed { job, why, full });
                 }
             }
         });
         at_work.insert(job, task.abort_handle());
+    }
+
+    /// Fetches and holds the closure of a job. One of this node waits for providers that are away, such as the keepers of named data: its
+    /// submit would be refused.
+    async fn hold(
+        self: &Arc<Self>,
+        job: JobId,
+        manifest: Arc<Manifest>,
+        from: &[NodeId],
+    ) -> Result<(), TransferError> {
+        let [heavy, light] = &self.closures;
+        let turns = if manifest.spec.closure_bytes < HEAVY { light } else { heavy };
+        let is_own = manifest.owner == self.tools.net.id();
+        let mut since = None;
+        loop {
+            let permit = turns.acquire().await;
+            let result =
+                self.holder.hold_closure(job, manifest.clone(), from, &self.progress(job)).await;
+            drop(permit);
+            let Err(e) = result else { return Ok(()) };
+            if e.missing.is_some() {
+                self.tools.held.lack(job, e.to_string());
+            }
+            let may_come = is_own && e.kind != Kind::Full && !e.away.is_empty();
+            if !may_come || since.get_or_insert_with(Instant::now).elapsed() >= AWAY {
+                return Err(e);
+            }
+            tokio::time::sleep(AWAY / 60).await;
+        }
     }
 
     /// Returns the reason if the inputs of all tasks of another node's job would fill this disk, even without other jobs. A part of them is
