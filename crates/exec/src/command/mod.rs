@@ -326,8 +326,9 @@ impl CommandRunner {
     /// Returns true if a program in a pipe of the task is missing on this node.
     fn lacks_program(&self, attempt: &Attempt<'_>, done: &Done) -> bool {
         let Some(logs) = self.logs.as_ref().filter(|_| done.stderr.bytes > 0) else { return false };
-        pipe::is_in(&attempt.task.step.program)
-            && logs.err.begin(done.stderr).is_ok_and(|text| pipe::lacks_program(&text))
+        let program = &attempt.task.step.program;
+        pipe::is_in(program)
+            && logs.err.begin(done.stderr).is_ok_and(|text| pipe::lacks_program(program, &text))
     }
 
     /// Returns what the task says of a disk that was full, if it does.
