@@ -474,6 +474,15 @@ fn one_client_does_not_use_up_the_connections() {
         let answer = ask_page(port, "GET /metrics HTTP/1.1\r\nHost: x\r\nConnection: close");
         assert!(answer.starts_with("HTTP/1.1 "), "{answer}");
         drop(silent);
+        // Nor does it get much memory for each.
+        let mut long = std::net::TcpStream::connect(port).unwrap();
+        let _ = write!(
+            long,
+            "GET /metrics HTTP/1.1\r\nConnection: close\r\nX: {}\r\n\r\n",
+            "x".repeat(100_000)
+        );
+        let mut status = [0; 12];
+        assert!(long.read_exact(&mut status).is_err() || status.ends_with(b"431"), "{status:?}");
     }
 }
 
@@ -577,6 +586,8 @@ fn a_limit_on_the_size_of_files_does_not_end_the_node() {
     node.filch(["run", "-i", "long", "wc -c long"]).run().expect(2).tells(&["ulimit -f"]);
     let much = node.filch(["run", "--retries", "0", "head -c 6000000 /dev/zero"]).run();
     much.expect(125).tells(&["ulimit -f"]);
+    let file = node.filch(["run", "head -c 9000000 /dev/zero > x"]).run();
+    file.expect(128 + 25).tells(&["files of tasks on this node", "ulimit -f"]);
     assert_eq!(node.filch(["run", "echo well"]).run().ok().text(), "well\n");
     // Short files share a file of the store.
     harness::write_files(&node.work(), (0..30).map(|n| (format!("short{n}"), 200_000 + n)));

@@ -6,7 +6,8 @@ use std::time::{Duration, Instant};
 
 use rustix::event::{PollFd, PollFlags, poll};
 use rustix::process::{
-    Pid, Signal, getpriority_process, kill_process, kill_process_group, setpriority_process,
+    Pid, Resource, Signal, getpriority_process, getrlimit, kill_process, kill_process_group,
+    setpriority_process,
 };
 use rustix::time::Timespec;
 
@@ -439,17 +440,29 @@ impl Supervised<'_> {
             return Some(format!("the task took {has} of memory; its limit is {may} (--mem)"));
         }
         // A shell ends with 128 and the number of the signal that has ended its last program.
-        const KILLED: i32 = 128 + libc::SIGKILL;
-        match self.end.filter(|_| self.ended.is_none())? {
-            Status::Signalled(libc::SIGKILL) | Status::Exited(KILLED) => {
-                let why = self.meter.out_of_memory()?;
-                Some(format!("{why}; with -j, fewer tasks run at once"))
-            }
+        let signal = match self.end.filter(|_| self.ended.is_none())? {
             Status::Exited(NOT_EXECUTABLE) if is_noexec(self.run.dir.path()) => {
-                Some(format!("files of tasks cannot be executed on this node: {NOEXEC}"))
+                return Some(format!("files of tasks cannot be executed on this node: {NOEXEC}"));
             }
-            _ => None,
-        }
+            Status::Signalled(signal) => signal,
+            Status::Exited(code) => code - 128,
+        };
+        // The task has the limits of this process.
+        let limit = |which| getrlimit(which).current;
+        Some(match signal {
+            libc::SIGKILL => {
+                format!("{}; with -j, fewer tasks run at once", self.meter.out_of_memory()?)
+            }
+            libc::SIGXFSZ => format!(
+                "files of tasks on this node can have only {} (ulimit -f)",
+                size(limit(Resource::Fsize)?)
+            ),
+            libc::SIGXCPU => format!(
+                "programs of tasks on this node get only {} s of a processor (ulimit -t)",
+                limit(Resource::Cpu)?
+            ),
+            _ => return None,
+        })
     }
 
     /// Returns the end of a task that has left a process which cannot be killed. One with output files fails, as the

@@ -27,6 +27,8 @@ use crate::http::problem::fail;
 /// Time in which the first request must come, and the next one after each answer. Prometheus keeps
 /// its connection open between scrapes.
 const REQUEST: Duration = Duration::from_secs(70);
+/// Bytes that a connection over TCP may buffer, and so the limit on the head of a request: strangers reach such ports.
+const BUFFER: usize = 32 * 1024;
 /// Number of further connections, for one request each, when all others are taken.
 pub(super) const SPARES: usize = 32;
 
@@ -75,12 +77,17 @@ pub(crate) async fn serve<P: Port>(
             Some(_) = open.join_next() => continue,
             () = ending.cancelled() => break,
         };
+        let mut http = http1::Builder::new();
+        http.timer(TokioTimer::new()).header_read_timeout(REQUEST);
+        if matches!(source, Remote::Host(_)) {
+            http.max_buf_size(BUFFER);
+        }
         let (place, router) = match places.admit(source) {
             Some(place) => (Some(place), &router),
             None => (spares.admit(source), &brief),
         };
         if let Some(place) = place {
-            open.spawn(answer(io, place, router.clone(), ending.clone()));
+            open.spawn(answer(http, io, place, router.clone(), ending.clone()));
         }
     }
     drop(port);
@@ -99,8 +106,13 @@ async fn closing(answer: Response) -> impl IntoResponse {
 }
 
 /// Answers the requests of one connection.
-async fn answer<I>(io: I, place: ConnectionSlot, router: Router, ending: CancellationToken)
-where
+async fn answer<I>(
+    http: http1::Builder,
+    io: I,
+    place: ConnectionSlot,
+    router: Router,
+    ending: CancellationToken,
+) where
     I: AsyncRead + AsyncWrite + Unpin + Send + 'static,
 {
     let place = Arc::new(place);
@@ -109,8 +121,6 @@ where
         request.extensions_mut().insert(place.clone());
         router.call(request)
     });
-    let mut http = http1::Builder::new();
-    http.timer(TokioTimer::new()).header_read_timeout(REQUEST);
     let mut connection = pin!(http.serve_connection(TokioIo::new(io), service));
     let served = place.run(async {
         tokio::select! {

@@ -71,7 +71,9 @@ pub(crate) async fn run(cx: &mut Context, global: &Global) -> Result<u8, Error> 
             findings.push(broken.unwrap_or_else(|| disk(&node, &members)));
             findings.extend(place::noexec(&node.data_dir));
             findings.push(machine::clock());
-            findings.extend(network(&node, &members).await);
+            // The id that a node in a container has for itself means another process here.
+            let is_root = cx.client.process().await.is_some_and(as_root::is_root);
+            findings.extend(network(&node, &members, is_root).await);
             let dissenters = cx.client.members().await?.dissenters;
             let wrong = |one| Finding::wrong("members", machines::dissent(one), DISSENT_MEND);
             findings.extend(dissenters.iter().map(wrong));
@@ -113,7 +115,7 @@ fn disk(node: &NodeInfo, members: &MemberList) -> Finding {
 }
 
 /// Returns what there is to say about the way to other nodes.
-async fn network(node: &NodeInfo, members: &MemberList) -> Vec<Finding> {
+async fn network(node: &NodeInfo, members: &MemberList, is_root: bool) -> Vec<Finding> {
     let mut findings = Vec::new();
     let (here, gone): (Vec<_>, Vec<_>) =
         members.nodes.iter().filter(|n| !n.this && !n.draining).partition(|n| n.alive);
@@ -122,7 +124,7 @@ async fn network(node: &NodeInfo, members: &MemberList) -> Vec<Finding> {
     };
     let beyond = node.addresses.iter().any(|a| !a.contains("/127.0.0.1/") && !a.contains("/::1/"));
     let unreached = unreached(&members.unreached);
-    if as_root::is_root(node.pid) {
+    if is_root {
         findings.push(match beyond || !here.is_empty() {
             true => Finding::wrong("user", as_root::WHAT, as_root::MEND),
             false => Finding::unknown("user", as_root::WHAT),
