@@ -136,9 +136,16 @@ impl Session {
         let mut builder = tokio::runtime::Builder::new_multi_thread();
         let runtime = builder.worker_threads(1).thread_name("filch").enable_all().build()?;
         let asked = async {
-            match if waits { &patient } else { &client }.node().await {
-                Err(ClientError::NoNode { .. }) if !waits => Ok(None),
-                answer => answer.map(Some),
+            let began = std::time::Instant::now();
+            loop {
+                match if waits { &patient } else { &client }.node().await {
+                    Err(ClientError::NoNode { .. }) if !waits => return Ok(None),
+                    // A node that has too many connections drops some, and is well.
+                    Err(ClientError::Lost(_)) if !waits && began.elapsed() < patience => {
+                        tokio::time::sleep(AGAIN).await
+                    }
+                    answer => return answer.map(Some),
+                }
             }
         };
         let node = finish(py, &runtime, asked)?;

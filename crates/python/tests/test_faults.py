@@ -560,6 +560,17 @@ class Faults(unittest.TestCase):
         threading.Timer(2, lambda: [one.close() for one in taken]).start()
         self.assertEqual(node.app().task(abs).delay(-1).get(nodes.LIMIT), 1)
 
+    def test_a_program_whose_first_connection_is_dropped_gets_no_private_node(self):
+        node = nodes.Node(self)
+        os.rename(node.socket, node.dir / "aside")
+        with socket.socket(socket.AF_UNIX) as busy:
+            busy.bind(str(node.socket))
+            busy.listen()
+            program = self.program("import filch; print(filch.Filch().session.private)", node)
+            with busy.accept()[0]:
+                os.rename(node.dir / "aside", node.socket)
+        self.assertEqual(program.communicate(timeout=nodes.LIMIT), ("None\n", ""))
+
     def test_a_lost_connection_is_no_failure_of_the_call(self):
         node = nodes.Node(self, "--slots", "1")
         program = self.program(

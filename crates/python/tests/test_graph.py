@@ -584,6 +584,20 @@ class Ends(unittest.TestCase):
         path = self.node.app().task(lambda: os.environ["PATH"], env={"PATH": "/opt/tools/bin"})
         self.assertIn("/opt/tools/bin", path.delay().get(LIMIT).split(":"))
 
+    def test_a_call_that_needs_too_many_jobs_stays_until_some_have_ended(self):
+        """The parts wait for the note."""
+        [id] = self.program("""
+            import filch._graph, os, sys, tempfile, types
+            filch._graph._MOST_JOBS, told = 2, tempfile.mktemp()
+            sys.stderr = types.SimpleNamespace(write=lambda text: "stays in this program" in text and open(told, "w").close(), flush=int)
+            def part(n):
+                while not os.path.exists(told): time.sleep(0.02)
+                return n
+            parts = [result for n in range(4) if (result := app.task(part).delay(n)).id]
+            print(app.task(sum).delay(parts).id)
+        """)
+        self.assertEqual(self.node.app().result(id).get(LIMIT), 6)
+
     def test_a_large_graph_outlives_its_program(self):
         subprocess.run([nodes.program(), "pause", "--socket", self.node.socket], check=True, capture_output=True)
         ids = self.program("""

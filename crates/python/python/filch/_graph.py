@@ -21,6 +21,8 @@ if TYPE_CHECKING:
 
 #: Seconds between two looks at whether the node has the calls that others need.
 _PACE = 0.01
+#: The most jobs that a job can wait for in the cluster.
+_MOST_JOBS = 1024
 
 
 class Held:
@@ -32,6 +34,10 @@ class Held:
         self.pending, self.uses, self.send = pending, uses, send
         #: One entry for each result that is still to come.
         self.missing = [None] * len(uses)
+
+    def jobs(self) -> list[str]:
+        """Returns the jobs that are sent, and whose results are still to come."""
+        return sorted({call.job for call in self.uses if call.job and not call.future.done()})
 
 
 class Graph:
@@ -85,7 +91,11 @@ class Graph:
 
     def _look(self, soon: dict[Pending, Held]) -> None:
         for held in list(soon.values()):
-            if all(call.job or call.future.done() for call in held.uses):
+            if not all(call.job or call.future.done() for call in held.uses):
+                continue
+            if held.pending in self.held and len(held.jobs()) > _MOST_JOBS:
+                _output.tell(f"a call needs the results of more than {_MOST_JOBS} jobs, so it stays in this program until enough of them have ended")
+            else:
                 del soon[held.pending]
                 self._send(held)
 
@@ -101,7 +111,7 @@ class Graph:
 
     def _send(self, held: Held) -> None:
         if self.drop(held.pending):
-            held.send(sorted({call.job for call in held.uses if call.job and not call.future.done()}))
+            held.send(held.jobs())
 
 
 def failed(uses: Iterable[Pending]) -> Any:

@@ -60,7 +60,7 @@ _notes: set[str] = set()
 _MAX_NOTES = 100
 
 
-def _tell(text: str) -> None:
+def tell(text: str) -> None:
     """Prints a note once. It says why a result may be wrong, so it is no warning, which many programs turn off."""
     what = text.partition("'")[0]
     if what not in _notes and len(_notes) < _MAX_NOTES:
@@ -68,4 +68,4 @@ def _tell(text: str) -> None:
         show(f"filch: {text}\n" + "filch: further notes are left out\n" * (len(_notes) == _MAX_NOTES), sys.stderr)
 
 
-_worker.tell = _tell
+_worker.tell = tell
