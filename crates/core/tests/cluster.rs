@@ -158,6 +158,28 @@ fn cancel_reaches_everyone_and_starts_nothing_more() {
     }
 }
 
+/// Their results were still gathered for a batch.
+#[test]
+fn tasks_that_ended_just_before_a_cancel_count() {
+    use filch_core::Input;
+    use filch_core::io::ClientId;
+    for nodes in [1, 3, 5] {
+        let mut w = World::new(nodes, 1);
+        let job = w.submit(1, spec(1000));
+        w.pass_ms(500);
+        (0..20).for_each(|_| assert!(w.finish_one(200_000, ok())));
+        let ended = w.executed.len() as u64;
+        w.input(id(1), Input::Revoke { client: ClientId(99), job, delete: false });
+        w.pass_ms(3000);
+        let view = w.node(1).job(job).unwrap();
+        assert_eq!(
+            (view.state, view.counts.succeeded),
+            (JobState::Cancelled, ended),
+            "{nodes} nodes"
+        );
+    }
+}
+
 #[test]
 fn long_tasks_spread_over_all_slots_and_run_once() {
     let mut w = World::new(4, 2);

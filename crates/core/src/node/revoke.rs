@@ -342,6 +342,8 @@ impl Job {
         if self.facts.fold().cancelled() {
             return cx.revoked(self.id, asker);
         }
+        // Who asks for the state right after the answer sees what had ended here.
+        self.flush_result_batch(cx);
         self.make_fact(FactBody::Cancel, FactOrigin::Revocation(asker), cx);
     }
 

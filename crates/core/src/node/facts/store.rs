@@ -381,6 +381,9 @@ impl Job {
             // A late success took back a failure that others waited on.
             self.set_runnable(true, cx);
         } else {
+            if new == JobState::Cancelled {
+                self.flush_result_batch(cx);
+            }
             self.stop_work(new == JobState::Cancelled, cx);
             if self.stewardship.job_ended() {
                 self.divide.end_leases();

@@ -116,7 +116,10 @@ impl Job {
     fn ended_there(&mut self, state: JobState, cx: &mut Cx) {
         match state {
             JobState::Active => {}
-            JobState::Cancelled => self.stop_work(true, cx),
+            JobState::Cancelled => {
+                self.flush_result_batch(cx);
+                self.stop_work(true, cx);
+            }
             JobState::Deleted => {
                 self.stop_work(true, cx);
                 self.owes_nothing(cx);

@@ -196,7 +196,7 @@ impl Job {
         cx.timers.cancel(Timer::ResultBatch(self.id));
         let mut runs = std::mem::take(&mut self.work.result_batch);
         self.work.result_batch_bytes = 0;
-        if runs.is_empty() || self.facts.fold().cancelled() || self.facts.fold().deleted() {
+        if runs.is_empty() || self.facts.fold().deleted() {
             return;
         }
         runs.sort_by_key(|r| r.lo);
