@@ -571,6 +571,29 @@ class Faults(unittest.TestCase):
                 os.rename(node.dir / "aside", node.socket)
         self.assertEqual(program.communicate(timeout=nodes.LIMIT), ("None\n", ""))
 
+    def test_a_call_waits_for_the_keeper_of_its_argument(self):
+        key = self.file.with_name("key")
+        subprocess.run([filch(), "keygen", key], check=True, capture_output=True)
+        ask = lambda node, *words: subprocess.run([filch(), *words, "--socket", node.socket], check=True, capture_output=True, text=True).stdout
+        options = "--cluster-key", key, "--listen", "/ip4/127.0.0.1/tcp/0"
+        b = nodes.Node(self, *options, name="b")
+        address = next(word for word in ask(b, "nodes", "--this").split() if word.startswith("/ip4/"))
+        a = nodes.Node(self, *options, "--bootstrap", address, name="a")
+        app = a.app(detached=True)
+        nodes.until(self, lambda: len(app.nodes()) == 2, "the nodes find each other")
+        data = app.task(os.urandom, on="a", copies=1).delay(2 << 20)
+        data.get(nodes.LIMIT)
+        ask(b, "pause")
+        id = app.task(len, on="b", copies=2).delay(data).id
+        nodes.until(self, lambda: " 2/2 " in ask(a, "ls"), "both have the call")
+        a.kill()
+        ask(b, "resume")
+        length = b.app().result(id)
+        nodes.until(self, lambda: length.status != "PENDING", "it begins")
+        self.assertRaises(TimeoutError, length.get, 5)
+        a.start()
+        self.assertEqual(length.get(nodes.LIMIT), 2 << 20)
+
     def test_a_lost_connection_is_no_failure_of_the_call(self):
         node = nodes.Node(self, "--slots", "1")
         program = self.program(

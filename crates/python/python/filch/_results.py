@@ -1,6 +1,7 @@
 """Results that a call gets as arguments, on its worker. The node of this machine has them, or gets them from others."""
 
 import base64
+import functools
 import http.client
 import importlib
 import json
@@ -8,6 +9,7 @@ import operator
 import os
 import socket
 import sys
+import time
 
 worker = sys.modules["filch_worker"]
 #: What the call that runs has asked for, and the answers.
@@ -16,6 +18,8 @@ latest: tuple = (None, [])
 ahead: dict = {}
 #: Most of them for one job, and most jobs: those of a large graph take turns.
 AHEAD, JOBS = 256, 64
+#: Seconds for which a call waits for the nodes that keep a result.
+PATIENCE = 60
 
 
 class Failed(Exception):
@@ -24,6 +28,8 @@ class Failed(Exception):
     def __init__(self, packed: bytes, why: str):
         super().__init__(why)
         self.packed = packed
+        #: Whether nodes that are away may have the result.
+        self.may_come = False
 
 
 class Node(http.client.HTTPConnection):
@@ -38,7 +44,7 @@ class Node(http.client.HTTPConnection):
         self.request("GET", path)
         answer = self.getresponse()
         if answer.status != 200:
-            raise gone("the result of an earlier call is gone: " + json.load(answer).get("detail", answer.reason))
+            raise unavailable({"detail": answer.reason, **json.load(answer)})
         return answer
 
 
@@ -67,6 +73,31 @@ def failed(error, why: str, node: str = "") -> Failed:
 def gone(why: str) -> Failed:
     """Returns the error for a result that cannot be had."""
     return failed(ErrorByName("NodeError", why), why)
+
+
+def unavailable(problem: dict) -> Failed:
+    """Returns the error for a problem that the node has named."""
+    may_come = bool(problem.get("away")) or problem.get("code") == "unreachable"
+    error = gone("the result of an earlier call %s: %s" % ("cannot be had" if may_come else "is gone", problem.get("detail")))
+    error.may_come = may_come
+    return error
+
+
+def patient(ask):
+    """Returns a function that asks again for a while if the keepers of a result are away."""
+
+    @functools.wraps(ask)
+    def again(*args):
+        end = time.monotonic() + PATIENCE
+        while True:
+            try:
+                return ask(*args)
+            except Failed as error:
+                if not error.may_come or time.monotonic() >= end:
+                    raise
+            time.sleep(1)
+
+    return again
 
 
 def get(number: int):
@@ -107,6 +138,7 @@ def ending(result: dict) -> str:
     return cause if cause.startswith("a call whose") else "a call whose result this one needs has failed: " + cause.removesuffix(worker.MISSING)
 
 
+@patient
 def results(asked) -> list:
     """Returns a result that came along, or those of some tasks of a job."""
     if isinstance(asked, dict):
@@ -152,12 +184,13 @@ def read(job: str, lo: int, count: int, waits: bool) -> list:
             if len(found) == count:
                 return found
             if kind == "problem":
-                raise gone("the result of an earlier call cannot be had: %s" % said.get("detail"))
+                raise unavailable(said)
         raise gone("the result of an earlier call is gone")
     finally:
         node.close()
 
 
+@patient
 def data(job: str, said: dict):
     """Returns the bytes of a value, or the path of a file that has them."""
     (kind, value), = said.items()
