@@ -27,6 +27,9 @@ use crate::tree::{self, Node};
 /// Directory in the user's one that has a directory for each task which has changed an input and failed.
 pub const FAILED: &str = ".filch-failed";
 
+/// What the reason for a refused result says of a file that its task may not leave.
+pub const UNDECLARED: &str = "which is no declared output";
+
 /// The outputs that one task declares.
 #[derive(Default)]
 pub struct Declared {
@@ -244,7 +247,7 @@ impl Declared {
         file: &OutFile,
         host: &dyn Host,
     ) -> Result<Option<String>, HostError> {
-        let undeclared = |path: &Path| format!("`{}`, which is no declared output", path.display());
+        let undeclared = |path: &Path| format!("`{}`, {UNDECLARED}", path.display());
         let mut hidden = HiddenPlaces::default();
         let Some(dir) = file.path.strip_suffix('/') else {
             let path = text::to_path(&file.path);

@@ -42,7 +42,9 @@ pub use cluster_key::ClusterKey;
 pub use config::{Config, Settings, TimingSettings, default_file};
 pub use error::UpError;
 pub use filch_disk::ends_with_process;
-pub use filch_exec::{Divisible, DivisibleKind, FunctionCx, Functions, Kinds, Progress, Reduce};
+pub use filch_exec::{
+    Divisible, DivisibleKind, FunctionCx, Functions, Kinds, Progress, Reduce, UNDECLARED,
+};
 pub use filch_net::{Admission, ConnectionSlot, Remote};
 pub use process::fatal::EXIT as FATAL_EXIT;
 pub use process::huge_pages::spawner_main;

@@ -20,11 +20,15 @@ pub(crate) struct Faults {
     excluded: BTreeSet<(NodeId, bool)>,
 }
 
-/// Returns whether the news of an update are for quiet commands, too: somebody has to do something, such as to free some space.
+/// Returns whether the news of an update are for quiet commands, too: somebody has to do something, such as to free some space, or to
+/// put out a member that sends files which nobody has asked for.
 pub(super) fn is_urgent(update: &Update) -> bool {
     let Update::Progress { fault, excluded, .. } = update else { return false };
     fault.as_ref().is_some_and(|fault| fault.task.is_none())
-        || excluded.iter().any(|node| node.why.starts_with(filch_types::wire::AWAITS))
+        || excluded.iter().any(|node| {
+            node.why.starts_with(filch_types::wire::AWAITS)
+                || node.why.contains(filch_node::UNDECLARED)
+        })
 }
 
 impl Faults {
