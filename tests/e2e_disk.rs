@@ -710,6 +710,19 @@ fn a_task_that_prints_more_than_the_disk_holds_ends_with_the_reason() {
 }
 
 #[test]
+fn a_worker_that_prints_more_than_the_disk_holds_leaves_it_free() {
+    let Some(c) = with_disk("a_worker_that_prints_more_than_the_disk_holds_leaves_it_free", 48)
+    else {
+        return;
+    };
+    let n = &c.nodes[0];
+    let done = n.filch(["map", "--worker", "yes", ":::", "1"]).run().expect(1);
+    assert!(done.err.contains("No space") || done.err.contains("full"), "{done:?}");
+    assert_eq!(n.filch(["run", "--", "echo", "on"]).run().ok().text(), "on\n");
+    c.down();
+}
+
+#[test]
 fn what_tasks_print_while_the_disk_is_full_is_not_lost() {
     let Some(c) = with_disk("what_tasks_print_while_the_disk_is_full_is_not_lost", 24) else {
         return;

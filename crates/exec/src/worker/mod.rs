@@ -117,12 +117,18 @@ impl Runner for WorkerRunner {
         let verdict = self.attempt(attempt);
         attempt.control.slot.set_interrupt(None);
         let well = matches!(verdict, Ok(_) | Err(Stop::Unusable(_)));
+        let is_stopped = attempt.control.slot.is_stopped();
+        let fills_disk = !matches!(verdict, Ok(Outcome::Success(_))) && attempt.workspace.is_full();
         // A task that was stopped just after its end may have taken the worker with it.
-        if !well || attempt.control.slot.is_stopped() {
+        if !well || is_stopped || fills_disk {
             if self.recall() {
                 attempt.workspace.clean();
             }
             self.worker = None;
+        }
+        // What the worker has printed or left would stay until the next one starts, and none does on a full disk.
+        if fills_disk || !is_stopped && matches!(&verdict, Err(Stop::Fault(_))) {
+            let _ = crate::dirs::remove_tree(&self.info.dir.join(HOME));
         }
         attempt.workspace.clean();
         let program = &attempt.task.step.program;
