@@ -709,6 +709,19 @@ fn a_task_that_prints_more_than_the_disk_holds_ends_with_the_reason() {
     c.down();
 }
 
+/// Their list is stored on a thread of the runtime, which must then wait for room.
+#[test]
+fn calls_on_a_full_disk_get_the_reason() {
+    let Some(c) = with_disk("calls_on_a_full_disk_get_the_reason", 24) else { return };
+    let n = &c.nodes[0];
+    let job = job_id(&n.filch(["submit", "sleep", "600"]).run().ok());
+    let job = json!({"nonce": "0".repeat(32), "spec": n.job(&job).unwrap().spec});
+    disk::fill(&n.data().join("other"));
+    let calls = json!({"list": "AAAA".repeat(5000), "job": job}).to_string();
+    let answer = http::post(&n.socket, filch_api::routes::CALLS, &calls).unwrap();
+    assert!(answer.contains("full"), "{answer}");
+}
+
 #[test]
 fn a_worker_that_prints_more_than_the_disk_holds_leaves_it_free() {
     let Some(c) = with_disk("a_worker_that_prints_more_than_the_disk_holds_leaves_it_free", 48)

@@ -227,7 +227,9 @@ fn start_keeper(
     let keeper = Keeper::new(tools.clone(), deliveries.clone(), config.keep, jobs)?;
     let (maker, runtime) = (Arc::downgrade(&keeper), tools.runtime.clone());
     tools.store.on_full(Box::new(move |want| {
-        maker.upgrade().is_some_and(|keeper| runtime.block_on(keeper.needs(want)))
+        // Short blobs are put on the threads of the runtime, too.
+        let make = || maker.upgrade().is_some_and(|keeper| runtime.block_on(keeper.needs(want)));
+        tokio::task::block_in_place(make)
     }));
     fatal::vital_task(keeper.clone().run());
     Ok(keeper)
