@@ -290,7 +290,7 @@ impl CommandRunner {
             (Some(Ended::TimedOut), _) => Some(Cause::TimedOut),
             (Some(Ended::Stopped), _) if attempt.control.slot.is_overdue() => Some(Cause::TimedOut),
             (Some(Ended::Stopped | Ended::Full), _) => return Err(Fault::passing("stopped")),
-            (None, Status::Exited(0)) if self.lacks_program(attempt, done) => {
+            (None, Status::Exited(0)) if self.lacks_program(attempt, paths, done) => {
                 Some(Cause::Exit(127))
             }
             (None, Status::Exited(0)) => None,
@@ -324,11 +324,18 @@ impl CommandRunner {
     }
 
     /// Returns true if a program in a pipe of the task is missing on this node.
-    fn lacks_program(&self, attempt: &Attempt<'_>, done: &Done) -> bool {
+    fn lacks_program(&self, attempt: &Attempt<'_>, paths: &Paths, done: &Done) -> bool {
         let Some(logs) = self.logs.as_ref().filter(|_| done.stderr.bytes > 0) else { return false };
         let program = &attempt.task.step.program;
+        let dir = || {
+            let top = attempt.workspace.opened().map(|(dir, _)| dir.to_owned()).unwrap_or_default();
+            top.join(text::to_path(&attempt.task.workdir(paths).ok().flatten().unwrap_or_default()))
+        };
         pipe::is_in(program)
-            && logs.err.begin(done.stderr).is_ok_and(|text| pipe::lacks_program(program, &text))
+            && logs
+                .err
+                .begin(done.stderr)
+                .is_ok_and(|text| pipe::lacks_program(program, &dir(), &text))
     }
 
     /// Returns what the task says of a disk that was full, if it does.

@@ -174,7 +174,9 @@ impl Words {
         let is_keyword = self.count == 1 && !self.goes_on && is_keyword(&text);
         let is_language = is_keyword || self.takes_in && self.count == 3 && text.is_text("in");
         if is_keyword && !self.takes_in {
+            // A command follows.
             self.count = 0;
+            return;
         }
         let sets = matches!(text.0.first(), Some(Part::Text(text)) if text.contains('='));
         let is_program = !sets && !std::mem::replace(&mut self.has_program, true);
