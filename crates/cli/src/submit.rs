@@ -71,14 +71,20 @@ impl Pending {
             }
             _ => false,
         };
-        let client = self.client.clone();
+        let (client, job) = (self.client.clone(), self.submission.job);
         self.again = Some(match (self.request.clone(), self.retry.clone()) {
             (Some(request), _) if helps => {
                 Box::pin(async move { client.submit_again(&request).await })
             }
-            (_, Some((old, request))) if helps => {
-                Box::pin(async move { client.retry(&old, &request).await })
-            }
+            (_, Some((old, request))) if helps => Box::pin(async move {
+                // Of a retry that has failed or was cancelled meanwhile, the same request would make another one.
+                match client.job(&job.to_string()).await {
+                    Err(ClientError::Problem(p)) if p.code == Code::NoSuchJob => {
+                        client.retry(&old, &request).await
+                    }
+                    _ => Err(error),
+                }
+            }),
             _ => return Err(error),
         });
         Ok(())

@@ -196,7 +196,9 @@ impl Job {
         cx.timers.cancel(Timer::ResultBatch(self.id));
         let mut runs = std::mem::take(&mut self.work.result_batch);
         self.work.result_batch_bytes = 0;
-        if runs.is_empty() || self.facts.fold().deleted() {
+        // What `--halt` has ended is told at once, and must not grow afterwards.
+        let is_halted = self.facts.fold().cancelled() && self.manifest.spec.halts();
+        if runs.is_empty() || is_halted || self.facts.fold().deleted() {
             return;
         }
         runs.sort_by_key(|r| r.lo);
