@@ -1,10 +1,10 @@
 """Results that a call gets as arguments, on its worker. The node of this machine has them, or gets them from others."""
 
 import base64
-import functools
 import http.client
 import importlib
 import json
+import math
 import operator
 import os
 import socket
@@ -20,6 +20,8 @@ ahead: dict = {}
 AHEAD, JOBS = 256, 64
 #: Seconds for which a call waits for the nodes that keep a result.
 PATIENCE = 60
+#: Jobs whose keepers were waited for in vain, with the first and the last time.
+missed: dict = {}
 
 
 class Failed(Exception):
@@ -83,21 +85,23 @@ def unavailable(problem: dict) -> Failed:
     return error
 
 
-def patient(ask):
-    """Returns a function that asks again for a while if the keepers of a result are away."""
-
-    @functools.wraps(ask)
-    def again(*args):
-        end = time.monotonic() + PATIENCE
-        while True:
-            try:
-                return ask(*args)
-            except Failed as error:
-                if not error.may_come or time.monotonic() >= end:
-                    raise
-            time.sleep(1)
-
-    return again
+def patiently(job: str, ask):
+    """Returns what `ask` returns, and asks again for a while if the keepers of the job are away. Calls that follow each other share that time."""
+    first, last = missed.pop(job, (0, -math.inf))
+    if time.monotonic() - last > PATIENCE:
+        first = time.monotonic()
+    while True:
+        try:
+            return ask()
+        except Failed as error:
+            if not error.may_come:
+                raise
+            if time.monotonic() - first >= PATIENCE:
+                missed[job] = first, time.monotonic()
+                if len(missed) > JOBS:
+                    del missed[next(iter(missed))]
+                raise
+        time.sleep(1)
 
 
 def get(number: int):
@@ -106,7 +110,7 @@ def get(number: int):
     if latest[0] is not worker.asked:
         latest = worker.asked, [one for asked in worker.asked for one in results(asked)]
     job, result = latest[1][number]
-    packed = data(job, result.get("value", {"text": ""}))
+    packed = patiently(job, lambda: data(job, result.get("value", {"text": ""})))
     if result["state"] != "succeeded":
         from concurrent.futures import CancelledError
 
@@ -138,15 +142,14 @@ def ending(result: dict) -> str:
     return cause if cause.startswith("a call whose") else "a call whose result this one needs has failed: " + cause.removesuffix(worker.MISSING)
 
 
-@patient
 def results(asked) -> list:
     """Returns a result that came along, or those of some tasks of a job."""
     if isinstance(asked, dict):
         return [(asked.pop("job", ""), {"state": "succeeded", "value": asked})]
     job, lo, hi = asked
     if hi > lo + 1:
-        return read(job, lo, hi - lo, True)
-    return [from_ahead(job, lo) or read(job, lo, 1, True)[0]]
+        return patiently(job, lambda: read(job, lo, hi - lo, True))
+    return [from_ahead(job, lo) or patiently(job, lambda: read(job, lo, 1, True))[0]]
 
 
 def from_ahead(job: str, task: int):
@@ -190,7 +193,6 @@ def read(job: str, lo: int, count: int, waits: bool) -> list:
         node.close()
 
 
-@patient
 def data(job: str, said: dict):
     """Returns the bytes of a value, or the path of a file that has them."""
     (kind, value), = said.items()
