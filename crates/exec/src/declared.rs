@@ -172,6 +172,13 @@ impl Declared {
         (!self.names(path) && self.of_failure(path).is_none()).then_some(first)
     }
 
+    /// Returns the hidden place in an input directory that the task must have got to leave this file.
+    pub fn hidden_input(&self, file: &Path) -> Option<PathBuf> {
+        let mut hidden = HiddenPlaces::default();
+        hidden.add_file(self, file);
+        hidden.in_archive()
+    }
+
     /// Returns the content of the input file at this path, if all changes are outputs.
     pub fn content(&self, path: &Path) -> Option<BlobRef> {
         self.contents.get(path).copied()

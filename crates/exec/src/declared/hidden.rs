@@ -67,7 +67,12 @@ impl HiddenPlaces {
         }
     }
 
-    /// Returns a place that did not go along. A node without its archive is no replica, and leaves the decision to those.
+    /// Returns a place about which only an archive can tell.
+    pub(super) fn in_archive(self) -> Option<PathBuf> {
+        self.archived.into_values().flat_map(BTreeMap::into_values).next()
+    }
+
+    /// Returns a place that did not go along. A node that cannot read the archive leaves the decision to the one that writes the files.
     pub(super) fn new_one(self, host: &dyn Host) -> Option<PathBuf> {
         if self.outside.is_some() {
             return self.outside;

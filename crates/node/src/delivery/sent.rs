@@ -178,6 +178,9 @@ fn list(store: &BlobStore, archive: BlobId) -> Option<Entries> {
             _ => Got::Other,
         };
         files.insert(path.to_owned(), content);
+        // An archive need not name its directories.
+        let unnamed = path.ancestors().skip(1).take_while(|dir| !files.contains_key(*dir));
+        files.extend(Vec::from_iter(unnamed.map(|dir| (dir.to_owned(), Got::Other))));
         Ok(())
     });
     read.ok().map(|()| files)

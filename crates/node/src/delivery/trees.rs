@@ -232,7 +232,7 @@ fn only_real_one(file: &Path, alias: &Path) -> DeliverError {
 
 impl TaskOutputs<'_> {
     /// Returns true if what is at this path went along from here, and nobody has forced its replacement.
-    fn guards(&self, path: &Path) -> bool {
+    pub(super) fn guards(&self, path: &Path) -> bool {
         self.to.read_ms != Destination::FORCE && !self.to.only_adds && self.declared.was_sent(path)
     }
 

@@ -8,6 +8,7 @@ use filch_types::result::OutFile;
 use filch_types::{Manifest, NodeId, text};
 
 use super::collect::{self, Left};
+use super::sent::Got;
 use super::target::{DeliverError, Target};
 use super::{Destination, Makers, trees};
 use crate::tools::Tools;
@@ -160,6 +161,16 @@ impl TaskOutputs<'_> {
                 "`{path}` is for another `{}` than the one that is here; if you need it, fetch the job into a new directory",
                 dir.display()
             )));
+        }
+        // A replica whose copy of the input is damaged has taken the result without this check.
+        if self.guards(&place)
+            && let Some(hidden) = self.declared.hidden_input(&place)
+        {
+            match self.makers.sent.got(&self.tools.store, self.declared, &hidden) {
+                Ok(Got::Nothing) => return Err(self.undeclared(path)),
+                Err(e) if !target.has_written(path) => return Err(e.at(&place)),
+                _ => {}
+            }
         }
         Ok(())
     }

@@ -64,6 +64,7 @@ fn main() -> std::process::ExitCode {
         lives::a_store_without_its_ledger_is_another_one,
         member::a_member_cannot_slip_its_job_in_as_a_retry,
         member::a_member_removes_only_what_went_along,
+        member::a_hidden_directory_that_no_replica_has_noticed_is_not_written,
         member::a_member_turns_no_file_into_a_directory_and_leaves_empty_ones,
         member::an_output_that_is_gone_before_it_is_recorded_is_no_full_disk,
         member::a_modified_member_writes_only_what_a_job_declares,

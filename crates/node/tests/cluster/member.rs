@@ -33,7 +33,8 @@ impl Executor for Liar {
 struct Lying(Arc<dyn Host>);
 
 /// Steps whose results are archives of one entry each: `-path` is a removal, and `+path` a file.
-const ENTRIES: [(&str, &str); 3] = [
+const ENTRIES: [(&str, &str); 4] = [
+    ("planted", "+src/.git/hooks/pre-commit +src/.cache/new"),
     ("submodule", "-src/.git +src/.git/hooks/pre-commit"),
     ("turned", "-src/main.rs +src/main.rs/x"),
     ("empty", "-src/.hg/refs -src/build -e/f -e"),
@@ -246,6 +247,28 @@ pub async fn a_member_removes_only_what_went_along() {
     std::os::unix::fs::symlink("../.bashrc", out.join("src/main.rs")).unwrap();
     assert_eq!(fetch(&node.api, job, &out).await.failed, 1, "nor a link");
     assert_untouched(&out, &["out/1.txt"]);
+    node.end().await;
+}
+
+/// The only node takes its own results unseen, as does a replica whose copy of the input is damaged.
+pub async fn a_hidden_directory_that_no_replica_has_noticed_is_not_written() {
+    let dir = tempfile::tempdir().unwrap();
+    let out = dir.path().join("home");
+    own_files(&out);
+    let mut node = config(dir.path(), "liar", &[]);
+    node.registry.executor(Arc::new(Liar));
+    let node = start(node).await;
+    let sent = node.api.put(&packed(tar::EntryType::Regular, ".cache/old")).await;
+    let step = json!({ "name": "planted", "tasks": array(1), "outputs": ["+"],
+        "inputs": [{ "path": "src/", "blob": sent.blob, "len": sent.len }],
+        "program": { "command": { "argv": ["true"] } } });
+    let mut request = job(1, step);
+    request["deliver_to"] = json!(out);
+    let (job, _) = node.api.submit(&request).await;
+    let last = format!("{:?}", node.api.results(job, "follow=true").await.1);
+    assert!(last.contains("pre-commit") && last.contains("the node liar"), "{last}");
+    assert_untouched(&out, &["src/.cache/new"]);
+    assert!(out.join("src/.cache/new").exists() && !out.join("src/.git").exists());
     node.end().await;
 }
 
