@@ -59,9 +59,6 @@ fn programs(line: &Template) -> Vec<String> {
     let inner: Vec<_> =
         all.iter().filter(|word| word.is_line).flat_map(|word| words(&word.text)).collect();
     all.extend(inner);
-    let programs = all
-        .iter()
-        .filter(|word| word.is_program && !word.is_written && !word.is_appended)
-        .map(|word| word.text.to_string());
+    let programs = all.iter().filter(|word| word.is_program).map(|word| word.text.to_string());
     programs.filter(|path| path.contains('/')).collect()
 }

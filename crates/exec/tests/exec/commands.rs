@@ -123,6 +123,8 @@ fn missing_in_a_pipe() {
         ("echo 'env no-such-program; :' > s; chmod +x s; ./s | sort", 0),
         ("cd /no/such/directory; . ./none; /bin/echo a | sort", 0),
         ("> no/log echo a; echo a | sort", 0),
+        ("< no/input cat | sort", 0),
+        ("echo : > s; < /dev/null ./s | sort", 127),
         ("false | cat # the end", 0),
         ("echo a | grep b", 1),
         ("set -eu; cat <<'E' | (exit 3)\na\nE", 3),

@@ -56,6 +56,7 @@ pub fn words(line: &Template, variable: &dyn Fn(&str) -> Option<Template>) -> Ve
                 CharRole::Space => {
                     words.end();
                     words.goes_on |= c == '<';
+                    words.reads |= c == '<';
                 }
                 CharRole::Output => {
                     words.end();
@@ -113,6 +114,8 @@ struct Words {
     /// True if the next word is written to.
     writes: bool,
     appends: bool,
+    /// True if the next word is read from.
+    reads: bool,
     /// True behind a redirection or an inner command, where the first word is no keyword.
     goes_on: bool,
 }
@@ -179,7 +182,8 @@ impl Words {
             return;
         }
         let sets = matches!(text.0.first(), Some(Part::Text(text)) if text.contains('='));
-        let is_program = !sets && !std::mem::replace(&mut self.has_program, true);
+        let is_redirected = std::mem::take(&mut self.reads) || is_written || is_appended;
+        let is_program = !sets && !is_redirected && !std::mem::replace(&mut self.has_program, true);
         if !is_unknown && !is_language && !text.0.is_empty() {
             let is_line = self.found.last().is_some_and(|last| last.text.is_text("-c"));
             self.found.push(Word {
@@ -197,7 +201,8 @@ impl Words {
 
     fn end_command(&mut self) {
         self.end();
-        (self.count, self.writes, self.appends, self.has_program) = (0, false, false, false);
+        (self.count, self.has_program) = (0, false);
+        (self.reads, self.writes, self.appends) = (false, false, false);
     }
 }
 
