@@ -1,7 +1,6 @@
 //! Tests of a healthy cluster of real processes.
 
 use std::collections::BTreeSet;
-use std::ffi::OsString;
 use std::fs::Permissions;
 use std::io::{BufRead, Read};
 use std::os::unix::fs::PermissionsExt;
@@ -613,16 +612,9 @@ fn events_tell_what_happens() {
     c.down();
 }
 
-/// Returns options for a node with only the permissions of its user, also if that is root.
-fn ordinary() -> NodeOptions {
-    let wrap = ["setpriv", "--bounding-set", "-all", "--inh-caps", "-all"].map(OsString::from);
-    let root = rustix::process::geteuid().is_root();
-    NodeOptions { wrap: if root { wrap.to_vec() } else { Vec::new() }, ..NodeOptions::default() }
-}
-
 #[test]
 fn outputs_arrive_whatever_their_names_links_and_rights() {
-    let c = Cluster::of(&[ordinary()]);
+    let c = Cluster::of(&[NodeOptions::ordinary()]);
     let n = &c.nodes[0];
     let long = "n".repeat(255);
     let script = format!(
@@ -799,7 +791,7 @@ fn no_source_of_values_is_left_out_or_multiplied() {
 
 #[test]
 fn rights_that_a_task_takes_away_do_not_stop_the_next_one() {
-    let c = Cluster::of(&[NodeOptions { slots: Some(1), ..ordinary() }]);
+    let c = Cluster::of(&[NodeOptions { slots: Some(1), ..NodeOptions::ordinary() }]);
     let n = &c.nodes[0];
     std::fs::write(n.work().join("in"), vec![1; 3_000_000]).unwrap();
     for place in ["/dev/stdin", "..", "../.."] {

@@ -7,7 +7,7 @@ use crate::harness::{Cluster, LONG, NodeOptions, check, tree, until};
 
 #[test]
 fn a_damaged_copy_is_made_again_from_the_file() {
-    let c = Cluster::start(1);
+    let c = Cluster::of(&[NodeOptions::ordinary()]);
     let n = &c.nodes[0];
     let file = n.work().join("big");
     std::fs::write(&file, harness::noise(1, 3_000_000)).unwrap();
@@ -15,6 +15,9 @@ fn a_damaged_copy_is_made_again_from_the_file() {
     let first = run();
     damage(n);
     assert_eq!(run(), first);
+    let stored = n.data().join("blobs/files");
+    n.shell(&format!("find '{}' -type f -exec chmod 0 {{}} +", stored.display())).run().ok();
+    assert_eq!(run(), first, "also one that may not be read");
     c.down();
 }
 

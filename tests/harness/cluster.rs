@@ -31,6 +31,15 @@ pub struct NodeOptions {
     pub disk: Option<u32>,
 }
 
+impl NodeOptions {
+    /// Returns options for a node with only the permissions of its user, also if that is root.
+    pub fn ordinary() -> Self {
+        let wrap = ["setpriv", "--bounding-set", "-all", "--inh-caps", "-all"].map(OsString::from);
+        let root = rustix::process::geteuid().is_root();
+        Self { wrap: if root { wrap.to_vec() } else { Vec::new() }, ..Self::default() }
+    }
+}
+
 /// The user of a node, who has a directory and gives commands.
 #[derive(Clone)]
 pub struct User {

@@ -164,15 +164,20 @@ impl Inner {
         Ok(())
     }
 
-    /// Drops a blob if it is here and damaged. Who has its bytes once more calls this before they are thrown away.
+    /// Drops a blob if it is here and damaged, or its file may not be read. Who has its bytes once more calls this before they are thrown away.
     pub(crate) fn drop_if_damaged(&self, id: BlobId) {
         let Some(entry) = self.locate(id).filter(|_| !self.state().lent.contains_key(&id)) else {
             return;
         };
-        let _ = match entry.place {
+        let read = match entry.place {
             Place::File => self.check_file(id, &entry),
             Place::Segment { .. } => self.read_small(id, &entry).map(drop),
         };
+        if let Err(ReadError::Io { source, .. }) = read
+            && source.kind() == io::ErrorKind::PermissionDenied
+        {
+            self.damaged(id, &entry);
+        }
     }
 
     /// Returns the error for a read of a blob that has failed at `path`. A bad sector is damage, as is rot on a file system with checksums: both
