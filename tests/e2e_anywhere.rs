@@ -647,6 +647,30 @@ fn a_node_in_a_container_is_shut_down_from_outside() {
     c.nodes[0].down();
 }
 
+#[test]
+fn up_and_doctor_say_that_members_are_root() {
+    let name = "up_and_doctor_say_that_members_are_root";
+    let users = std::fs::read_to_string("/proc/self/uid_map").unwrap();
+    if !users.split_whitespace().eq(["0", "0", "4294967295"]) {
+        return harness::skip(name, "needs the users of the machine");
+    }
+    if !harness::root(name) {
+        return;
+    }
+    // The node sees no mark of a container, also if the tests run in one, and it has another process id for itself than we see.
+    let unmarked = r#"top=$HOME/top; mkdir "$top"; mount -t tmpfs top "$top"
+        for dir in /*/; do [ "$dir" = /run/ ] || { mkdir "$top$dir"; mount --rbind "$dir" "$top$dir"; }; done
+        exec chroot "$top" env -u container -u KUBERNETES_SERVICE_HOST "$@""#;
+    let wrap = ["unshare", "--pid", "--fork", "--mount-proc", "sh", "-ec", unmarked, "sh"];
+    let plain = NodeOptions::default();
+    let mut c = Cluster::of(&[NodeOptions { wrap: wrap.map(Into::into).to_vec(), ..plain }]);
+    let (n, warning) = (&mut c.nodes[0], "everybody who has the cluster key is root");
+    assert!(std::fs::read_to_string(&n.log).unwrap().contains(warning));
+    let found = n.filch(["doctor"]).run().text();
+    assert!(found.contains(warning), "{found}");
+    n.down();
+}
+
 /// Sends a request over TCP and returns the head and the first bytes of the answer.
 fn ask_page(address: &str, request: &str) -> String {
     let mut stream = std::net::TcpStream::connect(address).unwrap();

@@ -231,7 +231,11 @@ fn ask<T>(global: &Global, what: impl AsyncFnOnce(Client) -> Option<T>) -> Optio
 
 /// Returns the node of this user, if it runs.
 pub(super) fn node(global: &Global) -> Option<NodeInfo> {
-    ask(global, async |client| client.node().await.ok())
+    ask(global, async |client| {
+        let node = client.node().await.ok()?;
+        // The id that a node in a container has for itself means another process here.
+        Some(NodeInfo { pid: client.process().await.unwrap_or(node.pid), ..node })
+    })
 }
 
 /// Returns true if no other machine can reach a node.
