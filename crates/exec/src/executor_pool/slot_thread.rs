@@ -144,11 +144,7 @@ impl SlotThread {
             match verdict {
                 // The result of a stopped task may be incomplete.
                 _ if self.slot.is_stopped() => {
-                    let has_process =
-                        program.is_command() || matches!(program, Program::Worker { .. });
-                    let blame = signals::unexplained_end().filter(|_| has_process);
-                    let fault = blame.map_or_else(|| Fault::passing("stopped"), Fault::once);
-                    self.not_run(batch, index, &fault, (took, used), now);
+                    self.not_run(batch, index, &stopped(program), (took, used), now);
                 }
                 verdict if divisible => self.end_division(batch, verdict, took),
                 Verdict::Done(outcome) => self.finish(batch, index, (outcome, used), took, now),
@@ -305,6 +301,13 @@ impl SlotThread {
         }
         lock(&self.slot.results).flush(&self.shared.sink);
     }
+}
+
+/// Returns the fault of a task that was stopped. It counts if the task may have ended this node.
+fn stopped(program: &Program) -> Fault {
+    let has_process = program.is_command() || matches!(program, Program::Worker { .. });
+    let blame = signals::unexplained_end().filter(|_| has_process);
+    blame.map_or_else(|| Fault::passing("stopped"), Fault::once)
 }
 
 /// Runs one attempt. A panic of an executor or host costs this attempt, but not the slot.
