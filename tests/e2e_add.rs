@@ -362,6 +362,23 @@ fn a_long_task_does_not_begin_again_for_an_invitation() {
     assert_eq!(fs::read_to_string(runs).unwrap(), "\n");
 }
 
+#[test]
+fn a_node_stays_in_its_container() {
+    let Some(w) = World::new("a_node_stays_in_its_container") else { return };
+    let (wrap, home) = (w.lan.wrap(2), w.at(MACHINES[2]));
+    // Its program has another path there, as has one that was replaced.
+    let inside = r#"touch boxed; mount --bind "$0" boxed; exec ./boxed up --lan"#;
+    let boxed = ["unshare", "--pid", "--fork", "--mount-proc", "sh", "-c", inside, FILCH];
+    let _node =
+        Cmd::new(&wrap[0]).args(&wrap[1..]).args(boxed).env("HOME", &home).dir(&home).start();
+    let this = || w.at_machine(2, &["nodes", "--this", "--json"]).run();
+    until("it is up", LONG, || check(this().code() == 0, "no"));
+    drop(invite_at(&w, 2));
+    let (_invites, line) = invite(&w);
+    w.at_machine(2, &["join", &line]).run().expect(2).tells(&["runs in a container"]);
+    assert_eq!(this().ok().json()["pid"], 1);
+}
+
 /// Lets a machine in by an invitation.
 fn join(w: &World, n: usize) {
     let (invites, line) = invite(w);

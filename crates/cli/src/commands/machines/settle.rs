@@ -4,7 +4,7 @@
 use std::ffi::OsString;
 use std::fs;
 use std::io::{Read, Write};
-use std::os::unix::fs::DirBuilderExt;
+use std::os::unix::fs::{DirBuilderExt, MetadataExt};
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
@@ -167,6 +167,7 @@ pub(super) fn guest(up: &[String], global: &Global) -> Result<Guest, Error> {
     let data_dir = config(global)?.data_dir;
     key_file(global)?;
     let (id, name) = match node(global) {
+        Some(node) if is_contained(&node) => return Err(in_container(&node)),
         Some(node) => {
             if !up.is_empty() || !runs_this(node.pid) || is_closed(&node) {
                 may_restart(&node, global)?;
@@ -243,6 +244,25 @@ fn is_closed(node: &NodeInfo) -> bool {
     !node.addresses.iter().any(|a| is_far(a))
 }
 
+/// Returns true if a node has other processes or files around it than this command. Started anew from here, it would be out of its container.
+fn is_contained(node: &NodeInfo) -> bool {
+    let id = |path: String| fs::metadata(path).ok().map(|meta| (meta.dev(), meta.ino()));
+    ["ns/pid", "root"].iter().any(|what| {
+        let theirs = id(format!("/proc/{}/{what}", node.pid));
+        theirs.is_some() && theirs != id(format!("/proc/self/{what}"))
+    })
+}
+
+fn in_container(node: &NodeInfo) -> Error {
+    Error::usage(
+        format!(
+            "the node {} runs in a container, and would have to start anew outside of it",
+            node.name
+        ),
+        "start the container with `--lan` and the key of the cluster, or give this command in it",
+    )
+}
+
 /// Fails if a task has run on a node for longer than it would get to end.
 fn may_restart(node: &NodeInfo, global: &Global) -> Result<(), Error> {
     if node.running == 0 {
@@ -278,6 +298,13 @@ pub(super) fn settle(
     up: &[String],
     global: &Global,
 ) -> Result<Settled, Error> {
+    if let Some(node) = node(global).filter(is_contained) {
+        if welcome.is_some() || is_closed(&node) {
+            return Err(in_container(&node));
+        }
+        let root = as_root::is_root(node.pid);
+        return Ok(Settled { node, opened: false, lasts: true, root, aside: None });
+    }
     // A guest was asked before it became a member.
     if welcome.is_none() {
         node(global).filter(is_closed).iter().try_for_each(|node| may_restart(node, global))?;
