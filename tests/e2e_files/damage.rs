@@ -7,7 +7,7 @@ use crate::harness::{Cluster, LONG, NodeOptions, check, tree, until};
 
 #[test]
 fn a_damaged_copy_is_made_again_from_the_file() {
-    let c = Cluster::of(&[NodeOptions::ordinary()]);
+    let c = Cluster::start(1);
     let n = &c.nodes[0];
     let file = n.work().join("big");
     std::fs::write(&file, harness::noise(1, 3_000_000)).unwrap();
@@ -15,9 +15,6 @@ fn a_damaged_copy_is_made_again_from_the_file() {
     let first = run();
     damage(n);
     assert_eq!(run(), first);
-    let stored = n.data().join("blobs/files");
-    n.shell(&format!("find '{}' -type f -exec chmod 0 {{}} +", stored.display())).run().ok();
-    assert_eq!(run(), first, "also one that may not be read");
     c.down();
 }
 
@@ -67,6 +64,34 @@ fn output_that_every_disk_has_lost_is_no_mistake_of_the_user() {
     n.shell(&format!("filch wait {job} > /dev/null")).run().ok();
     damage(n);
     transcript(n, &[(&format!("filch wait {job} > /dev/null; echo $?"), "4\n")]);
+    c.down();
+}
+
+#[test]
+fn a_stored_file_of_another_user_is_named_and_stays_until_it_is_sent_again() {
+    if !harness::root("a_stored_file_of_another_user_is_named_and_stays_until_it_is_sent_again") {
+        return;
+    }
+    let c = Cluster::of(&[NodeOptions::ordinary()]);
+    let n = &c.nodes[0];
+    std::fs::write(n.work().join("big"), harness::noise(1, 3_000_000)).unwrap();
+    let job = job_id(&n.filch(["submit", "-i", "big", "cat big big"]).run().ok());
+    n.shell(&format!("filch wait {job} > /dev/null")).run().ok();
+    let give_to = |user| {
+        let stored = n.data().join("blobs/files");
+        let chown = format!("find '{}' -type f -exec chown {user} {{}} +", stored.display());
+        n.shell(&chown).run().ok()
+    };
+    give_to("1");
+    // Root would read the file itself.
+    let plain = n.options.wrap.join(" ".as_ref());
+    for task in ["", "0"] {
+        let logs = format!("{} {} logs {job} {task} > /dev/null", plain.display(), harness::FILCH);
+        n.shell(&logs).run().expect(4).tells(&["Permission denied"]);
+    }
+    transcript(n, &[("filch run -i big 'wc -c < big'", "3000000\n")]);
+    give_to("0");
+    transcript(n, &[(&format!("filch logs {job} | wc -c"), "6000000\n")]);
     c.down();
 }
 

@@ -97,7 +97,21 @@ pub async fn get_blob(
     Path(id): Path<String>,
     Query(options): Query<BlobQuery>,
 ) -> Result<Response, Fail> {
+    if let Ok(blob) = id.parse() {
+        probe(&app, blob).await?;
+    }
     Ok(body(&app, here(&app, &id, options).await?))
+}
+
+/// Opens a blob if it is here, because an error behind the head of an answer can only end the connection. One that turns out to be damaged
+/// is dropped, and can be fetched then.
+pub async fn probe(app: &SharedApp, blob: BlobId) -> Result<(), Fail> {
+    let store = app.store.clone();
+    let opened = tokio::task::spawn_blocking(move || store.open_read(blob, 0).map(drop));
+    match opened.await.map_err(internal)? {
+        Err(e @ ReadError::Io { .. }) => Err(Fail(internal(e))),
+        _ => Ok(()),
+    }
 }
 
 /// `GET /v1/blobs/{id}/file`.

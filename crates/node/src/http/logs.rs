@@ -145,6 +145,7 @@ impl WantedLog {
         if let Content::Blob(blob) = kept
             && blob.len > filch_blobs::SMALL_MAX
         {
+            blobs::probe(app, blob.id).await?;
             self.fetch(app, blob).await?;
             return Ok((of, blobs::body(app, blob)).into_response());
         }
