@@ -327,15 +327,12 @@ impl CommandRunner {
     fn lacks_program(&self, attempt: &Attempt<'_>, paths: &Paths, done: &Done) -> bool {
         let Some(logs) = self.logs.as_ref().filter(|_| done.stderr.bytes > 0) else { return false };
         let program = &attempt.task.step.program;
-        let dir = || {
-            let top = attempt.workspace.opened().map(|(dir, _)| dir.to_owned()).unwrap_or_default();
-            top.join(text::to_path(&attempt.task.workdir(paths).ok().flatten().unwrap_or_default()))
-        };
+        let fill = |text: &_| attempt.task.text(text, paths).unwrap_or_default();
         pipe::is_in(program)
             && logs
                 .err
                 .begin(done.stderr)
-                .is_ok_and(|text| pipe::lacks_program(program, &dir(), &text))
+                .is_ok_and(|text| pipe::lacks_program(program, &fill, &text))
     }
 
     /// Returns what the task says of a disk that was full, if it does.

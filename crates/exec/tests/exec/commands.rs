@@ -120,7 +120,17 @@ fn missing_in_a_pipe() {
         ("echo '#!/usr/bin/env no-such-program' > s; chmod +x s; ./s | sort", 127),
         ("echo '#!/no/such/program' > s; chmod +x s; ./s | sort", 127),
         ("echo : > s; for i in 1; do ./s | sort; done", 127),
-        ("echo 'env no-such-program; :' > s; chmod +x s; ./s | sort", 0),
+        (
+            "echo '#!/usr/bin/env no-such-program' > s; chmod +x s; PATH=.:/bin:/usr/bin; s | sort",
+            127,
+        ),
+        ("echo '#!/no/such/program' > s; chmod +x s; PATH=.:/bin:/usr/bin; s | sort", 127),
+        ("env LC_ALL=C no-such-program | sort", 127),
+        ("no-such-program | awk 'NF == 1 || NF == 2'", 127),
+        ("x=no-such; $x-program | sort", 127),
+        ("hash no-such-program; echo a | sort", 0),
+        // The line has another name than the one that is missing.
+        ("echo NO-SUCH-PROGRAM | tr A-Z a-z | sh | sort", 0),
         ("cd /no/such/directory; . ./none; /bin/echo a | sort", 0),
         ("> no/log echo a; echo a | sort", 0),
         ("< no/input cat | sort", 0),

@@ -27,11 +27,10 @@ pub fn joined(words: &[String]) -> Option<String> {
     words.iter().any(is_operator).then(|| line.collect::<Vec<_>>().join(" "))
 }
 
-/// Returns true if these words may have a pipe, and have no alternative (`||`).
+/// Returns true if these words may have a pipe.
 pub fn may_have_pipe(words: &[Template]) -> bool {
-    let parts = || words.iter().flat_map(|word| &word.0);
-    let has = |what| parts().any(|part| matches!(part, Part::Text(text) if text.contains(what)));
-    has("|") && !has("||")
+    let mut parts = words.iter().flat_map(|word| &word.0);
+    parts.any(|part| matches!(part, Part::Text(text) if text.contains('|')))
 }
 
 /// Returns the parts of a word that may be paths or names themselves, as in `--ref=genome.fa` or in a program in
