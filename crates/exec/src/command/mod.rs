@@ -4,7 +4,7 @@ pub(crate) mod env;
 pub(crate) mod link;
 mod logs;
 mod pipe;
-mod room;
+pub(crate) mod room;
 
 use std::io::Write;
 

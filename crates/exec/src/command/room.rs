@@ -9,7 +9,7 @@ const ERRORS: [&str; 4] =
     ["No space left on device", "Disk quota exceeded", "echo: I/O error", "printf: I/O error"];
 
 /// Returns the last line that says so.
-pub(super) fn lacked(stderr: &[u8]) -> Option<String> {
+pub(crate) fn lacked(stderr: &[u8]) -> Option<String> {
     let text = String::from_utf8_lossy(stderr);
     let line = text.lines().rev().find(|line| ERRORS.iter().any(|error| line.contains(error)))?;
     Some(line.trim().to_owned())

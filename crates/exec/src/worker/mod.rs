@@ -22,7 +22,7 @@ use filch_types::{
 
 use crate::ExecConfig;
 use crate::collect::{Collector, Take};
-use crate::command::env;
+use crate::command::{env, room};
 use crate::executor::{Attempt, Executor, Fault, Runner, SlotInfo, Verdict};
 use crate::executor_pool::clip;
 use crate::host::Host;
@@ -282,6 +282,12 @@ impl WorkerRunner {
         answer: Answer,
         value: Vec<u8>,
     ) -> Result<Outcome, Stop> {
+        // A function may raise the same for another disk, and that is its result.
+        let said = answer.error.as_ref().and_then(|why| room::lacked(why.as_bytes()));
+        if let Some(said) = said.filter(|_| !answer.ok && attempt.workspace.is_full()) {
+            let why = format!("the disk was full while the task ran: {said}");
+            return Err(Stop::after_start(Fault::once(why), attempt.task.step));
+        }
         let mut output = self.output()?;
         output.value = match &answer.file {
             None => CapturedOutput::Bytes(value).keep(&*self.info.host, &output)?.kept,
