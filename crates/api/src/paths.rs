@@ -60,6 +60,20 @@ impl Surroundings {
         }
     }
 
+    /// Does the same, and takes what neither options nor variables say from the user's [configuration](config_file). The data directory and
+    /// the socket there belong together. A file that cannot be read is ignored, because it must not keep clients from a node that runs.
+    pub fn of_user(data_dir: Option<&Path>, socket: Option<&Path>) -> Self {
+        let mut all = Self::of_process(data_dir, socket);
+        if all.named_data_dir().is_none()
+            && let Some(written) = config_file().and_then(|file| Written::read(&file))
+        {
+            all.socket =
+                all.socket.or(all.socket_var.clone().map(PathBuf::from)).or(written.socket);
+            all.data_dir = written.data_dir;
+        }
+        all
+    }
+
     /// Returns the data directory: `--data-dir`, else `$FILCH_DATA_DIR`, else
     /// `$XDG_DATA_HOME/filch`, else `~/.local/share/filch`. Does not create it.
     pub fn data_dir(&self) -> Result<PathBuf, PathsError> {
@@ -87,6 +101,56 @@ impl Surroundings {
 
     fn named_data_dir(&self) -> Option<PathBuf> {
         self.data_dir.clone().or_else(|| self.data_dir_var.as_ref().map(PathBuf::from))
+    }
+}
+
+/// The paths in a configuration file.
+#[derive(serde::Deserialize)]
+struct Written {
+    data_dir: Option<PathBuf>,
+    socket: Option<PathBuf>,
+}
+
+impl Written {
+    fn read(file: &Path) -> Option<Self> {
+        let Self { data_dir, socket } = toml::from_str(&read_config(file).ok()?).ok()?;
+        let full = |path: Option<PathBuf>| Some(file.parent()?.join(at_home(&path?).ok()?));
+        Some(Self { data_dir: full(data_dir), socket: full(socket) })
+    }
+}
+
+/// Returns the path of the user's configuration: `$XDG_CONFIG_HOME/filch/config.toml`, normally `~/.config/filch/config.toml`.
+pub fn config_file() -> Option<PathBuf> {
+    let named = absolute(&std::env::var_os("XDG_CONFIG_HOME"));
+    Some(named.or_else(|| Some(std::env::home_dir()?.join(".config")))?.join("filch/config.toml"))
+}
+
+/// Returns the text of a configuration file.
+///
+/// # Errors
+/// It cannot be read, is longer than 1 MiB, or [another user may have put it there](refuse_planted).
+pub fn read_config(path: &Path) -> std::io::Result<String> {
+    const LONGEST: u64 = 1024 * 1024;
+    let file = File::open(path)?;
+    let meta = file.metadata()?;
+    refuse_planted(path, &meta, rustix::process::geteuid().as_raw())?;
+    if meta.len() > LONGEST {
+        return Err(std::io::Error::other("the file is longer than 1 MiB"));
+    }
+    std::io::read_to_string(file)
+}
+
+/// Returns the path with the home directory of this user in place of a `~` at its beginning.
+///
+/// # Errors
+/// There is no home directory, or the path names that of another user.
+pub fn at_home(path: &Path) -> Result<PathBuf, &'static str> {
+    match path.to_string_lossy().strip_prefix('~') {
+        None => Ok(path.to_owned()),
+        Some(rest) if rest.is_empty() || rest.starts_with('/') => {
+            Ok(std::env::home_dir().ok_or("HOME is not set")?.join(rest.trim_start_matches('/')))
+        }
+        Some(_) => Err("only `~/` is known, your own home; write this path in full"),
     }
 }
 

@@ -5,7 +5,6 @@ use std::time::{Duration, Instant};
 
 use filch_api::paths::Surroundings;
 use filch_client::ClientError;
-use filch_node::Config;
 
 use crate::args::Global;
 use crate::error::Error;
@@ -18,7 +17,7 @@ const LOOK: Duration = Duration::from_millis(10);
 /// Returns the paths of the node from the command line, the environment and the user's
 /// configuration file.
 pub(crate) fn places(global: &Global) -> Surroundings {
-    Config::places(global.data_dir.as_deref(), global.socket.as_deref())
+    Surroundings::of_user(global.data_dir.as_deref(), global.socket.as_deref())
 }
 
 /// Waits for the socket of a node that runs and does not listen yet. Returns at once if there is no such node.

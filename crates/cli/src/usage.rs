@@ -107,7 +107,7 @@ fn one_line(text: &str) -> String {
 
 /// Parses a path. Shells do not replace the `~` in `--option=~/path`.
 pub(crate) fn path(text: &str) -> Result<PathBuf, &'static str> {
-    filch_node::config::at_home(&filch_types::text::to_path(text))
+    filch_api::paths::at_home(&filch_types::text::to_path(text))
 }
 
 /// Parses a path in which `~` is a letter like any other. Like [`path`], it gets back the bytes that are no UTF-8.

@@ -114,7 +114,7 @@ impl Client {
     }
     /// Creates a client of this user's node. `filch_api::paths` describes how the socket is found.
     pub fn discover() -> Result<Self, ClientError> {
-        Ok(Self::new(filch_api::paths::Surroundings::of_process(None, None).socket()?))
+        Ok(Self::new(filch_api::paths::Surroundings::of_user(None, None).socket()?))
     }
     /// Returns the path of the socket.
     pub fn socket(&self) -> &Path {

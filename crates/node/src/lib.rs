@@ -39,7 +39,7 @@ mod up;
 mod web;
 
 pub use cluster_key::ClusterKey;
-pub use config::{Config, Settings, TimingSettings, default_file};
+pub use config::{Config, Settings, TimingSettings};
 pub use error::UpError;
 pub use filch_disk::ends_with_process;
 pub use filch_exec::{

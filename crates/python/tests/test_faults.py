@@ -100,6 +100,34 @@ class Faults(unittest.TestCase):
             done = subprocess.run([sys.executable, "-c", text], env=env, capture_output=True, text=True, timeout=nodes.LIMIT)
         self.assertEqual(done.stdout, "1\n", done.stderr)
 
+    def test_a_program_finds_the_node_by_the_configuration_unless_a_variable_names_one(self):
+        node, other = nodes.Node(self), nodes.Node(self, name="other")
+        (node.dir / "filch").mkdir()
+        (node.dir / "filch/config.toml").write_text('data_dir = "../n0"\n')
+        env = {name: value for name, value in os.environ.items() if name not in ("FILCH_SOCKET", "FILCH_DATA_DIR")}
+        for more, name in ({}, "n0"), ({"FILCH_SOCKET": str(other.socket)}, "other"):
+            line = [sys.executable, "-c", "import filch; print(filch.Filch().session.native.name)"]
+            done = subprocess.run(line, env={**env, **more, "XDG_CONFIG_HOME": str(node.dir)}, capture_output=True, text=True, timeout=nodes.LIMIT)
+            self.assertEqual(done.stdout, name + "\n", done.stderr)
+
+    def test_a_call_that_finds_the_disk_of_its_node_full_runs_again(self):
+        if subprocess.run(["unshare", "-rm", "true"], capture_output=True).returncode:
+            self.skipTest("needs user namespaces")
+        place = pathlib.Path(tempfile.mkdtemp(prefix="fn"))
+        self.addCleanup(shutil.rmtree, place)
+        small = ["unshare", "-rm", "sh", "-c", 'mkdir "$0" && mount -t tmpfs -o size=64m,mode=700 small "$0" && exec "$@"', str(place / "n0")]
+        app = nodes.Node(self, "--slots", "1", directory=place, prefix=small).app()
+
+        def fill_once(mark):
+            if not os.path.exists(mark):
+                open(mark, "w").close()
+                pathlib.Path("long").write_bytes(bytes(100 << 20))
+            return "again"
+
+        self.assertEqual(app.task(fill_once).delay(str(place / "mark")).get(nodes.LIMIT), "again")
+        with self.assertRaisesRegex(OSError, "No space left"):
+            app.task(lambda: pathlib.Path("/dev/full").write_text("another disk")).delay().get(nodes.LIMIT)
+
     def test_calls_of_an_exit_handler_that_runs_after_that_of_filch_are_not_lost(self):
         node = nodes.Node(self, "--slots", "0")
         text = """

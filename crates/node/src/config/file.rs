@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
-use filch_api::paths::{DATA_DIR_VAR, SOCKET_VAR};
+use filch_api::paths::{Surroundings, at_home, config_file, read_config};
 use serde::Deserialize;
 
 use super::TimingSettings;
@@ -85,27 +85,19 @@ settings! {
 }
 
 impl Settings {
-    /// Reads the user's own file, if there is one: see [`default_file`](super::default_file).
-    /// Ignores its data directory and its socket, which belong together, if `over` or the
-    /// environment names another directory.
-    pub fn of_user(over: &Settings) -> Result<Self, UpError> {
-        let mut settings = match super::default_file() {
+    /// Reads the user's own file, if there is one: see [`config_file`]. The data directory and the socket are those that clients find.
+    pub fn of_user(over: &Self) -> Result<Self, UpError> {
+        let settings = match config_file() {
             Some(path) if path.exists() => Self::read(&path)?,
             _ => return Ok(Self::default()),
         };
-        let set = |name| std::env::var_os(name).is_some_and(|value| !value.is_empty());
-        if over.data_dir.is_some() || set(DATA_DIR_VAR) {
-            (settings.data_dir, settings.socket) = (None, None);
-        }
-        if set(SOCKET_VAR) {
-            settings.socket = None;
-        }
-        Ok(settings)
+        let Surroundings { data_dir, socket, .. } =
+            Surroundings::of_user(over.data_dir.as_deref(), over.socket.as_deref());
+        Ok(Self { data_dir, socket, ..settings })
     }
 
     /// Reads a configuration file. An error names the file, the line and the key.
     pub fn read(path: &Path) -> Result<Self, UpError> {
-        const LONGEST: u64 = 1024 * 1024;
         let failed = |e: std::io::Error| {
             let message = format!("cannot read the configuration {}: {e}", path.display());
             UpError::usage(
@@ -113,13 +105,7 @@ impl Settings {
                 "give the path of an existing file to --config, or leave it out",
             )
         };
-        let file = std::fs::File::open(path).map_err(failed)?;
-        let (meta, me) = (file.metadata().map_err(failed)?, rustix::process::geteuid().as_raw());
-        filch_api::paths::refuse_planted(path, &meta, me).map_err(failed)?;
-        if meta.len() > LONGEST {
-            return Err(failed(std::io::Error::other("the file is longer than 1 MiB")));
-        }
-        let text = std::io::read_to_string(file).map_err(failed)?;
+        let text = read_config(path).map_err(failed)?;
         let mut settings = Self::parse(path, &text)?;
         // Relative paths in a file start at the directory of the file, not where the node was
         // started.
@@ -152,18 +138,6 @@ impl Settings {
             let hint = "correct that line; `filch up --help` lists the settings";
             UpError::usage(format!("{}:{line}: {what}", path.display()), hint)
         })
-    }
-}
-
-/// Returns the path with the home directory of this user in place of a `~` at its beginning.
-pub fn at_home(path: &Path) -> Result<PathBuf, &'static str> {
-    match path.to_string_lossy().strip_prefix('~') {
-        None => Ok(path.to_owned()),
-        Some(rest) if rest.is_empty() || rest.starts_with('/') => {
-            let home = etcetera::home_dir().map_err(|_| "HOME is not set")?;
-            Ok(home.join(rest.trim_start_matches('/')))
-        }
-        Some(_) => Err("only `~/` is known, your own home; write this path in full"),
     }
 }
 
@@ -200,7 +174,7 @@ mod tests {
             std::fs::write(&file, format!("data_dir = \"{dir}\"\n")).unwrap();
             Settings::read(&file).map(|s| s.data_dir.unwrap())
         };
-        let home = etcetera::home_dir().unwrap();
+        let home = std::env::home_dir().unwrap();
         assert_eq!(read("~/dd").unwrap(), home.join("dd"));
         assert_eq!(read("~").unwrap(), home);
         assert_eq!(read("dd").unwrap(), tmp.path().join("dd"));

@@ -6,14 +6,13 @@ mod timing;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
-use etcetera::BaseStrategy;
 use filch_api::paths::{PathsError, Surroundings};
 use filch_core::Timing;
 use filch_exec::Functions;
 use filch_types::{MachineId, limits};
 
 use crate::error::UpError;
-pub use file::{Settings, at_home};
+pub use file::Settings;
 pub use timing::TimingSettings;
 
 /// Default number of copies of a result: with two, a visible result survives the loss of one node.
@@ -102,20 +101,6 @@ impl Config {
             None => Settings::of_user(&over)?,
         };
         Self::resolve(over.over(below))
-    }
-
-    /// Returns the places of this user's node for its clients, by the same rule as for the node.
-    /// Ignores a configuration file that cannot be read, because it must not keep clients from a
-    /// node that runs.
-    pub fn places(data_dir: Option<&Path>, socket: Option<&Path>) -> Surroundings {
-        let over = Settings {
-            data_dir: data_dir.map(Path::to_owned),
-            socket: socket.map(Path::to_owned),
-            ..Settings::default()
-        };
-        let below = Settings::of_user(&over).unwrap_or_default();
-        let s = over.over(below);
-        Surroundings::of_process(s.data_dir.as_deref(), s.socket.as_deref())
     }
 
     /// Fills in the defaults and checks the values.
@@ -290,12 +275,6 @@ fn host_name() -> String {
     let name: String =
         name.split('.').next().unwrap_or_default().chars().filter(|c| !c.is_control()).collect();
     if name.is_empty() { "node".into() } else { name }
-}
-
-/// Returns the path of the user's own file: `$XDG_CONFIG_HOME/filch/config.toml`, normally
-/// `~/.config/filch/config.toml`.
-pub fn default_file() -> Option<PathBuf> {
-    etcetera::choose_base_strategy().ok().map(|s| s.config_dir().join("filch").join("config.toml"))
 }
 
 #[cfg(test)]

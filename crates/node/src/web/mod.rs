@@ -116,7 +116,7 @@ impl Web {
 /// It is in the home directory and not hidden: browsers from a Snap package can read nothing else.
 pub fn file(url: &str, ending: &CancellationToken) -> Option<String> {
     let write = || {
-        let home = etcetera::home_dir().map_err(std::io::Error::other)?;
+        let home = std::env::home_dir().ok_or_else(|| std::io::Error::other("HOME is not set"))?;
         let mut file =
             tempfile::Builder::new().prefix("filch-").suffix(".html").tempfile_in(home)?;
         write!(

@@ -445,7 +445,7 @@ fn write_key(file: &Path, key: &str) -> Result<(), Error> {
 
 /// Writes into the user's configuration that the node is open to others.
 fn open(global: &Global) -> Result<(), Error> {
-    let Some(path) = filch_node::default_file() else { return Ok(()) };
+    let Some(path) = filch_api::paths::config_file() else { return Ok(()) };
     let text = match fs::read_to_string(&path) {
         Err(e) if e.kind() == std::io::ErrorKind::NotFound => String::new(),
         text => text?,
@@ -496,7 +496,7 @@ fn replace(path: &Path, text: &str) -> Result<(), Error> {
 fn undo(global: &Global) -> Result<u8, Error> {
     let keys = [key_file(global)?, config(global)?.data_dir.join("cluster.key")];
     start::undo(global)?;
-    if let Some(path) = filch_node::default_file()
+    if let Some(path) = filch_api::paths::config_file()
         && let Ok(text) = fs::read_to_string(&path)
         && let Some(rest) = text.strip_prefix(&format!("{OPEN}\n"))
     {
