@@ -584,11 +584,22 @@ class Ends(unittest.TestCase):
         path = self.node.app().task(lambda: os.environ["PATH"], env={"PATH": "/opt/tools/bin"})
         self.assertIn("/opt/tools/bin", path.delay().get(LIMIT).split(":"))
 
+    def test_a_call_takes_any_number_of_finished_results_by_their_ids(self):
+        ids = self.program("""
+            same = app.task(abs)
+            for n in range(1030):
+                result = same.delay(n)
+                print(result.id)
+                result.get()
+        """)
+        app = self.node.app()
+        self.assertEqual(app.task(sum).delay([app.result(id) for id in ids]).get(LIMIT), sum(range(1030)))
+
     def test_a_call_that_needs_too_many_jobs_stays_until_some_have_ended(self):
         """The parts wait for the note."""
         [id] = self.program("""
             import filch._graph, os, sys, tempfile, types
-            filch._graph._MOST_JOBS, told = 2, tempfile.mktemp()
+            filch._graph.MOST_JOBS, told = 2, tempfile.mktemp()
             sys.stderr = types.SimpleNamespace(write=lambda text: "stays in this program" in text and open(told, "w").close(), flush=int)
             def part(n):
                 while not os.path.exists(told): time.sleep(0.02)

@@ -208,6 +208,14 @@ FILES = {
     """,
     "warns.py": "import numpy, warnings\nwarnings.warn('old')\nLOG = numpy.log(0.0)\ndef log(): return LOG",
     "captures.py": "import logging\nlogging.captureWarnings(True)\nN = 1",
+    "defaults.py": """
+        class Train: rate = 1
+        class Checked:
+            def __init__(self): self._rate = 1
+            rate = property(lambda self: self._rate, lambda self, new: setattr(self, "_rate", new))
+        train, checked = Train(), Checked()
+    """,
+    "rates.py": "from defaults import train, checked\ndef both(): return train.rate, checked.rate",
     "keeps.py": "import plans\ndef keep(rate=plans.rate): return rate",
     "plans.py": "rate, names = 1, []",
     "early.py": "import plans; plans.rate = 3; plans.names.append('a')",
@@ -1256,6 +1264,7 @@ class Same(unittest.TestCase):
             print(call(report.report))
         """
         self.compare("changed before an import", text)
+        self.compare("a default and a property", "import defaults\ndefaults.train.rate = defaults.checked.rate = 3\nimport rates\nprint(call(rates.both))")
 
     def test_what_only_imports_have_changed_stays_the_object_of_its_module(self):
         self.compare("changed by imports", "import views\nprint(call(views.view))")

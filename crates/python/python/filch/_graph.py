@@ -22,7 +22,7 @@ if TYPE_CHECKING:
 #: Seconds between two looks at whether the node has the calls that others need.
 _PACE = 0.01
 #: The most jobs that a job can wait for in the cluster.
-_MOST_JOBS = 1024
+MOST_JOBS = 1024
 
 
 class Held:
@@ -93,8 +93,8 @@ class Graph:
         for held in list(soon.values()):
             if not all(call.job or call.future.done() for call in held.uses):
                 continue
-            if held.pending in self.held and len(held.jobs()) > _MOST_JOBS:
-                _output.tell(f"a call needs the results of more than {_MOST_JOBS} jobs, so it stays in this program until enough of them have ended")
+            if held.pending in self.held and len(held.jobs()) > MOST_JOBS:
+                _output.tell(f"a call needs the results of more than {MOST_JOBS} jobs, so it stays in this program until enough of them have ended")
             else:
                 del soon[held.pending]
                 self._send(held)

@@ -453,7 +453,9 @@ class Session:
     def _hold(self, function: Any, given: tuple, pending: Pending, found: Sequence[Any]) -> None:
         """Sends a call when the results that its arguments name are there."""
         uses = [call for call in found if isinstance(call, Pending)]
-        others = [place[0] for place in found if isinstance(place, tuple)]
+        places = {place for place in found if isinstance(place, tuple)}
+        is_wide = len({job for job, _ in places}) + len(uses) > _graph.MOST_JOBS
+        others = [job for job, task in places if not is_wide or self.native.state(job, task) != "succeeded"]
         number, made, data, long, luggage = given
 
         def send(after: list[str]) -> None:
@@ -468,8 +470,8 @@ class Session:
                     for call in uses:
                         _copies.wait_for_one(self, call)
                     after = [str(call.job) for call in uses if not call.future.done()]
-                places = [self._place(call) if isinstance(call, Pending) else call for call in found]
-                self._send(function, (number, made, _worker.asking(places) + data, long, luggage), pending, sorted({*after, *others}))
+                sources = [self._place(call) if isinstance(call, Pending) else call for call in found]
+                self._send(function, (number, made, _worker.asking(sources) + data, long, luggage), pending, sorted({*after, *others}))
             except Exception as error:
                 self.calls.pop(number, None)
                 if not pending.future.done():
@@ -485,7 +487,7 @@ class Session:
         if luggage and luggage.has_large() and all(call.future.done() for call in uses):
             return send([])  # Before the program changes its files.
         self.graph.hold(_graph.Held(pending, uses, send))
-        if others or pending.hurried or pending.detached or _nested.worker:
+        if places or pending.hurried or pending.detached or _nested.worker:
             pending.hurried = False
             self.hurry([pending])
 

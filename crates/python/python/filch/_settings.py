@@ -9,13 +9,14 @@ from __future__ import annotations
 
 import itertools
 import operator
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from typing import Any
 
 from ._main import entries
 
 #: Most entries of one dictionary or object, and most of these in one variable.
 _ENTRIES, _TABLES = 200, 30
+_PLAIN = (type(None), bool, int, float, str)
 #: Modules whose classes hold settings, besides those of the user.
 _HOLDERS = ("argparse", "collections", "configparser", "types")
 
@@ -38,13 +39,27 @@ def watch(value: Any, is_own: Callable[[type], bool]) -> None:
         kind = type(one)
         table = entries(one) if kind is dict or kind.__module__ in _HOLDERS or is_own(kind) else {}
         for key, part in list(dict.items(table)) if dict.__len__(table) <= _ENTRIES else ():
-            if type(part) not in (type(None), bool, int, float, str):
+            if type(part) not in _PLAIN:
                 left.append(part)
             elif type(key) is str and not key.startswith("_"):
                 found.append((table, key, part, value))
+        if is_own(kind) and dict.__len__(table) <= _ENTRIES:
+            found += ((table, key, dict.get(table, key), value) for key in _set_keys(kind, is_own) if type(dict.get(table, key)) in _PLAIN)
     for column, new in zip((_tables, _keys, _values, _owners), zip(*found)):
         column.extend(new)
         _watched[id(value)] = value
+
+
+def _set_keys(kind: type, is_own: Callable[[type], bool]) -> Iterator[str]:
+    """Yields the entries that an object gets when a public name of its class is set: that of a default, and `_rate` for a property `rate`."""
+    for base in filter(is_own, kind.__mro__):
+        for key, part in itertools.islice(list(vars(base).items()), _ENTRIES):
+            if type(key) is not str or key.startswith("_"):
+                continue
+            if type(part) in _PLAIN:
+                yield key
+            elif type(part) is property and part.fset:
+                yield "_" + key
 
 
 def import_begins() -> None:
