@@ -9,6 +9,8 @@ use filch_types::template::Template;
 
 /// Number of bytes of stderr that are looked through.
 pub(super) const READ: u64 = 64 << 10;
+/// Ends of the lines in which `env` says that it could not start a program.
+const ENV_ERRORS: [&str; 2] = ["No such file or directory", "Permission denied"];
 
 /// Returns true if a program is a line of shell that may have a pipe.
 pub(super) fn is_in(program: &Program) -> bool {
@@ -28,24 +30,27 @@ pub(super) fn lacks_program(
     let (text, words) = (LazyCell::new(|| fill(&line)), LazyCell::new(|| words(&line)));
     // A program of the line may do without one that it starts itself. A variable may have any name in it.
     let is_named = |path: &str| text.contains(last_part(path)) || text.contains('$');
-    let is_program = |path: &str| words.iter().any(|one| one.is_program && fill(&one.text) == path);
-    let tells = |said: &str| {
+    let is_program = |path: &str| {
+        let mut programs = words.iter().filter(|one| one.is_program).map(|one| fill(&one.text));
+        programs.any(|one| one == path || one == last_part(path))
+    };
+    let missing = |said: &str| {
         let mut parts = said.split(": ");
-        match parts.next().map(last_part) {
+        let name = match last_part(parts.next()?) {
             // As in `bash: line 1: ./x: Permission denied`. The same is said of files that are no programs.
-            Some("bash" | "sh" | "dash") => match parts.find(|part| !is_line_number(part)) {
-                None | Some("hash" | "type") => false,
-                Some(name) if said.ends_with(" not found") => is_named(name),
-                Some(path) => path.contains('/') && is_program(path),
+            "bash" | "sh" | "dash" => match parts.find(|part| !is_line_number(part))? {
+                "hash" | "type" => None,
+                name if said.ends_with(" not found") => is_named(name).then_some(name),
+                path => (path.contains('/') && is_program(path)).then_some(path),
             },
             // As in `/usr/bin/env: 'ruby': No such file or directory`, which does not name the script.
-            Some("env") => {
-                said.ends_with("No such file or directory") || said.ends_with("Permission denied")
-            }
-            _ => false,
-        }
+            "env" if ENV_ERRORS.iter().any(|error| said.ends_with(error)) => parts.next(),
+            _ => None,
+        };
+        Some(last_part(name?.trim_matches(['\'', '‘', '’'])).to_owned())
     };
-    String::from_utf8_lossy(stderr).lines().any(tells) && !has_alternative(&line, &words)
+    let stderr = String::from_utf8_lossy(stderr);
+    stderr.lines().filter_map(missing).any(|name| !has_alternative(&line, &words, &name))
 }
 
 fn last_part(path: &str) -> &str {
@@ -56,10 +61,11 @@ fn is_line_number(text: &str) -> bool {
     text.trim_start_matches("line ").parse::<u32>().is_ok()
 }
 
-/// Returns true if a line has a `||` that is in none of its words, as those of awk are.
-fn has_alternative(line: &Template, words: &[Word]) -> bool {
-    let count = |text: &Template| text.to_string().matches("||").count();
-    count(line) > words.iter().filter(|word| !word.is_line).map(|word| count(&word.text)).sum()
+/// Returns true if a line has a `||` that may be meant for a program. One in a word without that name, as for awk, is not.
+fn has_alternative(line: &Template, words: &[Word], program: &str) -> bool {
+    let texts = words.iter().filter(|word| !word.is_line).map(|word| word.text.to_string());
+    let others = texts.filter(|text| !text.contains(program));
+    line.to_string().matches("||").count() > others.map(|text| text.matches("||").count()).sum()
 }
 
 /// Returns the words of a line, and those of a line behind `-c`.

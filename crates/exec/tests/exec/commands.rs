@@ -127,6 +127,11 @@ fn missing_in_a_pipe() {
         ("echo '#!/no/such/program' > s; chmod +x s; PATH=.:/bin:/usr/bin; s | sort", 127),
         ("env LC_ALL=C no-such-program | sort", 127),
         ("no-such-program | awk 'NF == 1 || NF == 2'", 127),
+        ("bash -ec 'no-such-program || echo a' | sort", 0),
+        ("eval 'env no-such-program || echo a' | sort", 0),
+        ("echo 'no-such-program || echo a' | sh", 0),
+        ("no-such-program; echo 'a||b'", 0),
+        ("echo : > s; PATH=$PWD:/bin:/usr/bin; s | sort", 127),
         ("x=no-such; $x-program | sort", 127),
         ("hash no-such-program; echo a | sort", 0),
         // The line has another name than the one that is missing.

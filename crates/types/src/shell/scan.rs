@@ -30,7 +30,7 @@ pub fn joined(words: &[String]) -> Option<String> {
 /// Returns true if these words may have a pipe.
 pub fn may_have_pipe(words: &[Template]) -> bool {
     let mut parts = words.iter().flat_map(|word| &word.0);
-    parts.any(|part| matches!(part, Part::Text(text) if text.contains('|')))
+    parts.any(|part| matches!(part, Part::Text(text) if text.replace("||", "").contains('|')))
 }
 
 /// Returns the parts of a word that may be paths or names themselves, as in `--ref=genome.fa` or in a program in
