@@ -502,13 +502,18 @@ def _patching(patch: Any) -> Any:
     return maybe_reload_module
 
 
+def _is_in_class(value: Any) -> bool:
+    """Returns true if an object is an attribute of a class of the user's modules."""
+    return any(one is value for classes in list(_classes.values()) for cls, _ in classes for one in list(vars(cls).values()))
+
+
 def _remembering(execute: Any) -> Any:
     def exec_module(self: Any, module: types.ModuleType) -> None:
         file = vars(module).get("__file__")
         if type(file) is not str or not is_own(file):
             execute(self, module)
             return _remember(module)
-        _settings.import_begins()
+        _settings.import_begins(_is_in_class)
         try:
             execute(self, module)
             _remember(module)

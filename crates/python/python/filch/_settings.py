@@ -17,6 +17,8 @@ from ._main import entries
 #: Most entries of one dictionary or object, and most of these in one variable.
 _ENTRIES, _TABLES = 200, 30
 _PLAIN = (type(None), bool, int, float, str)
+#: The value of an entry that an object does not have yet.
+_ABSENT = object()
 #: Modules whose classes hold settings, besides those of the user.
 _HOLDERS = ("argparse", "collections", "configparser", "types")
 
@@ -44,7 +46,7 @@ def watch(value: Any, is_own: Callable[[type], bool]) -> None:
             elif type(key) is str and not key.startswith("_"):
                 found.append((table, key, part, value))
         if is_own(kind) and dict.__len__(table) <= _ENTRIES:
-            found += ((table, key, dict.get(table, key), value) for key in _set_keys(kind, is_own) if type(dict.get(table, key)) in _PLAIN)
+            found += ((table, key, dict.get(table, key, _ABSENT), value) for key in _set_keys(kind, is_own) if type(dict.get(table, key)) in _PLAIN)
     for column, new in zip((_tables, _keys, _values, _owners), zip(*found)):
         column.extend(new)
         _watched[id(value)] = value
@@ -62,12 +64,19 @@ def _set_keys(kind: type, is_own: Callable[[type], bool]) -> Iterator[str]:
                 yield "_" + key
 
 
-def import_begins() -> None:
+def _now() -> Iterator[Any]:
+    """Yields the values that the watched entries have."""
+    return map(dict.get, _tables, _keys, itertools.repeat(_ABSENT))
+
+
+def import_begins(is_in_class: Callable[[Any], bool]) -> None:
     """Notes what the program has changed before an import of one of the user's modules."""
     global _depth
     if not _depth:
-        others = map(operator.is_not, map(dict.get, _tables, _keys), _values)
-        changed.update({id(owner): owner for owner in itertools.compress(_owners, others)})
+        for owner, key, before in itertools.compress(zip(_owners, _keys, _values), map(operator.is_not, _now(), _values)):
+            may_be_use = before is _ABSENT or key.startswith("_")  # As `self.is_loaded = True` is.
+            if not (may_be_use and is_in_class(owner)):
+                changed[id(owner)] = owner
     _depth += 1
 
 
@@ -76,4 +85,4 @@ def import_ends() -> None:
     global _depth
     _depth -= 1
     if not _depth:
-        _values[:] = map(dict.get, _tables, _keys)
+        _values[:] = _now()
