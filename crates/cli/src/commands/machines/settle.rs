@@ -244,10 +244,10 @@ fn is_closed(node: &NodeInfo) -> bool {
     !node.addresses.iter().any(|a| is_far(a))
 }
 
-/// Returns true if a node has other processes or files around it than this command. Started anew from here, it would be out of its container.
+/// Returns true if a node has other processes, networks or files around it than this command. Started anew from here, it would be out of its container.
 fn is_contained(node: &NodeInfo) -> bool {
     let id = |path: String| fs::metadata(path).ok().map(|meta| (meta.dev(), meta.ino()));
-    ["ns/pid", "root"].iter().any(|what| {
+    ["ns/pid", "ns/net", "root"].iter().any(|what| {
         let theirs = id(format!("/proc/{}/{what}", node.pid));
         theirs.is_some() && theirs != id(format!("/proc/self/{what}"))
     })
