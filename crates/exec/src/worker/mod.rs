@@ -284,9 +284,9 @@ impl WorkerRunner {
     ) -> Result<Outcome, Stop> {
         // A function may raise the same for another disk, and that is its result.
         let said = answer.error.as_ref().and_then(|why| room::lacked(why.as_bytes()));
-        if let Some(said) = said.filter(|_| !answer.ok && attempt.workspace.is_full()) {
-            let why = format!("the disk was full while the task ran: {said}");
-            return Err(Stop::after_start(Fault::once(why), attempt.task.step));
+        let may_repeat = !answer.ok && !attempt.task.step.launch.is_in_place();
+        if let Some(said) = said.filter(|_| may_repeat && attempt.workspace.is_full()) {
+            return Err(Fault::once(format!("the disk was full while the task ran: {said}")).into());
         }
         let mut output = self.output()?;
         output.value = match &answer.file {
