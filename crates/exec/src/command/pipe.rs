@@ -31,8 +31,9 @@ pub(super) fn lacks_program(
     // A program of the line may do without one that it starts itself. A variable may have any name in it.
     let is_named = |path: &str| text.contains(last_part(path)) || text.contains('$');
     let is_program = |path: &str| {
-        let mut programs = words.iter().filter(|one| one.is_program).map(|one| fill(&one.text));
-        programs.any(|one| one == path || one == last_part(path))
+        let is_of_path = words.iter().all(|one| fill(&one.text) != path);
+        let name = if is_of_path && path.starts_with('/') { last_part(path) } else { path };
+        words.iter().any(|one| one.is_program && fill(&one.text) == name)
     };
     let missing = |said: &str| {
         let mut parts = said.split(": ");
@@ -63,9 +64,10 @@ fn is_line_number(text: &str) -> bool {
 
 /// Returns true if a line has a `||` that may be meant for a program. One in a word without that name, as for awk, is not.
 fn has_alternative(line: &Template, words: &[Word], program: &str) -> bool {
-    let texts = words.iter().filter(|word| !word.is_line).map(|word| word.text.to_string());
-    let others = texts.filter(|text| !text.contains(program));
-    line.to_string().matches("||").count() > others.map(|text| text.matches("||").count()).sum()
+    let count = |text: &Template| text.to_string().matches("||").count();
+    let is_it = |piece: &Template| last_part(&piece.to_string()) == program;
+    let others = words.iter().filter(|word| !word.is_line && !word.pieces().iter().any(is_it));
+    count(line) > others.map(|word| count(&word.text)).sum()
 }
 
 /// Returns the words of a line, and those of a line behind `-c`.

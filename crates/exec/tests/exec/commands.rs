@@ -127,6 +127,8 @@ fn missing_in_a_pipe() {
         ("echo '#!/no/such/program' > s; chmod +x s; PATH=.:/bin:/usr/bin; s | sort", 127),
         ("env LC_ALL=C no-such-program | sort", 127),
         ("no-such-program | awk 'NF == 1 || NF == 2'", 127),
+        ("no-such-program | awk '/no-such-programs/ || NF == 2'", 127),
+        ("date > no/date; date > /no/date; echo a | sort", 0),
         ("bash -ec 'no-such-program || echo a' | sort", 0),
         ("eval 'env no-such-program || echo a' | sort", 0),
         ("echo 'no-such-program || echo a' | sh", 0),
