@@ -216,7 +216,7 @@ FILES = {
         train, checked = Train(), Checked()
     """,
     "rates.py": "from defaults import train, checked\ndef both(): return train.rate, checked.rate",
-    "shelf.py": """
+    "bookcase.py": """
         class Shelf:
             is_loaded = False
             def __init__(self): self.items = {}
@@ -224,7 +224,7 @@ FILES = {
         shelf = Shelf()
         class Book: place = shelf
     """,
-    "books.py": "from shelf import shelf, Book\ndef is_same(): return Book.place is shelf",
+    "books.py": "from bookcase import shelf, Book\ndef is_same(): return Book.place is shelf",
     "keeps.py": "import plans\ndef keep(rate=plans.rate): return rate",
     "plans.py": "rate, names = 1, []",
     "early.py": "import plans; plans.rate = 3; plans.names.append('a')",
@@ -1277,7 +1277,7 @@ class Same(unittest.TestCase):
         self.compare("a default that becomes None", "import defaults\ndefaults.train.rate = None\nimport rates\nprint(call(rates.both))")
 
     def test_use_before_an_import_does_not_part_an_object_from_its_class(self):
-        self.assertEqual(self.run_program("import shelf\nshelf.shelf.load()\nimport books\nprint(call(books.is_same))", "filch").strip(), "True")
+        self.assertEqual(self.run_program("import bookcase\nbookcase.shelf.load()\nimport books\nprint(call(books.is_same))", "filch").strip(), "True")
 
     def test_what_only_imports_have_changed_stays_the_object_of_its_module(self):
         self.compare("changed by imports", "import views\nprint(call(views.view))")
