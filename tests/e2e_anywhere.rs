@@ -584,6 +584,8 @@ fn a_limit_on_the_size_of_files_does_not_end_the_node() {
     let node = &c.nodes[0];
     harness::write_files(&node.work(), [("long".to_owned(), 6_000_000)]);
     node.filch(["run", "-i", "long", "wc -c long"]).run().expect(2).tells(&["ulimit -f"]);
+    let checked = node.filch(["doctor"]).run().expect(1).text();
+    assert!(checked.contains("refuses files of more than"), "{checked}");
     let much = node.filch(["run", "--retries", "0", "head -c 6000000 /dev/zero"]).run();
     much.expect(125).tells(&["ulimit -f"]);
     let file = node.filch(["run", "head -c 9000000 /dev/zero > x"]).run();

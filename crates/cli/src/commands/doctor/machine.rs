@@ -1,9 +1,10 @@
-//! Checks of the machine: clock and firewall.
+//! Checks of the machine: clock, limits and firewall.
 
 use std::path::Path;
 use std::process::Command;
 
 use super::Finding;
+use crate::render::words::bytes;
 
 /// Returns the output of a program; `None` if it is missing or fails.
 fn ask(program: &str, args: &[&str]) -> Option<String> {
@@ -28,6 +29,25 @@ pub(super) fn clock() -> Finding {
         ),
         None => Finding::unknown("clock", "neither timedatectl nor chronyc can say"),
     }
+}
+
+/// Returns the limits of the system that a node cannot raise, and that its work may reach.
+pub(super) fn limits(pid: u32) -> Vec<Finding> {
+    let table = std::fs::read_to_string(format!("/proc/{pid}/limits")).unwrap_or_default();
+    let hard = |name: &str| -> Option<u64> {
+        let row = table.lines().find_map(|line| line.strip_prefix(name))?;
+        row.split_whitespace().nth(1)?.parse().ok()
+    };
+    let ends = |most: String, what| format!("the node ends if it needs more than {most} of {what}");
+    let found = [
+        hard("Max file size")
+            .map(|n| format!("the node refuses files of more than {} (ulimit -f)", bytes(n))),
+        hard("Max cpu time").map(|n| ends(format!("{n} s"), "processor time (ulimit -t)")),
+        hard("Max address space").map(|n| ends(bytes(n), "addresses (ulimit -v)")),
+        hard("Max data size").map(|n| ends(bytes(n), "memory (ulimit -d)")),
+    ];
+    let mend = "start the node where `ulimit -Ha` does not show this limit";
+    found.into_iter().flatten().map(|what| Finding::wrong("limits", what, mend)).collect()
 }
 
 /// Returns whether a known firewall is on, and how to open it for the node.

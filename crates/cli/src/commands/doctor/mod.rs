@@ -72,7 +72,9 @@ pub(crate) async fn run(cx: &mut Context, global: &Global) -> Result<u8, Error> 
             findings.extend(place::noexec(&node.data_dir));
             findings.push(machine::clock());
             // The id that a node in a container has for itself means another process here.
-            let is_root = cx.client.process().await.is_some_and(as_root::is_root);
+            let process = cx.client.process().await;
+            findings.extend(process.into_iter().flat_map(machine::limits));
+            let is_root = process.is_some_and(as_root::is_root);
             findings.extend(network(&node, &members, is_root).await);
             let dissenters = cx.client.members().await?.dissenters;
             let wrong = |one| Finding::wrong("members", machines::dissent(one), DISSENT_MEND);
