@@ -379,6 +379,19 @@ fn a_node_stays_in_its_container() {
     assert_eq!(this().ok().json()["pid"], 1);
 }
 
+#[test]
+fn a_node_stays_in_its_own_network() {
+    let Some(w) = World::new("a_node_stays_in_its_own_network") else { return };
+    let home = w.at(MACHINES[2]);
+    let apart = ["--net", "sh", "-c", r#"ip link set lo up; exec "$0" up"#, FILCH];
+    let _node = Cmd::new("unshare").args(apart).env("HOME", &home).dir(&home).start();
+    let this = || w.at_machine(2, &["nodes", "--this", "--json"]).run();
+    until("it is up", LONG, || check(this().code() == 0, "no"));
+    let before = this().ok().json()["pid"].clone();
+    w.at_machine(2, &["invite"]).run().expect(2).tells(&["runs in a container"]);
+    assert_eq!(this().ok().json()["pid"], before);
+}
+
 /// Lets a machine in by an invitation.
 fn join(w: &World, n: usize) {
     let (invites, line) = invite(w);

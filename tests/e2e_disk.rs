@@ -723,6 +723,21 @@ fn calls_on_a_full_disk_get_the_reason() {
 }
 
 #[test]
+fn a_call_in_place_that_meets_a_full_disk_runs_once_and_keeps_its_output() {
+    let test = "a_call_in_place_that_meets_a_full_disk_runs_once_and_keeps_its_output";
+    let Some(c) = with_disk(test, 48) else { return };
+    let n = &c.nodes[0];
+    let worker = r#"exec 3> "$FILCH_ANSWERS"; echo '{"worker": 1}' >&3; read -r task
+        echo >> runs; echo begun; cat /dev/zero > "$TMPDIR/all" 2> /dev/null
+        echo '{"task": 0, "ok": false, "error": "No space left on device"}' >&3; read -r end"#;
+    std::fs::write(n.work().join("worker.sh"), worker).unwrap();
+    let done = n.filch(["map", "--here", "--worker", "sh worker.sh", ":::", "1"]).run().expect(1);
+    assert!(done.text().contains("begun") || done.err.contains("begun"), "{done:?}");
+    assert_eq!(std::fs::read_to_string(n.work().join("runs")).unwrap(), "\n");
+    c.down();
+}
+
+#[test]
 fn a_worker_that_prints_more_than_the_disk_holds_leaves_it_free() {
     let Some(c) = with_disk("a_worker_that_prints_more_than_the_disk_holds_leaves_it_free", 48)
     else {

@@ -256,10 +256,10 @@ fn is_contained(node: &NodeInfo) -> bool {
 fn in_container(node: &NodeInfo) -> Error {
     Error::usage(
         format!(
-            "the node {} runs in a container, and would have to start anew outside of it",
+            "the node {} or this command runs in a container, and the node would have to start anew on the other side of it",
             node.name
         ),
-        "start the container with `--lan` and the key of the cluster, or give this command in it",
+        "start the node with `--lan` and the key of the cluster, or give this command where the node runs",
     )
 }
 
