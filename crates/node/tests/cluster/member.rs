@@ -8,12 +8,12 @@ use filch_exec::{Attempt, Executor, Host, Runner, SlotInfo, Verdict};
 use filch_types::manifest::Program;
 use filch_types::ranges::{Range, RangeSet};
 use filch_types::result::OutFile;
-use filch_types::{BlobId, BlobRef, Content, Mode, Outcome, TaskOutput};
+use filch_types::{BlobId, BlobRef, Content, JobId, Mode, Outcome, TaskOutput};
 use hyper::Method;
 use serde_json::json;
 
 use crate::api::{Api, array, job};
-use crate::world::{config, start};
+use crate::world::{Node, config, start};
 
 /// Runs no command, and returns files that depend on the name of its step.
 struct Liar;
@@ -225,20 +225,26 @@ pub async fn a_modified_member_writes_only_what_a_job_declares() {
     }
 }
 
-pub async fn a_member_removes_only_what_went_along() {
-    let dir = tempfile::tempdir().unwrap();
-    let out = dir.path().join("home");
-    own_files(&out);
-    let mut node = config(dir.path(), "liar", &[]);
+/// Starts a liar as the only node, and gives it a step that takes along `src/` with one file and collects into `out`.
+async fn lie_alone(dir: &Path, out: &Path, step: &str, file: &str) -> (Node, JobId) {
+    own_files(out);
+    let mut node = config(dir, "liar", &[]);
     node.registry.executor(Arc::new(Liar));
     let node = start(node).await;
-    let sent = node.api.put(&packed(tar::EntryType::Regular, "lib.rs")).await;
-    let step = json!({ "name": "removed", "tasks": array(1), "outputs": ["+"],
+    let sent = node.api.put(&packed(tar::EntryType::Regular, file)).await;
+    let step = json!({ "name": step, "tasks": array(1), "outputs": ["+"],
         "inputs": [{ "path": "src/", "blob": sent.blob, "len": sent.len }],
         "program": { "command": { "argv": ["true"] } } });
     let mut request = job(1, step);
     request["deliver_to"] = json!(out);
     let (job, _) = node.api.submit(&request).await;
+    (node, job)
+}
+
+pub async fn a_member_removes_only_what_went_along() {
+    let dir = tempfile::tempdir().unwrap();
+    let out = dir.path().join("home");
+    let (node, job) = lie_alone(dir.path(), &out, "removed", "lib.rs").await;
     let (_, last) = node.api.results(job, "follow=true").await;
     assert!(format!("{last:?}").contains("did not go along"), "{last:?}");
     assert_eq!(fetch(&node.api, job, &out).await.failed, 1);
@@ -254,17 +260,7 @@ pub async fn a_member_removes_only_what_went_along() {
 pub async fn a_hidden_directory_that_no_replica_has_noticed_is_not_written() {
     let dir = tempfile::tempdir().unwrap();
     let out = dir.path().join("home");
-    own_files(&out);
-    let mut node = config(dir.path(), "liar", &[]);
-    node.registry.executor(Arc::new(Liar));
-    let node = start(node).await;
-    let sent = node.api.put(&packed(tar::EntryType::Regular, ".cache/old")).await;
-    let step = json!({ "name": "planted", "tasks": array(1), "outputs": ["+"],
-        "inputs": [{ "path": "src/", "blob": sent.blob, "len": sent.len }],
-        "program": { "command": { "argv": ["true"] } } });
-    let mut request = job(1, step);
-    request["deliver_to"] = json!(out);
-    let (job, _) = node.api.submit(&request).await;
+    let (node, job) = lie_alone(dir.path(), &out, "planted", ".cache/old").await;
     let last = format!("{:?}", node.api.results(job, "follow=true").await.1);
     assert!(last.contains("pre-commit") && last.contains("the node liar"), "{last}");
     assert_untouched(&out, &["src/.cache/new"]);
