@@ -521,3 +521,29 @@ fn a_large_input_stays_where_the_task_has_moved_its_directory() {
     transcript(&c.nodes[0], &[(line, "big\n")]);
     c.down();
 }
+
+/// A second delivery would remove the files that are there again, as they are the same as those that the job took.
+#[test]
+fn a_job_that_has_ended_is_not_delivered_again_after_a_crash() {
+    let mut c = Cluster::of(&[NodeOptions { slots: Some(1), ..NodeOptions::default() }]);
+    let n = &mut c.nodes[0];
+    // The second task ends right after the files of the first one have come.
+    let line = "touch a b
+        filch map --collect -i {} \"test {} = a || until test -e $PWD/a.old; do sleep 0.01; done; mv {} {}.old\" ::: a b
+        mv b.old b";
+    n.shell(line).run().ok();
+    n.kill();
+    n.restart();
+    let job = n.jobs().unwrap()[0].job.to_string();
+    n.filch(["wait", &job]).run().ok();
+    assert_eq!(n.shell("ls").run().text(), "a.old\nb\n");
+    c.down();
+}
+
+#[test]
+fn a_file_that_is_opened_to_read_and_write_goes_along() {
+    let c = Cluster::start(1);
+    let line = "echo abc > f; filch run --collect 'printf X 1<> f'; cat f";
+    transcript(&c.nodes[0], &[(line, "Xbc\n")]);
+    c.down();
+}

@@ -253,6 +253,22 @@ fn what_stays_out_of_a_directory_is_named() {
 }
 
 #[test]
+fn files_whose_directory_was_gone_come_only_with_a_fetch() {
+    let mut c = Cluster::start(1);
+    let script = "mkdir run
+        job=$(filch submit -q --output-dir run -o o \"until test -e $PWD/go; do sleep 0.05; done; echo > o\")
+        rmdir run; touch go; filch wait $job";
+    c.nodes[0].shell(script).run().expect(4).tells(&["filch fetch"]);
+    c.nodes[0].down();
+    std::fs::create_dir(c.nodes[0].work().join("run")).unwrap();
+    c.nodes[0].restart();
+    let job = c.nodes[0].jobs().unwrap()[0].job;
+    let script = format!("filch wait {job}; echo $? $(ls run); filch fetch {job} run >&2; ls run");
+    assert_eq!(c.nodes[0].shell(&script).run().text(), "4\no\n");
+    c.down();
+}
+
+#[test]
 fn a_command_that_needs_a_shared_stdin_hears_that_it_lacks_it() {
     let c = Cluster::start(1);
     for command in ["wc -l /dev/stdin", "'cat | wc -l'"] {

@@ -225,7 +225,8 @@ fn notes_on_a_directory_that_is_input_and_output() {
 fn who_appends_to_an_output_hears_that_it_begins_empty() {
     let c = Cluster::start(1);
     let tells = |line: &str| c.nodes[0].shell(line).run().ok().err.contains("`>>` begins with");
-    for line in ["run -o log 'echo 1 >> log'", "map -o '{}.log' 'echo {} >>{out}' ::: a"] {
+    let inner = "run -o other -- sh -c 'echo 1 >> other'";
+    for line in [inner, "run -o log 'echo 1 >> log'", "map -o '{}.log' 'echo {} >>{out}' ::: a"] {
         let line = format!("filch {line}");
         assert_eq!([tells(&line), tells(&line)], [false, true], "{line}");
     }

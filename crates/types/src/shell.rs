@@ -7,7 +7,7 @@ mod words;
 
 pub use paste::{PASTED, paste};
 pub use scan::{alternatives, is_line, joined, may_have_pipe, pieces, quote, variables};
-pub use words::{Word, words};
+pub use words::{Word, all_words, words};
 
 use crate::paths;
 use crate::template::{Context, Part, Template, push_quoted};

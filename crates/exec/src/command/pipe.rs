@@ -27,7 +27,7 @@ pub(super) fn lacks_program(
     stderr: &[u8],
 ) -> bool {
     let line = LazyCell::new(|| program.line());
-    let (text, words) = (LazyCell::new(|| fill(&line)), LazyCell::new(|| words(&line)));
+    let (text, words) = (LazyCell::new(|| fill(&line)), LazyCell::new(|| shell::all_words(&line)));
     // A program of the line may do without one that it starts itself. A variable may have any name in it.
     let is_named = |path: &str| text.contains(last_part(path)) || text.contains('$');
     let is_program = |path: &str| {
@@ -68,12 +68,4 @@ fn has_alternative(line: &Template, words: &[Word], program: &str) -> bool {
     let is_it = |piece: &Template| last_part(&piece.to_string()) == program;
     let others = words.iter().filter(|word| !word.is_line && !word.pieces().iter().any(is_it));
     count(line) > others.map(|word| count(&word.text)).sum()
-}
-
-/// Returns the words of a line, and those of a line behind `-c`.
-fn words(line: &Template) -> Vec<Word> {
-    let words = |line: &Template| shell::words(line, &|_| None);
-    let outer = words(line);
-    let inner = outer.iter().filter(|word| word.is_line).flat_map(|word| words(&word.text));
-    inner.chain(outer.iter().cloned()).collect()
 }

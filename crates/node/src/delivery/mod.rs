@@ -2,9 +2,9 @@
 //! (P6).
 //!
 //! The ledger notes what was delivered, after the files are safe on their disk and at most once a
-//! second. A restart goes on from there; to write a file again does no harm. The directory is noted
-//! under the nonce of the job before the core gets the job, so no crash leaves a job without its
-//! directory.
+//! second. A restart goes on from there. To change or remove an input again could undo what a later
+//! job has done, so such a delivery ends only with its note. The directory is noted under the nonce
+//! of the job before the core gets the job, so no crash leaves a job without its directory.
 
 pub mod collect;
 mod destination;
@@ -257,9 +257,26 @@ impl Deliveries {
         }
     }
 
-    /// Returns true if everything that is final is delivered.
+    /// Returns true if everything that is final is delivered, and noted if it has changed inputs.
     pub fn idle(&self, id: JobId) -> bool {
-        self.find(id).is_none_or(|job| job.progress.lock().idle())
+        self.find(id).is_none_or(|job| {
+            let progress = job.progress.lock();
+            progress.idle() && !progress.owes_note()
+        })
+    }
+
+    /// Writes the note now if that is all that a delivery lacks to be [idle](Self::idle). Waits up to a second for it.
+    pub async fn hurry(self: &Arc<Self>, id: JobId) {
+        let Some(job) = self.find(id).filter(|job| job.progress.lock().owes_note()) else { return };
+        let _ = tokio::time::timeout(PACE, async {
+            drop(job.noted.lock().await);
+            if job.progress.lock().idle() {
+                let me = self.clone();
+                // It goes on after the time, and when the client has left.
+                let _ = tokio::spawn(async move { me.note(id, &job).await }).await;
+            }
+        })
+        .await;
     }
 
     /// Waits until all that is delivered is noted. Nothing is delivered after that.
@@ -372,6 +389,7 @@ impl Deliveries {
             }
             Err(why) => Outcome { problems: vec![("results".into(), why)], ..Outcome::default() },
         };
+        job.progress.lock().has_met_inputs |= written.has_met_inputs;
         if job.progress.lock().waits(written.obstacle.is_some()) {
             return None;
         }
@@ -389,21 +407,26 @@ impl Deliveries {
         let mut noted = job.noted.lock().await;
         let Some(kept) = job.progress.lock().note() else { return };
         *noted = Some(Instant::now());
-        let (to, has_failed) = (kept.to.clone(), kept.view().failed > 0);
-        let synced = tokio::task::spawn_blocking(move || {
-            // Without a note the next start tries again: the disk of the directory may be back then.
-            if has_failed {
-                to.open().map_err(|e| e.to_string())?;
-            }
-            to.sync().map_err(|e| e.to_string())
-        });
+        self.write_note(id, job, kept).await;
+        job.progress.lock().noted();
+    }
+
+    async fn write_note(&self, id: JobId, job: &Arc<JobDelivery>, kept: Note) {
+        let to = kept.to.clone();
+        let synced = tokio::task::spawn_blocking(move || to.sync().map_err(|e| e.to_string()));
         self.note_files();
         if let Err(why) = synced.await.map_err(|e| e.to_string()).and_then(|r| r) {
             tracing::warn!(job = ?id, why, "the delivery directory cannot be synced");
             return;
         }
-        if self.find(id).is_some_and(|now| Arc::ptr_eq(&now, job)) {
-            self.tools.disk.note(key(job.nonce), Some(kept.encode()));
+        if !self.find(id).is_some_and(|now| Arc::ptr_eq(&now, job)) {
+            return;
+        }
+        let (key, value) = (key(job.nonce), Some(kept.encode()));
+        let is_awaited = job.progress.lock().owes_note();
+        if !is_awaited || self.tools.disk.note_durably(key.clone(), value.clone()).await.is_err() {
+            // On a full disk, this one is written when there is room.
+            self.tools.disk.note(key, value);
         }
     }
 }

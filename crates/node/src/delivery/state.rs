@@ -95,6 +95,10 @@ pub struct Progress {
     working: bool,
     /// True if something was delivered of which no note says anything yet.
     unnoted: bool,
+    /// True while a note is on its way to the disk.
+    noting: bool,
+    /// True if inputs may have been changed or removed here.
+    pub has_met_inputs: bool,
     /// Time since which files wait for their blobs.
     lacking: Option<Instant>,
 }
@@ -145,6 +149,10 @@ impl Progress {
         self.lacking = lacks.then(|| self.lacking.unwrap_or_else(Instant::now));
         self.lacking.is_some_and(|since| since.elapsed() < PATIENCE)
     }
+    /// Returns true if a restart would change or remove inputs once more.
+    pub fn owes_note(&self) -> bool {
+        self.has_met_inputs && (self.unnoted || self.noting)
+    }
     /// Notes that the files of these tasks are written.
     pub fn delivered(&mut self, tasks: &[Range]) {
         for r in tasks {
@@ -159,7 +167,12 @@ impl Progress {
     pub fn note(&mut self) -> Option<Note> {
         let note =
             || Note { delivered: self.delivered.iter().take(NOTED).collect(), ..self.kept.clone() };
-        std::mem::take(&mut self.unnoted).then(note)
+        self.noting = std::mem::take(&mut self.unnoted);
+        self.noting.then(note)
+    }
+    /// Takes note that the last [note](Self::note) is written, or cannot be.
+    pub fn noted(&mut self) {
+        self.noting = false;
     }
 }
 
@@ -184,6 +197,17 @@ mod tests {
         later.look_at(Range::new(0, 50));
         assert_eq!(later.open().collect::<Vec<_>>(), [Range::new(10, 20), Range::new(40, 50)]);
         assert_eq!((later.kept.view().files, later.kept.view().dir.as_str()), (3, "/d"));
+    }
+
+    #[test]
+    fn a_note_is_owed_from_a_change_of_inputs_until_it_is_written() {
+        let mut p = Progress::default();
+        assert!(p.plan_note() && !p.owes_note(), "new files may be written again");
+        p.has_met_inputs = true;
+        assert!(p.owes_note());
+        assert!(p.note().is_some() && p.owes_note());
+        p.noted();
+        assert!(!p.owes_note());
     }
 
     #[test]

@@ -28,6 +28,8 @@ pub struct Outcome {
     pub changed: u64,
     /// Number of those that were refused because they are hidden.
     pub hidden: u64,
+    /// True if inputs that were still here may have been changed or removed.
+    pub has_met_inputs: bool,
     /// Reason why some lack a blob for now: those that have it are away, or there is no room for it.
     pub obstacle: Option<TransferError>,
 }
@@ -98,6 +100,7 @@ pub async fn write_somehow(
             }
         };
         all.files += written.files;
+        all.has_met_inputs |= written.has_met_inputs;
         all.bytes = all.bytes.saturating_add(written.bytes);
         let tried = std::mem::replace(&mut inputs, makers.sent.take_unreadable());
         let has_news = number == 1 || dropped || inputs.iter().any(|input| !tried.contains(input));
@@ -228,7 +231,7 @@ fn write_all(
             }
         }
     }
-    out
+    Outcome { has_met_inputs: target.has_met_inputs, ..out }
 }
 
 /// Writes all files of one task. Inputs are changed last, and removed behind that, so that nothing takes the place of one.

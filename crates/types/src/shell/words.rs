@@ -16,7 +16,7 @@ pub struct Word {
     pub in_home: bool,
     /// True if output goes there: `> word`.
     pub is_written: bool,
-    /// True if output is added to it: `>> word`.
+    /// True if output is added to it: `>> word`, `<> word`.
     pub is_appended: bool,
     /// True if it is the program of a command.
     pub is_program: bool,
@@ -61,8 +61,8 @@ pub fn words(line: &Template, variable: &dyn Fn(&str) -> Option<Template>) -> Ve
                 CharRole::Output => {
                     words.end();
                     words.goes_on = true;
-                    // Who appends needs what is there.
-                    words.appends = rest.starts_with('>') || text[..at].ends_with('>');
+                    // Who appends needs what is there, as does `<>`.
+                    words.appends = rest.starts_with('>') || text[..at].ends_with(['>', '<']);
                     words.writes = !words.appends;
                 }
                 CharRole::End => {
@@ -86,6 +86,14 @@ pub fn words(line: &Template, variable: &dyn Fn(&str) -> Option<Template>) -> Ve
     }
     words.end_command();
     words.found
+}
+
+/// Returns the words of a line behind `-c`, and then those of the line itself. Words with variables are left out.
+pub fn all_words(line: &Template) -> Vec<Word> {
+    let words = |line: &Template| words(line, &|_| None);
+    let outer = words(line);
+    let inner = outer.iter().filter(|word| word.is_line).flat_map(|word| words(&word.text));
+    inner.chain(outer.iter().cloned()).collect()
 }
 
 /// Word that is being read.

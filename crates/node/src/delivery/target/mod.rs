@@ -78,6 +78,8 @@ pub struct Target {
     pub(super) first: u64,
     /// True if the job goes on with an earlier one, as a retry does.
     pub(super) continues: bool,
+    /// True once the path of an input that is still here was to be written or removed.
+    pub(super) has_met_inputs: bool,
     /// Task whose files are written.
     task: u32,
     shared: Shared,
@@ -112,6 +114,7 @@ impl Target {
             is_guest: read_ms == 0 || to.is_other && read_ms != Destination::FORCE,
             expected,
             continues,
+            has_met_inputs: false,
             task,
             first,
             shared,

@@ -61,7 +61,7 @@ impl Target {
 
     /// Returns what is expected at the path of an input, or in one.
     fn in_input(
-        &self,
+        &mut self,
         declared: &Declared,
         sent: &SentFiles,
         path: &Path,
@@ -72,6 +72,7 @@ impl Target {
             // Most jobs only add files, and then no archive is read.
             return Ok(Expected::Sent(declared.content(path)));
         }
+        self.has_met_inputs = true;
         let link = || {
             let to = readlinkat(&self.dir, path, Vec::new()).ok()?;
             Some(Got::link(OsStr::from_bytes(to.as_bytes()).as_ref()))

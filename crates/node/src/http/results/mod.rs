@@ -252,6 +252,9 @@ impl Reader {
                 self.lost(lines).await?;
             }
             let is_complete = self.has_sent_all();
+            if self.follow && is_complete && self.is_whole() {
+                self.app.deliveries.hurry(self.job).await;
+            }
             let is_written = !self.is_whole() || self.app.deliveries.idle(self.job);
             if !self.follow || is_complete && is_written {
                 if is_complete {
