@@ -363,6 +363,23 @@ fn a_long_task_does_not_begin_again_for_an_invitation() {
 }
 
 #[test]
+fn an_invitation_says_that_it_waits_for_tasks() {
+    let Some(w) = World::new("an_invitation_says_that_it_waits_for_tasks") else { return };
+    fs::create_dir_all(w.at("attic/.config/filch")).unwrap();
+    fs::write(w.at("attic/.config/filch/config.toml"), "grace = '10m'").unwrap();
+    w.at_machine(2, &["up", "--detach"]).run().ok();
+    let (runs, go) = (w.at("runs"), w.at("go"));
+    let task =
+        format!("touch {}; until test -e {}; do sleep 0.1; done", runs.display(), go.display());
+    w.at_machine(2, &["submit", "-q", &task]).run().ok();
+    until("it runs", LONG, || check(runs.exists(), "no"));
+    let mut invites = w.at_machine(2, &["invite"]).start();
+    invites.until("a notice", |_, err| err.contains("waits for its tasks").then_some(()));
+    fs::write(go, "").unwrap();
+    invites.until("a line", |out, _| out.contains("Both show").then_some(()));
+}
+
+#[test]
 fn a_node_stays_in_its_container() {
     let Some(w) = World::new("a_node_stays_in_its_container") else { return };
     let (wrap, home) = (w.lan.wrap(2), w.at(MACHINES[2]));

@@ -72,8 +72,11 @@ async fn kept_here_only(cx: &Context) -> String {
     let Ok(list) = cx.client.jobs(None, Some(JobState::Active), false).await else {
         return String::new();
     };
-    let here =
-        |job: &&JobSummary| job.copies <= 1 && matches!(job.role, Role::Owner | Role::Replica);
+    // A replica hears late of the other copies.
+    let has_owner = |job: &JobSummary| nodes.nodes.iter().any(|n| n.alive && n.id == job.owner.id);
+    let here = |job: &&JobSummary| {
+        job.copies <= 1 && (job.role == Role::Owner || job.role == Role::Replica && !has_owner(job))
+    };
     let ids: Vec<String> = list.jobs.iter().filter(here).map(|job| job.job.short()).collect();
     match &ids[..] {
         [] => String::new(),

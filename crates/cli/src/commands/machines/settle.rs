@@ -316,6 +316,7 @@ pub(super) fn settle(
     let start = Start::new(up, global);
     if moves.is_some() && own.is_some() {
         may_leave(&file, global)?;
+        start::tell_of_wait(global);
         filch(global, &["down"])?;
     }
     let successor = welcome.and_then(|welcome| welcome.successor);

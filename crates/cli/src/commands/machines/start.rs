@@ -11,6 +11,7 @@ use serde::{Deserialize, Serialize};
 use super::settle::{config, filch, filch_with, is_far, node};
 use crate::args::Global;
 use crate::commands::service::{self, FOR_TASKS, check, lingers, places, starts_with_user};
+use crate::context::say;
 use crate::error::Error;
 
 /// Comment behind the lines of `filch add` in a table of cron.
@@ -157,6 +158,7 @@ impl Start {
     /// Starts the node, by systemd if that serves users here.
     fn start(&self, global: &Global) -> Result<bool, Error> {
         let options: Vec<&str> = self.options.iter().map(String::as_str).collect();
+        tell_of_wait(global);
         end(global)?;
         // Otherwise the node ends when the person logs out. Where polkit is missing, only root may allow it.
         let lingered = lingers();
@@ -195,6 +197,15 @@ fn value(environment: &[u8], name: &str) -> Option<OsString> {
     let mut pairs = environment.split(|byte| *byte == 0);
     let value = pairs.find_map(|pair| pair.strip_prefix(name.as_bytes())?.strip_prefix(b"="))?;
     Some(OsStr::from_bytes(value).to_owned())
+}
+
+/// Says that the node is about to start anew, if it has tasks to wait for: whoever interrupts that is left without a node.
+pub(super) fn tell_of_wait(global: &Global) {
+    if !global.quiet && node(global).is_some_and(|node| node.running > 0) {
+        say(
+            "the node waits for its tasks and starts anew; after Ctrl-C it stays down until you give this command again",
+        );
+    }
 }
 
 /// Ends the node and its service, if there are any.
