@@ -23,7 +23,7 @@ const OPEN: usize = 32;
 /// Time without news after which a job leaves its stream to another one.
 const IDLE: Duration = Duration::from_millis(20);
 /// Number of streams that stay open without news, and time after which the others close. A web server has dozens of processes.
-const KEPT: usize = 4;
+const KEPT: usize = 1;
 const QUIET: Duration = Duration::from_millis(500);
 /// Time after which a job is looked at although there was no event: a node that does not keep the job
 /// can get results without one. If many jobs wait, it is longer: [`EACH`] for each of them.
