@@ -485,6 +485,31 @@ class Mistakes(unittest.TestCase):
                 self.assertIn('requirements=["seafood"]', advice("skfish"))
                 self.assertIn('environment="same"', advice("skfish"))
         self.assertIn("standard library", advice("tkinter"))
+        self.assertIn("standard library", advice("urllib.request"))
+        self.assertIn("check its name", advice("urllib.requests"))
+
+    def test_a_file_that_is_there_is_not_asked_for(self):
+        def move():
+            open("a", "w").close()
+            os.rename("a", "sub/b")
+
+        self.assertNotIn("filch.File", str(Executor().submit(move).exception(60).__cause__))
+
+    def test_the_exception_of_a_signal_handler_is_not_taken_for_a_timeout(self):
+        class Deadline(TimeoutError):
+            pass
+
+        result = app.task(lambda: time.sleep(600)).delay()
+        self.addCleanup(result.cancel)
+        with mock.patch.object(result.future, "result", side_effect=Deadline), self.assertRaises(Deadline):
+            result.get(600)
+
+    def test_the_first_call_does_not_import_the_native_part(self):
+        subprocess.run([sys.executable, "-c", "import filch, sys; sys.modules['filch._filch']"], check=True)
+
+    def test_a_device_is_no_file(self):
+        with self.assertRaisesRegex(OSError, "a pipe or a device"):
+            Executor().submit(str, filch.File(os.devnull)).result(60)
 
     def test_a_path_of_this_machine_comes_with_a_hint(self):
         with self.assertRaises(FileNotFoundError) as caught:

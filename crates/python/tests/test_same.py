@@ -2387,6 +2387,31 @@ class Same(unittest.TestCase):
         """
         self.prints(text, "0.0 0.0 0.0 0.5 True\n")
 
+    def test_what_a_spawned_process_prints_arrives_though_it_is_killed(self):
+        text = """
+            import multiprocessing, os, signal
+            def inner(): print("last words"), os.kill(os.getpid(), signal.SIGKILL)
+            def outer():
+                os.environ.pop("PYTHONUNBUFFERED", None)
+                child = multiprocessing.get_context("spawn").Process(target=inner)
+                child.start(), child.join()
+            call(outer)
+        """
+        self.prints(text, "last words\n")
+
+    def test_forked_processes_draw_their_own_numbers_and_follow_the_seed(self):
+        text = """
+            import multiprocessing, random
+            def draw(): return random.random()
+            def experiment(): random.seed(1), print(call(draw), flush=True)
+            for _ in "ab":
+                child = multiprocessing.get_context("fork").Process(target=experiment)
+                child.start(), child.join()
+        """
+        printed = self.run_program(text, "filch")
+        self.assertEqual(len({float(line) for line in printed.split()}), 2)
+        self.prints(text, printed)
+
     def test_a_spawned_process_opens_its_own_file_and_follows_the_seed(self):
         text = """
             import multiprocessing, os, random
@@ -2403,6 +2428,10 @@ class Same(unittest.TestCase):
             print(one, other)
         """
         self.prints(text, self.run_program(text, "filch"))
+
+    def test_a_variable_that_the_script_names_in_an_argument_travels(self):
+        text = "import subprocess\nprint(call(subprocess.getoutput, 'echo /$BUCKET/out'))"
+        self.assertEqual(self.run_program(text, "filch", BUCKET="photos", FILCH_SOCKET=str(self.node.socket)), "/photos/out\n")
 
     def test_a_variable_that_the_script_sets_reaches_functions_from_elsewhere(self):
         text = """

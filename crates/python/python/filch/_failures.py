@@ -51,7 +51,7 @@ def raised(error: BaseException | None, trace: str, there: str, node: str, *, te
     if error is None:
         error = errors.TaskFailed(text or trace.splitlines()[-1])
     if isinstance(error, ModuleNotFoundError) and error.name:
-        hint = _imports.advice(error.name.partition(".")[0])
+        hint = _imports.advice(error.name)
         trace += f"\nfilch: {hint}"
         if sys.version_info < (3, 11):
             error.msg = f"{error}; {hint}"

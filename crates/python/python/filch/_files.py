@@ -214,8 +214,10 @@ class File(os.PathLike[str]):
 
 def _inside(path: pathlib.Path) -> tuple[list[str], list[tuple[str, str]]]:
     """Returns the directories in a directory, and its files with their paths here."""
-    if not path.is_dir():
+    if not path.exists():
         raise FileNotFoundError(errno.ENOENT, "no such file", str(path))
+    if not path.is_dir():
+        raise OSError(errno.EINVAL, "a pipe or a device cannot be a File: read it, and pass its contents", str(path))
 
     def refuse(error: OSError) -> None:
         raise error

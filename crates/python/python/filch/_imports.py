@@ -114,10 +114,13 @@ def is_own(file: str | os.PathLike[str]) -> bool:
 
 
 @functools.lru_cache(maxsize=256)
-def advice(module: str) -> str:
-    """Says what to do about a module that a worker lacks. `module` has no dots."""
+def advice(name: str) -> str:
+    """Says what to do about a module that a worker lacks."""
     from importlib.metadata import packages_distributions  # Takes long to import.
 
+    module = name.partition(".")[0]
+    if _is_not_in_its_package(name):
+        return f"`{module}` has no such module for your program either: check its name, or install what provides it"
     if module in sys.stdlib_module_names:
         return "the Python of that machine was installed without this module of the standard library"
     here = PathFinder.find_spec(module)
@@ -139,6 +142,17 @@ def advice(module: str) -> str:
         f"the node lacks this module: add requirements=[{packages}] to the task or the Executor, or environment=\"same\" to Filch or the Executor for "
         "all packages of this program"
     )
+
+
+def _is_not_in_its_package(name: str) -> bool:
+    """Returns true if the program has the top package of a dotted name, but not that module in it. Imports nothing."""
+    path = None
+    for part in name.split("."):
+        spec = PathFinder.find_spec(part, path)
+        if not spec:
+            return path is not None and name not in sys.modules
+        path = list(spec.submodule_search_locations or ())
+    return False
 
 
 def _imported() -> set[str]:

@@ -20,7 +20,7 @@ if TYPE_CHECKING:
 _CLIENT, _TASKS = "client.so", "tasks"
 #: Files that the node gives to every worker.
 _WORKER = (*(f"{name}.py" for name in _pack.WORKER), "modules.zip")
-_ONLY_NAMED = "a task can call tasks that it names, as in `f.delay(1)`; not a method, a `partial` or a function under joblib. Let the program do everything else with its app"
+_ONLY_NAMED = "a task can call tasks that it names, as in `f.delay(1)`; not a method, a `partial`, a function under joblib or a process that it starts with spawn or forkserver. Let the program do everything else with its app"
 
 
 #: The module of the worker; `None` if this process is none.

@@ -12,6 +12,7 @@ import linecache
 import os
 import pickle
 import sys
+import threading
 import time
 import types
 import warnings
@@ -645,8 +646,10 @@ class Uses:
 _seeds: dict[int, tuple[Any, int]] = {}
 #: How many calls had drawn when a generator came first in a state, by the hash of that.
 _states: dict[int, int] = {}
-#: What makes the numbers of a process others than those of the one from which it was forked.
-_salt = b""
+#: What makes the numbers of a forked process others than those of its relatives: which fork it and each of its ancestors was.
+_descent: tuple[object, ...] = ()
+#: Counts the forks of this process, and has the number of the one that a thread is making.
+_forks, _forking = itertools.count(1), {}
 
 
 def seed(generator: Any) -> int:
@@ -658,7 +661,7 @@ def seed(generator: Any) -> int:
         so_far = sum(_numbers.values())
         if _states.setdefault(hash(pickle.dumps(_main.state(generator), 5)), so_far) < so_far:
             _worker.tell("a generator has the seed of an earlier one, but calls draw new numbers from it: to repeat them in one process, pass each call its seed")
-        text = pickle.dumps((_main.state(generator), len(_seeds), _salt), 5)
+        text = pickle.dumps((_main.state(generator), len(_seeds), _descent), 5)
         _seeds[id(generator)] = generator, int.from_bytes(hashlib.blake2b(text, digest_size=16).digest(), "little")
     return _seeds[id(generator)][1]
 
@@ -683,17 +686,21 @@ _histories: dict[str, tuple[dict[str, _Known], set[str], set[str]]] = {}
 
 
 def _after_fork() -> None:
-    global _salt
+    global _descent
     program.cache_clear()
     _spaces.clear()
     _latest.clear()
     _histories.clear()
     _seeds.clear()
     _states.clear()
-    _salt = os.urandom(8)
+    _descent += (_forking.pop(threading.get_ident(), None) or os.urandom(8),)  # Servers in C, such as uWSGI, announce no fork.
 
 
-os.register_at_fork(after_in_child=_after_fork)
+os.register_at_fork(
+    before=lambda: _forking.update({threading.get_ident(): next(_forks)}),
+    after_in_parent=lambda: _forking.pop(threading.get_ident(), None),
+    after_in_child=_after_fork,
+)
 
 
 def space_with(variables: dict[str, Any]) -> _Space | None:

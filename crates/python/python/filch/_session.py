@@ -28,6 +28,11 @@ from typing import Any
 
 from . import _copies, _failures, _files, _graph, _install, _nested, _output, _surroundings, _waits, _worker, errors
 
+if not _nested.worker:
+    # Not at the first call: a process that another thread forks meanwhile would wait for the lock of this import for ever.
+    with contextlib.suppress(ImportError):
+        importlib.import_module("._filch", __package__)
+
 #: Arguments longer than this go through a file.
 _LONG = 1 << 16
 #: Seconds between two looks at whether anybody still waits.

@@ -94,6 +94,8 @@ def inherit(path: str, seeds: dict) -> dict:
 
     import filch_worker
 
+    with contextlib.suppress(AttributeError):  # A pool kills its processes, or keeps them, with what they have not flushed.
+        sys.stdout.reconfigure(line_buffering=True)
     with open(path, "rb") as file:
         changed, names, found, settings, level, loggers, lines = pickle.load(file)
     linecache.cache.update(lines)

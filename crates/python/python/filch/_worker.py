@@ -577,7 +577,7 @@ def add_note(error: BaseException, text: str) -> None:
 def hinted(error: BaseException) -> BaseException:
     """Adds what to do to an error that functions have only on workers."""
     sought.given.clear()
-    if isinstance(error, (FileNotFoundError, NotADirectoryError)) and isinstance(error.filename, str):
+    if isinstance(error, (FileNotFoundError, NotADirectoryError)) and isinstance(error.filename, str) and not (error.filename2 and os.path.lexists(error.filename)):
         hint = 'functions run in a directory of their own: to read "%s", pass it as a filch.File; to write it, return one'
         top, _, name = error.filename.removeprefix(sought.HOME + os.sep).partition(os.sep)
         if error.filename.startswith(sought.HOME + os.sep) and not top.startswith("."):
