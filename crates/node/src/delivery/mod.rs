@@ -2,9 +2,10 @@
 //! (P6).
 //!
 //! The ledger notes what was delivered, after the files are safe on their disk and at most once a
-//! second. A restart goes on from there. To change or remove an input again could undo what a later
-//! job has done, so such a delivery ends only with its note. The directory is noted under the nonce
-//! of the job before the core gets the job, so no crash leaves a job without its directory.
+//! second. A restart goes on from there. With `--collect`, to change or remove an input again could
+//! undo what a later job has done, so such a delivery ends only with its note. The directory is noted
+//! under the nonce of the job before the core gets the job, so no crash leaves a job without its
+//! directory.
 
 pub mod collect;
 mod destination;
@@ -31,7 +32,7 @@ use filch_types::wire::JobState;
 use filch_types::{JobId, Manifest, NodeId, Nonce, text};
 use parking_lot::Mutex;
 use rustix::fs::{FileType, Stat};
-use tokio::sync::Semaphore;
+use tokio::sync::{Notify, Semaphore};
 
 use crate::events::Happening;
 use crate::tools::Tools;
@@ -79,6 +80,8 @@ struct JobDelivery {
     progress: Mutex<Progress>,
     /// Time of the last note. Locked while the progress is noted, so that no older note replaces a newer one.
     noted: tokio::sync::Mutex<Option<Instant>>,
+    /// Tells that no more files are being written, or that a note is.
+    rests: Notify,
 }
 
 fn key(nonce: Nonce) -> String {
@@ -201,8 +204,8 @@ impl Deliveries {
         let mut progress = Progress::from(kept);
         progress.look_at(all);
         let (nonce, makers) = (manifest.nonce, self.makers(id));
-        let (progress, noted) = (Mutex::new(progress), Default::default());
-        let job = Arc::new(JobDelivery { makers, nonce, manifest, progress, noted });
+        let (progress, (noted, rests)) = (Mutex::new(progress), Default::default());
+        let job = Arc::new(JobDelivery { makers, nonce, manifest, progress, noted, rests });
         self.jobs.lock().insert(id, job);
         self.wake(id);
     }
@@ -265,18 +268,23 @@ impl Deliveries {
         })
     }
 
-    /// Writes the note now if that is all that a delivery lacks to be [idle](Self::idle). Waits up to a second for it.
-    pub async fn hurry(self: &Arc<Self>, id: JobId) {
-        let Some(job) = self.find(id).filter(|job| job.progress.lock().owes_note()) else { return };
-        let _ = tokio::time::timeout(PACE, async {
-            drop(job.noted.lock().await);
-            if job.progress.lock().idle() {
-                let me = self.clone();
-                // It goes on after the time, and when the client has left.
-                let _ = tokio::spawn(async move { me.note(id, &job).await }).await;
+    /// Waits for up to a second until a delivery is [idle](Self::idle). A note that it lacks for that is written at once.
+    pub async fn settle(self: &Arc<Self>, id: JobId) {
+        let Some(job) = self.find(id) else { return };
+        let settled = async {
+            loop {
+                let rests = job.rests.notified();
+                if self.idle(id) {
+                    return;
+                }
+                if job.progress.lock().lacks_only_note() {
+                    let (me, job) = (self.clone(), job.clone());
+                    tokio::spawn(async move { me.note(id, &job).await });
+                }
+                rests.await;
             }
-        })
-        .await;
+        };
+        let _ = tokio::time::timeout(PACE, settled).await;
     }
 
     /// Waits until all that is delivered is noted. Nothing is delivered after that.
@@ -304,6 +312,7 @@ impl Deliveries {
                 return;
             }
         }
+        job.rests.notify_waiters();
     }
 
     /// Delivers what is final. Returns true if some files have to be tried again.
@@ -409,6 +418,7 @@ impl Deliveries {
         *noted = Some(Instant::now());
         self.write_note(id, job, kept).await;
         job.progress.lock().noted();
+        job.rests.notify_waiters();
     }
 
     async fn write_note(&self, id: JobId, job: &Arc<JobDelivery>, kept: Note) {

@@ -153,6 +153,10 @@ impl Progress {
     pub fn owes_note(&self) -> bool {
         self.has_met_inputs && (self.unnoted || self.noting)
     }
+    /// Returns true if all files are written, and no note about that is on its way.
+    pub fn lacks_only_note(&self) -> bool {
+        self.idle() && self.unnoted && !self.noting
+    }
     /// Notes that the files of these tasks are written.
     pub fn delivered(&mut self, tasks: &[Range]) {
         for r in tasks {

@@ -110,6 +110,8 @@ pub(crate) fn run(args: &SettleArgs, global: &Global) -> Result<u8, Error> {
     std::io::stdin().take(LONGEST).read_to_string(&mut welcome)?;
     let welcome: Welcome = serde_json::from_str(&welcome)
         .map_err(|e| Error::usage(format!("standard input: {e}"), "`filch add` runs this"))?;
+    // `filch add` takes the last line of stderr for the reason of a failure.
+    let global = &Global { quiet: true, ..global.clone() };
     crate::render::object(&settle(Some(&welcome), &args.up, global)?)?;
     Ok(0)
 }

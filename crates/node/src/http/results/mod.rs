@@ -252,9 +252,6 @@ impl Reader {
                 self.lost(lines).await?;
             }
             let is_complete = self.has_sent_all();
-            if self.follow && is_complete && self.is_whole() {
-                self.app.deliveries.hurry(self.job).await;
-            }
             let is_written = !self.is_whole() || self.app.deliveries.idle(self.job);
             if !self.follow || is_complete && is_written {
                 if is_complete {
@@ -298,7 +295,10 @@ impl Reader {
                 lines.line(&ResultLine::Nodes { gone, tasks: news.tasks, back }).await?;
             }
             lines.flush().await?;
-            self.wait(over, lines).await?;
+            match is_complete {
+                true => self.app.deliveries.settle(self.job).await,
+                false => self.wait(over, lines).await?,
+            }
         }
     }
 
