@@ -501,14 +501,16 @@ class Mistakes(unittest.TestCase):
 
         result = app.task(lambda: time.sleep(600)).delay()
         self.addCleanup(result.cancel)
-        with mock.patch.object(result.future, "result", side_effect=Deadline), self.assertRaises(Deadline):
-            result.get(600)
+        for error in Deadline(), TimeoutError("mine"):
+            with mock.patch.object(result.future, "result", side_effect=error), self.assertRaises(TimeoutError) as caught:
+                result.get(600)
+            self.assertIs(caught.exception, error)
 
     def test_the_first_call_does_not_import_the_native_part(self):
         subprocess.run([sys.executable, "-c", "import filch, sys; sys.modules['filch._filch']"], check=True)
 
     def test_a_device_is_no_file(self):
-        with self.assertRaisesRegex(OSError, "a pipe or a device"):
+        with self.assertRaisesRegex(TypeError, "a pipe or a device"):
             Executor().submit(str, filch.File(os.devnull)).result(60)
 
     def test_a_path_of_this_machine_comes_with_a_hint(self):

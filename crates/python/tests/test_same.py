@@ -2430,8 +2430,8 @@ class Same(unittest.TestCase):
         self.prints(text, self.run_program(text, "filch"))
 
     def test_a_variable_that_the_script_names_in_an_argument_travels(self):
-        text = "import subprocess\nprint(call(subprocess.getoutput, 'echo /$BUCKET/out'))"
-        self.assertEqual(self.run_program(text, "filch", BUCKET="photos", FILCH_SOCKET=str(self.node.socket)), "/photos/out\n")
+        text = "import subprocess\nprint(call(subprocess.getoutput, 'echo /$BUCKET/out; printenv TOKEN'))"
+        self.assertEqual(self.run_program(text, "filch", BUCKET="photos", TOKEN="secret", FILCH_SOCKET=str(self.node.socket)), "/photos/out\n")
 
     def test_a_variable_that_the_script_sets_reaches_functions_from_elsewhere(self):
         text = """

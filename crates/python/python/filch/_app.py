@@ -636,7 +636,7 @@ class AsyncResult(Generic[R]):
                 raise
             return cancelled  # type: ignore[return-value]
         except (FutureTimeout, TimeoutError) as late:
-            if was_done or timeout is None or type(late) not in (FutureTimeout, TimeoutError):  # It is that of the function, or of a signal's handler.
+            if was_done or timeout is None or late.args or type(late) not in (FutureTimeout, TimeoutError):  # It is that of the function, or of a signal's handler.
                 raise
         if future.done() or is_new and self._hears_of_end() and _arrives(future):
             return self.get(0, propagate)

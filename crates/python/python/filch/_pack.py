@@ -560,7 +560,7 @@ def head(private: bool, env: Mapping[str, str], words: frozenset[str]) -> Callab
     variables of their environment. `words`: those in the user's modules."""
 
     def head(uses: _pickler.Uses) -> dict:
-        named = None if private else uses.texts.union(words, _surroundings.script_words(), *map(_words, uses.sources().values()))
+        named = None if private else uses.texts.union(words, _surroundings.for_shells(), *map(_words, uses.sources().values()))
         environment, zone = _surroundings.environment(named)
         return {
             "argv": sys.argv, "environment": environment, "env": dict(env), "zone": zone,

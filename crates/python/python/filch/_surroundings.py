@@ -57,15 +57,15 @@ def script() -> str:
     return "\n".join(main["_ih"]) if {"_ih", "get_ipython"} <= main.keys() else "".join(linecache.getlines(main.get("__file__") or ""))
 
 
-def script_words() -> list[str]:
-    """Returns the words of the script. Any of them may name a variable of the environment, also in an argument, as in `"echo $BUCKET"`."""
-    return re.findall(r"\w+", script())
+def for_shells() -> list[str]:
+    """Returns the names behind a `$` in the script, as in the argument `"echo $BUCKET"`. Its other words may name secrets that no function needs."""
+    return re.findall(r"\$\{?(\w+)", script())
 
 
 def _set_by_script() -> set[str]:
     """Returns the variables of the environment that the script names and has set. Libraries may read them at their import."""
     changed = {name for name, value in os.environ.items() if _FIRST.get(name) != value}
-    return changed and changed.intersection(script_words())
+    return changed and changed.intersection(re.findall(r"\w+", script()))
 
 
 def variables(names: Iterable[str]) -> dict[str, str]:

@@ -59,7 +59,8 @@ def _reasons(session: Session, own: set[str], is_still: bool) -> Iterator[tuple[
             ((kind, details),) = wait["for"].items() if isinstance(wait["for"], dict) else ((wait["for"], {}),)
             if kind not in _PASSING:
                 name = active[job][0] if job in active else f"job {job[:8]}"
-                yield job, f"{name} does not begin: {session.ask('explain', job).rstrip()}"
+                if why := session.ask("explain", job).rstrip():  # It may have begun just now.
+                    yield job, f"{name} does not begin: {why}"
             elif kind == "job" and details["job"] not in asked and len(asked) < 4 * _JOBS:
                 asked.append(details["job"])
             elif kind in ("slot", "room") and is_shut_out:
