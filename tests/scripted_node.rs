@@ -313,3 +313,16 @@ fn a_submit_without_an_answer_says_where_to_look() {
     let node = Scripted::new(vec![Vec::new()]);
     check(&filch(&node, &["submit", "--", "x"]), 4, "", &["lost", "`filch ls` before you submit"]);
 }
+
+#[test]
+fn a_retry_that_the_node_has_lost_before_its_results_are_asked_for_is_sent_again() {
+    let problem = serde_json::to_string(&filch_api::Problem::new(filch_api::Code::NoSuchJob));
+    let unknown = || answer("404 Not Found", problem.as_ref().unwrap());
+    let lost = lines(&[format!(r#"{{"submitted":{{"job":"{JOB}"}}}}"#)]);
+    let done = lines(&[result(0, "succeeded", &out("hi")), end("succeeded", 1, 0, "")]);
+    // The other requests ask about the old job.
+    let first = [unknown(), lost, unknown(), unknown()];
+    let second = [submitted(), unknown(), done, unknown()];
+    let node = Scripted::new([first, second].concat());
+    check(&filch(&node, &["retry", "-q", "ab12"]), 0, "hi", &[]);
+}

@@ -1,7 +1,8 @@
 //! `filch retry`.
 
 use clap::Args;
-use filch_api::{RetryRequest, SeenDirectory};
+use filch_api::{Code, RetryRequest, SeenDirectory};
+use filch_client::ClientError;
 
 use super::check;
 use crate::context::Context;
@@ -52,23 +53,45 @@ pub(crate) async fn run(args: RetryArgs, cx: &mut Context) -> Result<u8, Error> 
         fresh: args.fresh,
         umask: Some(filch_client::umask()),
     };
-    let submission = cx.client.retry(&args.job, &request).await?;
-    let (job, known) = (submission.job, submission.known);
-    submission.notes.iter().for_each(|note| cx.say(format_args!("job {}: {note}", job.short())));
-    let mut pending = Pending::new(submission, None, cx.client.clone());
-    pending.retry = Some((args.job.clone(), request));
+    let pending = send(cx, &args, &request).await?;
     if args.detach {
         return super::submit::accepted(pending, cx).await;
     }
+    let job = pending.submission.job;
+    let ended = match results(cx, &args, pending).await {
+        // The node has ended before the new job was on its disk.
+        Err(Error::Client(ClientError::Problem(p)))
+            if p.code == Code::NoSuchJob && p.away.is_empty() =>
+        {
+            cx.signals.over(job);
+            results(cx, &args, send(cx, &args, &request).await?).await?
+        }
+        ended => ended?,
+    };
+    let lacks_files = code::ENDED.contains(&ended) && warn_of_old_files(cx, &args.job).await;
+    Ok(if lacks_files && ended == 0 { code::INFRASTRUCTURE } else { ended })
+}
+
+/// Asks the node for the new job, and prints its notes.
+async fn send(cx: &Context, args: &RetryArgs, request: &RetryRequest) -> Result<Pending, Error> {
+    let submission = cx.client.retry(&args.job, request).await?;
+    let job = submission.job.short();
+    submission.notes.iter().for_each(|note| cx.say(format_args!("job {job}: {note}")));
+    let mut pending = Pending::new(submission, None, cx.client.clone());
+    pending.retry = Some((args.job.clone(), request.clone()));
+    Ok(pending)
+}
+
+/// Follows the new job to its end. Returns the exit code.
+async fn results(cx: &Context, args: &RetryArgs, pending: Pending) -> Result<u8, Error> {
+    let (job, known) = (pending.submission.job, pending.submission.known);
     let options = Options {
         keep_order: args.keep_order,
         tag: args.tag.then(whole),
         of_program: super::is_call(&cx.client, &args.job).await,
         ..Options::default()
     };
-    let ended = follow(cx, job, (!known).then_some(pending), None, options).await?;
-    let lacks_files = code::ENDED.contains(&ended) && warn_of_old_files(cx, &args.job).await;
-    Ok(if lacks_files && ended == 0 { code::INFRASTRUCTURE } else { ended })
+    follow(cx, job, (!known).then_some(pending), None, options).await
 }
 
 /// Warns of files of the old job that could not be written, and returns whether there are any. Their tasks have succeeded, and do not run again.
