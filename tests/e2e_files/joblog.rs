@@ -1,7 +1,7 @@
 //! `--joblog` and `--resume` beside files.
 
 use super::transcript;
-use crate::harness::Cluster;
+use crate::harness::{Cluster, LONG, check, until};
 
 #[test]
 fn a_log_that_is_resumed_changes_no_file_twice() {
@@ -65,5 +65,51 @@ fn one_command_at_a_time_continues_a_log() {
         job() { filch map --joblog ./log --resume echo ::: a b; echo $?; }
         job; kill -9 $!; wait; job";
     transcript(&c.nodes[0], &[(line, "a\n2\nb\n0\n")]);
+    c.down();
+}
+
+/// Defines `job`, and `cut`, which ends it once it is accepted. Its tasks end after that.
+fn interrupted(options: &str, task: &str) -> String {
+    format!(
+        "go=$PWD/go; job() {{ filch map --joblog log $1 {options} \"until test -e $go; do sleep 0.05; done; {task}\" ::: a; }}
+        cut() {{ rm -f $go; job 2> said & until grep -qs accepted said; do sleep 0.05; done; pkill -P $!; wait $!; touch $go; }}"
+    )
+}
+
+#[test]
+fn resume_notices_that_a_directory_has_lost_a_file_or_is_another_one() {
+    let c = Cluster::start(1);
+    let job = interrupted("-i src", "cat src/*; : {}");
+    for (dir, change, says) in [("x", "rm src/2", "1\n"), ("y", "mv src v1; mv v2 src", "3\n")] {
+        let files = "mkdir src v2; echo 1 > src/1; echo 2 > src/2; echo 3 > v2/1";
+        let line = format!("mkdir {dir}; cd {dir}; {job}; {files}; cut; {change}; job --resume");
+        assert_eq!(c.nodes[0].shell(&line).run().ok().tells(&["has changed"]).text(), says);
+    }
+    c.down();
+}
+
+#[test]
+fn resume_says_that_the_files_of_its_job_go_to_another_directory() {
+    let c = Cluster::start(1);
+    let job = interrupted("-o out", "echo {} > out");
+    let line = format!("{job}; mkdir a; cd a; cut; cd ..; mv a b; cd b; job --resume");
+    c.nodes[0].shell(&line).run().expect(4).tells(&["are not written here", "filch fetch"]);
+    assert!(!c.nodes[0].work().join("a").exists());
+    c.down();
+}
+
+#[test]
+fn resume_ends_with_1_for_a_failure_in_a_job_that_was_cancelled() {
+    let c = Cluster::start(1);
+    let job = "job() { filch map -j1 --joblog log $1 \"until test -e $PWD/go{}; do sleep 0.05; done; test {} = b\" ::: a b; }";
+    let cut = "job 2> said & until grep -qs accepted said; do sleep 0.05; done; pkill -P $!; wait $!; touch goa";
+    let n = &c.nodes[0];
+    n.shell(&format!("{job}; {cut}")).run().ok();
+    until("a task has failed", LONG, || {
+        let jobs = n.jobs()?;
+        check(jobs[0].counts.failed == 1, jobs)
+    });
+    n.filch(["cancel", &n.jobs().unwrap()[0].job.to_string()]).run().ok();
+    n.shell(&format!("{job}; touch gob; job --resume")).run().expect(1).tells(&["(a) failed"]);
     c.down();
 }

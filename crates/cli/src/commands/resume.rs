@@ -7,8 +7,9 @@ use std::path::Path;
 
 use filch_api::{Delivery, JobDetail, JobState};
 use filch_client::{ClientError, Plan, PlannedTask, Rows, Values};
+use filch_disk::links;
 use filch_types::ranges::Range;
-use filch_types::{JobId, limits};
+use filch_types::{JobId, Output, limits};
 use tempfile::NamedTempFile;
 
 use super::changed::changed;
@@ -22,6 +23,18 @@ use crate::follow::{Joblog, Logged, Options, Unshown, code, follow, hangup, not_
 use crate::plan::{Names, Numbering};
 use crate::render::words;
 use crate::submit::delivery_dir;
+
+/// Returns true if an earlier job has output files, and these do not come to where this command wants them.
+fn goes_elsewhere(args: &JobArgs, detail: &JobDetail) -> bool {
+    let mut outputs =
+        detail.spec.iter().flat_map(|spec| &spec.steps).flat_map(|step| &step.outputs).peekable();
+    let wanted = links::real(args.task.whole.output_dir.as_deref().unwrap_or(Path::new(".")));
+    let (Some(_), Ok(wanted)) = (outputs.peek(), wanted) else { return false };
+    // The files of a command that names `../a` go to a directory above.
+    let may_be_above = outputs.all(Output::is_changes);
+    let dir = detail.delivery.as_ref().and_then(|to| links::real(to.dir.as_ref()).ok());
+    !dir.is_some_and(|dir| wanted == dir || may_be_above && wanted.starts_with(dir))
+}
 
 impl OutputArgs {
     /// With --retry-failed, lets the job run the commands that have failed according to the log. Returns
@@ -137,7 +150,12 @@ impl OutputArgs {
             open.retain(|task| !changed.contains(task));
         }
         let mut code = 0;
-        if let Some(delivery) = detail.delivery.as_ref().filter(|_| state.is_over()) {
+        if goes_elsewhere(args, &detail) && (changed.is_empty() || !open.is_empty()) {
+            cx.warn(format_args!(
+                "filch: the files of job {short} of this log are not written here, as it is from another directory or node; `filch fetch {short} DIR` writes them"
+            ));
+            code = code::INFRASTRUCTURE;
+        } else if let Some(delivery) = detail.delivery.as_ref().filter(|_| state.is_over()) {
             code = self.write_files(cx, job, delivery).await?;
         }
         if open.is_empty() && (state.is_over() || !changed.is_empty()) {
@@ -154,7 +172,14 @@ impl OutputArgs {
         let known = (0..spec.total()).filter(|task| !open.contains(task));
         let known = known.map(|task| Range::new(task, task + 1)).collect();
         let options = Options { known, ..self.options(&names, true, args)? };
-        Ok(match follow(cx, job, None, Some(values), options).await? {
+        let numbers: Vec<u32> =
+            open.iter().map(|task| values.number(*task).saturating_add(1)).collect();
+        let last = follow(cx, job, None, Some(values), options).await?;
+        if state == JobState::Cancelled && args.task.whole.halt.is_none() {
+            let logged = self.logged(path)?.tasks;
+            code = code.max(numbers.iter().any(|n| logged.get(n) == Some(&false)).into());
+        }
+        Ok(match last {
             // What was cancelled before runs anew, and so does what has failed if that is wanted.
             code::CANCELLED if state.is_over() => code,
             code::FAILED if state == JobState::Cancelled => code,
