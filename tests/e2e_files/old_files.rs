@@ -235,3 +235,14 @@ fn who_appends_to_an_output_hears_that_it_begins_empty() {
     transcript(&c.nodes[0], &[("cat log", "1\n2\n")]);
     c.down();
 }
+
+#[test]
+fn a_file_beside_a_private_one_is_private() {
+    let c = Cluster::start(1);
+    let line = "umask 022; echo old > out; chmod 600 out
+        job=$(filch submit -q -o out \"until test -e $PWD/go; do sleep 0.05; done; echo new > out\")
+        touch submitted; until test out -nt submitted; do echo edit >> out; done
+        touch go; filch wait $job; stat -c %a out*";
+    assert_eq!(c.nodes[0].shell(line).run().text(), "600\n600\n");
+    c.down();
+}

@@ -27,6 +27,8 @@ pub(super) struct TargetFile {
     /// The open directory, and the name in it.
     pub(super) dir: OwnedFd,
     pub(super) name: Vec<u8>,
+    /// Name of the file beside which this one stands, if it does. It gets no more permissions than that.
+    pub(super) beside: Option<Vec<u8>>,
     pub(super) rights: Rights,
     /// Keeps other deliveries away from the file, and from those beside it.
     pub(super) turn: Rc<Turn>,
@@ -55,7 +57,8 @@ impl TargetFile {
         while own(&path).len() + ending.len() > NAME_MAX && path.pop().is_some() {}
         path.push_str(ending);
         let name = own(&path);
-        Ok(Self { path, dir, name, rights: self.rights, turn: self.turn.clone() })
+        let beside = Some(self.name.clone());
+        Ok(Self { path, dir, name, beside, rights: self.rights, turn: self.turn.clone() })
     }
 
     pub(super) fn stat(&self) -> Result<Stat, Errno> {
@@ -92,7 +95,7 @@ impl TargetFile {
         file: &OutFile,
     ) -> Result<Written, DeliverError> {
         filch_disk::confirm_writes(made).map_err(|e| self.failed(e))?;
-        let replaced = Replaced::of(&self.dir, &self.name);
+        let replaced = Replaced::of(&self.dir, self.beside.as_ref().unwrap_or(&self.name));
         self.rights
             .finish(made.as_fd(), file.mode, replaced.as_ref())
             .map_err(|e| self.failed(e))?;

@@ -361,7 +361,7 @@ impl Target {
                 ),
             ));
         }
-        Ok(TargetFile { path, dir, name, rights, turn })
+        Ok(TargetFile { beside: None, path, dir, name, rights, turn })
     }
 
     /// Opens the parent directory step by step and makes missing directories. Fails at a symbolic
