@@ -237,7 +237,7 @@ impl Client {
             self.connections.as_ref().inspect(|all| all.add(sender));
             Ok::<_, ClientError>(response)
         };
-        tokio::time::timeout(limit, work).await.map_err(|_| ClientError::Silent(limit.as_secs()))?
+        within(limit, work).await?
     }
 
     /// Sends a request and decodes its JSON answer.
@@ -253,6 +253,23 @@ impl Client {
     }
 }
 
+/// The last part of a time limit. It begins only when this process runs.
+const LAST: Duration = Duration::from_secs(5);
+
+/// Waits for the node, up to a time limit. A process that was stopped for longer, as by Ctrl-Z, still gets to read what has come meanwhile.
+pub(crate) async fn within<T>(
+    limit: Duration,
+    work: impl Future<Output = T>,
+) -> Result<T, ClientError> {
+    let mut work = std::pin::pin!(work);
+    for part in [limit.saturating_sub(LAST), limit.min(LAST)] {
+        if let Ok(done) = tokio::time::timeout(part, &mut work).await {
+            return Ok(done);
+        }
+    }
+    Err(ClientError::Silent(limit.as_secs()))
+}
+
 /// Reads a JSON answer.
 pub(crate) async fn decode<T: DeserializeOwned>(
     answer: Response<Incoming>,
@@ -266,8 +283,7 @@ pub(crate) async fn collect(
     response: Response<Incoming>,
     max: usize,
 ) -> Result<Bytes, ClientError> {
-    let all = tokio::time::timeout(HEAD_DATA, Limited::new(response.into_body(), max).collect());
-    let all = all.await.map_err(|_| ClientError::Silent(HEAD_DATA.as_secs()))?;
+    let all = within(HEAD_DATA, Limited::new(response.into_body(), max).collect()).await?;
     Ok(all.map_err(lost)?.to_bytes())
 }
 
@@ -295,4 +311,22 @@ pub(crate) fn query(path: String, pairs: &[(&str, Option<String>)]) -> String {
     let pairs: Vec<String> =
         pairs.map(|(key, value)| format!("{key}={}", routes::encoded(value))).collect();
     if pairs.is_empty() { path } else { format!("{path}?{}", pairs.join("&")) }
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::time::{advance, sleep};
+
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_process_that_stood_still_does_not_take_the_node_for_silent() {
+        let limit = Duration::from_secs(60);
+        let after_a_stop = async {
+            advance(10 * limit).await;
+            sleep(Duration::from_secs(1)).await;
+        };
+        assert!(within(limit, after_a_stop).await.is_ok());
+        assert!(matches!(within(limit, sleep(limit + LAST)).await, Err(ClientError::Silent(60))));
+    }
 }

@@ -51,8 +51,7 @@ impl<T: DeserializeOwned> Lines<T> {
                     Err(ClientError::Lost("within a line".into()))
                 };
             }
-            let frame = tokio::time::timeout(SILENCE, self.body.frame());
-            match frame.await.map_err(|_| ClientError::Silent(SILENCE.as_secs()))? {
+            match crate::http::within(SILENCE, self.body.frame()).await? {
                 None => self.ended = true,
                 Some(Ok(frame)) => {
                     if let Ok(data) = frame.into_data() {
