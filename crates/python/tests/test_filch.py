@@ -123,6 +123,14 @@ class Calls(unittest.TestCase):
         self.addCleanup(call.revoke)
         self.assertEqual(call.logs(), "")
 
+    def test_what_a_call_has_printed_stays_while_it_ends(self):
+        talk = app.task(lambda: (print("hi"), time.sleep(0.05)), name="talk")
+        for _ in range(20):
+            call, seen = talk.delay(), []
+            while not call.ready():
+                seen.append(call.logs())
+            self.assertEqual(seen, sorted(seen))
+
     def test_named_data_of_the_cluster(self):
         with tempfile.TemporaryDirectory() as here:
             pathlib.Path(here, "words.txt").write_text("few\n")

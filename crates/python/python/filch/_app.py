@@ -472,6 +472,8 @@ class AsyncResult(Generic[R]):
     _found: tuple[str, int] | None = None
     #: Whether it was found by its id, and others may have the same value.
     _shares = False
+    #: What `logs` has returned last for stdout and stderr, while the call was open.
+    _printed: dict[bool, str] = {}
 
     def __init__(self, app: Filch, call: _session.Pending | None = None, place: tuple[str, int] | None = None, **_: Any):
         if not isinstance(app, Filch):
@@ -688,7 +690,11 @@ class AsyncResult(Generic[R]):
 
     def logs(self, stderr: bool = False) -> str:
         """What the function has printed so far."""
-        return self._ask(self._app.session.native.logs, stderr).decode(errors="replace")
+        was_over = self._call is not None and self._call.future.done() or self._is_over()
+        text = self._ask(self._app.session.native.logs, stderr).decode(errors="replace")
+        # Between the end of an attempt and the arrival of its result, the node has nothing.
+        self._printed = {} if was_over else {**self._printed, stderr: text or self._printed.get(stderr, "")}
+        return self._printed.get(stderr, text)
 
     def _ask(self, request: Callable[..., T], *more: Any) -> T:
         """Makes a request about its job and task."""
