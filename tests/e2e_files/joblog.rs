@@ -89,12 +89,22 @@ fn resume_notices_that_a_directory_has_lost_a_file_or_is_another_one() {
 }
 
 #[test]
+fn resume_takes_a_directory_that_the_job_has_made_in_its_input_for_no_change() {
+    let c = Cluster::start(1);
+    let job = interrupted("-i src -o 'src/{}/'", "mkdir -p src/{}/empty; echo >> $PWD/runs");
+    let written = "until test -e src/a/empty; do sleep 0.05; done";
+    let line = format!("{job}; mkdir src; touch src/f; cut; {written}; job --resume; wc -l < runs");
+    assert_eq!(c.nodes[0].shell(&line).run().ok().text(), "1\n");
+    c.down();
+}
+
+#[test]
 fn resume_says_that_the_files_of_its_job_go_to_another_directory() {
     let c = Cluster::start(1);
     let job = interrupted("-o out", "echo {} > out");
-    let line = format!("{job}; mkdir a; cd a; cut; cd ..; mv a b; cd b; job --resume");
+    let line = format!("{job}; mkdir a b; cd a; cut; cp log* ../b; cd ../b; job --resume");
     c.nodes[0].shell(&line).run().expect(4).tells(&["are not written here", "filch fetch"]);
-    assert!(!c.nodes[0].work().join("a").exists());
+    c.nodes[0].shell(&format!("{job}; cd b; job --resume")).run().ok();
     c.down();
 }
 

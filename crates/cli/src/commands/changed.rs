@@ -5,8 +5,9 @@ use std::path::{Component, Path, PathBuf};
 
 use filch_api::JobDetail;
 use filch_client::{Plan, Rows, Values};
+use filch_disk::links;
 use filch_types::manifest::{InFile, Step};
-use filch_types::template::Template;
+use filch_types::template::{Template, is_wild};
 use filch_types::{BlobId, Output, text};
 
 use super::data;
@@ -40,11 +41,16 @@ pub(super) async fn changed(
         all.filter(|file| is_here(file)).map(|file| (file.path.as_str(), file.blob)).collect();
     let paths: Vec<String> =
         was.keys().map(|path| utf8(absolute(&here, path))).collect::<Result<_, _>>()?;
+    let collects = step.outputs.iter().any(Output::is_changes);
+    let outputs =
+        now.as_ref().filter(|_| !collects).and_then(|plan| outputs(args, plan, tasks.len()));
+    let may_write = |path| outputs.as_ref().is_none_or(|all| meets(all, &absolute(&here, path)));
     let (mut files, mut other) = (cx.client.ingest(&paths), BTreeSet::new());
     for (path, blob) in &was {
         let Some(file) = files.next().await? else { break };
         let by_job = file.written_ms.is_some_and(|ms| ms <= detail.summary.created_ms);
-        if file.blob != *blob && !by_job {
+        // The times of a directory's files do not tell that one is gone.
+        if file.blob != *blob && !(by_job && (!path.ends_with('/') || may_write(path))) {
             other.insert(*path);
         }
     }
@@ -53,7 +59,6 @@ pub(super) async fn changed(
         |files: &[InFile]| files.iter().find(differs).map(|file| format!("`{}`", file.path));
     let for_all = args.other_variable(&step.env, now.as_ref());
     let for_all = for_all.or(args.other_data(cx, step).await).or_else(|| other(&shared));
-    let collects = step.outputs.iter().any(Output::is_changes);
     let (mut what, mut stays, mut changed) = (None, None, BTreeSet::new());
     // A task cannot run again once its result has removed its files.
     for (task, files) in own.iter().filter(|(_, files)| files.iter().all(is_here)) {
@@ -72,6 +77,26 @@ pub(super) async fn changed(
         ));
     }
     Ok((what.unwrap_or_default(), changed))
+}
+
+/// Returns the absolute paths of the outputs of a plan's tasks, each up to its first wildcard.
+fn outputs(args: &JobArgs, plan: &Plan, tasks: usize) -> Option<BTreeSet<PathBuf>> {
+    let to = links::real(args.task.whole.output_dir.as_deref().unwrap_or(Path::new("."))).ok()?;
+    let mut all = BTreeSet::new();
+    for task in (0..).take(tasks) {
+        for output in plan.task(task).ok()?.outputs {
+            let names = output.split('/');
+            let plain = names.take_while(|name| !name.contains(is_wild));
+            all.insert(plain.fold(to.clone(), |path, name| path.join(text::to_path(name))));
+        }
+    }
+    Some(all)
+}
+
+/// Returns true if one of these paths is in a directory, or the directory is in it.
+fn meets(paths: &BTreeSet<PathBuf>, dir: &Path) -> bool {
+    let next = paths.range(dir.to_owned()..).next();
+    next.is_some_and(|path| path.starts_with(dir)) || dir.ancestors().any(|at| paths.contains(at))
 }
 
 /// Returns the input files of a task with the paths that they have here, as far as the plan knows them.

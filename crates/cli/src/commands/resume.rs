@@ -26,6 +26,14 @@ use crate::submit::delivery_dir;
 
 /// Returns true if an earlier job has output files, and these do not come to where this command wants them.
 fn goes_elsewhere(args: &JobArgs, detail: &JobDetail) -> bool {
+    // A directory that is gone after all files were written may be this one, under a new name.
+    let has_moved = |to: &Delivery| to.pending + to.failed == 0 && !Path::new(&to.dir).exists();
+    let has_none = detail.summary.counts.succeeded == 0;
+    if detail.summary.state.is_over()
+        && (has_none || detail.delivery.as_ref().is_some_and(has_moved))
+    {
+        return false;
+    }
     let mut outputs =
         detail.spec.iter().flat_map(|spec| &spec.steps).flat_map(|step| &step.outputs).peekable();
     let wanted = links::real(args.task.whole.output_dir.as_deref().unwrap_or(Path::new(".")));
@@ -272,6 +280,9 @@ impl OutputArgs {
         let (mut open, halts) = (Vec::new(), planner.args.task.whole.halt.is_some());
         for (job, _) in Joblog::jobs(path).into_iter().filter(|_| code > 0 || halts) {
             let Ok(detail) = cx.client.job(&job.to_string()).await else { continue };
+            if goes_elsewhere(&planner.args, &detail) {
+                continue;
+            }
             // Results that were on their way still change files here.
             let may_have_more =
                 detail.summary.state == JobState::Cancelled && detail.delivery.is_some();

@@ -54,8 +54,6 @@ const TURNS: (usize, Duration) = (2, Duration::from_secs(2));
 const RESULT_BATCHES: usize = 8;
 /// Time between two notes about a job. Before each, everything that was written is synced.
 const PACE: Duration = Duration::from_secs(1);
-/// Milliseconds by which the times of a file and of its directory may differ after it was moved there.
-const RENAME_MS: u64 = 100;
 /// Prefix of the keys of notes in the ledger; the nonce follows.
 pub const PREFIX: &str = "deliver/";
 
@@ -130,35 +128,26 @@ impl Deliveries {
 
     /// Returns when the last job that wants a file as it is here has read its inputs. Returns nothing if no
     /// job has written it, or if somebody has changed it since. For a directory, which ends with `/`, returns
-    /// the latest such time or other change in it, if a job has written any of its files.
+    /// the latest such time or other change of a file in it.
     pub fn written_ms(&self, path: &str) -> Option<u64> {
         let at = text::to_path(path);
         if !path.ends_with('/') {
             return self.shared.stamps.last(&rustix::fs::lstat(&*at).ok()?);
         }
-        let (mut dirs, mut latest, mut has_written) = (vec![at.into_owned()], 0, false);
+        let (mut dirs, mut latest) = (vec![at.into_owned()], 0);
         while let Some(dir) = dirs.pop() {
-            // Time of the last change that a job may have made to the list of names.
-            let mut added = 0;
-            for entry in std::fs::read_dir(&dir).ok()? {
+            for entry in std::fs::read_dir(dir).ok()? {
                 let path = entry.ok()?.path();
                 let stat = rustix::fs::lstat(&path).ok()?;
                 if FileType::from_raw_mode(stat.st_mode) == FileType::Directory {
-                    added = added.max(changed_ms(&stat));
                     dirs.push(path);
-                } else if let Some(ms) = self.shared.stamps.last(&stat) {
-                    (latest, added) = (latest.max(ms), added.max(changed_ms(&stat)));
-                    has_written = true;
                 } else {
-                    latest = latest.max(changed_ms(&stat));
+                    latest =
+                        latest.max(self.shared.stamps.last(&stat).unwrap_or(changed_ms(&stat)));
                 }
             }
-            let changed = changed_ms(&rustix::fs::stat(&dir).ok()?);
-            if changed > added.saturating_add(RENAME_MS) {
-                latest = latest.max(changed);
-            }
         }
-        has_written.then_some(latest)
+        Some(latest)
     }
 
     /// Returns an empty list of who made the files of a job.
