@@ -10,38 +10,49 @@ use filch_types::{JobId, NodeId};
 
 use crate::common::*;
 
-/// Runs a job whose task `poison` ends its node as soon as it has begun, before a regular heartbeat.
-/// Tasks take 100 ms. Returns the nodes that were lost; each is back after `back` ms, if it returns.
-fn run(w: &mut World, job: JobId, poison: u32, slots: u16, back: Option<u64>) -> Vec<NodeId> {
-    let ends = |l: &Launch| (l.tasks.lo..l.tasks.hi).contains(&poison);
-    let mut lost = Vec::new();
-    let mut away: Vec<(u64, NodeId)> = Vec::new();
+/// Times of a [`run`], in steps of 100 ms.
+#[derive(Clone, Copy, Debug, Default)]
+struct Times {
+    /// From the start of the bad task until its node ends. With 0 that is before a regular heartbeat.
+    ends: u64,
+    /// Duration of the other tasks, beyond the first step.
+    takes: u64,
+    /// Until a lost node is back, if it returns: for one loss and the next in turn.
+    back: Option<[u64; 2]>,
+}
+
+/// Runs a job whose task `poison` ends its node. Returns the nodes that were lost.
+fn run(w: &mut World, job: JobId, poison: u32, slots: u16, times: Times) -> Vec<u8> {
+    let is_bad = |l: &Launch| (l.tasks.lo..l.tasks.hi).contains(&poison);
+    let (mut lost, mut away, mut running) = (Vec::new(), Vec::new(), Vec::new());
     for step in 0..3000 {
-        if let Some((node, launch)) = w.launched.iter().find(|(_, l)| ends(l)).cloned() {
+        for (node, launch) in std::mem::take(&mut w.launched) {
+            let end = step + if is_bad(&launch) { times.ends } else { times.takes };
+            running.push((end, node, launch));
+        }
+        if let Some(&(_, node, _)) = running.iter().find(|(end, _, l)| *end <= step && is_bad(l)) {
             // A program takes a moment to begin.
             w.pass_ms(1);
-            lost.push(node);
-            let unfinished = Unfinished { job, task: poison, attempt: launch.attempt };
-            w.unfinished.insert(node, vec![unfinished]);
-            away.extend(back.map(|ms| (step + ms / 100, node)));
+            let there = running.extract_if(.., |(_, n, _)| *n == node).map(|(.., l)| {
+                let task = if is_bad(&l) { poison } else { l.tasks.lo };
+                Unfinished { job, task, attempt: l.attempt }
+            });
+            w.unfinished.insert(node, there.collect());
+            lost.push(node.0[0]);
+            away.extend(times.back.map(|back| (step + back[lost.len() % 2], node)));
             w.kill(node.0[0]);
         }
-        for (_, node) in away.extract_if(.., |(at, _)| *at <= step).collect::<Vec<_>>() {
+        for (_, node) in away.extract_if(.., |(at, _)| *at <= step) {
             w.restart(node.0[0], slots);
         }
-        // Whatever runs now has ended 100 ms later.
-        for _ in 0..w.launched.len() {
-            match w.launched.pop_front() {
-                Some(next) if ends(&next.1) => w.launched.push_back(next),
-                Some(next) => {
-                    w.launched.push_front(next);
-                    w.finish_one(100_000, ok());
-                }
-                None => break,
-            }
+        for (_, node, launch) in running.extract_if(.., |(end, _, l)| *end <= step && !is_bad(l)) {
+            w.launched.push_front((node, launch));
+            w.finish_one((times.takes + 1) * 100_000, ok());
         }
         w.pass_ms(100);
-        let over = |n: &filch_core::Node| n.job(job).is_some_and(|v| v.state != JobState::Active);
+        let over = |n: &filch_core::Node| {
+            n.job(job).is_none_or(|v| v.role != Role::Replica || v.state != JobState::Active)
+        };
         if w.nodes.iter().all(|(id, n)| w.down.contains(id) || over(n)) {
             return lost;
         }
@@ -65,7 +76,7 @@ fn a_task_that_ends_its_node_at_once_costs_two_nodes() {
     for poison in [0, 7, 39] {
         let mut w = World::new(5, 4);
         let job = w.submit(1, spec(40));
-        let lost = run(&mut w, job, poison, 4, None);
+        let lost = run(&mut w, job, poison, 4, Times::default());
         assert_eq!(lost.len(), 2, "{poison}: {lost:?}");
         failed_alone(&w, job, poison);
     }
@@ -75,7 +86,7 @@ fn a_task_that_ends_its_node_at_once_costs_two_nodes() {
 fn a_command_that_ends_its_node_costs_two_nodes() {
     let mut w = World::new(5, 4);
     let job = w.submit(1, spec(1));
-    assert_eq!(run(&mut w, job, 0, 4, None).len(), 2);
+    assert_eq!(run(&mut w, job, 0, 4, Times::default()).len(), 2);
 }
 
 #[test]
@@ -84,20 +95,32 @@ fn each_retry_is_worth_one_more_node() {
     let mut spec = spec(40);
     spec.steps[0].retries = 1;
     let job = w.submit(1, spec);
-    assert_eq!(run(&mut w, job, 7, 4, None).len(), 3);
+    assert_eq!(run(&mut w, job, 7, 4, Times::default()).len(), 3);
     failed_alone(&w, job, 7);
 }
 
 #[test]
 fn nodes_that_come_back_are_the_only_ones_that_try_again() {
-    let mut w = World::new(5, 4);
-    let job = w.submit(1, spec(40));
-    let lost = run(&mut w, job, 7, 4, Some(5_000));
-    let nodes: BTreeSet<NodeId> = lost.iter().copied().collect();
-    // One more than the budget: nobody saw what the first one executed before it was back.
-    assert!(nodes.len() <= 2 && lost.len() <= 5, "{lost:?}");
-    w.pass_ms(10_000);
-    failed_alone(&w, job, 7);
+    let backs = [[3, 3], [3, 20], [20, 3], [10, 10], [20, 20], [50, 50], [80, 10], [200, 200]];
+    let times = backs.map(Some).into_iter().chain([None]).flat_map(|back| {
+        [(0, 0), (3, 20), (30, 10)].map(|(ends, takes)| Times { ends, takes, back })
+    });
+    for times in times {
+        for (nodes, slots, tasks) in
+            [(5, 4, 40), (5, 2, 80), (4, 2, 10), (5, 2, 10), (5, 1, 1), (6, 1, 12)]
+        {
+            for poison in 0..tasks.min(10) {
+                let mut w = World::new(nodes, slots);
+                let job = w.submit(1, spec(tasks));
+                let lost = run(&mut w, job, poison, slots, times);
+                let case = format!("{nodes} nodes, task {poison}, {times:?}: {lost:?}");
+                // One more than the budget: nobody saw what the first one executed before it was back.
+                assert!(BTreeSet::from_iter(&lost).len() <= 2 && lost.len() <= 5, "{case}");
+                w.pass_ms(10_000);
+                failed_alone(&w, job, poison);
+            }
+        }
+    }
 }
 
 #[test]

@@ -69,6 +69,10 @@ impl Peer {
     pub fn hello(&self) -> Option<&Hello> {
         self.hello.as_deref()
     }
+    /// Returns whether the hello is of the process that is connected now. Other messages of a new process can come before its own.
+    pub fn has_greeted(&self) -> bool {
+        self.connected && self.greeted
+    }
     /// Returns whether there is a connection to the peer.
     pub fn is_connected(&self) -> bool {
         self.connected

@@ -337,12 +337,21 @@ impl Job {
     /// Ends the time for which a new steward listens: whoever holds tasks has said so.
     pub fn on_grace_timer(&mut self, cx: &mut Cx) {
         tracing::debug!(job = ?self.id, "all that hold tasks have said so: everything else is granted");
-        let tell =
-            cx.peers.iter().filter(|(_, p)| p.hello().is_some_and(|h| !h.unfinished.is_empty()));
-        let tell: Vec<NodeId> = tell.map(|(id, _)| *id).chain([cx.me]).collect();
-        tell.into_iter().for_each(|w| self.charge_unfinished(w, cx));
+        let ran = cx.peers.iter().filter_map(|(id, p)| Some((p.hello()?.unfinished.len(), *id)));
+        let mut tell: Vec<_> = ran.chain([(cx.cfg.unfinished.len(), cx.me)]).collect();
+        tell.retain(|(tasks, _)| *tasks > 0);
+        // A suspect runs alone, so a node that ended with several tasks was lost before.
+        tell.sort_by_key(|(tasks, _)| std::cmp::Reverse(*tasks));
+        tell.into_iter().for_each(|(_, w)| self.charge_unfinished(w, cx));
         self.suspect_last_steward(cx);
-        self.with_steward(|s| s.grace_over = true, cx);
+        let (nodes, now) = (cx.peers.len(), cx.now);
+        self.with_steward(
+            |s| {
+                s.grace_over = true;
+                s.suspects.were_not_due(nodes, now);
+            },
+            cx,
+        );
         cx.beat_soon(cx.me);
     }
 

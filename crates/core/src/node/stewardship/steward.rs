@@ -6,7 +6,7 @@ use filch_types::fact::FactBody;
 use filch_types::ranges::{Range, RangeMap, RangeSet};
 use filch_types::result::{Cause, Outcome, TaskOutput};
 use filch_types::time::Span;
-use filch_types::wire::{JobState, LeaseKind, LeaseRun, Response, Unfinished};
+use filch_types::wire::{JobState, LeaseKind, LeaseRun, Response};
 use filch_types::{Epoch, NodeId, ResultRun, Timestamp, limits};
 
 use super::Steward;
@@ -21,6 +21,7 @@ use crate::io::{Event, Token};
 use crate::node::cx::Cx;
 use crate::node::facts::Fold;
 use crate::node::job::{Job, Tag, lease_run};
+use crate::node::peers::Peer;
 use crate::node::{FactOrigin, Timer};
 
 /// A grant: the epoch, the grant's number in it, and the tasks.
@@ -278,6 +279,9 @@ impl Job {
         if runs.is_empty() {
             return None;
         }
+        if runs.iter().any(|r| Tag::of(r).kind == LeaseKind::Normal) {
+            s.suspects.were_not_due(cx.peers.len(), now);
+        }
         if on_trial {
             s.exclusions.tries(to, now);
         }
@@ -325,7 +329,7 @@ impl Job {
 
     /// Takes back what a worker held before it restarted. It may have now what it lacked.
     pub fn worker_restarted(&mut self, w: NodeId, cx: &mut Cx) {
-        self.reclaim(w, cx);
+        self.reclaim_from(w, true, cx);
         if let Some(s) = self.stewardship.steward.as_mut() {
             s.exclusions.restarted(w);
         }
@@ -334,9 +338,7 @@ impl Job {
     /// Charges tasks for the end of a process of `w` that executed them. A task that ends its node at once is in no heartbeat, and a steward
     /// that dies with its task remembers nothing, but the next process of the node knows (P14).
     pub fn charge_unfinished(&mut self, w: NodeId, cx: &mut Cx) {
-        if self.stewardship.steward.is_none() {
-            return;
-        }
+        let Some(s) = self.stewardship.steward.as_mut() else { return };
         let all = match cx.peers.hello(&w) {
             _ if w == cx.me => &cx.cfg.unfinished,
             Some(hello) => &hello.unfinished,
@@ -344,16 +346,18 @@ impl Job {
         };
         let ran = all.iter().filter(|l| l.job == self.id).map(|l| Range::new(l.task, l.task + 1));
         let ran: RangeSet = ran.collect();
-        if let Some(s) = self.stewardship.steward.as_mut() {
+        if w == cx.me || cx.peers.get(&w).is_some_and(Peer::has_greeted) {
             s.suspects.returned(w, &ran);
         }
         let fold = self.facts.fold();
-        let open = |task| task < fold.total() && !fold.done().contains(task);
-        let new = |l: &&Unfinished| {
-            open(l.task) && !fold.tree().divisible(l.task) && !fold.was_lost(l.task, l.attempt)
-        };
-        let mine = all.iter().filter(|l| l.job == self.id).filter(new);
-        let lost: Vec<_> = mine.map(|l| (l.task, l.attempt)).collect();
+        let open = |i| i < fold.total() && !fold.done().contains(i) && !fold.tree().divisible(i);
+        let mut lost = Vec::new();
+        for l in all.iter().filter(|l| l.job == self.id && open(l.task)) {
+            s.suspects.ended_with(w, l.task, all.len() == 1, cx.now);
+            if !fold.was_lost(l.task, l.attempt) {
+                lost.push((l.task, l.attempt));
+            }
+        }
         if !lost.is_empty() {
             self.make_fact(FactBody::Lost(lost), FactOrigin::Here, cx);
         }
@@ -361,6 +365,11 @@ impl Job {
 
     /// Takes back everything that `w` holds of a job: its lease ended, or its process did.
     pub fn reclaim(&mut self, w: NodeId, cx: &mut Cx) {
+        self.reclaim_from(w, cx.has_ended(w), cx);
+    }
+
+    /// Does the same. `ended` says whether the process of `w` has ended; the next one may be connected already.
+    fn reclaim_from(&mut self, w: NodeId, ended: bool, cx: &mut Cx) {
         let id = self.id;
         self.results_missed(w, cx);
         let Some(s) = self.stewardship.steward.as_mut() else { return };
@@ -374,7 +383,7 @@ impl Job {
         held.retain(|(r, _)| !self.facts.fold().tree().divisible(r.lo));
         let (all, lost) = s.take_back(w, &lease.running, self.facts.fold());
         if !cx.drains(w) {
-            s.suspects.lost(w, &held, &lease.running, cx.has_ended(w), cx.now);
+            s.suspects.lost(w, &held, &lease.running, ended, cx.now);
         }
         if all == 0 && lost.is_empty() {
             return;

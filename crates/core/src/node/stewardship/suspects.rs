@@ -79,6 +79,19 @@ impl Suspects {
             self.0.insert(Range::new(task, task + 1), suspect);
         }
     }
+    /// Notes that a process of `w` has ended while it executed a task, and with `only` no other one. What is known of other nodes stays.
+    pub fn ended_with(&mut self, w: NodeId, task: u32, only: bool, now: Timestamp) {
+        let next = match self.0.get(task).copied() {
+            None => Suspect::new(now, Some(w)),
+            Some(s) if s.is_of(&w) => return,
+            Some(s) if s.first.is_none() => Suspect { first: Some(w), ..s },
+            Some(s) if only && s.second.is_none() => {
+                Suspect { since: now, second: Some(w), is_repeat: true, ..s }
+            }
+            Some(_) => return,
+        };
+        self.0.insert(Range::new(task, task + 1), next);
+    }
     /// Notes the loss of `w`, which held some tasks and executed some of them. `ended` says whether its process has ended, as far as that shows.
     pub fn lost(
         &mut self,
@@ -123,6 +136,15 @@ impl Suspects {
     /// Forgets tasks that have ended.
     pub fn ended(&mut self, r: Range) {
         self.0.remove(r);
+    }
+    /// Notes that suspects could not have been granted before now. If there are enough `nodes` for one each, their wait for an idle one begins anew.
+    pub fn were_not_due(&mut self, nodes: usize, now: Timestamp) {
+        if self.0.len() <= nodes as u64 {
+            let waiting = self.0.iter().filter(|(_, s)| !s.is_repeat && s.second.is_none());
+            for (r, s) in waiting.map(|(r, s)| (r, *s)).collect::<Vec<_>>() {
+                self.0.insert(r, Suspect { since: now, ..s });
+            }
+        }
     }
     /// Returns the suspects that `to` must not get now.
     fn kept_from(
@@ -220,15 +242,20 @@ impl Job {
         while let Some(r) = pool.take_front(left) {
             left -= r.len();
             if !self.facts.fold().tree().divisible(r.lo) {
-                s.suspects.0.insert(r, Suspect::new(cx.now, Some(last)));
+                (r.lo..r.hi).for_each(|task| s.suspects.ended_with(last, task, false, cx.now));
             }
         }
         let named = self.stewardship.handed.take().filter(|h| h.epoch == s.after);
         let named = named.iter().flat_map(|h| h.free.iter());
         let open = named.flat_map(|r| s.pool.overlapping(r)).flat_map(|r| r.lo..r.hi);
-        let again = Suspect { is_repeat: cx.has_ended(last), ..Suspect::new(cx.now, Some(last)) };
-        for task in open.take(cx.slots_of(last)) {
-            s.suspects.0.insert(Range::new(task, task + 1), again);
+        let open: Vec<u32> = open.take(cx.slots_of(last)).collect();
+        let ended = cx.has_ended(last);
+        for &task in &open {
+            s.suspects.ended_with(last, task, ended && open.len() == 1, cx.now);
+            if let Some(known) = s.suspects.0.get(task).copied() {
+                let again = Suspect { since: cx.now, is_repeat: ended, ..known };
+                s.suspects.0.insert(Range::new(task, task + 1), again);
+            }
         }
     }
 
