@@ -2579,6 +2579,25 @@ class Meaning(unittest.TestCase):
         self.assertEqual((done.stdout, done.returncode), ("ZeroDivisionError\n", 0), done.stderr)
         self.assertIn("3 calls of bad() have failed", done.stderr)
 
+    def test_to_ask_whether_a_call_is_over_is_no_look_at_its_failure(self):
+        done = self.run_program(
+            """
+            import os, time
+            from filch import Filch
+            app = Filch()
+            @app.task
+            def bad(go):
+                while not os.path.exists(go): time.sleep(0.01)
+                return 1 / 0
+            asked, told = bad.delay(os.path.abspath("go")), bad.delay(os.path.abspath("go"))
+            print(asked.ready(), asked.status in ("PENDING", "STARTED"), repr(asked.logs()), bool(repr(asked)))
+            open("go", "w").close()
+            while not asked.ready() or not told.failed(): time.sleep(0.01)
+            """
+        )
+        self.assertEqual(done.stdout, "False True '' True\n", done.stderr)
+        self.assertIn("filch: bad() has failed, and nobody has looked", done.stderr)
+
     def test_modules_of_spawned_processes_go_when_they_are_old(self):
         self.check(
             """

@@ -492,7 +492,6 @@ class AsyncResult(Generic[R]):
         if call is None:
             assert self._found
             return self._found
-        call.unread = None
         if not call.wait_sent():
             call = call.reason or call
             if not call.job and call.future.cancelled():
@@ -535,6 +534,7 @@ class AsyncResult(Generic[R]):
     def _id(self, lasts: bool) -> str:
         if self._place and self._call and not self._found:
             if lasts:
+                self._call.unread = None  # Who gets the id may look at the result.
                 _copies.wait_for_one(self._origin[1], self._call)
                 _copies.keep_result(self._origin[1], self._call)
             self._origin[1].share(self._call)
@@ -545,12 +545,12 @@ class AsyncResult(Generic[R]):
         """`PENDING`, `STARTED`, `SUCCESS`, `FAILURE` or `REVOKED`."""
         call = self._call
         if call is not None and not call.lost:
-            call.unread = None
             _session.let_results_come(call.future)
             if call.job and not call.future.done() and (self._cancelled or self._state() in _OVER):
                 _arrives(call.future)
             if not call.future.done():
                 return "STARTED" if self._begun else "PENDING"
+            call.unread = None
             if call.future.cancelled() or _lacks_argument(call.future):
                 return "REVOKED"
             return "SUCCESS" if call.future.exception() is None else "FAILURE"
@@ -607,7 +607,6 @@ class AsyncResult(Generic[R]):
                 return True
             session.follow(*self._place)  # Those who ask again and again, such as web pages, get the answer here and not from the node.
             return False
-        call.unread = None
         _session.let_results_come(call.future)
         return call.future.done() or _heard.get(self._found) in _OVER or self._cancelled and _arrives(call.future)
 

@@ -983,7 +983,7 @@ def tell_unread(remark: str = "and nobody has looked at the result") -> None:
             errors[pending.unread, text, pending.lost] += 1
             pending.unread = None
     for (name, text, lost), count in errors.most_common(5):
-        what = f"{count} calls of {name}() have failed" if count > 1 else f"{name}() has failed"
+        what = f"{'at least ' * (len(_unread) == _unread.maxlen)}{count} calls of {name}() have failed" if count > 1 else f"{name}() has failed"
         if lost:
             what = f"the end of {name}() was not heard{f' in {count} calls' * (count > 1)}; it may be well, as `filch ls` shows"
         print(f"filch: {what}, {remark}:\n{text}", file=sys.stderr)
