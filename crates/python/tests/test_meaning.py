@@ -2579,6 +2579,29 @@ class Meaning(unittest.TestCase):
         self.assertEqual((done.stdout, done.returncode), ("ZeroDivisionError\n", 0), done.stderr)
         self.assertIn("3 calls of bad() have failed", done.stderr)
 
+    def test_failures_that_are_left_out_are_counted(self):
+        done = self.run_program(
+            """
+            from filch import Filch
+            @Filch().task
+            def bad(x): raise ValueError(x)
+            calls = [bad.delay(n) for n in range(120)]
+            """
+        )
+        self.assertIn("of 95 more are left out\nfilch: only the last 100 failures", done.stderr)
+
+    def test_the_variable_is_named_that_keeps_an_argument_from_travelling(self):
+        done = self.run_program(
+            """
+            import sqlite3, filch
+            db = sqlite3.connect(":memory:")
+            class Row:
+                def save(self): db.execute("select 1")
+            filch.Executor().submit(id, Row()).result()
+            """
+        )
+        self.assertRegex(done.stderr, r"argument 1 of id.* It is in the global variable 'db'")
+
     def test_to_ask_whether_a_call_is_over_is_no_look_at_its_failure(self):
         done = self.run_program(
             """

@@ -188,7 +188,7 @@ def arguments(args: Sequence[Any], kwargs: dict[str, Any], name: str, own: bool 
         named = [(f"argument {n}" if n else "the function", value) for n, value in enumerate(args, 0 if own else 1)]
         named += [(f"argument {key!r}", value) for key, value in kwargs.items()]
         for label, value in named:
-            dumps(value, f"{label} of {name}() ({'Future' if isinstance(value, Future) else type(value).__name__})")
+            _settled(functools.partial(dumps, value, f"{label} of {name}() ({'Future' if isinstance(value, Future) else type(value).__name__})"))
         raise TypeError(f"the arguments of {name}() cannot be sent to a worker: {error}") from error
 
 

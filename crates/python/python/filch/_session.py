@@ -982,11 +982,16 @@ def tell_unread(remark: str = "and nobody has looked at the result") -> None:
             text = str(error.__cause__).strip() if error is not None and error.__cause__ else f"{type(error).__name__}: {error}"
             errors[pending.unread, text, pending.lost] += 1
             pending.unread = None
-    for (name, text, lost), count in errors.most_common(5):
-        what = f"{'at least ' * (len(_unread) == _unread.maxlen)}{count} calls of {name}() have failed" if count > 1 else f"{name}() has failed"
+    shown = errors.most_common(5)
+    for (name, text, lost), count in shown:
+        what = f"{count} calls of {name}() have failed" if count > 1 else f"{name}() has failed"
         if lost:
             what = f"the end of {name}() was not heard{f' in {count} calls' * (count > 1)}; it may be well, as `filch ls` shows"
         print(f"filch: {what}, {remark}:\n{text}", file=sys.stderr)
+    if more := errors.total() - sum(count for _, count in shown):
+        print(f"filch: the errors of {more} more are left out", file=sys.stderr)
+    if shown and len(_unread) == _unread.maxlen:
+        print(f"filch: only the last {_unread.maxlen} failures are counted; there may have been more", file=sys.stderr)
 
 
 def program() -> str:

@@ -600,6 +600,8 @@ def hinted(error: BaseException) -> BaseException:
             "workers have only those classes and functions of your program that a function names: name this one in it, too. "
             "If it has a library's decorator, such as that of cachetools, move it into a module"
         )
+    if isinstance(error, ImportError) and error.name == "__main__":
+        add_note(error, "workers do not run your script, so a module cannot import from it: move that into a module")
     if isinstance(error, NameError) and getattr(error, "name", None) == "display":
         add_note(error, "only notebooks know this name by themselves: write `from IPython.display import display`")
     if isinstance(error, (OSError, ImportError)) and "cannot open shared object" in text_of(error):
