@@ -93,6 +93,8 @@ pub struct Progress {
     /// Tasks that may have become final and must be looked at.
     fresh: RangeSet,
     working: bool,
+    /// Tasks that are being looked at.
+    in_hand: Option<Range>,
     /// True if something was delivered of which no note says anything yet.
     unnoted: bool,
     /// True while a note is on its way to the disk.
@@ -126,12 +128,13 @@ impl Progress {
     /// Returns the next tasks to look at. The work ends with `None`.
     pub fn next(&mut self, max: u32) -> Option<Range> {
         let next = self.fresh.take_front(max);
-        self.working = next.is_some();
+        (self.working, self.in_hand) = (next.is_some(), next);
         next
     }
-    /// Returns the tasks that wait to be looked at.
+    /// Returns the tasks that wait to be looked at, or whose files are being written.
     pub fn open(&self) -> impl Iterator<Item = Range> + '_ {
-        self.fresh.iter()
+        let unwritten = self.in_hand.into_iter().flat_map(|r| self.delivered.gaps(r));
+        unwritten.flat_map(|r| self.fresh.gaps(r)).chain(self.fresh.iter())
     }
     /// Returns true if nothing waits and nothing is being written.
     pub fn idle(&self) -> bool {
@@ -233,7 +236,7 @@ mod tests {
         p.look_at(Range::new(0, 1));
         assert!(p.start() && !p.idle());
         assert_eq!(p.next(9), Some(Range::new(0, 1)));
-        assert!(!p.idle(), "being written");
+        assert!(!p.idle() && p.open().eq([Range::new(0, 1)]), "being written");
         assert_eq!(p.next(9), None);
         assert!(p.idle());
         p.look_at(Range::new(0, 1));
