@@ -1110,3 +1110,22 @@ fn files_that_are_there_need_no_room_in_a_full_working_directory() {
     done.tells(&["`d/4`", "1 file could not be written"]);
     c.down();
 }
+
+#[test]
+fn others_take_the_tasks_of_a_node_whose_disk_blocks_writes() {
+    let config = "[timing]\nsubmit = \"2s\"\n".to_owned();
+    let stuck = NodeOptions { slots: Some(1), config, ..NodeOptions::default() };
+    let mut c = Cluster::of(&[NodeOptions { slots: Some(0), ..NodeOptions::default() }, stuck]);
+    // Who opens a named pipe to write waits for a reader.
+    let probe = c.nodes[1].data().join("probe");
+    Cmd::new("mkfifo").arg(&probe).run().ok();
+    let line = r#"filch map 'test $FILCH_NODE != n1 || sleep 600; echo {} $FILCH_NODE' ::: a"#;
+    let command = c.nodes[0].shell(line).start();
+    until("it is missed", LONG, || c.nodes[0].sees().and_then(|seen| check(seen.is_empty(), seen)));
+    c.add(NodeOptions::default()).start();
+    assert_eq!(command.wait().ok().text(), "a n2\n");
+    std::fs::read(&probe).unwrap();
+    c.meshed();
+    c.nodes[0].shell("filch run --on n1 true").run().ok();
+    c.down();
+}

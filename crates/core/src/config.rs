@@ -89,7 +89,7 @@ pub struct Timing {
     pub batch: Span,
     /// An owner that cannot reach r replicas for so long pins with the copies there are.
     pub lonely_pin: Span,
-    /// A submit whose copies have made no progress for so long is refused.
+    /// A submit whose copies have made no progress for so long is refused, and a node whose disk takes no write for so long falls silent.
     pub submit: Span,
     /// Tasks whose program or directory all nodes lack that are there wait so long for one that is away: a laptop sleeps for a night.
     pub absence: Span,

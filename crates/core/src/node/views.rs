@@ -493,6 +493,11 @@ impl Node {
         self.cx.slots.queued()
     }
 
+    /// Returns whether a slot has tasks.
+    pub fn has_launches(&self) -> bool {
+        self.cx.slots.launches().len() > 0
+    }
+
     /// Returns the counters since start.
     pub fn counters(&self) -> Counters {
         self.cx.counters

@@ -13,5 +13,6 @@ pub mod retention;
 pub mod rights;
 pub mod scrub;
 pub mod spare_copies;
+pub mod stall;
 pub mod successor;
 pub mod sweep;

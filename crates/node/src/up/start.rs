@@ -241,6 +241,8 @@ fn start_upkeep(config: &Config, tools: &Arc<Tools>) -> Result<(), UpError> {
         let note = tools.reader.meta(scrub::KEY)?;
         fatal::vital_task(Scrub { tools: tools.clone(), period }.run(note));
     }
+    let limit = std::time::Duration::from_micros(config.timing.submit.0);
+    fatal::vital_task(crate::store::stall::watch(tools.clone(), config.data_dir.clone(), limit));
     fatal::vital_task(sweep::watch(tools.clone()));
     fatal::vital_task(lent_inputs::watch(tools.clone()));
     Ok(())
