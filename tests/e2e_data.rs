@@ -366,3 +366,32 @@ fn a_retry_makes_no_second_version_of_the_same_number() {
     c.nodes[0].shell(line).run().tells(&["is a version of named data", "`filch data put` again"]);
     c.down();
 }
+
+#[test]
+fn stored_files_that_were_removed_while_no_node_ran_are_fetched_again() {
+    let mut c = Cluster::start(2);
+    let make = "head -c 3M /dev/urandom";
+    let line = format!(
+        "{make} > big; filch data put big; job=$(filch submit -o o '{make} > o'); filch wait $job; echo $job"
+    );
+    let job = c.nodes[0].shell(&line).run().ok().text().lines().last().unwrap().to_owned();
+    let find =
+        format!("find {} -type f -size +1M", c.nodes[1].data().join("blobs/files").display());
+    let has_both = |c: &Cluster| {
+        until("the second node has both files", LONG, || {
+            let found = c.nodes[0].shell(&find).run().text();
+            check(found.lines().count() == 2, found)
+        });
+    };
+    has_both(&c);
+    c.nodes[1].down();
+    c.nodes[0].shell(&format!("{find} -delete")).run().ok();
+    c.nodes[1].restart();
+    has_both(&c);
+    c.nodes[0].down();
+    let read = format!(
+        "filch data get big big && filch fetch {job} . && find . -type f | xargs cat | wc -c"
+    );
+    assert!(c.nodes[1].shell(&read).run().ok().text().ends_with("6291456\n"));
+    c.down();
+}

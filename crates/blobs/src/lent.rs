@@ -127,9 +127,14 @@ impl BlobStore {
         Ok(self.inner.flush_to(target)?)
     }
 
-    /// Returns true if blobs are gone since the last process that used the store, because their files were changed.
+    /// Returns true if blobs are gone since the last process that used the store, because their files were changed or removed.
     pub fn has_lost(&self) -> bool {
-        self.inner.state().lost
+        !self.inner.state().lost.is_empty()
+    }
+
+    /// Returns true if this blob is one of [those](Self::has_lost).
+    pub fn is_lost(&self, id: BlobId) -> bool {
+        self.inner.state().lost.contains(&id)
     }
 }
 
@@ -364,7 +369,7 @@ impl Inner {
                 if let Err(error) = copied {
                     let path = std::fs::read_link(&note).unwrap_or_default();
                     tracing::warn!(%error, blob = %id, path = %path.display(), "a file that a job needs was changed while no node ran");
-                    self.state().lost = true;
+                    self.state().lost.insert(id);
                 }
             }
             remove(&note)?;

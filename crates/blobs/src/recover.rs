@@ -55,6 +55,7 @@ impl Inner {
         for (id, entry) in missing {
             tracing::warn!(blob = %id, "the file of a blob is gone; it has to be fetched again");
             state.subtract(id, &entry);
+            state.lost.insert(id);
         }
         drop(state);
         let mut left = if trusted { MAX_READ } else { 0 };

@@ -169,8 +169,8 @@ pub(crate) struct State {
     pub(crate) leftovers: HashMap<BlobId, (u64, u64)>,
     /// Large blobs whose bytes were hashed lately, with the time, and that of the last change of their files.
     pub(crate) hashed: VecDeque<(Instant, BlobId, Changed)>,
-    /// Set if a blob was lent before this process, and its file was changed since.
-    pub(crate) lost: bool,
+    /// Blobs whose files were changed or removed before this process began.
+    pub(crate) lost: HashSet<BlobId>,
     /// Set after a failure that must end the process.
     pub(crate) failed: Option<String>,
 }

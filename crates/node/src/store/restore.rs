@@ -78,7 +78,7 @@ pub fn restore(
 ) -> Result<(Node, Restored), UpError> {
     let mut held = Vec::new();
     let mut deleted = HashSet::new();
-    let mut results = store.rebuilt().map(|_| Results::default());
+    let mut results = (store.rebuilt().is_some() || store.has_lost()).then(Results::default);
     let stats = ledger.replay(&mut |record| {
         match &record {
             Record::Held(job) => held.push(*job),
@@ -105,8 +105,7 @@ pub fn restore(
     Ok((node, Restored { held, jobs, notes, lost }))
 }
 
-/// Blobs of results, when the index of the blob store was rebuilt: no job holds them any more, and
-/// some may be missing.
+/// Blobs of results, when some may be missing. If the index of the blob store was rebuilt, no job holds them any more.
 #[derive(Default)]
 struct Results {
     lost: BTreeMap<JobId, Lost>,
@@ -115,9 +114,13 @@ struct Results {
 impl Results {
     fn keep(&mut self, store: &BlobStore, job: JobId, id: FactId, signed: &SignedFact) {
         let Ok(fact) = signed.decode() else { return };
-        let ids: Vec<BlobId> = fact.closure().map(|b| b.id).collect();
-        warn(store.retain(job, &ids), "the blobs of results cannot be held");
-        if let Some(lost) = damage::lost_of(id, signed, |b| !store.has(*b)) {
+        let rebuilt = store.rebuilt().is_some();
+        if rebuilt {
+            let ids: Vec<BlobId> = fact.closure().map(|b| b.id).collect();
+            warn(store.retain(job, &ids), "the blobs of results cannot be held");
+        }
+        let is_gone = |b: &BlobId| (rebuilt || store.is_lost(*b)) && !store.has(*b);
+        if let Some(lost) = damage::lost_of(id, signed, is_gone) {
             self.lost.entry(job).or_default().push(lost);
         }
     }

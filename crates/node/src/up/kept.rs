@@ -108,7 +108,7 @@ impl Stores {
     }
 
     /// Tells the core what may be lost: if the index of the blobs was rebuilt, no job holds its blobs any more, and
-    /// some of them may be missing. Others were in files that somebody has changed.
+    /// some of them may be missing. Others were in files that somebody has changed or removed.
     pub fn tell_losses(&mut self, inbox: &Inbox) {
         let (rebuilt, lacks) = (self.store.rebuilt().is_some(), self.store.lacks());
         if rebuilt || self.store.has_lost() {
