@@ -11,8 +11,13 @@ use filch_types::BlobId;
 pub enum PutError {
     /// The disk is full. The store can be used further and keeps a reserve for the ledger.
     #[error(
-        "the disk is full: {} has {} free, of which {} are kept back; {} more are needed",
-        path.display(), Size(*free), Size(*reserve), Size(*need)
+        "the disk is full: {} {}; {} more are needed",
+        path.display(),
+        match is_quota {
+            true => "refuses writes although it reports room, as with a quota".to_owned(),
+            false => format!("has {} free, of which {} are kept back", Size(*free), Size(*reserve)),
+        },
+        Size(*need)
     )]
     Full {
         /// Directory of the store.
@@ -23,6 +28,8 @@ pub enum PutError {
         free: u64,
         /// Number of bytes that the store leaves free.
         reserve: u64,
+        /// True if the disk reports room all the same. Then `free` is an estimate.
+        is_quota: bool,
     },
     /// Another receiver of this blob exists.
     #[error("blob {0} is being received already")]

@@ -3,6 +3,9 @@
 use std::collections::HashMap;
 use std::io;
 use std::path::Path;
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::{MutexGuard, PoisonError};
+use std::time::{Duration, Instant};
 
 use filch_disk::{Space, is_full};
 use filch_types::{BlobId, JobId};
@@ -16,6 +19,16 @@ pub type OnFull = Box<dyn Fn(u64) -> bool + Send + Sync>;
 
 /// Number of times that room is made for one write: other writes may take it first.
 const ROUNDS: usize = 8;
+/// Time for which a [`Refusal`] holds before the disk is tried again.
+const REFUSED: Duration = Duration::from_secs(10);
+
+/// A write that the disk has refused although it reported room, as it does at the quota of a user. Until it takes writes again, that is
+/// treated like a quota of the store.
+pub(crate) struct Refusal {
+    /// Estimate of the bytes that the store may have.
+    quota: u64,
+    until: Instant,
+}
 
 impl BlobStore {
     /// Sets the function to call before a write is refused because the disk is full. Only the first
@@ -50,6 +63,11 @@ impl BlobStore {
         Ok(sizes)
     }
 
+    /// Notes that the disk of the store has just refused somebody `need` bytes.
+    pub fn was_refused(&self, need: u64) {
+        self.inner.was_refused(need);
+    }
+
     /// Asks for room for so many bytes beside the reserve, and waits. Returns true if it is there now.
     pub fn ask_for_room(&self, need: u64) -> bool {
         self.inner.on_full.get().is_some_and(|make| make(need.saturating_add(self.inner.reserve)))
@@ -71,6 +89,36 @@ impl BlobStore {
 }
 
 impl Inner {
+    fn refusal(&self) -> MutexGuard<'_, Option<Refusal>> {
+        self.refusal.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn was_refused(&self, need: u64) {
+        let enough = need.saturating_add(self.reserve);
+        if filch_disk::space(&self.layout.root).is_none_or(|disk| disk.free <= enough) {
+            return;
+        }
+        // Less than `need` is free. If this is too much, the next write corrects it.
+        let quota = self.bytes.load(Relaxed).saturating_add(need / 2);
+        if self.refusal().replace(Refusal { quota, until: Instant::now() + REFUSED }).is_none() {
+            tracing::warn!(
+                "the disk refuses writes although it reports room, as with a quota; `disk` in the configuration keeps the node below one"
+            );
+        }
+    }
+
+    /// Returns the bytes that the store may have, while a [`Refusal`] holds.
+    pub(crate) fn hidden_quota(&self) -> Option<u64> {
+        let mut refusal = self.refusal();
+        if let Some(old) = refusal.take_if(|last| last.until <= Instant::now())
+            && filch_disk::refuses_room(&self.layout.temp().join("probe"))
+        {
+            let quota = old.quota.min(self.bytes.load(Relaxed));
+            *refusal = Some(Refusal { quota, until: Instant::now() + REFUSED });
+        }
+        refusal.as_ref().map(|last| last.quota)
+    }
+
     /// Refuses `need` more bytes if these would use up the reserve.
     pub(crate) fn check_room(&self, need: u64) -> Result<(), PutError> {
         self.check(need, self.space())
@@ -97,7 +145,8 @@ impl Inner {
     }
 
     fn full(&self, need: u64, free: u64) -> PutError {
-        PutError::Full { path: self.layout.root.clone(), need, free, reserve: self.reserve }
+        let (path, is_quota) = (self.layout.root.clone(), self.refusal().is_some());
+        PutError::Full { path, need, free, reserve: self.reserve, is_quota }
     }
 
     /// Converts an error that occurred while `need` bytes were written.
@@ -106,8 +155,28 @@ impl Inner {
             return PutError::TooLong { len: need };
         }
         if is_full(&e) {
+            self.was_refused(need);
             return self.full(need, self.space().map_or(0, |space| space.free));
         }
         PutError::io(path, e)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::Options;
+
+    #[test]
+    fn a_quota_of_the_system_is_a_full_disk_until_writes_succeed_again() {
+        let dir = tempfile::tempdir().unwrap();
+        let options = Options { reserve: Some(1000), ..Options::default() };
+        let store = BlobStore::open(dir.path(), options).unwrap();
+        store.put_bytes(&[1; 5000]).unwrap();
+        let refused = store.inner.put_error(dir.path(), 800, io::ErrorKind::QuotaExceeded.into());
+        assert!(refused.is_full() && refused.to_string().contains("quota"), "{refused}");
+        assert_eq!(store.usage().free, 400, "so that finished jobs make room");
+        store.inner.refusal().as_mut().unwrap().until = Instant::now();
+        store.put_bytes(&[2; 5000]).unwrap();
     }
 }

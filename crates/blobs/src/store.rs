@@ -17,7 +17,7 @@ use crate::index::Index;
 use crate::layout::Layout;
 use crate::rebuild::{self, Rebuilt};
 use crate::recover::MAX_READ;
-use crate::room::OnFull;
+use crate::room::{OnFull, Refusal};
 use crate::state::{Change, Entry, Place, State};
 
 /// An interface to fsync, so that tests can observe it and make it fail.
@@ -110,8 +110,9 @@ impl std::fmt::Debug for BlobStore {
 pub(crate) struct Inner {
     pub(crate) layout: Layout,
     pub(crate) index: Index,
-    bytes: Arc<AtomicU64>,
+    pub(crate) bytes: Arc<AtomicU64>,
     quota: u64,
+    pub(crate) refusal: Mutex<Option<Refusal>>,
     pub(crate) reserve: u64,
     pub(crate) later: Duration,
     pub(crate) fsync: Arc<dyn Fsync>,
@@ -170,6 +171,7 @@ impl BlobStore {
             index,
             bytes,
             quota,
+            refusal: Mutex::default(),
             reserve,
             later: options.later,
             fsync: options.fsync,
@@ -244,10 +246,11 @@ impl Inner {
 
     pub(crate) fn space(&self) -> Option<Space> {
         let disk = space(&self.layout.root)?;
-        let left = self.quota_left();
+        let total = self.hidden_quota().map_or(self.quota, |hidden| hidden.min(self.quota));
+        let left = total.saturating_sub(self.bytes.load(Relaxed));
         Some(match disk.free <= left {
             true => disk,
-            false => Space { free: left, total: self.quota },
+            false => Space { free: left, total },
         })
     }
 

@@ -73,6 +73,16 @@ pub fn space(path: &Path) -> Option<Space> {
     })
 }
 
+/// Returns true if the file system refuses a megabyte in a new file of this name, whatever [`space`] says: root gets more, and a
+/// user with a quota less.
+pub fn refuses_room(probe: &Path) -> bool {
+    let flags = rustix::fs::FallocateFlags::empty();
+    let room =
+        File::create_new(probe).and_then(|f| Ok(rustix::fs::fallocate(f, flags, 0, 1 << 20)?));
+    let _ = std::fs::remove_file(probe);
+    room.is_err_and(|e| lacks_room(&e))
+}
+
 /// Number of bytes that is displayed as `512 bytes` or `10.7 MiB`.
 #[derive(Clone, Copy, Debug)]
 pub struct Size(pub u64);

@@ -17,7 +17,6 @@ use filch_types::{JobId, Unclaimed};
 use fresh::Fresh;
 pub(crate) use fresh::{FileId, changes_show};
 pub(crate) use large_inputs::LargeInputs;
-use rustix::fs::FallocateFlags;
 use rustix::fs::{Mode, OFlags};
 use trash::remove;
 pub use trash::remove_tree;
@@ -134,17 +133,15 @@ impl Workspace {
         Ok(new)
     }
 
-    /// Returns whether the disk has no room for another small file.
-    pub(crate) fn is_full(&self) -> bool {
-        if filch_disk::space(&self.root).is_some_and(|space| space.free >= NEARLY_FULL) {
-            return false;
-        }
-        // What a file system reports as free is not what it gives: to root more, to others less.
-        let probe = self.root.join("probe");
-        let room = new_file(&probe)
-            .and_then(|f| Ok(rustix::fs::fallocate(f, FallocateFlags::empty(), 0, PROBE)?));
-        let _ = fs::remove_file(&probe);
-        room.is_err_and(|e| filch_disk::is_full(&e))
+    /// Returns whether the disk has no room for another small file. One that reports much room is only tried for a task that `has_failed`:
+    /// it may have a quota.
+    pub(crate) fn is_full(&self, has_failed: bool) -> bool {
+        (has_failed || !self.reports_room()) && filch_disk::refuses_room(&self.root.join("probe"))
+    }
+
+    /// Returns whether the file system says that it is far from full.
+    pub(crate) fn reports_room(&self) -> bool {
+        filch_disk::space(&self.root).is_some_and(|space| space.free >= NEARLY_FULL)
     }
 
     fn make(&mut self, kind: char) -> io::Result<Fresh> {
@@ -289,8 +286,6 @@ fn is_of_slot(name: &str) -> bool {
 
 /// Free bytes of a disk from which on it is not full, whatever is kept back for root.
 const NEARLY_FULL: u64 = 64 << 20;
-/// Bytes for which a disk that is not full has room.
-const PROBE: u64 = 1 << 20;
 
 /// First character in the name of the directory of a slot; its number follows. It is no letter, for scripts write to places like `../../s3`.
 pub(crate) const SLOT_PREFIX: char = '_';

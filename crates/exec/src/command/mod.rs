@@ -74,9 +74,10 @@ impl Runner for CommandRunner {
         let verdict = self.attempt(attempt);
         let is_fault = matches!(verdict, Err(_) | Ok(Outcome::Failed(Cause::Fault(_), _)));
         if is_fault && self.shortages != filch_disk::shortages() {
+            let is_quota = attempt.workspace.reports_room() && attempt.workspace.is_full(true);
             // The node has to see the room that the attempt had.
             attempt.workspace.remove();
-            self.info.host.lacked_room();
+            self.info.host.lacked_room(is_quota);
         }
         attempt.workspace.clean();
         if attempt.task.stdin().is_some() {
@@ -299,7 +300,7 @@ impl CommandRunner {
         };
         let said = self.lacked_room(done);
         let matters = cause.is_some() || said.is_some() || !attempt.task.step.outputs.is_empty();
-        let full = attempt.workspace.is_full();
+        let full = attempt.workspace.is_full(cause.is_some() || said.is_some());
         if full {
             // Others learn of it, because this task's directory is removed now and leaves room.
             filch_disk::note_shortage();

@@ -37,6 +37,14 @@ impl StoreHost {
         HostError::Io(why)
     }
 
+    /// Makes room if a write of `len` bytes has failed for want of it. Returns true if it is there now.
+    fn made_room(&self, e: &std::io::Error, len: u64) -> bool {
+        if filch_disk::lacks_room(e) {
+            self.store.was_refused(len);
+        }
+        filch_disk::is_full(e) && self.store.ask_for_room(len)
+    }
+
     fn kept(&self, put: Result<BlobRef, PutError>) -> Result<Content, HostError> {
         put.map(Content::from).map_err(|e| {
             let why = e.to_string();
@@ -79,11 +87,7 @@ impl Host for StoreHost {
     fn place(&self, file: &InFile, dest: &Path) -> Result<(), HostError> {
         let place = || self.store.place(file.blob, dest, 0o600);
         let placed = match place() {
-            Err(ReadError::Io { source, .. })
-                if filch_disk::is_full(&source) && self.store.ask_for_room(file.len) =>
-            {
-                place()
-            }
+            Err(ReadError::Io { source, .. }) if self.made_room(&source, file.len) => place(),
             placed => placed,
         };
         let made = placed.map_err(|e| self.unread(file.blob, &e, format!("{}: {e}", file.path)))?;
@@ -92,7 +96,10 @@ impl Host for StoreHost {
             .map_err(|e| HostError::Io(format!("{}: {e}", file.path)))
     }
 
-    fn lacked_room(&self) {
+    fn lacked_room(&self, is_quota: bool) {
+        if is_quota {
+            self.store.was_refused(0);
+        }
         // Nobody knows what the task needs. The next attempt finds twice as much, or what finished jobs can give.
         let free = self.store.usage().free;
         let _ = [1, 2, 4, 8]
