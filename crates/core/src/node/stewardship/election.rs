@@ -344,14 +344,7 @@ impl Job {
         tell.sort_by_key(|(tasks, _)| std::cmp::Reverse(*tasks));
         tell.into_iter().for_each(|(_, w)| self.charge_unfinished(w, cx));
         self.suspect_last_steward(cx);
-        let (nodes, now) = (cx.peers.len(), cx.now);
-        self.with_steward(
-            |s| {
-                s.grace_over = true;
-                s.suspects.were_not_due(nodes, now);
-            },
-            cx,
-        );
+        self.with_steward(|s| s.grace_over = true, cx);
         cx.beat_soon(cx.me);
     }
 

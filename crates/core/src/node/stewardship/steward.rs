@@ -234,6 +234,7 @@ impl Job {
     /// with come last, one by one.
     pub fn grant(&mut self, to: NodeId, want: u32, idle: u16, cx: &mut Cx) -> Option<Granted> {
         self.look_at_limits(cx);
+        self.look_at_suspects(cx);
         let id = self.id;
         let (now, until) = (cx.now, cx.now + cx.cfg.timing.lease);
         let (mut kept, on_trial) = self.kept_from(to, cx);
@@ -278,9 +279,6 @@ impl Job {
         }
         if runs.is_empty() {
             return None;
-        }
-        if runs.iter().any(|r| Tag::of(r).kind == LeaseKind::Normal) {
-            s.suspects.were_not_due(cx.peers.len(), now);
         }
         if on_trial {
             s.exclusions.tries(to, now);

@@ -34,11 +34,13 @@ struct Suspect {
     second: Option<NodeId>,
     /// Whether the process of a node has ended while it ran as a suspect.
     is_repeat: bool,
+    /// Whether a node has asked for tasks when only suspects were left. Then `since` is that time.
+    is_due: bool,
 }
 
 impl Suspect {
     fn new(since: Timestamp, first: Option<NodeId>) -> Self {
-        Self { since, first, second: None, is_repeat: false }
+        Self { since, first, second: None, is_repeat: false, is_due: false }
     }
     fn is_of(&self, n: &NodeId) -> bool {
         [self.first, self.second].contains(&Some(*n))
@@ -137,13 +139,11 @@ impl Suspects {
     pub fn ended(&mut self, r: Range) {
         self.0.remove(r);
     }
-    /// Notes that suspects could not have been granted before now. If there are enough `nodes` for one each, their wait for an idle one begins anew.
-    pub fn were_not_due(&mut self, nodes: usize, now: Timestamp) {
-        if self.0.len() <= nodes as u64 {
-            let waiting = self.0.iter().filter(|(_, s)| !s.is_repeat && s.second.is_none());
-            for (r, s) in waiting.map(|(r, s)| (r, *s)).collect::<Vec<_>>() {
-                self.0.insert(r, Suspect { since: now, ..s });
-            }
+    /// Lets the wait for an idle node begin now, for the suspects that had to wait for other tasks so far.
+    fn are_due(&mut self, now: Timestamp) {
+        let new = self.0.iter().filter(|(_, s)| !s.is_due && !s.is_repeat && s.second.is_none());
+        for (r, s) in new.map(|(r, s)| (r, *s)).collect::<Vec<_>>() {
+            self.0.insert(r, Suspect { since: now, is_due: true, ..s });
         }
     }
     /// Returns the suspects that `to` must not get now.
@@ -182,6 +182,19 @@ impl Suspects {
 }
 
 impl Job {
+    /// Notes that a node asks for tasks. If only suspects are left, and there is a node for each, their wait for an idle one begins.
+    pub(super) fn look_at_suspects(&mut self, cx: &Cx) {
+        let Some(s) = self.stewardship.steward.as_mut().filter(|s| s.granting()) else { return };
+        let count = s.suspects.0.len() as usize;
+        let nodes = || cx.peers.iter().filter(|(_, p)| p.is_usable()).take(count).count();
+        if (1..=cx.peers.len()).contains(&count)
+            && nodes() == count
+            && s.first_open(&s.suspects.iter().collect()).is_none()
+        {
+            s.suspects.are_due(cx.now);
+        }
+    }
+
     /// Returns the suspects that `to` must not get now, which has so many idle slots.
     pub(super) fn suspects_kept_from(&self, to: NodeId, idle: u16, cx: &Cx) -> Vec<Range> {
         let suspects = self.stewardship.steward().map(|s| &s.suspects).filter(|s| !s.is_empty());
@@ -242,7 +255,9 @@ impl Job {
         while let Some(r) = pool.take_front(left) {
             left -= r.len();
             if !self.facts.fold().tree().divisible(r.lo) {
-                (r.lo..r.hi).for_each(|task| s.suspects.ended_with(last, task, false, cx.now));
+                for new in s.suspects.0.gaps(r) {
+                    s.suspects.0.insert(new, Suspect::new(cx.now, Some(last)));
+                }
             }
         }
         let named = self.stewardship.handed.take().filter(|h| h.epoch == s.after);
