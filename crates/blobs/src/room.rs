@@ -63,9 +63,9 @@ impl BlobStore {
         Ok(sizes)
     }
 
-    /// Notes that the disk of the store has just refused somebody `need` bytes.
-    pub fn was_refused(&self, need: u64) {
-        self.inner.was_refused(need);
+    /// Notes that the disk of the store has refused a write, and that about so many bytes are free.
+    pub fn has_only(&self, free: u64) {
+        self.inner.has_only(free);
     }
 
     /// Asks for room for so many bytes beside the reserve, and waits. Returns true if it is there now.
@@ -93,13 +93,12 @@ impl Inner {
         self.refusal.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn was_refused(&self, need: u64) {
-        let enough = need.saturating_add(self.reserve);
+    fn has_only(&self, free: u64) {
+        let enough = free.saturating_mul(2).saturating_add(self.reserve);
         if filch_disk::space(&self.layout.root).is_none_or(|disk| disk.free <= enough) {
             return;
         }
-        // Less than `need` is free. If this is too much, the next write corrects it.
-        let quota = self.bytes.load(Relaxed).saturating_add(need / 2);
+        let quota = self.bytes.load(Relaxed).saturating_add(free);
         if self.refusal().replace(Refusal { quota, until: Instant::now() + REFUSED }).is_none() {
             tracing::warn!(
                 "the disk refuses writes although it reports room, as with a quota; `disk` in the configuration keeps the node below one"
@@ -111,7 +110,7 @@ impl Inner {
     pub(crate) fn hidden_quota(&self) -> Option<u64> {
         let mut refusal = self.refusal();
         if let Some(old) = refusal.take_if(|last| last.until <= Instant::now())
-            && filch_disk::refuses_room(&self.layout.temp().join("probe"))
+            && filch_disk::refuses_room(&self.layout.temp())
         {
             let quota = old.quota.min(self.bytes.load(Relaxed));
             *refusal = Some(Refusal { quota, until: Instant::now() + REFUSED });
@@ -155,7 +154,8 @@ impl Inner {
             return PutError::TooLong { len: need };
         }
         if is_full(&e) {
-            self.was_refused(need);
+            // Less than `need` is free. If half is too much, the next write corrects that.
+            self.has_only(need / 2);
             return self.full(need, self.space().map_or(0, |space| space.free));
         }
         PutError::io(path, e)

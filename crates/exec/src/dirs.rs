@@ -139,8 +139,26 @@ impl Workspace {
         (has_failed || !self.reports_room()) && filch_disk::refuses_room(&self.root.join("probe"))
     }
 
+    /// Returns the bytes in the directories of the slot, if the disk is full although it reports room: a quota has left so many.
+    pub(crate) fn left_by_quota(&self) -> Option<u64> {
+        if !(self.reports_room() && self.is_full(true)) {
+            return None;
+        }
+        let (mut dirs, mut bytes, mut left) = (vec![self.root.clone()], 0, MAX_MEASURED);
+        while let Some(dir) = dirs.pop() {
+            for entry in fs::read_dir(dir).into_iter().flatten().flatten().take(left) {
+                left -= 1;
+                match entry.metadata() {
+                    Ok(meta) if meta.is_dir() => dirs.push(entry.path()),
+                    meta => bytes += meta.map_or(0, |meta| meta.blocks() * 512),
+                }
+            }
+        }
+        Some(bytes)
+    }
+
     /// Returns whether the file system says that it is far from full.
-    pub(crate) fn reports_room(&self) -> bool {
+    fn reports_room(&self) -> bool {
         filch_disk::space(&self.root).is_some_and(|space| space.free >= NEARLY_FULL)
     }
 
@@ -286,6 +304,8 @@ fn is_of_slot(name: &str) -> bool {
 
 /// Free bytes of a disk from which on it is not full, whatever is kept back for root.
 const NEARLY_FULL: u64 = 64 << 20;
+/// Number of files whose sizes are added up at most.
+const MAX_MEASURED: usize = 100_000;
 
 /// First character in the name of the directory of a slot; its number follows. It is no letter, for scripts write to places like `../../s3`.
 pub(crate) const SLOT_PREFIX: char = '_';

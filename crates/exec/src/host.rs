@@ -42,8 +42,8 @@ pub trait Host: Send + Sync {
     /// not.
     fn place(&self, file: &InFile, dest: &Path) -> Result<(), HostError>;
     /// Tells the node that an attempt has found the disk full. It may make room for the next one.
-    /// `is_quota` says that the disk has reported room all the same.
-    fn lacked_room(&self, _is_quota: bool) {}
+    /// If the disk has reported room all the same, `left_by_quota` are the bytes that the attempt could write. They are free again.
+    fn lacked_room(&self, _left_by_quota: Option<u64>) {}
     /// Returns the path of the file in which the node keeps an input, for reading only. `None` if the
     /// input has no file of its own; then it can be placed.
     fn path(&self, _blob: BlobId) -> Result<Option<PathBuf>, HostError> {

@@ -2612,9 +2612,10 @@ class Meaning(unittest.TestCase):
             def bad(go):
                 while not os.path.exists(go): time.sleep(0.01)
                 return 1 / 0
-            asked, told = bad.delay(os.path.abspath("go")), bad.delay(os.path.abspath("go"))
+            go = os.path.abspath(__file__ + ".go")
+            asked, told = bad.delay(go), bad.delay(go)
             print(asked.ready(), asked.status in ("PENDING", "STARTED"), repr(asked.logs()), bool(repr(asked)))
-            open("go", "w").close()
+            open(go, "w").close()
             while not asked.ready() or not told.failed(): time.sleep(0.01)
             """
         )

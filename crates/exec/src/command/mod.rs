@@ -74,10 +74,10 @@ impl Runner for CommandRunner {
         let verdict = self.attempt(attempt);
         let is_fault = matches!(verdict, Err(_) | Ok(Outcome::Failed(Cause::Fault(_), _)));
         if is_fault && self.shortages != filch_disk::shortages() {
-            let is_quota = attempt.workspace.reports_room() && attempt.workspace.is_full(true);
+            let left_by_quota = attempt.workspace.left_by_quota();
             // The node has to see the room that the attempt had.
             attempt.workspace.remove();
-            self.info.host.lacked_room(is_quota);
+            self.info.host.lacked_room(left_by_quota);
         }
         attempt.workspace.clean();
         if attempt.task.stdin().is_some() {

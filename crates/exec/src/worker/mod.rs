@@ -120,6 +120,7 @@ impl Runner for WorkerRunner {
         let is_stopped = attempt.control.slot.is_stopped();
         let fills_disk =
             !matches!(verdict, Ok(Outcome::Success(_))) && attempt.workspace.is_full(true);
+        let left_by_quota = fills_disk.then(|| attempt.workspace.left_by_quota()).flatten();
         // A task that was stopped just after its end may have taken the worker with it.
         if !well || is_stopped || fills_disk {
             if self.recall() {
@@ -130,6 +131,10 @@ impl Runner for WorkerRunner {
         // What the worker has printed or left would stay until the next one starts, and none does on a full disk.
         if fills_disk || !is_stopped && matches!(&verdict, Err(Stop::Fault(_))) {
             let _ = crate::dirs::remove_tree(&self.info.dir.join(HOME));
+        }
+        if left_by_quota.is_some() {
+            attempt.workspace.remove();
+            self.info.host.lacked_room(left_by_quota);
         }
         attempt.workspace.clean();
         let program = &attempt.task.step.program;

@@ -41,10 +41,10 @@ pub async fn watch(tools: Arc<Tools>, dir: PathBuf, limit: Duration) {
     }
 }
 
-/// Writes a file and removes it. An error is an answer, too.
+/// Writes a file to the disk and removes it. An error is an answer, too.
 fn write(path: &Path) {
     if let Ok(file) = std::fs::File::create(path) {
-        let _ = file.write_at(b"\n", 0);
+        let _ = file.write_at(b"\n", 0).and_then(|_| filch_disk::sync(&file));
     }
     let _ = std::fs::remove_file(path);
 }
