@@ -150,6 +150,10 @@ pub async fn remove(State(app): State<SharedApp>, body: Body) -> Result<Json<Exp
         let name = names.get(&c.node).unwrap_or(&c.name).clone();
         NodeRef { id: c.node, name }
     };
+    // A member may call itself by the id of another one.
+    if let Some(at) = meant.iter().position(|c| c.node.to_string() == request.node) {
+        meant = vec![meant.swap_remove(at)];
+    }
     // Who has stolen a machine can give it another name, and its old one to another machine.
     let was_called = |c: &&Standing| c.name == request.node && is_member(&app, c.node);
     let let_in: Vec<NodeRef> = meant.iter().filter(was_called).map(called).collect();
@@ -168,7 +172,7 @@ pub async fn remove(State(app): State<SharedApp>, body: Body) -> Result<Json<Exp
         called(c).name == request.node || by_id && c.node.to_string().starts_with(&request.node)
     });
     let inside: Vec<String> =
-        meant.iter().filter(|c| is_member(&app, c.node)).map(|c| c.node.short()).collect();
+        meant.iter().filter(|c| is_member(&app, c.node)).map(|c| c.node.to_string()).collect();
     if inside.len() > 1 {
         let why = format_args!("`{}` are {} members", request.node, inside.len());
         return Err(fail(Code::Refused, why).hint(format!("say which: {}", inside.join(" or "))));

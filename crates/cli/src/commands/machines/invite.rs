@@ -287,7 +287,7 @@ fn serve(
                         row.arch,
                         words::count(row.slots.into(), "slot")
                     )),
-                    Err(e) => say(format_args!("{} has not joined: {e}", from.ip().to_canonical())),
+                    Err(why) => say(format_args!("{} {why}", from.ip().to_canonical())),
                 }
             };
             if std::thread::Builder::new().spawn_scoped(scope, answer).is_err() {
@@ -372,20 +372,23 @@ impl Guests {
     }
 }
 
-/// Lets a machine in that has proved the secret. One whose node does not start may come again.
+/// Lets a machine in that has proved the secret. One whose node does not start may come again. The error says how far it has come.
 fn receive_guest(
     mut channel: Channel,
     guest: &Guest,
     welcome: &Host<'_>,
     guests: &Guests,
-) -> Result<Row, Error> {
-    let answer = guests.take(guest, welcome);
-    if let Err(e) = &answer {
-        channel.say(&Welcome { refused: Some(e.to_string()), ..Welcome::default() })?;
-    }
-    let (id, welcome) = answer?;
-    channel.say(&welcome)?;
-    let row = channel.hear(START)?;
+) -> Result<Row, String> {
+    let (id, welcome) = guests.take(guest, welcome).map_err(|e| {
+        let _ = channel.say(&Welcome { refused: Some(e.to_string()), ..Welcome::default() });
+        format!("has not joined: {e}")
+    })?;
+    let row = channel.say(&welcome).and_then(|()| channel.hear(START)).map_err(|e| {
+        let id = id.short();
+        format!(
+            "is a member now, but has not said that its node runs: {e}. `filch remove {id}` ends that"
+        )
+    })?;
     guests.is_in(id);
     Ok(row)
 }
