@@ -13,7 +13,7 @@ use filch_types::{
 
 use crate::common::alone::{Alone, fetch, records};
 use crate::common::{
-    divisible, failed, id, job_beat, kept_by, ok, printed, result, sign, spec, summary,
+    World, divisible, failed, id, job_beat, kept_by, ok, printed, result, sign, spec, summary,
 };
 
 /// A job of node 1 that a helper hears of, kept by `r`; what it does then.
@@ -541,4 +541,17 @@ fn l5_a_reader_of_results_that_were_lost_hears_of_the_next_steward_in_a_heartbea
         Response::Beat { jobs: vec![later], digests: vec![] },
     );
     assert_eq!(a.node.standing(job).map(|s| s.1), Some(JobState::Active), "there is work again");
+}
+
+#[test]
+fn a_replica_that_a_result_has_not_reached_asks_for_it_when_a_client_does() {
+    let mut w = World::with_slots(&[0, 1, 0]);
+    let job = w.submit(1, spec(1));
+    w.pass_ms(2_100);
+    w.finish_one(2_000_000, ok());
+    w.pass_ms(100);
+    let has = |w: &World| w.node(3).job(job).unwrap().counts.succeeded;
+    assert_eq!(has(&w), 0, "two copies are enough");
+    w.input(id(3), Input::Watch(job));
+    assert_eq!(has(&w), 1);
 }

@@ -120,6 +120,14 @@ impl Job {
             cx.timers.sooner(Timer::AntiEntropy(self.id), cx.now);
         }
         self.compare_with_those_ahead(cx);
+        // A result goes at once only to as many replicas as it needs copies. The steward is one of them.
+        let steward = self.stewardship.steward_id();
+        let lags = self.replication.role() == Role::Replica
+            && self.replication.held()
+            && self.state == JobState::Active;
+        if lags && steward != cx.me && cx.alive(steward) && !cx.compares_with(steward, self.id) {
+            self.compare_with(steward, cx);
+        }
         self.refresh_state(false, cx);
     }
 

@@ -83,6 +83,14 @@ pub async fn results(
         None if follow => input::watched_job(&app, &id).await?,
         None => input::current_job(&app, &id).await?.0,
     };
+    if follow && view.role == Role::Replica && !view.state.is_over() {
+        // A call may need these results as its arguments, and the next regular comparison is seconds away.
+        let (job, one) = (view.job, options.task.map(|task| Range::new(task, task + 1)));
+        if app.driver.read(move |n| one.is_none_or(|one| n.winners(job, one, 1).is_empty())).await?
+        {
+            app.inbox.push(Input::Watch(job));
+        }
+    }
     // Before the answer begins: with that, a client tells its user that the wait is over.
     check_keepers(&app, &view).await?;
     let watched = app.clone();
