@@ -5,7 +5,7 @@ use filch_types::result::{OutFile, Outcome};
 use filch_types::sign::{Keyring, Simulated};
 use filch_types::time::Span;
 use filch_types::wire::{
-    Beat, JobBeatAck, JobState, LeaseKind, LeaseRun, Message, Request, Response,
+    Beat, Given, JobBeat, JobBeatAck, JobState, LeaseKind, LeaseRun, Message, Request, Response,
 };
 use filch_types::{
     BlobId, Cause, Epoch, Fact, FactBody, JobId, ResultRun, SignedFact, TaskOutput, codec, limits,
@@ -13,7 +13,8 @@ use filch_types::{
 
 use crate::common::alone::{Alone, facts, fetch};
 use crate::common::{
-    World, config, id, kept_by, left_a_file, ok, printed, result, result_batch, sign, spec, summary,
+    World, config, id, job_beat, kept_by, left_a_file, ok, printed, result, result_batch, sign,
+    spec, summary,
 };
 
 #[test]
@@ -241,4 +242,27 @@ fn a_result_that_cannot_be_sent_is_a_fault_of_the_node() {
         let view = w.node(1).job(job).unwrap();
         assert_eq!((view.state, view.counts.succeeded), (JobState::Failed, 2));
     }
+}
+
+/// It believes in its own result, so it never runs the task again, and lists the old attempt for ever.
+#[test]
+fn a_node_whose_result_was_refused_does_not_keep_the_next_attempt_that_it_steals() {
+    let mut a = Alone::with(1, config(1, 0));
+    [2, 3].into_iter().for_each(|n| a.peer(n));
+    let (job, _) = a.submit(1, 1);
+    let claim = Request::Claim { job, want: 1, idle: 1 };
+    let (Response::Grant { runs: old, epoch, .. }, _) = a.ask(2, claim.clone()) else { panic!() };
+    let result = ResultRun::one(0, old[0].attempt, 5, printed(BlobId([5; 32]), 9000));
+    let out = a.tell(2, vec![result_batch(job, id(2), vec![result])]);
+    let out = a.give(Input::Absent(fetch(&out).expect("bytes first")));
+    a.commit_all(&out);
+    let (Response::Grant { runs: new, .. }, _) = a.ask(3, claim.clone()) else { panic!() };
+    let given = vec![Given { seq: 1, to: id(2), run: LeaseRun { hops: 1, ..new[0] } }];
+    let beat = |one: JobBeat| Request::Beat(Beat { jobs: vec![one], ..Beat::default() });
+    for _ in 0..8 {
+        a.ask(3, beat(JobBeat { given: given.clone(), ..job_beat(job, epoch, 2, vec![]) }));
+        a.ask(2, beat(job_beat(job, epoch, 1, old.clone())));
+        a.pass(1000);
+    }
+    assert!(matches!(a.ask(3, claim).0, Response::Grant { .. }));
 }

@@ -63,7 +63,7 @@ impl Steward {
 
     /// Compares a run that `w` lists with the leases, and decides who holds it.
     fn lists(&mut self, fold: &Fold, w: NodeId, run: &LeaseRun, heard: &mut Heard) {
-        heard.listed.insert(run.range());
+        let mut listed = RangeSet::from_range(run.range());
         let tag = Tag::of(run);
         for (r, holder) in self.parts_of(run.range()) {
             if self.hear_speculative(w, r, tag, holder) {
@@ -71,7 +71,12 @@ impl Steward {
             }
             match holder {
                 // Said before it gave the tasks away and got them back, or before another attempt was granted to it.
-                Some((n, old)) if n == w && (old.attempt, old.hops) > (tag.attempt, tag.hops) => {}
+                Some((n, old)) if n == w && (old.attempt, old.hops) > (tag.attempt, tag.hops) => {
+                    // A node that believes in a refused result lists that attempt for ever, and never begins a later one.
+                    if old.attempt > tag.attempt {
+                        fold.failed_at(r, tag.attempt).into_iter().for_each(|r| listed.remove(r));
+                    }
+                }
                 Some((n, old)) if n == w => {
                     if old != tag {
                         self.leased.insert(r, w, tag);
@@ -85,6 +90,7 @@ impl Steward {
                 None => self.lists_unleased(fold, w, r, tag, heard),
             }
         }
+        listed.iter().for_each(|r| heard.listed.insert(r));
     }
 
     /// Leases listed tasks to the worker that nobody has a lease of, if they are still to be done;
