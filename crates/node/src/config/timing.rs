@@ -54,7 +54,7 @@ timing!(
     lonely_pin,
     /// Tasks whose program or directory is missing on all nodes that are there wait this long for one that is away. So do failures on a node that was away and has met no other keeper since, and many in a row on one whose fellow keepers have all fallen silent.
     absence,
-    /// A submit whose copies make no progress for this time ends with an error. Its job runs all the same.
+    /// A submit whose copies make no progress for this time ends with an error. Its job runs all the same. A node whose disk takes no write for this time leaves its tasks to others.
     submit,
 );
 
