@@ -182,15 +182,10 @@ impl Suspects {
 }
 
 impl Job {
-    /// Notes that a node asks for tasks. If only suspects are left, and there is a node for each, their wait for an idle one begins.
+    /// Notes that a node asks for tasks. If only suspects are left, their wait for an idle one begins.
     pub(super) fn look_at_suspects(&mut self, cx: &Cx) {
-        let Some(s) = self.stewardship.steward.as_mut().filter(|s| s.granting()) else { return };
-        let count = s.suspects.0.len() as usize;
-        let nodes = || cx.peers.iter().filter(|(_, p)| p.is_usable()).take(count).count();
-        if (1..=cx.peers.len()).contains(&count)
-            && nodes() == count
-            && s.first_open(&s.suspects.iter().collect()).is_none()
-        {
+        let Some(s) = self.stewardship.steward.as_mut().filter(|s| s.grants_all()) else { return };
+        if !s.suspects.is_empty() && s.first_open(&s.suspects.iter().collect()).is_none() {
             s.suspects.are_due(cx.now);
         }
     }

@@ -124,9 +124,14 @@ impl Job {
         let steward = self.stewardship.steward_id();
         let lags = self.replication.role() == Role::Replica
             && self.replication.held()
-            && self.state == JobState::Active;
-        if lags && steward != cx.me && cx.alive(steward) && !cx.compares_with(steward, self.id) {
-            self.compare_with(steward, cx);
+            && self.state == JobState::Active
+            && !cx.disk_is_full();
+        if lags && steward != cx.me && cx.alive(steward) {
+            if cx.compares_with(steward, self.id) {
+                cx.timers.sooner(Timer::AntiEntropy(self.id), cx.now + cx.cfg.timing.hedge);
+            } else {
+                self.compare_with(steward, cx);
+            }
         }
         self.refresh_state(false, cx);
     }
