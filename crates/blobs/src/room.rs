@@ -63,9 +63,9 @@ impl BlobStore {
         Ok(sizes)
     }
 
-    /// Notes that the disk of the store has refused a write, and that about so many bytes are free.
-    pub fn has_only(&self, free: u64) {
-        self.inner.has_only(free);
+    /// Notes that the disk of the store has refused `need` bytes, and that about `free` are left.
+    pub fn was_refused(&self, need: u64, free: u64) {
+        self.inner.was_refused(need, free);
     }
 
     /// Asks for room for so many bytes beside the reserve, and waits. Returns true if it is there now.
@@ -93,8 +93,8 @@ impl Inner {
         self.refusal.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn has_only(&self, free: u64) {
-        let enough = free.saturating_mul(2).saturating_add(self.reserve);
+    fn was_refused(&self, need: u64, free: u64) {
+        let enough = need.saturating_add(self.reserve);
         if filch_disk::space(&self.layout.root).is_none_or(|disk| disk.free <= enough) {
             return;
         }
@@ -155,7 +155,7 @@ impl Inner {
         }
         if is_full(&e) {
             // Less than `need` is free. If half is too much, the next write corrects that.
-            self.has_only(need / 2);
+            self.was_refused(need, need / 2);
             return self.full(need, self.space().map_or(0, |space| space.free));
         }
         PutError::io(path, e)

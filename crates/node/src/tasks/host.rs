@@ -40,7 +40,7 @@ impl StoreHost {
     /// Makes room if a write of `len` bytes has failed for want of it. Returns true if it is there now.
     fn made_room(&self, e: &std::io::Error, len: u64) -> bool {
         if filch_disk::lacks_room(e) {
-            self.store.has_only(len / 2);
+            self.store.was_refused(len, len / 2);
         }
         filch_disk::is_full(e) && self.store.ask_for_room(len)
     }
@@ -98,7 +98,7 @@ impl Host for StoreHost {
 
     fn lacked_room(&self, left_by_quota: Option<u64>) {
         if let Some(free) = left_by_quota {
-            self.store.has_only(free);
+            self.store.was_refused(free, free);
         }
         // Nobody knows what the task needs. The next attempt finds twice as much, or what finished jobs can give.
         let free = self.store.usage().free;
