@@ -45,11 +45,13 @@ pub async fn find(app: &App, wanted: Wanted) -> Result<Found, Fail> {
     while app.started.elapsed() < MEETING && is_alone(app).await {
         tokio::time::sleep(LOOK).await;
     }
+    // Before the search: a member that connects just after it was not asked.
+    let missed = missed(app).await;
     let mut call = app.driver.call(move |client| Input::Find { client, wanted })?;
     match call.next().await? {
         Reply::Found(mut found) => {
-            found.away.retain(|id| !is_removed(app, *id));
-            found.away.extend(missed(app).await);
+            found.away.retain(|id| !is_removed(app, *id) && !missed.contains(id));
+            found.away.extend(missed);
             Ok(found)
         }
         Reply::Refused(e) => Err(Fail(of_client(&e))),
