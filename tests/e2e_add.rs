@@ -486,6 +486,29 @@ fn a_machine_does_not_hide_behind_another_name() {
 }
 
 #[test]
+fn a_machine_does_not_hide_behind_the_id_of_another_one() {
+    let Some(w) = World::new("a_machine_does_not_hide_behind_the_id_of_another_one") else {
+        return;
+    };
+    join(&w, 1);
+    join(&w, 2);
+    let id_of = |name: &str| {
+        until("the node is known", LONG, || {
+            let all = w.filch(&["nodes", "--json"]).text();
+            let mut nodes = all.lines().flat_map(serde_json::from_str::<filch_api::Member>);
+            nodes.find(|node| node.name == name).map(|node| node.id.to_string()).ok_or(all.clone())
+        })
+    };
+    let desktop = id_of("desktop");
+    w.at_machine(2, &["down"]).run().ok();
+    w.at_machine(2, &["up", "--detach", "--name", &desktop]).run().ok();
+    id_of(&desktop);
+    w.filch(&["remove", &desktop]).ok();
+    let members = w.filch(&["members"]).text();
+    assert!(!members.contains("desktop") && members.contains(&desktop[..8]), "{members}");
+}
+
+#[test]
 fn tasks_of_a_job_that_only_a_removed_machine_keeps_end() {
     let Some(w) = World::new("tasks_of_a_job_that_only_a_removed_machine_keeps_end") else {
         return;
