@@ -12,6 +12,7 @@ use filch_client::{Client, ClientError, JobBuilder, JobHandle, Rows, Update};
 use serde_json::json;
 use tokio::io::{AsyncBufReadExt, BufReader};
 use tokio::process::{Child, Command};
+use walkdir::{DirEntry, WalkDir};
 
 use crate::commands::keygen;
 use crate::context::Context;
@@ -163,21 +164,14 @@ async fn play(dir: &Path, cx: &Context) -> Result<u8, Error> {
 /// Copies files into `home`, because somebody may go on editing them: all that are neither hidden,
 /// in a cache nor large, or an even sample.
 fn copy_some(dir: &Path, home: &Path) -> Result<Vec<PathBuf>, Error> {
-    let (mut dirs, mut found) = (vec![dir.to_owned()], Vec::new());
-    while let Some(dir) = dirs.pop().filter(|_| found.len() < MAX_SEEN) {
+    let is_wanted = |entry: &DirEntry| {
+        let is_hidden = entry.file_name().as_encoded_bytes().starts_with(b".");
         // Build directories are marked as caches, cargo's among them.
-        if dir.join("CACHEDIR.TAG").exists() {
-            continue;
-        }
-        for entry in std::fs::read_dir(dir).into_iter().flatten().flatten() {
-            match entry.metadata() {
-                _ if entry.file_name().as_encoded_bytes().starts_with(b".") => {}
-                Ok(m) if m.is_dir() => dirs.push(entry.path()),
-                Ok(m) if m.is_file() && m.len() <= MAX_FILE => found.push(entry.path()),
-                _ => {}
-            }
-        }
-    }
+        !is_hidden && !entry.path().join("CACHEDIR.TAG").exists()
+    };
+    let all = WalkDir::new(dir).min_depth(1).into_iter().filter_entry(is_wanted).flatten();
+    let small = all.filter(|e| e.metadata().is_ok_and(|m| m.is_file() && m.len() <= MAX_FILE));
+    let mut found: Vec<PathBuf> = small.take(MAX_SEEN).map(DirEntry::into_path).collect();
     found.sort();
     let count = found.len().min(TASKS);
     let sample = (0..count).filter_map(|n| found.get(n * found.len() / count)).enumerate();

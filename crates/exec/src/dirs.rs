@@ -21,6 +21,7 @@ use rustix::fs::{Mode, OFlags};
 use trash::remove;
 pub use trash::remove_tree;
 pub(crate) use trash::{Trash, empty};
+use walkdir::WalkDir;
 
 use crate::changed::Before;
 use crate::tree::Pick;
@@ -133,32 +134,22 @@ impl Workspace {
         Ok(new)
     }
 
-    /// Returns whether the disk has no room for another small file. One that reports much room is only tried for a task that `has_failed`:
-    /// it may have a quota.
-    pub(crate) fn is_full(&self, has_failed: bool) -> bool {
-        (has_failed || !self.reports_room()) && filch_disk::refuses_room(&self.root.join("probe"))
+    /// Returns whether the disk refuses another small file.
+    pub(crate) fn is_full(&self) -> bool {
+        filch_disk::refuses_room(&self.root.join("probe"))
     }
 
     /// Returns the bytes in the directories of the slot, if the disk is full although it reports room: a quota has left so many.
     pub(crate) fn left_by_quota(&self) -> Option<u64> {
-        if !(self.reports_room() && self.is_full(true)) {
-            return None;
-        }
-        let (mut dirs, mut bytes, mut left) = (vec![self.root.clone()], 0, MAX_MEASURED);
-        while let Some(dir) = dirs.pop() {
-            for entry in fs::read_dir(dir).into_iter().flatten().flatten().take(left) {
-                left -= 1;
-                match entry.metadata() {
-                    Ok(meta) if meta.is_dir() => dirs.push(entry.path()),
-                    meta => bytes += meta.map_or(0, |meta| meta.blocks() * 512),
-                }
-            }
-        }
-        Some(bytes)
+        (self.reports_room() && self.is_full()).then(|| {
+            let all = WalkDir::new(&self.root).into_iter().flatten().take(MAX_MEASURED);
+            let files = all.filter_map(|entry| entry.metadata().ok()).filter(|m| !m.is_dir());
+            files.map(|meta| meta.blocks() * 512).sum()
+        })
     }
 
-    /// Returns whether the file system says that it is far from full.
-    fn reports_room(&self) -> bool {
+    /// Returns whether the file system says that it is far from full. With a quota it says so, too.
+    pub(crate) fn reports_room(&self) -> bool {
         filch_disk::space(&self.root).is_some_and(|space| space.free >= NEARLY_FULL)
     }
 

@@ -300,7 +300,9 @@ impl CommandRunner {
         };
         let said = self.lacked_room(done);
         let matters = cause.is_some() || said.is_some() || !attempt.task.step.outputs.is_empty();
-        let full = attempt.workspace.is_full(cause.is_some() || said.is_some());
+        // The probe is a write, which a task that has succeeded on a disk with room does not pay for.
+        let may_be_full = cause.is_some() || said.is_some() || !attempt.workspace.reports_room();
+        let full = may_be_full && attempt.workspace.is_full();
         if full {
             // Others learn of it, because this task's directory is removed now and leaves room.
             filch_disk::note_shortage();

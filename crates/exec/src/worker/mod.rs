@@ -118,8 +118,7 @@ impl Runner for WorkerRunner {
         attempt.control.slot.set_interrupt(None);
         let well = matches!(verdict, Ok(_) | Err(Stop::Unusable(_)));
         let is_stopped = attempt.control.slot.is_stopped();
-        let fills_disk =
-            !matches!(verdict, Ok(Outcome::Success(_))) && attempt.workspace.is_full(true);
+        let fills_disk = !matches!(verdict, Ok(Outcome::Success(_))) && attempt.workspace.is_full();
         let left_by_quota = fills_disk.then(|| attempt.workspace.left_by_quota()).flatten();
         // A task that was stopped just after its end may have taken the worker with it.
         if !well || is_stopped || fills_disk {
@@ -291,7 +290,7 @@ impl WorkerRunner {
         // A function may raise the same for another disk, and that is its result.
         let said = answer.error.as_ref().and_then(|why| room::lacked(why.as_bytes()));
         let may_repeat = !answer.ok && !attempt.task.step.launch.is_in_place();
-        if let Some(said) = said.filter(|_| may_repeat && attempt.workspace.is_full(true)) {
+        if let Some(said) = said.filter(|_| may_repeat && attempt.workspace.is_full()) {
             return Err(Fault::once(format!("the disk was full while the task ran: {said}")).into());
         }
         let mut output = self.output()?;

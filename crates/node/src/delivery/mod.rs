@@ -33,6 +33,7 @@ use filch_types::{JobId, Manifest, NodeId, Nonce, text};
 use parking_lot::Mutex;
 use rustix::fs::{FileType, Stat};
 use tokio::sync::{Notify, Semaphore};
+use walkdir::WalkDir;
 
 use crate::events::Happening;
 use crate::tools::Tools;
@@ -134,17 +135,11 @@ impl Deliveries {
         if !path.ends_with('/') {
             return self.shared.stamps.last(&rustix::fs::lstat(&*at).ok()?);
         }
-        let (mut dirs, mut latest) = (vec![at.into_owned()], 0);
-        while let Some(dir) = dirs.pop() {
-            for entry in std::fs::read_dir(dir).ok()? {
-                let path = entry.ok()?.path();
-                let stat = rustix::fs::lstat(&path).ok()?;
-                if FileType::from_raw_mode(stat.st_mode) == FileType::Directory {
-                    dirs.push(path);
-                } else {
-                    latest =
-                        latest.max(self.shared.stamps.last(&stat).unwrap_or(changed_ms(&stat)));
-                }
+        let mut latest = 0;
+        for entry in WalkDir::new(at).min_depth(1) {
+            let stat = rustix::fs::lstat(entry.ok()?.path()).ok()?;
+            if FileType::from_raw_mode(stat.st_mode) != FileType::Directory {
+                latest = latest.max(self.shared.stamps.last(&stat).unwrap_or(changed_ms(&stat)));
             }
         }
         Some(latest)

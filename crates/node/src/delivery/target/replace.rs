@@ -7,6 +7,7 @@ use std::path::Path;
 use filch_exec::Declared;
 use filch_types::{BlobRef, Mode};
 use rustix::fs::{AtFlags, FileType, Stat, readlinkat, statat};
+use walkdir::WalkDir;
 
 use super::file::TargetFile;
 use super::{DeliverError, Target, Written};
@@ -169,20 +170,10 @@ impl Target {
     }
 
     fn find_own_file(&self, dir: &Path) -> bool {
-        let (mut dirs, mut left) = (vec![dir.to_owned()], MAX_LOOKED_AT);
-        while let Some(dir) = dirs.pop() {
-            for entry in std::fs::read_dir(dir).into_iter().flatten().flatten().take(left) {
-                left -= 1;
-                let path = entry.path();
-                let Ok(stat) = rustix::fs::lstat(&path) else { continue };
-                match FileType::from_raw_mode(stat.st_mode) {
-                    FileType::Directory => dirs.push(path),
-                    _ if is_temporary(&path) || self.shared.stamps.get(&stat).is_some() => {}
-                    _ => return true,
-                }
-            }
-        }
-        false
+        let all = WalkDir::new(dir).min_depth(1).into_iter().flatten().take(MAX_LOOKED_AT);
+        all.filter(|entry| !entry.file_type().is_dir() && !is_temporary(entry.path()))
+            .filter_map(|entry| rustix::fs::lstat(entry.path()).ok())
+            .any(|stat| self.shared.stamps.get(&stat).is_none())
     }
 
     /// Returns the reason why what is in this place must not be replaced, by a file with this `mode` or else by a link.
