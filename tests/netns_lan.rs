@@ -1,6 +1,8 @@
 //! Tests of hosts on a LAN that can find each other only by mDNS.
 
 use std::collections::BTreeSet;
+use std::net::UdpSocket;
+use std::os::fd::AsFd;
 use std::time::{Duration, Instant};
 
 use crate::harness;
@@ -104,4 +106,45 @@ fn a_large_file_for_all_is_sent_about_once() {
     // A relay gives up if little arrives for five seconds, as on a busy machine. Each time the source may have to send it once more.
     let given_up: usize = logs.map(|log| log.matches("little arrives here").count()).sum();
     assert!(times < 2.0 + given_up as f64, "the source has sent it {times:.1} times to four hosts");
+}
+
+/// Returns an answer of 4 KB that names one address 9,240 times.
+fn many_answers() -> Vec<u8> {
+    let record = |name: &[u8], kind: u8, data: &[u8]| {
+        let len = u16::try_from(data.len()).unwrap().to_be_bytes();
+        [name, &[0, kind, 0, 1, 0, 0, 9, 0], &len, data].concat()
+    };
+    // A byte 0xc0 leads to an earlier name: the service is at 12, and the name of its node at 39.
+    let address = b"\x1ednsaddr=/dns/a/tcp/2000/p2p/11";
+    [
+        vec![0, 0, 0x84, 0, 0, 0, 0, 140, 0, 0, 0, 1],
+        record(b"\x04_p2p\x04_udp\x05local\0", 12, b"\x01x\0"),
+        record(&[0xc0, 12], 12, &[0xc0, 39]).repeat(139),
+        record(&[0xc0, 39], 16, &address.repeat(66)),
+    ]
+    .concat()
+}
+
+#[test]
+fn a_flood_of_answers_is_cut_off_and_nodes_meet_after_it() {
+    if !possible("a_flood_of_answers_is_cut_off_and_nodes_meet_after_it", false) {
+        return;
+    }
+    let (lan, mut c) = hosts(2, 1);
+    c.nodes[0].restart();
+    let host = std::fs::File::open(format!("/run/netns/{}", lan.host(1))).unwrap();
+    let bind = || {
+        rustix::thread::move_into_link_name_space(host.as_fd(), None).unwrap();
+        UdpSocket::bind((Lan::address(1), 5353)).unwrap()
+    };
+    let socket = std::thread::scope(|scope| scope.spawn(bind).join().unwrap());
+    until("the node notices the flood", LONG, || {
+        (0..10).for_each(|_| _ = socket.send_to(&many_answers(), "224.0.0.251:5353").unwrap());
+        let log = std::fs::read_to_string(&c.nodes[0].log).unwrap();
+        check(log.contains("floods this network"), log)
+    });
+    drop(socket);
+    c.nodes[1].restart();
+    c.meshed();
+    c.down();
 }

@@ -11,7 +11,7 @@ use libp2p::kad::store::{MemoryStore, MemoryStoreConfig};
 use libp2p::request_response::{self, ProtocolSupport};
 use libp2p::swarm::NetworkBehaviour;
 use libp2p::swarm::behaviour::toggle::Toggle;
-use libp2p::{StreamProtocol, gossipsub, identify, kad, mdns, ping};
+use libp2p::{StreamProtocol, gossipsub, identify, kad, ping};
 
 use crate::certificates::{self, Certified};
 use crate::config::{NetConfig, NetError, NetLimits};
@@ -50,14 +50,13 @@ pub(crate) struct Behaviour {
     pub certificates: request_response::Behaviour<Codec<Certified, Certified>>,
     pub streams: libp2p_stream::Behaviour,
     pub gossip: gossipsub::Behaviour,
-    pub mdns: Toggle<mdns::tokio::Behaviour>,
     pub kad: Toggle<kad::Behaviour<MemoryStore>>,
     pub identify: identify::Behaviour,
     pub ping: ping::Behaviour,
 }
 
 impl Behaviour {
-    /// Builds all behaviours except mDNS, which starts once there is an address to announce.
+    /// Builds all behaviours except mDNS, which runs beside the swarm.
     pub fn new(keypair: &Keypair, config: &NetConfig) -> Result<Self, NetError> {
         let peer = keypair.public().to_peer_id();
         let identify = identify::Config::new(IDENTIFY.into(), keypair.public())
@@ -81,7 +80,6 @@ impl Behaviour {
             ),
             streams: libp2p_stream::Behaviour::new(),
             gossip: gossip(keypair)?,
-            mdns: Toggle::from(None),
             kad: Toggle::from(config.kademlia.then(|| kademlia(peer))),
             identify: identify::Behaviour::new(identify),
             ping: ping::Behaviour::new(
@@ -163,8 +161,4 @@ fn kademlia(peer: libp2p::PeerId) -> kad::Behaviour<MemoryStore> {
     // Without a confirmed public address, Kademlia would start as a client that never answers.
     kad.set_mode(Some(kad::Mode::Server));
     kad
-}
-
-pub(crate) fn mdns_config(query_every: Duration) -> mdns::Config {
-    mdns::Config { ttl: Duration::from_secs(360), query_interval: query_every, enable_ipv6: false }
 }

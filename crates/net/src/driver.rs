@@ -202,6 +202,9 @@ impl Driver {
                     self.on_swarm(event, now);
                 }
                 Some(event) = inbound.recv() => self.on_inbound(event, Instant::now()),
+                found = Lan::next(&mut self.lan) => {
+                    found.into_iter().for_each(|found| self.on_announced(found, Instant::now()));
+                }
                 () = tokio::time::sleep_until(wake.into()) => {}
             }
         }

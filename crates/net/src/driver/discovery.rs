@@ -40,16 +40,17 @@ impl Driver {
         self.book.learn(peer, &addrs, LearntBy::Own, now);
     }
 
+    /// Notes an address that somebody on the LAN has announced.
+    pub fn on_announced(&mut self, (peer, addr): (PeerId, Multiaddr), now: Instant) {
+        if let Ok(found) = address::split(addr) {
+            self.learn(peer, &[found.addr], LearntBy::Lan, now);
+        }
+    }
+
     /// Does what is due about other nodes: mDNS, dials and exchanges.
     pub fn discover(&mut self, now: Instant) {
-        let beyond = self.listening.iter().any(|(_, addr)| !address::is_loopback(addr));
-        if let Some(lan) = self.lan.as_mut().filter(|_| beyond) {
-            lan.update(
-                &mut self.swarm.behaviour_mut().mdns,
-                &self.listening,
-                self.peers.len(),
-                now,
-            );
+        if let Some(lan) = &mut self.lan {
+            lan.update(&self.listening, self.peers.len(), now);
         }
         if self.book_changed {
             self.tell_unreached();

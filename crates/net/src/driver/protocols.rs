@@ -9,7 +9,7 @@ use filch_types::wire::{Request, Response, Summary};
 use libp2p::gossipsub::{self, MessageAcceptance};
 use libp2p::request_response::{self, InboundFailure, OutboundFailure};
 use libp2p::swarm::ConnectionId;
-use libp2p::{PeerId, identify, kad, mdns, ping};
+use libp2p::{PeerId, identify, kad, ping};
 
 use super::Driver;
 use crate::address;
@@ -32,13 +32,6 @@ impl Driver {
                 let verdict = self.on_gossip(&propagation_source, &message.data, now);
                 let gossip = &mut self.swarm.behaviour_mut().gossip;
                 gossip.report_message_validation_result(&message_id, &propagation_source, verdict);
-            }
-            BehaviourEvent::Mdns(mdns::Event::Discovered(found)) => {
-                for (peer, addr) in found {
-                    if let Ok(found) = address::split(addr) {
-                        self.learn(peer, &[found.addr], LearntBy::Lan, now);
-                    }
-                }
             }
             BehaviourEvent::Kad(event) => self.on_kad(event, now),
             BehaviourEvent::Identify(identify::Event::Received { peer_id, info, .. }) => {
