@@ -682,6 +682,10 @@ fn what_another_user_has_put_into_a_place_for_all_is_not_used() {
         .arg(dir.path().join("link/mine"))
         .run()
         .refused(2, &["another user"]);
+    for below in ["data/s", "link/run/s"] {
+        let up = filch().args(["up", "--socket"]).arg(dir.path().join(below));
+        up.run().refused(2, &["another user", "--socket"]);
+    }
     // This changes the user of one thread only.
     let path = socket.clone();
     let listen = move || {

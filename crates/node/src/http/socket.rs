@@ -3,7 +3,7 @@
 //! socket is removed (by a logout or a cleaner of temporary files), it is made again.
 
 use std::io;
-use std::os::unix::fs::{DirBuilderExt, FileTypeExt, MetadataExt, PermissionsExt};
+use std::os::unix::fs::{DirBuilderExt, FileTypeExt, MetadataExt};
 use std::os::unix::net::{UnixListener as StdListener, UnixStream as StdStream};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -13,13 +13,15 @@ use std::time::{Duration, SystemTime};
 use filch_api::paths::{SocketAddress, boot_mark};
 use filch_net::Remote;
 use parking_lot::Mutex;
-use rustix::fs::{AtFlags, CWD, Timespec, Timestamps};
+use rustix::fs::{AtFlags, CWD, Mode, Timespec, Timestamps};
+use rustix::net::{AddressFamily, SocketAddrUnix, SocketFlags, SocketType, socket_with};
 use tokio::net::unix::SocketAddr;
 use tokio::net::{UnixListener, UnixStream};
 use tokio::time::{Interval, MissedTickBehavior};
 
 use crate::error::UpError;
 use crate::http::serve::Port;
+use crate::store::rights::planted_on_way;
 
 /// Time between two checks whether the files are still there.
 const LOOK: Duration = Duration::from_secs(1);
@@ -170,15 +172,17 @@ impl Port for Sockets {
 fn listen(path: &Path, files: &mut Files) -> Result<UnixListener, UpError> {
     let failed = failed_at(path);
     if let Some(dir) = path.parent() {
+        // Also afterwards: a stranger may have been quicker.
+        check_way(path)?;
         std::fs::DirBuilder::new().recursive(true).mode(0o700).create(dir).map_err(failed)?;
+        check_way(path)?;
     }
     clear(path)?;
-    // Bind under another name first, so that nobody can connect before the mode is set.
+    // Bind under another name first, so that clients find it only when it is complete.
     let temp = path.with_extension(std::process::id().to_string());
     let _ = std::fs::remove_file(&temp);
     let bind = || -> io::Result<UnixListener> {
-        let listener = StdListener::bind(&SocketAddress::of(&temp)?)?;
-        std::fs::set_permissions(&temp, std::fs::Permissions::from_mode(0o600))?;
+        let listener = bind_private(SocketAddress::of(&temp)?.as_ref())?;
         mark_boot(&temp)?;
         std::fs::rename(&temp, path)?;
         listener.set_nonblocking(true)?;
@@ -193,12 +197,34 @@ fn listen(path: &Path, files: &mut Files) -> Result<UnixListener, UpError> {
     Ok(listener)
 }
 
+/// Fails if a stranger could put another directory in the place of that of a socket.
+fn check_way(socket: &Path) -> Result<(), UpError> {
+    planted_on_way(socket).map_or(Ok(()), |dir| {
+        let why = format!("{} belongs to another user, who could act as the node", dir.display());
+        Err(UpError::usage(why, "give --socket a place that is not below it"))
+    })
+}
+
+/// Binds a socket whose file has the mode 0600 from the first moment: anybody who connects before a `chmod` stays connected.
+fn bind_private(path: &Path) -> io::Result<StdListener> {
+    let socket = socket_with(AddressFamily::UNIX, SocketType::STREAM, SocketFlags::CLOEXEC, None)?;
+    // Linux gives the file the mode of the socket.
+    rustix::fs::fchmod(&socket, Mode::from(0o600))?;
+    rustix::net::bind(&socket, &SocketAddrUnix::new(path)?)?;
+    if std::fs::symlink_metadata(path)?.mode() & 0o777 != 0o600 {
+        // Not every sandbox does. Nobody can connect yet.
+        rustix::fs::chmod(path, Mode::from(0o600))?;
+    }
+    rustix::net::listen(&socket, -1)?;
+    Ok(socket.into())
+}
+
 /// Notes in the times of a socket's file at which start of the machine it was made.
 fn mark_boot(path: &Path) -> io::Result<()> {
     let mark = boot_mark().and_then(|mark| mark.duration_since(SystemTime::UNIX_EPOCH).ok());
     let Some(time) = mark.and_then(|mark| Timespec::try_from(mark).ok()) else { return Ok(()) };
     let times = Timestamps { last_access: time, last_modification: time };
-    Ok(rustix::fs::utimensat(CWD, path, &times, AtFlags::empty())?)
+    Ok(rustix::fs::utimensat(CWD, path, &times, AtFlags::SYMLINK_NOFOLLOW)?)
 }
 
 /// Removes the socket if nobody listens on it.
@@ -236,7 +262,7 @@ mod tests {
         let path = tmp.path().join("run/s.sock");
         let (files, sockets) = Sockets::bind(&path, &path).unwrap();
         let meta = std::fs::metadata(&path).unwrap();
-        assert_eq!(meta.permissions().mode() & 0o777, 0o600);
+        assert_eq!(meta.mode() & 0o777, 0o600);
         assert_eq!(meta.modified().ok(), boot_mark(), "clients see that a node was here");
         let refused = || Sockets::bind(&path, &path).err().unwrap().to_string();
         assert!(refused().starts_with("another node listens"));

@@ -26,17 +26,7 @@ const EARLY: [&str; 6] =
 pub fn check_ours(path: &Path) -> Result<(), UpError> {
     check_access(path)?;
     let me = rustix::process::geteuid().as_raw();
-    // The owner of a directory above can put another one in its place. That of a working group is not open to all.
-    let way = filch_api::paths::way(path);
-    let is_planted = |dir: &&PathBuf| {
-        fs::symlink_metadata(dir).is_ok_and(|meta| {
-            // All may write to a link, by its mode. Root writes anywhere, also where it was never invited.
-            let is_open = meta.mode() & 0o002 != 0 || me == 0 || is_open_by_list(dir, &meta);
-            (Some(*dir) == way.last() || is_open)
-                && filch_api::paths::is_planted(dir, meta.uid(), me)
-        })
-    };
-    if let Some(dir) = way.iter().rev().find(is_planted) {
+    if let Some(dir) = planted_on_way(path) {
         let message = format!("{} belongs to another user, who could read the keys", dir.display());
         return Err(UpError::usage(
             message,
@@ -73,6 +63,22 @@ pub fn check_ours(path: &Path) -> Result<(), UpError> {
         }
     }
     Ok(())
+}
+
+/// Returns a directory or link that a stranger has put on the way to a directory, or in its place.
+pub fn planted_on_way(path: &Path) -> Option<PathBuf> {
+    let me = rustix::process::geteuid().as_raw();
+    // The owner of a directory above can put another one in its place. That of a working group is not open to all.
+    let way = filch_api::paths::way(path);
+    let is_planted = |dir: &&PathBuf| {
+        fs::symlink_metadata(dir).is_ok_and(|meta| {
+            // All may write to a link, by its mode. Root writes anywhere, also where it was never invited.
+            let is_open = meta.mode() & 0o002 != 0 || me == 0 || is_open_by_list(dir, &meta);
+            (Some(*dir) == way.last() || is_open)
+                && filch_api::paths::is_planted(dir, meta.uid(), me)
+        })
+    };
+    way.iter().rev().find(is_planted).cloned()
 }
 
 /// Returns true if this user may write to a directory without being in its group. Any stranger can grant that by an access list.
