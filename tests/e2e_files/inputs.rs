@@ -306,6 +306,17 @@ fn a_link_of_another_user_sends_nothing_private() {
     for private in ["../home/key", "../home"] {
         linked(private).expect(2).tells(&["is private, and a link of another user"]);
     }
+    // The home that Ubuntu makes.
+    c.nodes[0].shell("mkdir -m 750 own; echo secret >own/key").run().ok();
+    c.nodes[0].shell("ln -sfn ../own/key d/x; chown -h 54321:54321 d/x; chmod 777 d").run().ok();
+    for how in ["run -i d true", "run -i 'd/*' true", "map cat ::: d/*", "run -i '*/x' true"] {
+        let sent = c.nodes[0].shell(&format!("filch {how}")).run();
+        sent.expect(2).tells(&["is private, and a link of another user"]);
+    }
+    let retry = "rm d/x; touch d/x; job=$(filch submit -q -i 'd/*' false); filch wait $job
+        ln -sf ../own/key d/x; chown -h 54321:54321 d/x; filch retry --fresh $job";
+    c.nodes[0].shell(retry).run().expect(2).tells(&["is private, and a link of another user"]);
+    linked("../own/key").ok(); // That user has the same group.
     linked("/etc/passwd").ok();
     c.nodes[0].shell("cp -p home/key d/").run().ok();
     linked("$PWD/d/key").ok();

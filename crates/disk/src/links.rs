@@ -1,5 +1,6 @@
-//! Follows symbolic links on the way to an output, but none by which another user would choose where this one writes.
+//! Follows symbolic links on the way to a file, but none by which another user would choose where this one writes, or what private file it sends.
 
+use std::fs::Metadata;
 use std::io::{self, Error};
 use std::os::fd::OwnedFd;
 use std::os::unix::fs::MetadataExt;
@@ -12,35 +13,77 @@ use rustix::io::Errno;
 const MAX_LINKS: usize = 40;
 /// Directory whose links do not lead where their text says, as `/proc/7/root`.
 const PROC: &str = "/proc";
+/// What is said of a file that a path [`exposes`].
+pub const EXPOSED: &str = "is private, and a link of another user leads to it";
 
 /// Returns a path without symbolic links, except below `/proc`, for this user to write there. It need not exist.
 ///
 /// # Errors
 /// A link of another user than root leads to what is not that user's, or there are too many links.
 pub fn real(path: &Path) -> io::Result<PathBuf> {
-    resolve(&std::path::absolute(path)?, rustix::process::geteuid().as_raw(), &mut (0..MAX_LINKS))
+    let mut refuse = |link: &Path, meta: &Metadata, to: &Path| {
+        Err(Error::other(format!(
+            "{} is a link of another user ({}) to {}, which is not theirs; name that if you mean it",
+            link.display(),
+            meta.uid(),
+            to.display()
+        )))
+    };
+    resolve(&std::path::absolute(path)?, &mut refuse, &mut (0..MAX_LINKS))
 }
 
-fn resolve(path: &Path, me: u32, links: &mut impl Iterator) -> io::Result<PathBuf> {
+/// Returns true if a link of another user, at a place that `counts`, leads from a path to what only this user may read.
+///
+/// # Errors
+/// There are too many links, or one cannot be read.
+pub fn exposes(path: &Path, counts: impl Fn(&Path) -> bool) -> io::Result<bool> {
+    let mut groups = Vec::new();
+    let mut note = |link: &Path, meta: &Metadata, _: &Path| {
+        groups.extend(counts(link).then(|| meta.gid()));
+        Ok(())
+    };
+    let real = resolve(&std::path::absolute(path)?, &mut note, &mut (0..MAX_LINKS))?;
+    // Most systems give each user a group of their own. A link that has this group was made by somebody who shares it.
+    let own = rustix::process::getegid().as_raw();
+    let is_closed = |meta: Metadata| {
+        let is_alone = meta.gid() == own && groups.iter().any(|group| *group != own);
+        meta.mode() & if is_alone { 0o005 } else { 0o055 } == 0
+    };
+    Ok(!groups.is_empty() && real.ancestors().any(|part| part.metadata().is_ok_and(is_closed)))
+}
+
+/// Returns true if others than this user and root may make links beside this one.
+pub fn is_in_open_place(link: &Path) -> bool {
+    let is_open = |dir: Metadata| is_foreign(&dir) || dir.mode() & 0o022 != 0;
+    link.parent().is_none_or(|dir| dir.metadata().is_ok_and(is_open))
+}
+
+fn is_foreign(meta: &Metadata) -> bool {
+    ![0, rustix::process::geteuid().as_raw()].contains(&meta.uid())
+}
+
+/// Gets each link of another user that leads to what is not theirs, and where that is.
+type OnForeign<'a> = dyn FnMut(&Path, &Metadata, &Path) -> io::Result<()> + 'a;
+
+fn resolve(
+    path: &Path,
+    on_foreign: &mut OnForeign<'_>,
+    links: &mut impl Iterator,
+) -> io::Result<PathBuf> {
     let mut at = PathBuf::new();
     for name in path {
         let next = if name == ".." { at.parent().unwrap_or(&at).to_owned() } else { at.join(name) };
-        let is_link = |meta: &std::fs::Metadata| meta.is_symlink() && !at.starts_with(PROC);
+        let is_link = |meta: &Metadata| meta.is_symlink() && !at.starts_with(PROC);
         let Some(link) = next.symlink_metadata().ok().filter(is_link) else {
             at = next;
             continue;
         };
         links.next().ok_or_else(|| Error::other("too many symbolic links"))?;
-        at = resolve(&at.join(next.read_link()?), me, links)?;
-        let user = link.uid();
+        at = resolve(&at.join(next.read_link()?), on_foreign, links)?;
         let is_theirs =
-            !at.starts_with(PROC) && at.symlink_metadata().is_ok_and(|to| to.uid() == user);
-        if ![0, me].contains(&user) && !is_theirs {
-            return Err(Error::other(format!(
-                "{} is a link of another user ({user}) to {}, which is not theirs; name that if you mean it",
-                next.display(),
-                at.display()
-            )));
+            !at.starts_with(PROC) && at.symlink_metadata().is_ok_and(|to| to.uid() == link.uid());
+        if is_foreign(&link) && !is_theirs {
+            on_foreign(&next, &link, &at)?;
         }
     }
     Ok(at)

@@ -12,6 +12,7 @@ use std::io::{self, Read, Seek, Write};
 use std::os::unix::fs::{MetadataExt, PermissionsExt};
 use std::path::{Component, Path, PathBuf};
 
+use filch_disk::links;
 use filch_types::limits;
 use tar::{Builder, EntryType, Header};
 
@@ -151,12 +152,6 @@ pub(crate) fn pack_changes(
     Ok(packer.entries)
 }
 
-/// Returns true if a file, or a directory above it, gives no rights to anybody but its owner.
-fn is_private(path: &Path) -> io::Result<bool> {
-    let is_closed = |part: &Path| part.metadata().is_ok_and(|meta| meta.mode() & 0o055 == 0);
-    Ok(path.canonicalize()?.ancestors().any(is_closed))
-}
-
 struct Packer<'a, W: Write> {
     top: &'a Path,
     outside: Outside<'a>,
@@ -261,8 +256,10 @@ impl<W: Write> Packer<'_, W> {
                 return odd(leads_out(&target));
             }
         }
-        if self.is_behind_foreign_link(at, is_link) && is_private(at).map_err(failed)? {
-            return odd("is private, and a link of another user leads to it".to_owned());
+        if self.is_behind_foreign_link(at, is_link)
+            && links::exposes(at, |_| true).map_err(failed)?
+        {
+            return odd(links::EXPOSED.to_owned());
         }
         if meta.is_dir() {
             self.out.append_data(
@@ -282,7 +279,7 @@ impl<W: Write> Packer<'_, W> {
         let is_harmless = || {
             let link = at.parent()?.canonicalize().ok()?.join(at.file_name()?);
             let is_inside = at.canonicalize().ok()?.starts_with(self.top.canonicalize().ok()?);
-            Some(is_inside || filch_disk::links::real(&link).is_ok())
+            Some(is_inside || links::real(&link).is_ok())
         };
         if is_link && self.outside == Outside::Follow && is_harmless() != Some(true) {
             self.foreign_link.get_or_insert_with(|| at.to_owned());

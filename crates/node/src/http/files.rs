@@ -17,6 +17,7 @@ use filch_api::{
     SeenDirectory, routes,
 };
 use filch_blobs::{BlobStore, PutError, Take};
+use filch_disk::links;
 use filch_exec::tree::{self, TreeError};
 use filch_types::{BlobRef, Load, Mode, text};
 use futures::StreamExt;
@@ -80,6 +81,11 @@ fn ingest(
         }
         _ => unreadable(&e),
     })?;
+    if links::exposes(at, links::is_in_open_place).map_err(|e| unreadable(&e))? {
+        let why = format!("{path} {}", links::EXPOSED);
+        let hint = "if you mean to send it, name it by its real path";
+        return Err(Problem::new(Code::FileUnreadable).detail(why).hint(hint));
+    }
     if path.ends_with('/') {
         let BlobRef { id: blob, len } = pack(store, incoming, path, without)?;
         let mode = Mode::of(meta.permissions().mode());
