@@ -177,6 +177,20 @@ class Faults(unittest.TestCase):
         node.start()
         self.assertIn("len(", subprocess.run([filch(), "ls", "--calls", "--socket", node.socket], capture_output=True, text=True).stdout)
 
+    def test_a_call_has_the_gpu_and_the_name_that_its_node_gives_it(self):
+        (tool := self.file.with_name("nvidia-smi")).write_text('#!/bin/sh\necho "0, 100"\n')
+        tool.chmod(0o755)
+        node = nodes.Node(self, "--slots", "1", path=f"{tool.parent}:{os.environ['PATH']}")
+        text = """
+            import os, filch
+            app = filch.Filch()
+            def look(): return os.environ["CUDA_VISIBLE_DEVICES"], "{FILCH_JOB}:{FILCH_TASK}".format(**os.environ)
+            for call in [app.task(look, gpus=gpus).delay() for gpus in (1, 1, 0)]:
+                print(call.get()[0], call.get()[1] == call.id)
+            """
+        printed, _ = self.program(text, node, CUDA_VISIBLE_DEVICES="5,6").communicate(timeout=nodes.LIMIT)
+        self.assertEqual(printed, "0 True\n0 True\n5,6 True\n")
+
     def test_a_detached_graph_goes_on_after_ctrl_c(self):
         node = nodes.Node(self, "--slots", "1")
         text = f"""

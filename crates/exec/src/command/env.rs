@@ -19,6 +19,9 @@ const THREADS: [&str; 5] = [
     "RAYON_NUM_THREADS",
 ];
 
+/// Variable that says how GPUs are counted.
+pub(crate) const GPU_ORDER: &str = "CUDA_DEVICE_ORDER";
+
 /// Returns all variables.
 pub(crate) fn build(
     config: &ExecConfig,
@@ -61,7 +64,7 @@ pub(crate) fn build(
         let list = names.map(String::as_str).collect::<Vec<_>>().join(",");
         config.gpus.variables.iter().for_each(|name| env.set(name, &list));
         // Otherwise CUDA counts the fastest GPU as the first one.
-        env.set("CUDA_DEVICE_ORDER", "PCI_BUS_ID");
+        env.set(GPU_ORDER, "PCI_BUS_ID");
     }
     env.set("FILCH_DIR", dir);
     if attempt.task.inputs().any(|file| file.path.starts_with(DATA_DIR)) {

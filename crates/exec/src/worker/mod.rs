@@ -254,6 +254,10 @@ impl WorkerRunner {
         let mut env =
             env::build(&self.info.config, attempt, &Paths::default(), &home.work, &home.temp)?;
         OF_TASK.iter().for_each(|name| env.remove(name));
+        if !attempt.gpus.is_empty() {
+            let names = [self.info.config.gpus.variables, &[env::GPU_ORDER]].concat();
+            env.set("FILCH_GIVEN", names.join(" "));
+        }
         env.set("FILCH_ANSWERS", &home.answers);
         env.set("FILCH_CACHE", self.info.config.work_dir.with_file_name("cache"));
         env.set("FILCH_SOCKET", &self.info.config.socket);

@@ -92,6 +92,8 @@ NOEXEC = "if the disk of that file is mounted with `noexec`, give the node anoth
 NODE_PYTHON = "FILCH_NODE_PYTHON"
 #: Variable with the `PATH` that the options of a task name.
 TASK_PATH = "FILCH_TASK_PATH"
+#: Variables of the environment that differ between calls, with their fields in a task.
+OF_TASK = ("FILCH_JOB", "job"), ("FILCH_TASK", "task"), ("FILCH_ATTEMPT", "attempt")
 #: Most bytes of the path of a socket.
 MAX_ADDRESS = 107
 #: Begins the traceback at the end of a call's log.
@@ -371,8 +373,8 @@ class Functions:
         self.settings = {}
         #: Names of those that the initializer has changed, which stay so.
         self.fixed = set()
-        #: The same for variables of the environment.
-        self.own = set()
+        #: The same for variables of the environment, and those by which the node has given GPUs.
+        self.own = set(os.environ.get("FILCH_GIVEN", "").split())
         #: The levels that it has given loggers, with their names.
         self.levels = set()
         #: Versions of the caller's packages that are to be compared after the next call.
@@ -521,7 +523,7 @@ class Functions:
             filch_main.tell_of_copies(references)
             filch_main.tell_of_singletons()
             filch_main.note_made()
-            self.own = {name for name, _ in variables.items() ^ os.environ.items()}
+            self.own |= {name for name, _ in variables.items() ^ os.environ.items()}
             choose(directory)
             filch_main.prepared = [cache for cache in filch_main.caches() if cache.cache_info()[:2] != caches.get(cache, (0, 0))]
             if may_seed:
@@ -1202,6 +1204,8 @@ def serve(tasks, answers, functions, main, memory) -> None:
             if data[:8] == GATED:
                 data = enter(data)
             os.chdir(task["dir"])
+            for name, field in OF_TASK:
+                os.environ[name] = str(task[field])
             function = functions.get(task["call"])
             main.earlier_attempts = task["attempt"] - 1 if task["attempt"] > 1 and os.path.exists(task["call"] + "/retries") else 0
             given = read(task["file"]) if "file" in task else unpack(data)
