@@ -303,7 +303,7 @@ fn a_link_of_another_user_sends_nothing_private() {
         c.nodes[0].shell(&line).run()
     };
     c.nodes[0].shell("mkdir home; (umask 77; echo secret >home/key)").run().ok();
-    for private in ["../home/key", "../home"] {
+    for private in ["../home/key", "../home", "/proc/self/root/..$PWD/home/key"] {
         linked(private).expect(2).tells(&["is private, and a link of another user"]);
     }
     // The home that Ubuntu makes.
@@ -316,6 +316,8 @@ fn a_link_of_another_user_sends_nothing_private() {
     let retry = "rm d/x; touch d/x; job=$(filch submit -q -i 'd/*' false); filch wait $job
         ln -sf ../own/key d/x; chown -h 54321:54321 d/x; filch retry --fresh $job";
     c.nodes[0].shell(retry).run().expect(2).tells(&["is private, and a link of another user"]);
+    // A container has made it, in a directory of this user.
+    c.nodes[0].shell("chmod 775 d; filch run cat d/x").run().ok();
     linked("../own/key").ok(); // That user has the same group.
     linked("/etc/passwd").ok();
     c.nodes[0].shell("cp -p home/key d/").run().ok();

@@ -32,30 +32,46 @@ pub fn real(path: &Path) -> io::Result<PathBuf> {
     resolve(&std::path::absolute(path)?, &mut refuse, &mut (0..MAX_LINKS))
 }
 
-/// Returns true if a link of another user, at a place that `counts`, leads from a path to what only this user may read.
-///
-/// # Errors
-/// There are too many links, or one cannot be read.
-pub fn exposes(path: &Path, counts: impl Fn(&Path) -> bool) -> io::Result<bool> {
-    let mut groups = Vec::new();
-    let mut note = |link: &Path, meta: &Metadata, _: &Path| {
-        groups.extend(counts(link).then(|| meta.gid()));
-        Ok(())
-    };
-    let real = resolve(&std::path::absolute(path)?, &mut note, &mut (0..MAX_LINKS))?;
-    // Most systems give each user a group of their own. A link that has this group was made by somebody who shares it.
-    let own = rustix::process::getegid().as_raw();
-    let is_closed = |meta: Metadata| {
-        let is_alone = meta.gid() == own && groups.iter().any(|group| *group != own);
-        meta.mode() & if is_alone { 0o005 } else { 0o055 } == 0
-    };
-    Ok(!groups.is_empty() && real.ancestors().any(|part| part.metadata().is_ok_and(is_closed)))
+/// Links of other users that [`exposes`] looks at.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Among {
+    /// All on the way.
+    All,
+    /// Those in directories where their makers may write. Others were put there by this user or by root.
+    Planted,
 }
 
-/// Returns true if others than this user and root may make links beside this one.
-pub fn is_in_open_place(link: &Path) -> bool {
-    let is_open = |dir: Metadata| is_foreign(&dir) || dir.mode() & 0o022 != 0;
-    link.parent().is_none_or(|dir| dir.metadata().is_ok_and(is_open))
+/// Returns true if a link of another user leads from a path to what only this user may read.
+///
+/// # Errors
+/// There are too many links, or such a link leads nowhere.
+pub fn exposes(path: &Path, among: Among) -> io::Result<bool> {
+    let mut groups = Vec::new();
+    let mut note = |link: &Path, meta: &Metadata, _: &Path| {
+        let dir = link.parent().unwrap_or(link).metadata()?;
+        let is_planted = is_foreign(&dir) || rights_of_maker(meta.gid(), &dir) & 0o022 != 0;
+        groups.extend((is_planted || among == Among::All).then(|| meta.gid()));
+        Ok(())
+    };
+    resolve(&std::path::absolute(path)?, &mut note, &mut (0..MAX_LINKS))?;
+    if groups.is_empty() {
+        return Ok(false);
+    }
+    // The system's own way, which also leads through `/proc`.
+    for part in path.canonicalize()?.ancestors() {
+        let meta = part.metadata()?;
+        if groups.iter().any(|group| rights_of_maker(*group, &meta) & 0o055 == 0) {
+            return Ok(true);
+        }
+    }
+    Ok(false)
+}
+
+/// Returns the permission bits of a file that may hold for another user, who has made a link with this group. Most systems give each user a
+/// group of their own, so that of this user counts only if the link has it, too.
+fn rights_of_maker(group: u32, file: &Metadata) -> u32 {
+    let own = rustix::process::getegid().as_raw();
+    file.mode() & if file.gid() == own && group != own { 0o007 } else { 0o077 }
 }
 
 fn is_foreign(meta: &Metadata) -> bool {

@@ -257,7 +257,7 @@ impl<W: Write> Packer<'_, W> {
             }
         }
         if self.is_behind_foreign_link(at, is_link)
-            && links::exposes(at, |_| true).map_err(failed)?
+            && links::exposes(at, links::Among::All).map_err(failed)?
         {
             return odd(links::EXPOSED.to_owned());
         }

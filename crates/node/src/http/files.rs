@@ -81,7 +81,7 @@ fn ingest(
         }
         _ => unreadable(&e),
     })?;
-    if links::exposes(at, links::is_in_open_place).map_err(|e| unreadable(&e))? {
+    if links::exposes(at, links::Among::Planted).map_err(|e| unreadable(&e))? {
         let why = format!("{path} {}", links::EXPOSED);
         let hint = "if you mean to send it, name it by its real path";
         return Err(Problem::new(Code::FileUnreadable).detail(why).hint(hint));
