@@ -37,8 +37,6 @@ impl Job {
         let s = self.stewardship.steward.as_ref().filter(|s| active && s.granting())?;
         self.manifest.spec.steps.get(usize::from(step))?;
         let tasks = self.manifest.spec.step_range(usize::from(step));
-        let tries =
-            |(_, (n, _)): (Range, &(NodeId, Tag))| *n != w && !s.exclusions.is_excluded(n, step);
         let awaited = self.awaited_node(s, w, step, report.into(), cx);
         let others = awaited.is_some() || self.others_could(s, w, step, cx);
         let free = |n: &NodeId| match cx.peers.get(n) {
@@ -46,6 +44,13 @@ impl Job {
             None => cx.slots.idle() > 0 && !cx.is_paused(),
         };
         let idle = |n: &NodeId| *n != w && !s.exclusions.is_excluded(n, step) && free(n);
+        // A task may be queued for hours behind those of other jobs.
+        let runs = |n: &NodeId, r| {
+            s.workers.get(n).is_some_and(|w| w.running.overlapping(r).next().is_some())
+        };
+        let tries = |(r, (n, _)): (Range, &(NodeId, Tag))| {
+            *n != w && !s.exclusions.is_excluded(n, step) && (free(n) || runs(n, r))
+        };
         Some(Around {
             succeeded: self.facts.fold().succeeded_in(tasks),
             // With `-j`, a failed task that waits for this decision takes the place of the next one.
