@@ -682,6 +682,10 @@ fn what_another_user_has_put_into_a_place_for_all_is_not_used() {
         .arg(dir.path().join("link/mine"))
         .run()
         .refused(2, &["another user"]);
+    let pipe = dir.path().join("c.toml");
+    Cmd::new("mkfifo").arg(&pipe).run().ok();
+    std::os::unix::fs::chown(&pipe, Some(65534), None).unwrap();
+    filch().args(["up", "--config"]).arg(&pipe).run().refused(2, &["another user"]);
     for below in ["data/s", "link/run/s"] {
         let up = filch().args(["up", "--socket"]).arg(dir.path().join(below));
         up.run().refused(2, &["another user", "--socket"]);

@@ -131,9 +131,12 @@ pub fn config_file() -> Option<PathBuf> {
 /// It cannot be read, is longer than 1 MiB, or [another user may have put it there](refuse_planted).
 pub fn read_config(path: &Path) -> std::io::Result<String> {
     const LONGEST: u64 = 1024 * 1024;
+    let me = rustix::process::geteuid().as_raw();
+    // Also before it is opened, which for a named pipe waits until somebody writes.
+    refuse_planted(path, &path.metadata()?, me)?;
     let file = File::open(path)?;
     let meta = file.metadata()?;
-    refuse_planted(path, &meta, rustix::process::geteuid().as_raw())?;
+    refuse_planted(path, &meta, me)?;
     if meta.len() > LONGEST {
         return Err(std::io::Error::other("the file is longer than 1 MiB"));
     }

@@ -4,7 +4,7 @@
 
 use std::io;
 use std::os::unix::fs::{DirBuilderExt, FileTypeExt, MetadataExt};
-use std::os::unix::net::{UnixListener as StdListener, UnixStream as StdStream};
+use std::os::unix::net::UnixListener as StdListener;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::task::Poll;
@@ -14,6 +14,7 @@ use filch_api::paths::{SocketAddress, boot_mark};
 use filch_net::Remote;
 use parking_lot::Mutex;
 use rustix::fs::{AtFlags, CWD, Mode, Timespec, Timestamps};
+use rustix::io::Errno;
 use rustix::net::{AddressFamily, SocketAddrUnix, SocketFlags, SocketType, socket_with};
 use tokio::net::unix::SocketAddr;
 use tokio::net::{UnixListener, UnixStream};
@@ -227,6 +228,16 @@ fn mark_boot(path: &Path) -> io::Result<()> {
     Ok(rustix::fs::utimensat(CWD, path, &times, AtFlags::SYMLINK_NOFOLLOW)?)
 }
 
+/// Succeeds if somebody listens on a socket. Does not wait for one that accepts no connections.
+fn knock(path: &Path) -> io::Result<()> {
+    let flags = SocketFlags::CLOEXEC | SocketFlags::NONBLOCK;
+    let socket = socket_with(AddressFamily::UNIX, SocketType::STREAM, flags, None)?;
+    match rustix::net::connect(socket, &SocketAddrUnix::new(path)?) {
+        Err(Errno::AGAIN) => Ok(()),
+        connected => Ok(connected?),
+    }
+}
+
 /// Removes the socket if nobody listens on it.
 fn clear(path: &Path) -> Result<(), UpError> {
     let failed = failed_at(path);
@@ -239,8 +250,8 @@ fn clear(path: &Path) -> Result<(), UpError> {
         }
         Ok(_) => {}
     }
-    match SocketAddress::of(path).and_then(|address| StdStream::connect(&address)) {
-        Ok(_) => Err(UpError::failed(
+    match SocketAddress::of(path).and_then(|address| knock(address.as_ref())) {
+        Ok(()) => Err(UpError::failed(
             format!("another node listens on {}", path.display()),
             "end that node with `filch down`, or give this one its own --socket",
         )),
@@ -254,7 +265,19 @@ fn clear(path: &Path) -> Result<(), UpError> {
 
 #[cfg(test)]
 mod tests {
+    use std::os::unix::net::UnixStream as StdStream;
+
     use super::*;
+
+    #[tokio::test]
+    async fn a_listener_that_accepts_nothing_is_not_waited_for() {
+        let tmp = tempfile::tempdir().unwrap();
+        let path = tmp.path().join("s");
+        let deaf = StdListener::bind(&path).unwrap();
+        rustix::net::listen(&deaf, 0).unwrap();
+        let _waits = StdStream::connect(&path).unwrap();
+        assert!(Sockets::bind(&path, &path).err().unwrap().to_string().starts_with("another node"));
+    }
 
     #[tokio::test]
     async fn a_stale_socket_goes_a_live_one_stays() {
