@@ -741,6 +741,50 @@ class Meaning(unittest.TestCase):
             "1501\n",
         )
 
+    def test_a_result_that_only_workers_can_read_is_an_argument_like_any_other(self):
+        self.check(
+            """
+            import os, filch
+            app = filch.Filch()
+            def made(n):
+                if "FILCH_NODE" not in os.environ: raise ImportError("only workers have it")
+                return bytes(n)
+            class Index:
+                def __init__(self, n): self.n, self.filler = n, bytes(n)
+                def __reduce__(self): return made, (self.n,)
+            class Long(Index):
+                def __reduce__(self): return max, (Index(self.n), self.filler)
+            build, size = app.task(lambda kind, n: kind(n)), app.task(lambda index, more=None: len(index))
+            for kind, n in (Index, 10), (Long, 10_000), (Long, 3_000_000):
+                ended = build.delay(kind, n)
+                error = ended.get(propagate=False)
+                calls = size.delay(ended), size.delay(index=build.delay(kind, n)), size.delay(build.delay(kind, n), {1})
+                print(*{call.get() for call in calls}, ended.status, "has succeeded" in error.__notes__[0])
+            """,
+            "10 SUCCESS True\n10000 SUCCESS True\n3000000 SUCCESS True\n",
+        )
+
+    def test_to_wait_for_a_call_is_not_to_look_at_its_error(self):
+        done = self.run_program(
+            """
+            import asyncio, contextlib, os, time, filch
+            go = os.path.abspath("go")
+            @filch.Filch().task
+            def save(how):
+                while not os.path.exists(go): time.sleep(0.01)
+                raise ValueError("not saved: " + how)
+            calls = late, awaited, listed, seen, heard = [*map(save.delay, ["late", "awaited", "listed", "seen", "heard"])]
+            async def wait(call, timeout): await asyncio.wait_for(call, timeout)
+            with contextlib.suppress(TimeoutError): late.get(0.01)
+            with contextlib.suppress(asyncio.TimeoutError): asyncio.run(wait(awaited, 0.01))
+            open(go, "w").close()
+            list(filch.as_completed(calls))
+            with contextlib.suppress(ValueError): seen.get()
+            with contextlib.suppress(ValueError): asyncio.run(wait(heard, None))
+            """
+        )
+        self.assertEqual({*re.findall(r"ValueError: not saved: (\w+)", done.stderr)}, {"late", "awaited", "listed"}, done.stderr)
+
     def test_options_count_however_they_are_written(self):
         self.check(
             """

@@ -512,7 +512,6 @@ class AsyncResult(Generic[R]):
         if self._shares and call.future.done():
             call = self._call = self._app.session.as_returned(call)
             self._shares = False
-        call.unread = None
         return call
 
     @property
@@ -523,8 +522,20 @@ class AsyncResult(Generic[R]):
     @property
     def future(self) -> Future:
         """The same as a `concurrent.futures.Future`."""
+        future = self._awaited
+        self._note_seen()
+        return future
+
+    @property
+    def _awaited(self) -> Future:
+        """The future, for those who only wait for it: if it fails, that is still told at the end of the program."""
         _nested.refuse_to_wait()
         return self._pending.future
+
+    def _note_seen(self) -> None:
+        """Notes that the program looks at the result."""
+        if self._call:
+            self._call.unread = None
 
     @property
     def id(self) -> str:
@@ -553,7 +564,7 @@ class AsyncResult(Generic[R]):
             call.unread = None
             if call.future.cancelled() or _lacks_argument(call.future):
                 return "REVOKED"
-            return "SUCCESS" if call.future.exception() is None else "FAILURE"
+            return "SUCCESS" if call.is_unreadable or call.future.exception() is None else "FAILURE"
         if self._cancelled:
             _arrives(self._pending.future)
         state = self._state()
@@ -622,7 +633,7 @@ class AsyncResult(Generic[R]):
         """Waits for the value and returns it; raises the function's own exception, with its remote traceback as the cause, or returns it
         if `propagate` is false. A `NodeError` is always raised."""
         is_new = self._call is None and not self._is_over() and self._found not in self._app.session.taken
-        future = self.future
+        future = self._awaited
         was_done = future.done() or timeout is not None and self._is_over() and _arrives(future)
         try:
             if not was_done:
@@ -639,6 +650,9 @@ class AsyncResult(Generic[R]):
         except (FutureTimeout, TimeoutError) as late:
             if was_done or timeout is None or late.args or type(late) not in (FutureTimeout, TimeoutError):  # It is that of the function, or of a signal's handler.
                 raise
+        finally:
+            if future.done():
+                self._note_seen()
         if future.done() or is_new and self._hears_of_end() and _arrives(future):
             return self.get(0, propagate)
         raise TimeoutError(f"no result after {timeout} s; {self._app.session.outlook()}")
@@ -713,7 +727,7 @@ class AsyncResult(Generic[R]):
         import asyncio  # Takes longer to import than everything else here.
 
         # Not `wrap_future`, which never ends if the function raises `StopIteration`.
-        future, loop, ended = self.future, asyncio.get_running_loop(), asyncio.Event()
+        future, loop, ended = self._awaited, asyncio.get_running_loop(), asyncio.Event()
         future.add_done_callback(wake := lambda _: loop.is_closed() or loop.call_soon_threadsafe(ended.set))
         try:
             yield from ended.wait().__await__()
@@ -721,6 +735,7 @@ class AsyncResult(Generic[R]):
             with future._condition:
                 if not future.done():  # A page may wait with a time limit again and again.
                     future._done_callbacks.remove(wake)  # type: ignore[attr-defined]
+        self._note_seen()
         if future.cancelled():
             raise asyncio.CancelledError
         return (self.future if future.exception() is None else future).result()

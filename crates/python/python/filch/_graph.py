@@ -116,4 +116,5 @@ class Graph:
 
 def failed(uses: Iterable[Pending]) -> Any:
     """Returns the first of these calls that has ended without a result."""
-    return next((call for call in uses if call.future.done() and (call.future.cancelled() or call.future.exception() is not None)), None)
+    ended = (call for call in uses if call.future.done() and not call.is_unreadable)
+    return next((call for call in ended if call.future.cancelled() or call.future.exception() is not None), None)

@@ -28,7 +28,7 @@ def as_completed(results: Iterable[Any], timeout: float | None = None) -> Iterat
     try:
         with _session.waiting():
             for item in results:
-                owners.setdefault(getattr(item, "future", item), []).append(item)
+                owners.setdefault(_future(item), []).append(item)
             del results
             end = None if timeout is None else time.monotonic() + min(timeout, threading.TIMEOUT_MAX / 2)
             count = len(owners)
@@ -53,6 +53,11 @@ def as_completed(results: Iterable[Any], timeout: float | None = None) -> Iterat
                 future._waiters.remove(waiter)
 
 
+def _future(item: Any) -> Any:
+    """Returns the future of a result, which does not count as a look at it; a future as it is."""
+    return getattr(item, "_awaited", item)
+
+
 class _Waiter:
     """Hears of futures that end, as a waiter of `concurrent.futures` does. Its `as_completed` takes their locks in Python, all at once, and Ctrl-C
     then leaves some of them locked."""
@@ -72,7 +77,7 @@ def progress(results: Iterable[Any], *, file: TextIO | None = None, timeout: flo
     bar = _Bar(len(results), file or sys.stderr)
     try:
         for item in as_completed(results, timeout):
-            future = getattr(item, "future", item)
+            future = _future(item)
             bar.step(failed=not future.cancelled() and future.exception() is not None)
             yield item
     finally:

@@ -96,6 +96,8 @@ class Pending:
     packed: bytes | str | None = None
     #: Whether the cluster says that it has failed. Other errors are this program's, which could not get or read the result.
     has_failed = False
+    #: Whether it has succeeded, but this program cannot unpickle the result. Other calls can have it all the same.
+    is_unreadable = False
     #: The call whose end this one shares, without having been sent.
     reason: Pending | None = None
     #: Where workers find the result, once somebody has asked.
@@ -109,6 +111,13 @@ class Pending:
 
     def __init__(self, future: Future):
         self.future = future
+
+    def end_unreadable(self, error: BaseException) -> None:
+        """Ends it with the error that unpickling its result has raised."""
+        self.is_unreadable = True
+        with contextlib.suppress(Exception):
+            _worker.add_note(error, f"filch: {self.made or 'the call'} has succeeded, but this program cannot unpickle its result")
+        self.future.set_exception(error)
 
     def refuse_in_child(self) -> None:
         """Raises an error if only the process from which this one was forked can get the result."""
@@ -509,7 +518,7 @@ class Session:
         """Returns where workers find a result: job and task, or for what the node does not have a file in memory. Short ones go along."""
         if call.kept is None and call.future.done():
             packed = call.packed
-            if packed is None and type(call.future.result()) in _worker.PLAIN:
+            if packed is None and not call.is_unreadable and type(call.future.result()) in _worker.PLAIN:
                 packed = pickle.dumps(call.future.result(), 5)
             if call.is_here:
                 # The file itself is written to again, and a worker may keep what it has read.
@@ -870,8 +879,9 @@ class Session:
                     if type(result) not in _worker.PLAIN and (len(value) <= _LONG or pending.is_shared):
                         pending.packed = value
                     pending.settle(result)
-                except (Exception, SystemExit) as error:  # It cannot be unpickled here.
-                    pending.set_exception(error)
+                except (Exception, SystemExit) as error:
+                    pending.packed = value if len(value) <= _LONG else None
+                    pending.end_unreadable(error)
                 if pending.then or pending.uses:
                     self._ended(pending)
             else:
@@ -939,7 +949,7 @@ def _complete(pending: Pending, what: str, value: bytes | None, text: str, stder
             # Nobody else may find the file, for it is written to again once this value is not used any more.
             own = path + "-read"
             os.link(path, own)  # With two names, it stays as it is.
-            result = None
+            result: Any = object()
             try:
                 result = _worker.read(own, last=True)
             finally:
@@ -966,7 +976,7 @@ def _complete(pending: Pending, what: str, value: bytes | None, text: str, stder
             hint = "the program has dropped it, and with a private node only the latest long results stay for their ids. A node that you start with `filch up` keeps all"
             error, pending.lost = errors.NodeError(f"the result is gone: {hint}"), True  # The call has succeeded.
         if not future.done():
-            future.set_exception(error)
+            pending.end_unreadable(error) if what in ("value", "file") and not pending.lost else future.set_exception(error)
 
 
 #: Failed calls at whose results nobody has looked, the latest ones.
