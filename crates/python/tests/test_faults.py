@@ -191,6 +191,23 @@ class Faults(unittest.TestCase):
         printed, _ = self.program(text, node, CUDA_VISIBLE_DEVICES="5,6").communicate(timeout=nodes.LIMIT)
         self.assertEqual(printed, "0 True\n0 True\n5,6 True\n")
 
+    def test_a_forked_child_that_goes_on_with_a_map_removes_nothing(self):
+        node = nodes.Node(self, "--slots", "1")
+        text = """
+            import os, sys, filch
+            if input(): del os.environ["FILCH_SOCKET"]
+            def values():
+                yield from range(3)
+                if os.fork(): os.wait()
+                yield 3
+            try: print(sum(filch.Executor().map(abs, values(), chunksize=1)))
+            except filch.NodeError as error: print("forked" in str(error), flush=True); os._exit(0)
+            """
+        for is_private in "\n", "yes\n":
+            printed, said = self.program(text, node, FILCH_DATA_DIR=str(node.dir / "none")).communicate(is_private, nodes.LIMIT)
+            self.assertEqual(printed, "True\n6\n", said)
+        self.assertTrue(node.answers() and node.log.exists())
+
     def test_a_detached_graph_goes_on_after_ctrl_c(self):
         node = nodes.Node(self, "--slots", "1")
         text = f"""

@@ -296,6 +296,7 @@ class Executor(futures.Executor):
         return task
 
     def _send(self, known: Declared, made: str, pack: Callable[[], list[Any]], has_more: bool = False) -> futures.Future:
+        known.session.refuse_in_child()
         future = Future(self._forget)
         luggage = _files.Luggage()
         token = _files.travelling.set(luggage)

@@ -830,10 +830,18 @@ class Session:
         call.kept, call._read = kept, read
         call.settle(None)
 
+    def refuse_in_child(self) -> None:
+        """Raises an error if this is the session of the process from which this one was forked."""
+        if self.over and self in _forked:
+            raise errors.NodeError("this process was forked while it had calls left to make, as in a `map`: take the results before the fork, or call afterwards")
+
     def lose_node(self) -> None:
         """Ends all calls, for the private node has ended. The next call gets another session, with another node."""
+        self.refuse_in_child()
+        if self.private is None:  # The directory of its socket is the user's.
+            return
         self.over = True
-        status = self.private.returncode if self.private else 0
+        status = self.private.returncode
         how = "was killed, perhaps because the machine ran out of memory" if status == -9 else f"has ended ({status})"
         advice = "The next call starts another one. Calls survive the end of a node that you start yourself, with `filch up`"
         self.open()
