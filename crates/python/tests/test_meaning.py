@@ -764,6 +764,43 @@ class Meaning(unittest.TestCase):
             "10 SUCCESS True\n10000 SUCCESS True\n3000000 SUCCESS True\n",
         )
 
+    def test_an_exception_that_only_workers_can_read_keeps_its_traceback(self):
+        self.check(
+            """
+            import sys, types, filch
+            def check(n):
+                module = sys.modules.setdefault("".join(["ab", "sent"]), types.ModuleType("absent"))
+                module.__file__ = "absent.py"
+                exec("class Broken(Exception): __reduce__ = lambda self: (__import__, ('absent',))", vars(module))
+                if n == 150: raise module.Broken("no picture")
+            error = filch.Filch().task(check).delay(150).get(propagate=False)
+            print(type(error).__name__, error, "in check" in str(error.__cause__))
+            good = []
+            try: good.extend(filch.Executor().map(check, range(200), chunksize=16))
+            except filch.TaskFailed: print(len(good))
+            """,
+            "TaskFailed Broken: no picture True\n150\n",
+        )
+
+    def test_a_new_inner_function_begins_with_its_own_data(self):
+        self.check(
+            """
+            import filch
+            other = filch.Executor()
+            def by_default():
+                return lambda todo=[1, 2, 3]: todo.pop()
+            def by_cell():
+                todo = [1, 2, 3]
+                return lambda: todo.pop()
+            for make in by_default, by_cell:
+                seen = set()
+                for _ in range(30):
+                    with filch.Executor() as pool: seen.add(pool.submit(make()).result())
+                print(seen)
+            """,
+            "{3}\n{3}\n",
+        )
+
     def test_to_wait_for_a_call_is_not_to_look_at_its_error(self):
         done = self.run_program(
             """

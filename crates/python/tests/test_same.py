@@ -748,6 +748,19 @@ PROGRAMS = {
         try: call(fail)
         except Mine as error: print(error)
     """,
+    "settings of one call are not those of the next": """
+        import decimal, numpy
+        def third(x): return x / 3
+        def short(a): return numpy.array2string(a)
+        with Pool(1) as pool:
+            pool.submit(abs, 1).result()
+            with numpy.printoptions(precision=1): pool.submit(short, numpy.ones(1)).result()
+            print(pool.submit(str, numpy.array([3.14159])).result(), pool.submit(third, decimal.Decimal(1)).result())
+            with decimal.localcontext() as rough:
+                rough.prec = 3
+                pool.submit(abs, decimal.Decimal(1)).result()
+            print(pool.submit(third, decimal.Decimal(1)).result())
+    """,
     "an import does not undo what the program has set since": """
         import decimal, os, warnings, sets
         decimal.getcontext().prec, os.environ["STAGE"] = 12, "prod"

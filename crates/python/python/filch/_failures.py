@@ -44,12 +44,14 @@ def _stopped(what: str, text: str, stderr: str) -> BaseException:
     return _noted(error, "\n".join(frames and ["it was here, most recent call first:", *frames]))
 
 
-def raised(error: BaseException | None, trace: str, there: str, node: str, *, text: str = "", call: str = "") -> BaseException:
+def raised(packed: bytes | None, trace: str, there: str, node: str, *, text: str = "", call: str = "") -> BaseException:
     """Returns what a function has raised, with its remote traceback as the cause, and what to do about it. `text` stands for an exception that
     could not be pickled, and `call` for the text of one that the worker could not read."""
     trace, call = trace.rstrip(), there or call
-    if error is None:
-        error = errors.TaskFailed(text or trace.splitlines()[-1])
+    try:
+        error = pickle.loads(packed) if packed else errors.TaskFailed(text or trace.splitlines()[-1])
+    except (Exception, SystemExit) as why:  # Only workers may have its package.
+        error = _noted(errors.TaskFailed(text or trace.splitlines()[-1]), f"this program cannot unpickle that exception: {why!r}")
     if isinstance(error, ModuleNotFoundError) and error.name:
         hint = _imports.advice(error.name)
         trace += f"\nfilch: {hint}"

@@ -542,11 +542,26 @@ def _tell_if_installed(call: Callable[..., Any]) -> None:
 _objects: dict[int, tuple[weakref.ref, bytes]] = {}
 
 
+class _Name:
+    """Names a cell or a default value for as long as a function has it. Its `id` would be that of a later one, too."""
+
+    def __init__(self) -> None:
+        self.text = os.urandom(8)
+
+
+#: Those names by the `id` of what they name, and the functions that keep them.
+_part_names: weakref.WeakValueDictionary[int, _Name] = weakref.WeakValueDictionary()
+_parts: weakref.WeakKeyDictionary[Callable[..., Any], list[_Name]] = weakref.WeakKeyDictionary()
+
+
 def _state_of(call: Callable[..., Any]) -> list:
-    """Names the closure of a function, or the object of a method. Workers keep both for the next call with the same bytes, and a new one that begins
+    """Names the closure and defaults of a function, or the object of a method. Workers keep both for the next call with the same bytes, and a new one that begins
     as an earlier one did must not get what calls have made of that."""
     if type(call) is types.FunctionType:
-        return [*map(id, call.__closure__ or ())]
+        defaults = *(call.__defaults__ or ()), *(call.__kwdefaults__ or {}).values()
+        parts = *(call.__closure__ or ()), *(value for value in defaults if type(value) not in _worker.PLAIN)
+        _parts[call] = names = [_part_names.setdefault(id(part), _Name()) for part in parts]
+        return [name.text for name in names]
     owner = call.args[0] if type(call) is functools.partial and call.args else getattr(call, "__self__", None)
     if not type(owner).__weakrefoffset__:
         return []

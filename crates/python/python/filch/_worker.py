@@ -371,6 +371,10 @@ class Functions:
         self.environment = {"LC_CTYPE": "", "TZ": "", "HOME": ""}
         #: Settings of the caller that were set here.
         self.settings = {}
+        #: What they have replaced in libraries for numbers, for functions whose caller has set nothing there.
+        self.usual = {}
+        #: Whether the arguments of the last call have brought settings.
+        self.has_added = False
         #: Names of those that the initializer has changed, which stay so.
         self.fixed = set()
         #: The same for variables of the environment, and those by which the node has given GPUs.
@@ -427,6 +431,9 @@ class Functions:
             running = place, head
             if len(self.known) > KEPT:
                 self.known.pop(next(iter(self.known)))
+        elif self.has_added:
+            self.set(running[1]["settings"])
+        self.has_added = False
         function, _, _, drawing, _ = self.known[place]
         filch_main.drawing[:] = *drawing, *self.seeds
         return function
@@ -459,7 +466,8 @@ class Functions:
     def add(self, settings: dict, environment: dict) -> None:
         """Adds what code in the arguments of a call needs to the surroundings of its function."""
         self.set_environment(running[1], environment)
-        self.set(settings)
+        self.set({**running[1]["settings"], **settings})
+        self.has_added = True
 
     def compare(self) -> None:
         """Notes which packages that a function has used have another version here."""
@@ -506,7 +514,7 @@ class Functions:
             with open(self.initializer, "rb") as file:
                 _, imported, modules, settings, environment, may_seed = pickle.load(file)
                 self.set_environment(head, environment)
-                self.set(settings)
+                self.set({**head["settings"], **settings})
                 filch_main.restore_changed(imported, modules)
                 first, args = self.load(file)
                 filch_main.restore(imported)  # Now its modules are there, for the variables that the program has not changed.
@@ -553,9 +561,11 @@ class Functions:
 
     def set(self, settings: dict) -> None:
         """Sets what the caller has set in modules that its function uses."""
-        for name, value in settings.items():
+        for name, value in {**self.usual, **settings}.items():
             if self.settings.get(name) != value and name not in self.fixed:
                 if found(name):
+                    if name in ("decimal", "numpy", "mpmath") and name not in self.usual:
+                        self.usual[name] = SETTINGS[name][0](sys.modules[name])
                     SETTINGS[name][1](sys.modules[name], value)
                 self.settings[name] = value
 
@@ -894,7 +904,7 @@ def text_of(value) -> str:
 
 
 def described(error: BaseException, dumps, function, args=(), kwargs={}) -> tuple:
-    """Returns an exception in a form that can be pickled, or `None`, and three texts: its traceback, the call, and the name of this node."""
+    """Returns the pickle of an exception, which the program may be unable to read, or `None`, and three texts: its traceback, the call, and the name of this node."""
     trace = error.__traceback__
     while trace and trace.tb_next and trace.tb_frame.f_code.co_filename == __file__:
         trace = trace.tb_next  # The caller wants to see the function, not the worker.
@@ -917,8 +927,8 @@ def described(error: BaseException, dumps, function, args=(), kwargs={}) -> tupl
 
     for form in (error, Remade(error), Remade(error, plain)):
         try:
-            pickle.loads(dumps(form))
-            return form, texts
+            pickle.loads(packed := dumps(form))
+            return packed, texts
         except Exception:
             pass
     return None, texts
