@@ -177,12 +177,13 @@ fn a_node_that_has_the_program_again_is_found_out_by_a_single_task() {
 
 #[test]
 fn bad_inputs_do_not_wait_for_a_node_that_is_busy_with_another_job() {
-    for (tasks, owner) in [(4, 1), (10, 1), (4, 2), (10, 2)] {
+    for (tasks, owner, retries) in [(4, 1, 0), (10, 1, 0), (10, 2, 0), (1, 1, 5), (1, 2, 5)] {
         let mut w = World::new(2, 1);
         w.submit(2, spec(1));
         let (busy, _) = w.launched.pop_front().expect("a task that never ends");
-        let job = w.submit(owner, spec(tasks));
-        let start = w.now;
+        let mut bad = spec(tasks);
+        bad.steps[0].retries = retries;
+        let (job, start) = (w.submit(owner, bad), w.now);
         while counts(&w, job).0 == JobState::Active && w.now.since(start) < Span::secs(30) {
             run(&mut w, |_| Some(1));
         }

@@ -195,7 +195,8 @@ impl Exclusions {
             step.charged = true;
             return Verdict::Charged;
         }
-        if around.pool {
+        // In the queue of a busy node, a task might wait for hours, and nobody would ask again.
+        if around.pool || !(around.idle || lacks) {
             return Verdict::Wait;
         }
         // No other node has a task of the step to try, so one of these goes there.
@@ -465,7 +466,7 @@ mod tests {
 
     #[test]
     fn with_nothing_left_to_grant_one_task_gets_a_second_opinion() {
-        let dry = Around { pool: false, ..FRESH };
+        let dry = Around { pool: false, idle: true, ..FRESH };
         let mut f = Exclusions::default();
         assert_eq!(f.judge(node(1), &stopped(), dry, NOW), Verdict::Elsewhere(1));
         assert_eq!(f.judge(node(2), &stopped(), dry, NOW), Verdict::Charged, "two are enough");

@@ -70,6 +70,10 @@ impl OpenFailures {
             g.open.push(run);
             return None;
         }
+        // The exit code of a single task is an answer, whatever it is, and no reason to stop. A missing program gives none.
+        if step.tasks.count() == 1 && !lacks(step, &run.outcome) {
+            return Some(run);
+        }
         // That a retry fails says nothing new of a worker on which others succeed. Tasks are also granted again before they have run.
         let again = run.attempt != Epoch::of_attempt(run.attempt).attempt(1);
         if g.able && again && step.retries > 0 && !g.stopped() {
@@ -80,9 +84,7 @@ impl OpenFailures {
         if (again || step.retries > 0) && !g.stopped() && !lacks(step, &run.outcome) {
             return Some(run);
         }
-        // The exit code of a single task is an answer, whatever it is. A missing program gives none.
-        let only = step.tasks.count() == 1 && !lacks(step, &run.outcome);
-        if only || g.trusted() || self.count >= limits::MAX_OPEN_FAILURES {
+        if g.trusted() || self.count >= limits::MAX_OPEN_FAILURES {
             return Some(run);
         }
         self.count += 1;
