@@ -535,7 +535,7 @@ class AsyncResult(Generic[R]):
     def _note_seen(self) -> None:
         """Notes that the program looks at the result."""
         if self._call:
-            self._call.unread = None
+            self._call.note_seen()
 
     @property
     def id(self) -> str:
@@ -561,7 +561,7 @@ class AsyncResult(Generic[R]):
                 _arrives(call.future)
             if not call.future.done():
                 return "STARTED" if self._begun else "PENDING"
-            call.unread = None
+            call.note_seen()
             if call.future.cancelled() or _lacks_argument(call.future):
                 return "REVOKED"
             return "SUCCESS" if call.is_unreadable or call.future.exception() is None else "FAILURE"

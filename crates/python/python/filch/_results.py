@@ -69,7 +69,7 @@ class ErrorByName:
 
 def failed(error, why: str, node: str = "") -> Failed:
     """Returns what ends the call with this error."""
-    return Failed(worker.pickle.dumps((error, (why, "", node))), why)
+    return Failed(worker.pickle.dumps((worker.pickle.dumps(error), (why, "", node))), why)
 
 
 def gone(why: str) -> Failed:

@@ -112,6 +112,14 @@ class Pending:
     def __init__(self, future: Future):
         self.future = future
 
+    def note_seen(self) -> None:
+        """Notes that the program looks at the result: a failure need not be told at its end, nor kept for that."""
+        if self.unread:
+            self.unread = None
+            if _unread:
+                with contextlib.suppress(ValueError, IndexError):
+                    _unread.remove(self)
+
     def end_unreadable(self, error: BaseException) -> None:
         """Ends it with the error that unpickling its result has raised."""
         self.is_unreadable = True
@@ -976,9 +984,10 @@ def _complete(pending: Pending, what: str, value: bytes | None, text: str, stder
         else:
             pending.lost = what == "lost" and pending.job is not None
             pending.has_failed = what != "lost"
-            future.set_exception(_failures.failure(what, value, text, stderr, pending.made))
-            if pending.unread:
+            failure = _failures.failure(what, value, text, stderr, pending.made)
+            if pending.unread:  # Before anybody can look.
                 _unread.append(pending)
+            future.set_exception(failure)
     except (Exception, SystemExit) as error:  # A result that cannot be unpickled here.
         if isinstance(error, FileNotFoundError) and _worker.shared(value or b""):
             hint = "the program has dropped it, and with a private node only the latest long results stay for their ids. A node that you start with `filch up` keeps all"
