@@ -35,13 +35,15 @@ impl Job {
         let step = report.step;
         let active = self.state == JobState::Active;
         let s = self.stewardship.steward.as_ref().filter(|s| active && s.granting())?;
-        self.manifest.spec.steps.get(usize::from(step))?;
+        let is_plain = self.manifest.spec.steps.get(usize::from(step))?.resources.is_plain();
         let tasks = self.manifest.spec.step_range(usize::from(step));
         let awaited = self.awaited_node(s, w, step, report.into(), cx);
         let others = awaited.is_some() || self.others_could(s, w, step, cx);
+        // Any task of another job may have the GPU or the memory that one of this step needs.
+        let least = |n: &NodeId| if is_plain { 1 } else { cx.slots_of(*n).max(1) };
         let free = |n: &NodeId| match cx.peers.get(n) {
-            Some(peer) => peer.is_usable() && peer.idle() > 0,
-            None => cx.slots.idle() > 0 && !cx.is_paused(),
+            Some(peer) => peer.is_usable() && usize::from(peer.idle()) >= least(n),
+            None => usize::from(cx.slots.idle()) >= least(n) && !cx.is_paused(),
         };
         let idle = |n: &NodeId| *n != w && !s.exclusions.is_excluded(n, step) && free(n);
         // A task may be queued for hours behind those of other jobs.
