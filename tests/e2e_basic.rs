@@ -661,6 +661,26 @@ fn nobody_gets_more_rights_than_task_and_person_gave() {
 }
 
 #[test]
+fn a_link_in_the_data_directory_costs_no_files() {
+    let mut c = Cluster::start(1);
+    for part in ["work", "incoming"] {
+        c.nodes[0].down();
+        let (link, large) = (c.nodes[0].data().join(part), c.path(part));
+        std::fs::remove_dir_all(&link).unwrap();
+        std::fs::create_dir_all(large.join("photos")).unwrap();
+        std::os::unix::fs::symlink(&large, link).unwrap();
+        let up = c.nodes[0].filch(["up", "--data-dir"]).arg(c.nodes[0].data());
+        up.run().refused(2, &["is a link or a mount with files"]);
+        std::fs::remove_dir(large.join("photos")).unwrap();
+        c.nodes[0].restart();
+        c.nodes[0].filch(["run", "true"]).run().ok();
+        c.nodes[0].kill();
+        c.nodes[0].restart();
+    }
+    c.down();
+}
+
+#[test]
 fn what_another_user_has_put_into_a_place_for_all_is_not_used() {
     use std::os::unix::fs::PermissionsExt;
     if !crate::harness::root("what_another_user_has_put_into_a_place_for_all_is_not_used") {
@@ -699,6 +719,16 @@ fn what_another_user_has_put_into_a_place_for_all_is_not_used() {
     };
     let _listener = std::thread::spawn(listen).join().unwrap();
     filch().args(["nodes", "--socket"]).arg(&socket).run().refused(4, &["another user"]);
+
+    // Its owner may close it whenever filch looks.
+    std::os::unix::fs::chown(&data, None, Some(65534)).unwrap();
+    std::fs::set_permissions(&data, std::fs::Permissions::from_mode(0o755)).unwrap();
+    let mine = data.join("mine");
+    let check = move || {
+        rustix::thread::set_thread_uid(rustix::process::Uid::from_raw(65533)).unwrap();
+        filch_node::check_ours(&mine)
+    };
+    assert!(std::thread::spawn(check).join().unwrap().is_err());
 
     // An access list invites one user. Its entries: owner, that user, group, mask, others.
     let entries = [2u32, 0x7_0001, !0, 0x7_0002, 65533, 0x5_0004, !0, 0x7_0010, !0, 0x5_0020, !0];

@@ -77,7 +77,9 @@ pub(crate) fn holder(dir: &Path) -> Option<u32> {
 
 /// Returns the process that has last locked the data directory. It may have ended.
 pub(crate) fn locked_by(dir: &Path) -> Option<u32> {
-    std::fs::read_to_string(dir.join("lock")).ok()?.split_whitespace().next()?.parse().ok()
+    // A named pipe would never open.
+    let lock = Some(dir.join("lock")).filter(|lock| lock.is_file())?;
+    std::fs::read_to_string(lock).ok()?.split_whitespace().next()?.parse().ok()
 }
 
 /// Returns the nodes on this machine whose open files this user may see, with their data

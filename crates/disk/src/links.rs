@@ -88,7 +88,9 @@ fn resolve(
 ) -> io::Result<PathBuf> {
     let mut at = PathBuf::new();
     for name in path {
-        let next = if name == ".." { at.parent().unwrap_or(&at).to_owned() } else { at.join(name) };
+        // Where `..` leads below `/proc` only the system knows.
+        let is_up = name == ".." && !at.starts_with(PROC);
+        let next = if is_up { at.parent().unwrap_or(&at).to_owned() } else { at.join(name) };
         let is_link = |meta: &Metadata| meta.is_symlink() && !at.starts_with(PROC);
         let Some(link) = next.symlink_metadata().ok().filter(is_link) else {
             at = next;
@@ -119,4 +121,14 @@ pub fn open(path: &Path, flags: OFlags) -> io::Result<OwnedFd> {
         Err(Errno::NOSYS | Errno::PERM) => rustix::fs::open(&real, flags, mode),
         opened => opened,
     }?)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn no_way_leads_out_of_proc_by_its_text() {
+        assert!(real(Path::new("/proc/self/root/link/../../../../etc")).unwrap().starts_with(PROC));
+    }
 }

@@ -303,6 +303,8 @@ pub(crate) const SLOT_PREFIX: char = '_';
 
 /// File in the work directory that its process has locked. See [`crate::journal`] for its content.
 const LOCK: &str = "lock";
+/// File that says that everything in a directory is the node's. It stays when the directory is emptied.
+pub const OWN_MARK: &str = ".of-filch";
 
 /// Creates the work directory and locks it for this process. Returns `None` if another process has
 /// the lock.
@@ -323,7 +325,7 @@ pub(crate) fn claim(dir: &Path) -> io::Result<Option<(PathBuf, File)>> {
 pub(crate) fn clear(dir: &Path) -> io::Result<()> {
     for entry in fs::read_dir(dir)? {
         let entry = entry?;
-        if entry.file_name() != LOCK {
+        if entry.file_name() != LOCK && entry.file_name() != OWN_MARK {
             remove(&entry.path());
         }
     }

@@ -73,7 +73,7 @@ mod worker;
 pub use batch::{Batch, Fed, LiveStream, Report, Running};
 pub use config::{ExecConfig, ExecError, Gpus, tasks_path};
 pub use declared::{CheckError, Checker, Declared, FAILED, UNDECLARED, is_hidden};
-pub use dirs::remove_tree;
+pub use dirs::{OWN_MARK, remove_tree};
 pub use executor::{Attempt, Executor, Fault, Runner, SlotInfo, Verdict};
 pub use executor_pool::Exec;
 pub use filch_functions::{Divisible, DivisibleKind, Kinds, Progress, Reduce, Uts};

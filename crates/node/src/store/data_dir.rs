@@ -6,12 +6,13 @@ use std::io::{self, Read, Seek, Write};
 use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 
+use filch_exec::OWN_MARK;
 use filch_net::Members;
 use filch_types::sign::{Ed25519, Keyring};
 use filch_types::{MachineId, NodeId, StoreId};
 
 use super::checksum::{self, forget_checksum};
-use super::rights::check_ours;
+use super::rights::{adopt, check_ours};
 use crate::cluster_key::ClusterKey;
 use crate::error::UpError;
 
@@ -37,7 +38,9 @@ fn damaged(path: &Path, what: &str) -> UpError {
 fn clear_incoming(dir: &Path) -> io::Result<()> {
     const DAY: std::time::Duration = std::time::Duration::from_secs(86_400);
     for entry in fs::read_dir(dir).into_iter().flatten().flatten() {
-        let Ok(meta) = entry.metadata() else { continue };
+        let Some(meta) = entry.metadata().ok().filter(|_| entry.file_name() != OWN_MARK) else {
+            continue;
+        };
         let is_old = meta.modified()?.elapsed().is_ok_and(|age| age > DAY);
         if meta.is_dir() {
             filch_exec::remove_tree(&entry.path())?;
@@ -75,10 +78,11 @@ impl DataDir {
         let store = StoreId(fixed(&path.join("store"), random::<16>)?);
         let boot = count_boot(&path.join("boot"))?;
         let incoming = path.join("incoming");
-        clear_incoming(&incoming).map_err(io_at(&incoming))?;
         for sub in ["blobs", "work", "incoming"] {
+            adopt(&path.join(sub))?;
             make_private(&path.join(sub))?;
         }
+        clear_incoming(&incoming).map_err(io_at(&incoming))?;
         Ok(Self { path: path.to_owned(), _lock: lock, secret, store, boot })
     }
     /// Gives the store a new id, durably, because the content of the old one is lost.

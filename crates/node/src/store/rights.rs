@@ -4,7 +4,8 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
-use rustix::fs::Access;
+use filch_exec::OWN_MARK;
+use rustix::fs::{Access, AtFlags, CWD, StatxAttributes, StatxFlags};
 use rustix::io::Errno;
 
 use super::data_dir::io_at;
@@ -39,7 +40,7 @@ pub fn check_ours(path: &Path) -> Result<(), UpError> {
         Err(e) => return Err(io_at(path)(e)),
     };
     let is_open = fs::metadata(path).is_ok_and(|meta| meta.mode() & 0o002 != 0);
-    let is_made = path.join("format").exists();
+    let is_made = path.join("format").is_file();
     for entry in entries {
         let name = entry.map_err(io_at(path))?.file_name();
         let is_used = is_made || EARLY.iter().any(|early| name == *early);
@@ -65,6 +66,32 @@ pub fn check_ours(path: &Path) -> Result<(), UpError> {
     Ok(())
 }
 
+/// Marks a part of the data directory as the node's if it is a link or a mount, and empty. The node removes what it finds in these parts.
+///
+/// # Errors
+/// It has files, and no mark.
+pub fn adopt(dir: &Path) -> Result<(), UpError> {
+    let stat = rustix::fs::statx(CWD, dir, AtFlags::empty(), StatxFlags::empty());
+    let device = |path: &Path| path.metadata().ok().map(|meta| meta.dev());
+    let is_mount = stat.is_ok_and(|is| is.stx_attributes.contains(StatxAttributes::MOUNT_ROOT))
+        || dir.is_dir() && device(dir) != dir.parent().and_then(device);
+    let mark = dir.join(OWN_MARK);
+    if !(is_mount || dir.is_symlink()) || mark.exists() {
+        return Ok(());
+    }
+    let mut all = fs::read_dir(dir).map_err(io_at(dir))?.flatten();
+    if all.any(|entry| entry.file_name() != "lost+found") {
+        return Err(UpError::usage(
+            format!("{} is a link or a mount with files, which the node may remove", dir.display()),
+            format!(
+                "let it lead to an empty directory; if all there is the node's: touch {}",
+                mark.display()
+            ),
+        ));
+    }
+    fs::write(&mark, "").map_err(io_at(&mark))
+}
+
 /// Returns a directory or link that a stranger has put on the way to a directory, or in its place.
 pub fn planted_on_way(path: &Path) -> Option<PathBuf> {
     let me = rustix::process::geteuid().as_raw();
@@ -73,7 +100,7 @@ pub fn planted_on_way(path: &Path) -> Option<PathBuf> {
     let is_planted = |dir: &&PathBuf| {
         fs::symlink_metadata(dir).is_ok_and(|meta| {
             // All may write to a link, by its mode. Root writes anywhere, also where it was never invited.
-            let is_open = meta.mode() & 0o002 != 0 || me == 0 || is_open_by_list(dir, &meta);
+            let is_open = meta.mode() & 0o002 != 0 || me == 0 || !is_of_own_group(&meta);
             (Some(*dir) == way.last() || is_open)
                 && filch_api::paths::is_planted(dir, meta.uid(), me)
         })
@@ -81,12 +108,10 @@ pub fn planted_on_way(path: &Path) -> Option<PathBuf> {
     way.iter().rev().find(is_planted).cloned()
 }
 
-/// Returns true if this user may write to a directory without being in its group. Any stranger can grant that by an access list.
-fn is_open_by_list(dir: &Path, meta: &fs::Metadata) -> bool {
+/// Returns true if a directory belongs to a group of this user. A stranger can give it any mode or access list, but not that.
+fn is_of_own_group(meta: &fs::Metadata) -> bool {
     let groups = rustix::process::getgroups().unwrap_or_default();
-    let mut groups = groups.into_iter().chain([rustix::process::getegid()]);
-    !groups.any(|group| group.as_raw() == meta.gid())
-        && rustix::fs::access(dir, Access::WRITE_OK).is_ok()
+    groups.into_iter().chain([rustix::process::getegid()]).any(|group| group.as_raw() == meta.gid())
 }
 
 /// Returns an error if the directory, or a file that a start needs, exists and cannot be read and

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use filch_core::Node;
+use rustix::fs::{Mode, OFlags};
 
 use crate::driver::DriverWork;
 use crate::tools::Tools;
@@ -43,7 +44,8 @@ pub async fn watch(tools: Arc<Tools>, dir: PathBuf, limit: Duration) {
 
 /// Writes a file to the disk and removes it. An error is an answer, too.
 fn write(path: &Path) {
-    if let Ok(file) = std::fs::File::create(path) {
+    let how = OFlags::WRONLY | OFlags::CREATE | OFlags::NOFOLLOW | OFlags::CLOEXEC;
+    if let Ok(file) = rustix::fs::open(path, how, Mode::from(0o600)).map(std::fs::File::from) {
         let _ = file.write_at(b"\n", 0).and_then(|_| filch_disk::sync(&file));
     }
     let _ = std::fs::remove_file(path);
