@@ -48,6 +48,9 @@ impl Start {
     /// Returns how to start the node so that others reach it. What the person has chosen for a running node, or else the last time, stays, except
     /// for the options that `up` names anew. Fails if it could not start so.
     pub(super) fn new(up: &[String], global: &Global) -> Result<Self, Error> {
+        if starts_with_user() {
+            service::check_own(false)?;
+        }
         let old = node(global).map(|node| Self::of_process(node.pid));
         let old = old.or_else(|| Some(Started::read(global)?.start)).unwrap_or_default();
         // It keeps its places and its key by itself.

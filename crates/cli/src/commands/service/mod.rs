@@ -96,6 +96,7 @@ fn install(args: &InstallArgs, global: &Global) -> Result<u8, Error> {
     }
     let systemd = Systemd { system: args.system };
     could_start(&config, systemd.state()?.pid, &places)?;
+    check_own(args.system)?;
     let path = path(args.system)?;
     write(&path, &text, args.system)?;
     let known = systemd.ctl(&["daemon-reload"]).and_then(|()| systemd.ctl(&["enable", UNIT]));
@@ -118,7 +119,20 @@ fn install(args: &InstallArgs, global: &Global) -> Result<u8, Error> {
     Ok(0)
 }
 
+/// Fails if there is a unit that filch has not written. It may have settings that protect the machine.
+pub(crate) fn check_own(system: bool) -> Result<(), Error> {
+    let path = path(system)?;
+    if fs::read_to_string(&path).is_ok_and(|text| !text.contains(unit::DESCRIPTION)) {
+        return Err(Error::usage(
+            format!("filch has not written {}, and leaves it as it is", path.display()),
+            "change it yourself, or move it away; `systemctl edit filch` adds settings to a unit of filch",
+        ));
+    }
+    Ok(())
+}
+
 fn uninstall(system: bool, global: &Global) -> Result<u8, Error> {
+    check_own(system)?;
     let path = path(system)?;
     let Ok(text) = fs::read_to_string(&path) else {
         return Err(Error::usage(

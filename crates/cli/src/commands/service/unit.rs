@@ -9,6 +9,8 @@ use filch_api::paths::{DATA_DIR_VAR, SOCKET_VAR};
 use crate::args::Global;
 use crate::commands::log::LOG_VAR;
 
+/// Line by which filch knows a unit as its own.
+pub(super) const DESCRIPTION: &str = "Description=filch, a node of a compute cluster";
 /// Time that a node may take to end after the grace period, before systemd kills it.
 const HAND_OVER: Duration = Duration::from_secs(110);
 /// Variables of a node that decide which programs and GPUs its tasks find.
@@ -48,7 +50,7 @@ pub(super) fn text(
     // `Delegate`, the kernel counts what each task uses.
     format!(
         "[Unit]
-Description=filch, a node of a compute cluster
+{DESCRIPTION}
 Wants=network-online.target
 After=network-online.target
 
