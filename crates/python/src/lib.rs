@@ -23,6 +23,7 @@ use filch_client::types::items::DATA;
 use filch_client::types::manifest::InFile;
 use filch_client::types::{BlobId, JobId, Mode, NodeId};
 use filch_client::{Call, Calls, Client, ClientError, Function, News, Streams};
+use filch_disk::links;
 use pyo3::exceptions::{PyConnectionRefusedError, PyValueError};
 use pyo3::import_exception;
 use pyo3::prelude::*;
@@ -87,6 +88,19 @@ fn memfd_create(name: String) -> PyResult<libc::c_long> {
         -1 => Err(std::io::Error::last_os_error().into()),
         fd => Ok(fd),
     }
+}
+
+/// Raises `PermissionError` if a link of another user leads from one of these paths to a private file.
+#[pyfunction]
+fn refuse_exposed(files: Vec<PathBuf>) -> PyResult<()> {
+    for file in &files {
+        // Who reads the file says what else is wrong with it.
+        if links::exposes(file, links::Among::Planted).unwrap_or(false) {
+            let why = format!("{} {}", file.display(), links::EXPOSED);
+            return Err(pyo3::exceptions::PyPermissionError::new_err(why));
+        }
+    }
+    Ok(())
 }
 
 /// Begins the name of data of the cluster, in place of a path.
@@ -510,6 +524,7 @@ fn lock<T>(mutex: &Mutex<T>) -> std::sync::MutexGuard<'_, T> {
 fn _filch(m: &Bound<'_, PyModule>) -> PyResult<()> {
     m.add_function(wrap_pyfunction!(locks::read_keeping_locks, m)?)?;
     m.add_function(wrap_pyfunction!(memfd_create, m)?)?;
+    m.add_function(wrap_pyfunction!(refuse_exposed, m)?)?;
     m.add_class::<Session>()?;
     m.add_class::<Calling>()
 }

@@ -757,7 +757,8 @@ class Meaning(unittest.TestCase):
             build, size = app.task(lambda kind, n: kind(n)), app.task(lambda index, more=None: len(index))
             for kind, n in (Index, 10), (Long, 10_000), (Long, 3_000_000):
                 ended = build.delay(kind, n)
-                error = ended.get(propagate=False)
+                try: ended.get(propagate=False)
+                except ImportError as raised: error = raised
                 calls = size.delay(ended), size.delay(index=build.delay(kind, n)), size.delay(build.delay(kind, n), {1})
                 print(*{call.get() for call in calls}, ended.status, "has succeeded" in error.__notes__[0])
             """,
@@ -780,6 +781,50 @@ class Meaning(unittest.TestCase):
             except filch.TaskFailed: print(len(good))
             """,
             "TaskFailed Broken: no picture True\n150\n",
+        )
+
+    def test_a_thread_that_a_call_has_left_costs_no_files(self):
+        self.check(
+            """
+            import os, time, filch
+            os.chdir(os.path.dirname(__file__))
+            os.makedirs(project := os.path.abspath("project"))
+            open("project/thesis", "w").close()
+            def work(project):
+                # What another thread may do between any two steps of the worker.
+                listed = vars(os).setdefault("real_listdir", os.listdir)
+                os.listdir = lambda path: os.chdir(project) or listed(path)
+                open("scratch", "w").close()
+                time.sleep(0.01)
+            list(filch.Executor().map(work, [project] * 3, chunksize=3))
+            print(os.path.exists("project/thesis"))
+            """,
+            "True\n",
+        )
+
+    def test_calls_that_are_one_task_do_not_take_it_for_their_key(self):
+        self.check(
+            """
+            import os, filch
+            def has_key(_): return "FILCH_TASK" in os.environ
+            print(filch.Filch().task(has_key).delay(0).get(), *set(filch.Executor().map(has_key, range(100))))
+            """,
+            "True False\n",
+        )
+
+    @unittest.skipUnless(os.geteuid() == 0, "needs root")
+    def test_a_link_of_another_user_sends_nothing_private(self):
+        self.check(
+            """
+            import os, filch
+            os.chdir(os.path.dirname(__file__))
+            os.close(os.open("key", os.O_CREAT, 0o600))
+            os.mkdir("in"), os.chmod("in", 0o777), os.symlink("../key", "in/a"), os.lchown("in/a", 54321, 54321)
+            for path in "in", "in/a":
+                try: filch.Filch().task(str).delay(filch.File(path)).get()
+                except TypeError as error: print("link of another user" in str(error))
+            """,
+            "True\nTrue\n",
         )
 
     def test_a_new_inner_function_begins_with_its_own_data(self):
@@ -805,7 +850,7 @@ class Meaning(unittest.TestCase):
         done = self.run_program(
             """
             import asyncio, contextlib, os, time, filch
-            go = os.path.abspath("go")
+            go = os.path.join(os.path.dirname(__file__), "go")
             @filch.Filch().task
             def save(how):
                 while not os.path.exists(go): time.sleep(0.01)

@@ -532,6 +532,10 @@ class AsyncResult(Generic[R]):
         _nested.refuse_to_wait()
         return self._pending.future
 
+    def _is_unreadable(self) -> bool:
+        """Whether its error is that of this program, which must not be taken for the value of a call that has succeeded."""
+        return self._call is not None and self._call.is_unreadable
+
     def _note_seen(self) -> None:
         """Notes that the program looks at the result."""
         if self._call:
@@ -642,7 +646,7 @@ class AsyncResult(Generic[R]):
                 future = self.future
             error = None if propagate else future.exception(timeout)
             is_lost = isinstance(error, errors.NodeError) and not isinstance(error.__cause__, errors.RemoteTraceback)
-            return future.result(timeout) if error is None or is_lost else error
+            return future.result(timeout) if error is None or is_lost or self._is_unreadable() else error
         except CancelledError as cancelled:
             if propagate:
                 raise
@@ -671,7 +675,7 @@ class AsyncResult(Generic[R]):
             return None
         try:
             error = self.future.exception()
-            return self.future.result() if error is None else error
+            return self.future.result() if error is None or self._is_unreadable() else error
         except CancelledError as error:
             return error
 

@@ -193,6 +193,10 @@ class File(os.PathLike[str]):
 
     def __reduce_ex__(self, protocol):
         directories, parts = ([], [(".", str(self.path))]) if os.path.isfile(self.path) else _inside(self.path)
+        if "filch_worker" not in sys.modules:  # Workers lack the native part.
+            from . import _filch
+
+            _filch.refuse_exposed([file for _, file in parts])
         luggage = travelling.get()
         if luggage is None:
             return self._whole(directories, parts, protocol >= 5)

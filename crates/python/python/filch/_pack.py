@@ -555,7 +555,7 @@ _parts: weakref.WeakKeyDictionary[Callable[..., Any], list[_Name]] = weakref.Wea
 
 
 def _state_of(call: Callable[..., Any]) -> list:
-    """Names the closure and defaults of a function, or the object of a method. Workers keep both for the next call with the same bytes, and a new one that begins
+    """Names the closure and defaults of a function, the object of a method, or whatever else is called. Workers keep these for the next call with the same bytes, and a new one that begins
     as an earlier one did must not get what calls have made of that."""
     if type(call) is types.FunctionType:
         defaults = *(call.__defaults__ or ()), *(call.__kwdefaults__ or {}).values()
@@ -563,6 +563,7 @@ def _state_of(call: Callable[..., Any]) -> list:
         _parts[call] = names = [_part_names.setdefault(id(part), _Name()) for part in parts]
         return [name.text for name in names]
     owner = call.args[0] if type(call) is functools.partial and call.args else getattr(call, "__self__", None)
+    owner = owner if type(owner).__weakrefoffset__ else call
     if not type(owner).__weakrefoffset__:
         return []
     if id(owner) not in _objects:

@@ -224,14 +224,15 @@ class _Space:
 _LONG, _SLOW = 0.001, 2
 #: Modules whose settings matter to functions that do not name them.
 _ALWAYS = ("sys", "warnings", "locale")
-#: The other modules with settings, and whether they compute as they do by default. Those that once did not are `_unusual` for good.
+#: The other modules with settings, and whether they compute as they do by default.
 _USUAL: dict[str, Callable[[Any], bool]] = {
     "decimal": lambda decimal: ((now := decimal.getcontext()).prec, now.rounding) == (28, "ROUND_HALF_EVEN"),
     "numpy": lambda numpy: numpy.geterr() == {"divide": "warn", "over": "warn", "under": "ignore", "invalid": "warn"},
     "mpmath": lambda mpmath: mpmath.mp.prec == 53,
     "matplotlib": lambda matplotlib: True,
 }
-_unusual: set[str] = set()
+#: Those whose settings have gone to workers. From then on they go with every function, which would else find those of another.
+_sent_settings: set[str] = set()
 #: Variables of modules whose changes have travelled.
 _sent_changes: set[tuple[str, str]] = set()
 #: The variables of the environment, in the form that is compared most quickly.
@@ -374,10 +375,10 @@ class Uses:
             if module is None:
                 continue
             try:
-                if name not in _unusual and name not in self.words:
-                    if is_usual(module):
-                        continue
-                    _unusual.add(name)
+                if name not in _sent_settings and name not in self.words and is_usual(module):
+                    continue
+                if name != "matplotlib":
+                    _sent_settings.add(name)
                 found[name] = _worker.SETTINGS[name][0](module)
             except AttributeError:  # Another thread imports it right now.
                 pass

@@ -379,6 +379,8 @@ class Functions:
         self.fixed = set()
         #: The same for variables of the environment, and those by which the node has given GPUs.
         self.own = set(os.environ.get("FILCH_GIVEN", "").split())
+        #: The program's variables of the environment that it names. It may have set them to the same values.
+        self.named = {}
         #: The levels that it has given loggers, with their names.
         self.levels = set()
         #: Versions of the caller's packages that are to be compared after the next call.
@@ -512,8 +514,8 @@ class Functions:
         self.set(head["settings"])
         if self.initializer:
             with open(self.initializer, "rb") as file:
-                _, imported, modules, settings, environment, may_seed = pickle.load(file)
-                self.set_environment(head, environment)
+                _, imported, modules, settings, self.named, may_seed = pickle.load(file)
+                self.set_environment(head, {})
                 self.set({**head["settings"], **settings})
                 filch_main.restore_changed(imported, modules)
                 first, args = self.load(file)
@@ -541,7 +543,7 @@ class Functions:
 
     def set_environment(self, head: dict, further: dict) -> None:
         """Sets the variables of the environment that a function has, and further ones."""
-        environment = {"PATH": self.path, **further, **head["environment"], **head["env"]}
+        environment = {"PATH": self.path, **self.named, **further, **head["environment"], **head["env"]}
         for name, directory in installed:
             if directory not in environment.get(name, ""):
                 environment[name] = os.pathsep.join(filter(None, [directory, environment.get(name)]))
@@ -1058,13 +1060,14 @@ def clear(directory: str) -> list:
     if os.stat(".").st_mtime_ns == CLEARED:  # Then the last call is still there, and has made nothing.
         return []
     os.chdir(directory)
-    names = written(".")
+    # Not by relative paths: a thread that a call has left may go to any other directory meanwhile.
+    names = written(directory)
     for name in names:
         import shutil
 
-        shutil.rmtree(name, ignore_errors=True)
-        remove(name)
-    os.utime(".", ns=(CLEARED, CLEARED))
+        shutil.rmtree(path := os.path.join(directory, name), ignore_errors=True)
+        remove(path)
+    os.utime(directory, ns=(CLEARED, CLEARED))
     return names
 
 
@@ -1199,6 +1202,7 @@ def serve(tasks, answers, functions, main, memory) -> None:
     # A slot waits from here to the next call, and code that is seldom used is slow: as little of it as possible.
     decode = json.JSONDecoder().scan_once
     function = given = None
+    has_key = False
     dumps, draw = main.dumps, main.draw
     of_c = stdout_of_c()
     while True:
@@ -1211,11 +1215,16 @@ def serve(tasks, answers, functions, main, memory) -> None:
             data = begin(data)
         answer = {}
         try:
-            if data[:8] == GATED:
+            if data[:8] == GATED:  # It is of an `Executor`, where one task may be many calls: they must not take it for their key.
                 data = enter(data)
+                for name, _ in OF_TASK if has_key else ():
+                    os.environ.pop(name, None)
+                has_key = False
+            else:
+                for name, field in OF_TASK:
+                    os.environ[name] = str(task[field])
+                has_key = True
             os.chdir(task["dir"])
-            for name, field in OF_TASK:
-                os.environ[name] = str(task[field])
             function = functions.get(task["call"])
             main.earlier_attempts = task["attempt"] - 1 if task["attempt"] > 1 and os.path.exists(task["call"] + "/retries") else 0
             given = read(task["file"]) if "file" in task else unpack(data)
@@ -1229,8 +1238,7 @@ def serve(tasks, answers, functions, main, memory) -> None:
                 # Only the program takes care of files in memory.
                 short = memory and not os.path.exists(task["call"] + "/nested") and share(parts, memory, "%s-%d" % (task["job"], task["task"]))
                 if not short:
-                    os.chdir(task["dir"])
-                    write(parts, ".result", said, is_sparse=True)
+                    write(parts, os.path.join(task["dir"], ".result"), said, is_sparse=True)
                     answer["file"] = ".result"
                 parts = [said + short if short else b""]
             elif said:
