@@ -317,7 +317,7 @@ fn a_link_of_another_user_sends_nothing_private() {
         ln -sf ../own/key d/x; chown -h 54321:54321 d/x; filch retry --fresh $job";
     c.nodes[0].shell(retry).run().expect(2).tells(&["is private, and a link of another user"]);
     // A container has made it, in a directory of this user.
-    c.nodes[0].shell("chmod 775 d; filch run cat d/x").run().ok();
+    c.nodes[0].shell("chmod 755 d; filch run cat d/x").run().ok();
     linked("../own/key").ok(); // That user has the same group.
     linked("/etc/passwd").ok();
     c.nodes[0].shell("cp -p home/key d/").run().ok();

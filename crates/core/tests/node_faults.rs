@@ -192,6 +192,20 @@ fn bad_inputs_do_not_wait_for_a_node_that_is_busy_with_another_job() {
 }
 
 #[test]
+fn bad_inputs_do_not_wait_for_a_node_where_they_do_not_fit() {
+    let mut w = World::new(2, 2);
+    w.submit(2, spec(1));
+    w.launched.pop_front().expect("a task that never ends");
+    let mut wide = spec(10);
+    wide.steps[0].resources.cpus = 2;
+    let (job, start) = (w.submit(2, wide), w.now);
+    while counts(&w, job).0 == JobState::Active && w.now.since(start) < Span::secs(30) {
+        run(&mut w, |_| Some(1));
+    }
+    assert_eq!(counts(&w, job), (JobState::Failed, 0, 10));
+}
+
+#[test]
 fn bad_inputs_do_not_wait_for_a_paused_node() {
     for paused in [1, 2] {
         let mut w = World::new(2, 2);

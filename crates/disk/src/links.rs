@@ -37,7 +37,7 @@ pub fn real(path: &Path) -> io::Result<PathBuf> {
 pub enum Among {
     /// All on the way.
     All,
-    /// Those in directories where their makers may write. Others were put there by this user or by root.
+    /// Those in directories where others than this user and root may write.
     Planted,
 }
 
@@ -49,7 +49,7 @@ pub fn exposes(path: &Path, among: Among) -> io::Result<bool> {
     let mut groups = Vec::new();
     let mut note = |link: &Path, meta: &Metadata, _: &Path| {
         let dir = link.parent().unwrap_or(link).metadata()?;
-        let is_planted = is_foreign(&dir) || rights_of_maker(meta.gid(), &dir) & 0o022 != 0;
+        let is_planted = is_foreign(&dir) || dir.mode() & 0o022 != 0;
         groups.extend((is_planted || among == Among::All).then(|| meta.gid()));
         Ok(())
     };

@@ -24,7 +24,7 @@ use filch_client::types::manifest::InFile;
 use filch_client::types::{BlobId, JobId, Mode, NodeId};
 use filch_client::{Call, Calls, Client, ClientError, Function, News, Streams};
 use filch_disk::links;
-use pyo3::exceptions::{PyConnectionRefusedError, PyValueError};
+use pyo3::exceptions::{PyConnectionRefusedError, PyPermissionError, PyValueError};
 use pyo3::import_exception;
 use pyo3::prelude::*;
 use pyo3::types::PyBytes;
@@ -90,15 +90,19 @@ fn memfd_create(name: String) -> PyResult<libc::c_long> {
     }
 }
 
-/// Raises `PermissionError` if a link of another user leads from one of these paths to a private file.
+/// Raises `PermissionError` if a link of another user leads to a private file: on the way to `path`, or to one of the files in it.
 #[pyfunction]
-fn refuse_exposed(files: Vec<PathBuf>) -> PyResult<()> {
-    for file in &files {
-        // Who reads the file says what else is wrong with it.
-        if links::exposes(file, links::Among::Planted).unwrap_or(false) {
-            let why = format!("{} {}", file.display(), links::EXPOSED);
-            return Err(pyo3::exceptions::PyPermissionError::new_err(why));
-        }
+fn refuse_exposed(path: PathBuf, inner: Vec<PathBuf>) -> PyResult<()> {
+    let real = if inner.is_empty() { PathBuf::new() } else { path.canonicalize()? };
+    let inner = inner.iter().map(|file| (real.join(file), links::Among::All));
+    for (file, among) in inner.chain([(path, links::Among::Planted)]) {
+        let why = match links::exposes(&file, among) {
+            Ok(true) => links::EXPOSED.to_owned(),
+            // Who reads the file says that it is missing.
+            Err(e) if e.kind() != std::io::ErrorKind::NotFound => format!("cannot be read: {e}"),
+            _ => continue,
+        };
+        return Err(PyPermissionError::new_err(format!("{} {why}", file.display())));
     }
     Ok(())
 }

@@ -75,21 +75,27 @@ pub fn adopt(dir: &Path) -> Result<(), UpError> {
     let device = |path: &Path| path.metadata().ok().map(|meta| meta.dev());
     let is_mount = stat.is_ok_and(|is| is.stx_attributes.contains(StatxAttributes::MOUNT_ROOT))
         || dir.is_dir() && device(dir) != dir.parent().and_then(device);
-    let mark = dir.join(OWN_MARK);
-    if !(is_mount || dir.is_symlink()) || mark.exists() {
+    if !is_mount && !dir.is_symlink() {
         return Ok(());
     }
-    let mut all = fs::read_dir(dir).map_err(io_at(dir))?.flatten();
-    if all.any(|entry| entry.file_name() != "lost+found") {
+    let (mark, part) = (dir.join(OWN_MARK), dir.file_name().unwrap_or_default().as_encoded_bytes());
+    let is_ours = match fs::read(&mark) {
+        Ok(of) => of.is_empty() || of == part,
+        Err(_) => {
+            fs::read_dir(dir).map_err(io_at(dir))?.flatten().all(|e| e.file_name() == "lost+found")
+        }
+    };
+    if !is_ours {
         return Err(UpError::usage(
             format!("{} is a link or a mount with files, which the node may remove", dir.display()),
             format!(
-                "let it lead to an empty directory; if all there is the node's: touch {}",
+                "let it lead to an empty directory of its own; if all there may go: touch {}",
                 mark.display()
             ),
         ));
     }
-    fs::write(&mark, "").map_err(io_at(&mark))
+    // At each start, so that cleaners of old files leave it. On a full disk the file itself suffices.
+    fs::write(&mark, part).or_else(|e| if mark.exists() { Ok(()) } else { Err(io_at(&mark)(e)) })
 }
 
 /// Returns a directory or link that a stranger has put on the way to a directory, or in its place.

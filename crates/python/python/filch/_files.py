@@ -196,7 +196,7 @@ class File(os.PathLike[str]):
         if "filch_worker" not in sys.modules:  # Workers lack the native part.
             from . import _filch
 
-            _filch.refuse_exposed([file for _, file in parts])
+            _filch.refuse_exposed(str(self.path), [part for part, _ in parts if part != "."])
         luggage = travelling.get()
         if luggage is None:
             return self._whole(directories, parts, protocol >= 5)

@@ -563,7 +563,7 @@ def _state_of(call: Callable[..., Any]) -> list:
         _parts[call] = names = [_part_names.setdefault(id(part), _Name()) for part in parts]
         return [name.text for name in names]
     owner = call.args[0] if type(call) is functools.partial and call.args else getattr(call, "__self__", None)
-    owner = owner if type(owner).__weakrefoffset__ else call
+    owner = owner if type(owner).__weakrefoffset__ or type(call) is types.MethodType else call
     if not type(owner).__weakrefoffset__:
         return []
     if id(owner) not in _objects:

@@ -46,7 +46,7 @@ pub(crate) struct Around {
     pub succeeded: bool,
     /// Tasks of the step can be granted.
     pub pool: bool,
-    /// Another node that is not excluded runs tasks of the step, or holds some and has a free slot.
+    /// Another node that is not excluded runs tasks of the step, or holds some and can start them.
     pub tried: bool,
     /// Another node that is not excluded could run the step.
     pub others: bool,

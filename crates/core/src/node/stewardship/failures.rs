@@ -39,19 +39,19 @@ impl Job {
         let tasks = self.manifest.spec.step_range(usize::from(step));
         let awaited = self.awaited_node(s, w, step, report.into(), cx);
         let others = awaited.is_some() || self.others_could(s, w, step, cx);
-        // Any task of another job may have the GPU or the memory that one of this step needs.
-        let least = |n: &NodeId| if is_plain { 1 } else { cx.slots_of(*n).max(1) };
         let free = |n: &NodeId| match cx.peers.get(n) {
-            Some(peer) => peer.is_usable() && usize::from(peer.idle()) >= least(n),
-            None => usize::from(cx.slots.idle()) >= least(n) && !cx.is_paused(),
+            Some(peer) if peer.is_usable() => usize::from(peer.idle()),
+            None if !cx.is_paused() => usize::from(cx.slots.idle()),
+            _ => 0,
         };
-        let idle = |n: &NodeId| *n != w && !s.exclusions.is_excluded(n, step) && free(n);
-        // A task may be queued for hours behind those of other jobs.
+        let idle = |n: &NodeId| *n != w && !s.exclusions.is_excluded(n, step) && free(n) > 0;
+        // A task may be queued for hours behind those of other jobs. Any of them may have the GPU or the memory that it needs.
+        let starts = |n: &NodeId| free(n) >= if is_plain { 1 } else { cx.slots_of(*n).max(1) };
         let runs = |n: &NodeId, r| {
             s.workers.get(n).is_some_and(|w| w.running.overlapping(r).next().is_some())
         };
         let tries = |(r, (n, _)): (Range, &(NodeId, Tag))| {
-            *n != w && !s.exclusions.is_excluded(n, step) && (free(n) || runs(n, r))
+            *n != w && !s.exclusions.is_excluded(n, step) && (starts(n) || runs(n, r))
         };
         Some(Around {
             succeeded: self.facts.fold().succeeded_in(tasks),
