@@ -49,8 +49,30 @@ fn a_command_gives_its_inputs_once_more_if_the_node_has_lost_one() {
     assert_eq!(through("submit", 1, submit).ok().text(), "a\nb\n");
     assert_eq!(through("map", 1, "filch map -qk echo ::: c d").ok().text(), "c\nd\n");
     assert_eq!(through("run", 1, "seq 2 > in; filch run cat in").ok().text(), "1\n2\n");
+    assert_eq!(through("stdin", 1, "seq 3 | filch run cat").ok().text(), "1\n2\n3\n");
+    assert_eq!(through("pipe", 1, "seq 4 | filch map --pipe tail -1").ok().text(), "4\n");
     through("always", 9, "filch map echo ::: e f").expect(4).tells(&["an input is gone"]);
-    assert_eq!(node.jobs().unwrap().len(), 3);
+    assert_eq!(node.jobs().unwrap().len(), 5);
     c.down();
     other.down();
+}
+
+#[test]
+fn pieces_are_given_again_if_a_job_with_the_same_bytes_takes_them_along() {
+    let c = Cluster::start(1);
+    let node = &c.nodes[0];
+    // The last file keeps the pieces of the first one waiting. It is opened after they are read.
+    let line = |first: &str, lines: u32| {
+        format!(
+            "seq {lines} > in; rm -f last; mkfifo last
+            filch submit -q --pipe --block 300k -a {first} -a last 'wc -l' > id &
+            exec 3> last;
+            filch cancel --delete $(filch submit -q --pipe --block 300k -a in true) >&2
+            seq 100 >&3; exec 3>&-; wait $! && filch wait $(cat id) | awk '{{ s += $1 }} END {{ print s }}'"
+        )
+    };
+    for (first, lines) in [("in", 1000), ("in", 100_000), ("<(cat in)", 90_000)] {
+        assert_eq!(node.bash(&line(first, lines)).run().ok().text(), format!("{}\n", lines + 100));
+    }
+    c.down();
 }

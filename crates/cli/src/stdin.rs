@@ -18,7 +18,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use clap::Args;
-use filch_client::Stdin;
+use filch_client::{Plan, Stdin};
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::timeout;
@@ -97,8 +97,12 @@ pub(crate) async fn refuse(cx: &Context) -> Result<Stdin, Error> {
     Ok(Stdin::Empty)
 }
 
-/// Reads the stdin of this command into the store of the node, if the task needs it.
-pub(crate) async fn pass_on(cx: &Context, args: StdinArgs) -> Result<Stdin, Error> {
+/// Reads the stdin of this command into the store of the node, if the task of `plan` needs it.
+pub(crate) async fn pass_on(
+    cx: &Context,
+    args: StdinArgs,
+    plan: &mut Plan,
+) -> Result<Stdin, Error> {
     let Some((input, meta)) = given().filter(|_| !args.no_stdin) else { return Ok(Stdin::Empty) };
     if meta.is_dir() {
         return Err(Error::usage("stdin is a directory", "redirect a file, or say -n for none"));
@@ -119,7 +123,11 @@ pub(crate) async fn pass_on(cx: &Context, args: StdinArgs) -> Result<Stdin, Erro
                 ),
                 "-n runs the task without it, --stdin passes on any amount; or give the task a file: -i FILE",
             )),
-            put => Ok(Stdin::Blob(put?)),
+            put => {
+                let (blob, kept) = put?;
+                plan.keep(kept);
+                Ok(Stdin::Blob(blob))
+            }
         },
         Some(Begun::End) => Ok(Stdin::Empty),
         None => {

@@ -56,7 +56,12 @@ impl Pending {
             self.answered().await?;
             match self.submission.next().await {
                 Err(error) => self.repeat(error)?,
-                line => return line,
+                Ok(line) => {
+                    if let (SubmitLine::Accepted { .. }, Some(request)) = (&line, &self.request) {
+                        request.accepted();
+                    }
+                    return Ok(line);
+                }
             }
         }
     }

@@ -62,7 +62,7 @@ pub use job::{
 pub use lines::Lines;
 pub use routes::{Chunks, Ingest, Submission};
 pub use streams::Streams;
-pub use submit::Submit;
+pub use submit::{KeptPiece, Submit};
 pub use umask::umask;
 pub use updates::{Follow, Stage, Updates};
 pub use values::Values;

@@ -3,21 +3,38 @@
 //! A node syncs small inputs together with their job. One that is killed before that has lost both.
 
 use std::sync::atomic::Ordering::Relaxed;
+use std::sync::{Arc, Mutex, PoisonError};
 
 use bytes::Bytes;
 use filch_api::{Code, SubmitRequest, routes};
+use futures::future::BoxFuture;
 
 use crate::http::Body;
 use crate::{Client, ClientError, Submission};
 
 /// Request for a job, with the way to give its inputs to the node once more.
-#[derive(Debug, PartialEq, Eq)]
+#[derive(Debug)]
 pub struct Submit {
     /// The request itself.
     pub request: SubmitRequest,
     pub(crate) given: Vec<StoredInput>,
+    /// Pieces of a stream, until the job is accepted.
+    pub(crate) pieces: Mutex<Vec<Arc<dyn KeptPiece>>>,
     /// Number of times that the client had missed its node before it gave the first input.
     pub(crate) absences: u64,
+}
+
+/// Bytes of a stream that the caller has put into the store of the node, and can put there again.
+pub trait KeptPiece: std::fmt::Debug + Send + Sync {
+    /// Puts the bytes into the store once more.
+    fn give<'a>(&'a self, client: &'a Client) -> BoxFuture<'a, Result<(), ClientError>>;
+}
+
+impl Submit {
+    /// Drops the pieces of a stream. From the acceptance of the job on, nobody needs them.
+    pub fn accepted(&self) {
+        self.pieces.lock().unwrap_or_else(PoisonError::into_inner).clear();
+    }
 }
 
 /// Inputs that were put into the store of the node.
@@ -32,7 +49,7 @@ pub(crate) enum StoredInput {
 impl From<SubmitRequest> for Submit {
     /// Returns a submit whose inputs cannot be given again.
     fn from(request: SubmitRequest) -> Self {
-        Self { request, given: Vec::new(), absences: 0 }
+        Self { request, given: Vec::new(), pieces: Mutex::default(), absences: 0 }
     }
 }
 
@@ -64,11 +81,16 @@ impl Client {
         // Within a millisecond the job would get the id of the dropped one, whose inputs may just be released.
         tokio::time::sleep(std::time::Duration::from_millis(2)).await;
         let hasty = self.impatient();
+        // A file that has gone since may still be in the store. If not, the submit says so.
+        let go_on = |given: Result<(), _>| {
+            given.or_else(|e| if self.has_left(&e) { Err(e) } else { Ok(()) })
+        };
         for given in &submit.given {
-            // A file that has gone since may still be in the store. If not, the submit says so.
-            if let Some(e) = hasty.give(given).await.err().filter(|e| self.has_left(e)) {
-                return Err(e);
-            }
+            go_on(hasty.give(given).await)?;
+        }
+        let pieces = submit.pieces.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        for piece in pieces {
+            go_on(piece.give(&hasty).await)?;
         }
         self.submit_once(routes::JOBS, Body::json(&submit.request)?).await
     }

@@ -30,7 +30,7 @@ pub enum Stage {
 }
 
 /// Options for following results.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default)]
 pub struct Follow {
     /// Wait for further results until the job has ended and its files are delivered.
     pub follow: bool,

@@ -5,14 +5,13 @@ use std::pin::pin;
 use std::time::Duration;
 
 use clap::Args;
-use filch_client::api::StoredBlob;
 use filch_client::{Client, ClientError};
 use futures::StreamExt;
 use tokio::sync::mpsc::{Receiver, Sender, channel};
 
 use super::read_ahead::{ReadAhead, Room, SHARES};
 use super::source_args::SourceArgs;
-use super::stream_upload::{Piece, Spool, is_full};
+use super::stream_upload::{Given, Piece, Spool, is_full};
 use crate::context::Context;
 use crate::error::Error;
 use crate::plan::{Cut, Input, Pieces, PlanError, Portions};
@@ -29,7 +28,7 @@ const WAITING: usize = 16;
 const MOMENT: Duration = Duration::from_millis(20);
 
 /// A piece in the store, with its room if that is bounded.
-pub(super) type Stored = (StoredBlob, Option<Room>);
+pub(super) type Stored = (Given, Option<Room>);
 
 #[derive(Clone, Debug, Default, Args)]
 #[command(next_help_heading = "One stream for many tasks")]

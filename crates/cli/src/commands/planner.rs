@@ -105,6 +105,7 @@ impl Planner {
     pub(crate) async fn next(&mut self) -> Result<Option<(Plan, Names)>, Error> {
         loop {
             self.room.clear();
+            let mut kept = Vec::new();
             let pieces = match &mut self.input {
                 Input::Ended => return Ok(None),
                 Input::Whole => {
@@ -115,7 +116,7 @@ impl Planner {
                     pieces if pieces.is_empty() => return Ok(None),
                     stored => {
                         let pieces;
-                        (pieces, self.room) = stored.into_iter().unzip();
+                        ((pieces, kept), self.room) = stored.into_iter().unzip();
                         pieces
                     }
                 },
@@ -138,6 +139,7 @@ impl Planner {
             let planned;
             (planned, *self) = planning.await.map_err(std::io::Error::from)?;
             if let Some((mut plan, names)) = planned? {
+                plan.keep(kept.into_iter().flatten());
                 if !self.parts.is_empty() || self.has_more() {
                     self.parts.add(&mut plan).map_err(PlanError::from)?;
                 }

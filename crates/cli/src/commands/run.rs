@@ -72,8 +72,11 @@ async fn plan(
     task.ask(cx).await?;
     let mut plan = task.plan(task.one_command(words.clone())?)?;
     task.check(cx, &plan, true).await?;
-    let stdin =
-        if task.options.is_command() { stdin::pass_on(cx, *stdin).await? } else { Stdin::Empty };
+    let stdin = if task.options.is_command() {
+        stdin::pass_on(cx, *stdin, &mut plan).await?
+    } else {
+        Stdin::Empty
+    };
     if stdin == Stdin::Unreadable && words.iter().any(|word| word.contains("/dev/stdin")) {
         cx.warn(format_args!("{}; -n says that it is not meant", stdin::NOT_PASSED_ON));
     }

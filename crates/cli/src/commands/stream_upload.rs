@@ -12,10 +12,12 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use filch_client::api::{Code, FilePart, IngestedFile, StoredBlob};
-use filch_client::{Client, ClientError};
+use filch_client::{Client, ClientError, KeptPiece};
 use filch_types::Load;
+use futures::future::BoxFuture;
 use rustix::fs::{AtFlags, CWD, linkat};
 use tokio::sync::mpsc::{Receiver, channel};
+use tokio::sync::{Semaphore, SemaphorePermit};
 
 use crate::error::Error;
 use crate::plan::{self, Begun, FileSpan};
@@ -31,6 +33,12 @@ const RESERVE: u64 = 64 << 20;
 const REMOVAL: Duration = Duration::from_secs(30);
 const LOOK: Duration = Duration::from_millis(50);
 
+/// Room for the pieces that this process keeps until their jobs are accepted, in bytes of memory. Further ones are not kept.
+static KEPT: Semaphore = Semaphore::const_new(64 << 20);
+/// What an open file counts there, and a part of one.
+const OPEN_FILE: usize = 512 << 10;
+const PART: usize = 256;
+
 /// Directory from which the node takes files; none if this process cannot use it, because the node
 /// runs in a container or for another user.
 #[derive(Clone, Debug)]
@@ -42,7 +50,33 @@ pub(super) struct Spool {
     open: Arc<AtomicBool>,
 }
 
+/// A piece that the node has, and how to give it again unless too many are kept.
+pub(crate) type Given = (StoredBlob, Option<Arc<dyn KeptPiece>>);
+
+/// A piece that is kept, with its room.
+#[derive(Debug)]
+struct Kept {
+    piece: Piece,
+    _room: SemaphorePermit<'static>,
+}
+
+impl KeptPiece for Kept {
+    fn give<'a>(&'a self, client: &'a Client) -> BoxFuture<'a, Result<(), ClientError>> {
+        Box::pin(async move {
+            let piece = match &self.piece {
+                Piece::Long(file, _) => return send(client, file).await.map(drop),
+                Piece::Short(bytes) => Piece::Short(bytes.clone()),
+                Piece::FileSpan(header, part, spool) => {
+                    Piece::FileSpan(header.clone(), part.clone(), spool.clone())
+                }
+            };
+            piece.put(client).await.map(drop)
+        })
+    }
+}
+
 /// Bytes of a piece.
+#[derive(Debug)]
 pub(super) enum Piece {
     Short(Bytes),
     /// File without a name, so that nothing is left behind if this process is killed. It gets a path
@@ -112,7 +146,7 @@ impl Spool {
     }
 
     /// Copies a part of a file behind its header. Blocks.
-    fn copy(self, header: &[u8], part: &FileSpan) -> io::Result<Piece> {
+    fn copy(&self, header: &[u8], part: &FileSpan) -> io::Result<Piece> {
         let Some(mut file) = self.file()? else {
             let mut bytes = header.to_vec();
             part.copy(&mut bytes)?;
@@ -120,7 +154,7 @@ impl Spool {
         };
         file.write_all(header)?;
         part.copy(&file)?;
-        Ok(Piece::Long(file, self))
+        Ok(Piece::Long(file, self.clone()))
     }
 
     /// Lets the node read a part of a file. `None` if it cannot open the file.
@@ -190,53 +224,68 @@ impl Piece {
         }
     }
 
-    /// Puts the piece into the store of the node, which computes its id. To check that here would
-    /// take as long as to read the piece.
-    pub(super) async fn store(self, client: &Client) -> Result<StoredBlob, ClientError> {
-        let (len, stored) = match self {
+    /// Puts the piece into the store of the node, and keeps it: until a job holds it there, the end of another job
+    /// with the same bytes may remove it, and so may a crash.
+    pub(super) async fn store(self, client: &Client) -> Result<Given, ClientError> {
+        let (stored, piece) = self.put(client).await?;
+        let size = match &piece {
+            Piece::Short(bytes) => PART + bytes.len(),
+            Piece::Long(..) => OPEN_FILE,
+            Piece::FileSpan(header, ..) => PART + header.len(),
+        };
+        let room = u32::try_from(size).ok().and_then(|size| KEPT.try_acquire_many(size).ok());
+        Ok((stored, room.map(|_room| Arc::new(Kept { piece, _room }) as _)))
+    }
+
+    /// Gives the piece to the node, which computes its id. To check that here would take as long as to read the piece.
+    /// Returns the piece, too; a long one can only be read from then on.
+    async fn put(self, client: &Client) -> Result<(StoredBlob, Self), ClientError> {
+        let len = self.len();
+        let (stored, piece) = match self {
             Piece::Short(bytes) => {
                 let put = || {
                     let (to, from) = channel(1);
                     let _ = to.try_send(Ok(bytes.clone()));
                     client.put_stream(from)
                 };
-                (bytes.len() as u64, client.persist(put).await?)
+                (client.persist(put).await?, Piece::Short(bytes))
             }
             Piece::FileSpan(header, part, spool) => {
                 if header.is_empty()
                     && spool.open.load(Relaxed)
                     && let Some(stored) = spool.show(client, &part).await?
                 {
-                    return Ok(stored);
+                    return Ok((stored, Piece::FileSpan(header, part, spool)));
                 }
-                let copy = tokio::task::spawn_blocking(move || spool.copy(&header, &part));
-                let copied = copy.await.map_err(io::Error::from)??;
-                return Box::pin(copied.store(client)).await;
+                let copy =
+                    move || (spool.copy(&header, &part), Piece::FileSpan(header, part, spool));
+                let (copy, piece) =
+                    tokio::task::spawn_blocking(copy).await.map_err(io::Error::from)?;
+                (Box::pin(copy?.put(client)).await?.0, piece)
             }
             Piece::Long(file, spool) => {
                 let brief = spool.brief;
                 let path = free(spool.dir.as_deref().unwrap_or(Path::new(".")))?;
-                let len = file.metadata()?.len();
                 name(&file, &path)?;
                 // The node takes only what nobody can write to.
                 let (file, old) = (File::open(&path)?, file);
                 drop(old);
-                let (file, mut path) = (&file, Some(path));
+                let (read, mut path) = (&file, Some(path));
                 let put = || {
                     let path = path.take();
                     async move {
                         match path {
                             Some(path) => give(client, &path, brief).await,
                             // The node may have taken the file before it ended.
-                            None => send(client, file).await,
+                            None => send(client, read).await,
                         }
                     }
                 };
-                (len, client.persist(put).await?)
+                (client.persist(put).await?, Piece::Long(file, spool))
             }
         };
         if stored.len == len {
-            Ok(stored)
+            Ok((stored, piece))
         } else {
             Err(ClientError::Protocol("the node has stored a part of a piece only".into()))
         }
@@ -248,7 +297,7 @@ impl Piece {
 pub(crate) async fn store(
     client: &Client,
     mut bytes: Receiver<io::Result<Bytes>>,
-) -> Result<StoredBlob, Error> {
+) -> Result<Given, Error> {
     let mut held = Vec::new();
     while held.len() <= SHORT {
         match bytes.recv().await {
@@ -267,7 +316,7 @@ pub(crate) async fn store(
                 next = bytes.recv().await;
             }
         });
-        return Ok(client.put_stream(all).await?);
+        return Ok((client.put_stream(all).await?, None));
     };
     let write = move || {
         file.write_all(&held)?;

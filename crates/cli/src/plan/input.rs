@@ -5,6 +5,7 @@ use std::io::{self, Read, Seek, SeekFrom, Write};
 use std::os::fd::AsFd;
 use std::os::unix::fs::{FileExt, FileTypeExt};
 use std::path::Path;
+use std::sync::Arc;
 
 use rustix::io::retry_on_intr;
 use rustix::pipe::{SpliceFlags, fcntl_setpipe_size, pipe, splice};
@@ -19,7 +20,7 @@ const HELD: usize = 1 << 20;
 /// File, or stdin without the small buffer of the standard library.
 #[derive(Debug)]
 pub(crate) struct Input {
-    from: File,
+    from: Arc<File>,
     /// Both ends of a second pipe, if `from` is a pipe. While the system copies from a pipe to a
     /// file, nobody can write to the pipe. So bytes are moved to the second one first, which takes
     /// no copy.
@@ -37,14 +38,14 @@ impl Input {
         };
         let is_pipe = from.metadata().map_err(failed)?.file_type().is_fifo();
         let second = is_pipe.then(|| second(&from)).transpose().map_err(failed)?;
-        Ok(Self { from, second })
+        Ok(Self { from: Arc::new(from), second })
     }
 }
 
 /// Bytes of an open file.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(crate) struct FileSpan {
-    pub(crate) from: File,
+    pub(crate) from: Arc<File>,
     pub(crate) at: u64,
     pub(crate) len: u64,
 }
@@ -96,7 +97,7 @@ impl ToFile for Input {
 
     fn part(&mut self, back: u64, len: u64) -> io::Result<FileSpan> {
         let at = self.from.stream_position()?.saturating_sub(back);
-        Ok(FileSpan { from: self.from.try_clone()?, at, len })
+        Ok(FileSpan { from: self.from.clone(), at, len })
     }
 
     /// The system copies without a buffer in this process, and shares the blocks of two files if it
@@ -113,7 +114,7 @@ impl ToFile for Input {
                 Err(_) => self.second = None,
             }
         }
-        Ok(n - left + io::copy(&mut (&self.from).take(left), to)?)
+        Ok(n - left + io::copy(&mut (&*self.from).take(left), to)?)
     }
 }
 
@@ -130,7 +131,7 @@ mod tests {
             let (out, into) = pipe().unwrap();
             let (from, mut into) = (File::from(out), File::from(into));
             let second = through.then(|| second(&from).unwrap());
-            let mut input = Input { from, second };
+            let mut input = Input { from: from.into(), second };
             let mut to = tempfile::tempfile().unwrap();
             std::thread::scope(|scope| {
                 scope.spawn(|| {

@@ -71,6 +71,8 @@ struct Settings {
     stdin: Stdin,
     /// Standard input of each task, if they differ.
     pieces: Vec<StoredBlob>,
+    /// Those of `stdin` and `pieces` that can be given again.
+    kept: Vec<std::sync::Arc<dyn crate::KeptPiece>>,
     /// Files that the cluster has.
     data: Vec<InFile>,
     /// True for a step with a name; its priority, and whether its files come back if that was said.

@@ -190,6 +190,11 @@ impl Plan {
         self.settings.stdin = stdin;
     }
 
+    /// Adds the means to give the standard input of tasks again, if the node loses it before the job is accepted.
+    pub fn keep(&mut self, pieces: impl IntoIterator<Item = std::sync::Arc<dyn crate::KeptPiece>>) {
+        self.settings.kept.extend(pieces);
+    }
+
     /// Sets an environment variable of the tasks. Returns false, and leaves it, if it is set already.
     pub fn env(&mut self, name: String, value: String) -> bool {
         let is_new = !self.step.env.iter().any(|(known, _)| *known == name);

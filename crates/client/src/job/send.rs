@@ -59,6 +59,8 @@ impl StepsPlan {
         let is_above = self.steps.iter().any(|plan| !plan.implicit.base.is_empty());
         let priorities: Vec<i16> = self.steps.iter().map(|plan| plan.settings.priority).collect();
         let (read_ms, absences) = (Some(crate::now_ms()), client.absences.load(Relaxed));
+        let pieces = self.steps.iter().flat_map(|plan| plan.settings.kept.iter().cloned());
+        let pieces = Vec::from_iter(pieces).into();
         let (mut lists, mut given, mut done) = (Vec::new(), Vec::new(), 0);
         for plan in self.steps {
             let (paths, without) = plan.paths()?;
@@ -90,7 +92,7 @@ impl StepsPlan {
         let elsewhere =
             deliver_to.as_deref().is_some_and(|dir| !is_above && real(dir) != real("."));
         let request = SubmitRequest { nonce, spec, deliver_to, umask, read_ms, elsewhere, copies };
-        Ok(Prepared { submit: Submit { request, given, absences }, values })
+        Ok(Prepared { submit: Submit { request, given, pieces, absences }, values })
     }
 }
 
