@@ -26,6 +26,8 @@ fn a_joblog_destroys_nothing_and_waits_for_no_pipe_beside_it() {
     let lines = [
         ("(echo old; filch map --joblog /dev/stdout echo ::: a) >all; cut -f1 all", "old\nSeq\na\n1\n"),
         ("echo old >all; filch map -q --joblog /dev/stderr true ::: a 2>>all; cut -f1 all", "old\nSeq\n1\n"),
+        ("printf 'a\\nb' >mine; filch map --joblog +mine true ::: a; cut -f1 mine", "a\nb\n1\n"),
+        ("mkdir r; mkfifo r/a; filch map --results r/{} echo ::: a 2>&1 | grep -c 'in the way'", "1\n"),
         ("(filch map --joblog /dev/stdout --resume true ::: a; echo $?) | cat", "2\n"),
         (
             "filch map --joblog log true ::: a; mkfifo log.filch-jobs

@@ -34,6 +34,8 @@ pub enum Line {
     Done(u64, Ending),
     /// A call needs a future, for the news that follow.
     Adopt(Arc<Record>),
+    /// A call fails, and one that needs its result is sent already, and will tell of that.
+    PassedOn(u64),
     /// A call that Python has to look after, with its data, and whether it is wanted at once.
     Back {
         record: Arc<Record>,
@@ -180,6 +182,13 @@ impl Graph {
                 let is_usual = !matches!(result, CallResult::Other);
                 if !is_watched && !is_usual {
                     lines.push(Line::Adopt(open.record.clone()));
+                }
+                let is_sent = |next| {
+                    let stage = self.open.get(next).map(|next| &next.stage);
+                    matches!(stage, Some(Stage::Sending | Stage::Sent(_)))
+                };
+                if !is_usual && open.then.iter().any(is_sent) {
+                    lines.push(Line::PassedOn(id));
                 }
                 lines.extend((is_watched || !is_usual).then_some(Line::Done(id, ending)));
                 self.end(id, result, lines);

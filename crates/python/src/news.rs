@@ -72,6 +72,7 @@ pub fn line<'py>(
         Line::Adopt(record) => {
             (record.number, intern!(py, "adopt"), Ticket { record }, empty, empty).into_pyobject(py)
         }
+        Line::PassedOn(id) => (id, intern!(py, "passed"), empty, empty, empty).into_pyobject(py),
         Line::Back { record, uses, data, is_hurried } => {
             let uses: Vec<Ticket> = uses.into_iter().map(|record| Ticket { record }).collect();
             let more = (Handle(record.function.clone()), PyBytes::new(py, &data), uses, is_hurried);

@@ -69,13 +69,12 @@ impl Record {
         self.end.get().map(Box::as_ref)
     }
 
-    /// Notes that another call has the result as an argument. Who reads the result of that one hears of an error.
+    /// Notes that another call has the result as an argument.
     pub fn need(&self, py: Python<'_>) -> PyResult<()> {
         if !self.is_needed.swap(true, Ordering::Relaxed)
             && let Some(future) = self.future.get()
         {
             future.setattr(py, intern!(py, "needed"), true)?;
-            future.setattr(py, intern!(py, "unread"), py.None())?;
         }
         Ok(())
     }

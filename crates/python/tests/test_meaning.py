@@ -2748,6 +2748,32 @@ class Meaning(unittest.TestCase):
         self.assertEqual(done.stdout, "False True '' True\n", done.stderr)
         self.assertIn("filch: bad() has failed, and nobody has looked", done.stderr)
 
+    def test_the_error_of_an_argument_is_told_unless_another_call_has_passed_it_on(self):
+        done = self.run_program(
+            """
+            import filch, os, time
+            app = filch.Filch()
+            @app.task
+            def bad(word, go="."):
+                while not os.path.exists(go): time.sleep(0.01)
+                raise ValueError(word + "!")
+            @app.task
+            def use(*values): pass
+            go = os.path.abspath(__file__ + ".go")
+            first, second, third = bad.delay("first"), bad.delay("second", go), bad.delay("third", go)
+            last = use.delay(use.delay(first), use.delay(first), second)
+            use.delay(third).cancel()
+            early = use.delay(bad.delay("early", go))
+            early.id
+            open(go, "w").close()
+            print(last.get(propagate=False))
+            early.get(propagate=False)
+            while not second.ready() or not third.ready(): time.sleep(0.01)
+            """
+        )
+        self.assertEqual(done.stdout, "first!\n", done.stderr)
+        self.assertEqual([word in done.stderr for word in ("first!", "second!", "third!", "early!")], [False, True, True, False], done.stderr)
+
     def test_modules_of_spawned_processes_go_when_they_are_old(self):
         self.check(
             """

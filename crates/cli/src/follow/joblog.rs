@@ -135,9 +135,19 @@ fn write_beside(path: &Path, text: &str) -> io::Result<()> {
     to.write_all(text.as_bytes())
 }
 
-/// Opens a log to add lines to it.
+/// Opens a log to add lines to it. A file that does not begin like a log keeps its last line, whole or not.
 fn open_at_end(path: &Path) -> io::Result<File> {
-    with_whole_lines(create(path, OFlags::APPEND)?, path)
+    let mut to = create(path, OFlags::APPEND)?;
+    let meta = to.metadata()?;
+    if meta.is_file() && meta.len() > 0 {
+        let (from, mut first, mut last) = (File::open(path)?, [0; 8], [0]);
+        let read = from.read_at(&mut first, 0)?;
+        from.read_exact_at(&mut last, meta.len() - 1)?;
+        if !HEADER.as_bytes().starts_with(&first[..read]) && last != *b"\n" {
+            to.write_all(b"\n")?;
+        }
+    }
+    with_whole_lines(to, path)
 }
 
 /// Opens a log for writing, and makes it if there is none.
@@ -523,9 +533,9 @@ mod tests {
     #[test]
     fn an_incomplete_line_may_be_long() {
         let file = tempfile::NamedTempFile::new().unwrap();
-        for text in ["one line\n".to_owned(), "\0".repeat(9000), String::new()] {
+        for text in [HEADER.to_owned(), "\0".repeat(9000), String::new()] {
             open_at_end(file.path()).unwrap().write_all(text.as_bytes()).unwrap();
         }
-        assert_eq!(std::fs::read_to_string(file.path()).unwrap(), "one line\n");
+        assert_eq!(std::fs::read_to_string(file.path()).unwrap(), HEADER);
     }
 }

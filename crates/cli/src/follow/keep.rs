@@ -11,7 +11,7 @@ use filch_client::Values;
 use filch_disk::{Spelling, links};
 use filch_types::template::{Context as Placeholders, Part, Template};
 use filch_types::{JobId, text};
-use rustix::fs::{Mode, OFlags, mkdirat, openat};
+use rustix::fs::{FileType, Mode, OFlags, fstat, mkdirat, openat};
 use rustix::io::Errno;
 
 use super::Unshown;
@@ -227,12 +227,18 @@ impl ResultsDir {
                 at = openat(&at, part, dir | OFlags::NOFOLLOW, all)?;
             }
             let new = OFlags::WRONLY | OFlags::CREATE | OFlags::TRUNC | OFlags::CLOEXEC;
-            openat(&at, name, new | OFlags::NOFOLLOW, Mode::from(0o666))
+            let file =
+                openat(&at, name, new | OFlags::NOFOLLOW | OFlags::NONBLOCK, Mode::from(0o666))?;
+            match FileType::from_raw_mode(fstat(&file)?.st_mode) {
+                FileType::Fifo => Err(Errno::NXIO),
+                _ => Ok(file),
+            }
         };
         opened().map(File::from).map_err(|e| match e {
             Errno::LOOP | Errno::NOTDIR => {
                 std::io::Error::other("a symbolic link or a file is in the way")
             }
+            Errno::NXIO => std::io::Error::other("a named pipe or a socket is in the way"),
             e => e.into(),
         })
     }

@@ -468,6 +468,14 @@ mod tests {
     }
 
     #[test]
+    fn a_file_called_format_makes_no_data_directory() {
+        let tmp = tempfile::tempdir().unwrap();
+        fs::write(tmp.path().join("format"), "1\n").unwrap();
+        fs::create_dir(tmp.path().join("work")).unwrap();
+        assert!(DataDir::open(tmp.path()).unwrap_err().to_string().contains("it has `work`"));
+    }
+
+    #[test]
     fn newer_and_damaged_directories_are_refused() {
         let tmp = tempfile::tempdir().unwrap();
         drop(DataDir::open(tmp.path()).unwrap());

@@ -16,8 +16,8 @@ const USED: [&str; 7] = ["lock", "format", "boot", "identity", "store", "ledger.
 
 /// Names that a data directory may contain before its first start is complete: files that this
 /// start makes first, files that a user may put there, and `lost+found` of a new file system.
-const EARLY: [&str; 6] =
-    ["lock", "format.new", "filch.log", "filch.sock", "cluster.key", "lost+found"];
+const EARLY: [&str; 7] =
+    ["lock", "format", "format.new", "filch.log", "filch.sock", "cluster.key", "lost+found"];
 
 /// Returns an error if the directory has files of something else, because a start would close it to
 /// other users and fill it, or if this user may not write there. Changes nothing.
@@ -40,7 +40,8 @@ pub fn check_ours(path: &Path) -> Result<(), UpError> {
         Err(e) => return Err(io_at(path)(e)),
     };
     let is_open = fs::metadata(path).is_ok_and(|meta| meta.mode() & 0o002 != 0);
-    let is_made = path.join("format").is_file();
+    let has = |name| path.join(name).is_file();
+    let is_made = has("format") && (has("lock") || has("identity"));
     for entry in entries {
         let name = entry.map_err(io_at(path))?.file_name();
         let is_used = is_made || EARLY.iter().any(|early| name == *early);
@@ -59,7 +60,7 @@ pub fn check_ours(path: &Path) -> Result<(), UpError> {
                 name.to_string_lossy().chars().filter(|c| !c.is_control()).take(80).collect();
             let what = "is not empty and not a data directory of filch";
             let message =
-                format!("{} {what}: it has `{found}` but no file `format`", path.display());
+                format!("{} {what}: it has `{found}`, and not the files of a node", path.display());
             return Err(UpError::usage(message, "give --data-dir a new or empty directory"));
         }
     }

@@ -404,7 +404,7 @@ class Session:
                 return call
             call = Call()
             call.number, name, call.made, call.needed = ticket.about()
-            call.unread, call.session = None if call.needed else name, self
+            call.unread, call.session = name, self
             self.calls[call.number] = call
             missed = self.calling.watch(ticket, call)
             self._hear(missed[:1])
@@ -486,6 +486,8 @@ class Session:
             if reason:
                 self._end_with(number, pending, reason)
                 return
+            for call in uses:
+                call.note_seen()  # Who reads the result of this call hears of it.
             try:
                 if pending.detached and after:
                     # A node that is killed loses what is not on its disk. That is sent again, but becomes another job.
@@ -501,7 +503,6 @@ class Session:
                 self._ended_unsent(pending)
 
         for call in uses:
-            call.unread = None  # Who reads the result of this call hears of it.
             call.needed = True
             self.calling.need(call.number)
         pending.uses = uses
@@ -543,6 +544,8 @@ class Session:
         """Ends a call that was not sent, in the way in which one that it needs has ended."""
         self.calls.pop(number, None)
         self._take_back(number)
+        for call in pending.uses:  # This call tells of one error. Others are still unread.
+            call.future.add_done_callback(lambda _, call=call: (call.reason or call) is (reason.reason or reason) and call.note_seen())
         if reason.has_failed or reason.future.cancelled():
             pending.reason, pending.has_failed = reason.reason or reason, reason.has_failed
         if reason.future.cancelled():
@@ -871,6 +874,9 @@ class Session:
                     pending.job, pending.task = text, more
             elif what == "adopt":
                 self.adopt(value)
+            elif what == "passed":
+                if number in calls:
+                    calls[number].note_seen()
             elif what == "back":
                 pending, (function, data, uses, hurried) = self.adopt(value), more
                 if number in calls:
