@@ -236,10 +236,11 @@ fn a_service_says_whether_its_node_runs() {
     assert!(home.join("data/filch.sock").exists(), "it is where the shell says");
     let again = filch(&["service", "install", "--", "--slots", "1"]);
     assert!(again.ok().err.contains("the node runs"), "its own node is no hindrance");
+    let written = std::fs::read_to_string(&unit).unwrap();
     assert!(filch(&["service", "uninstall"]).ok().err.contains("the node was shut down"));
     assert!(!unit.exists() && !home.join("data/filch.sock").exists());
 
-    std::fs::write(&unit, "[Service]\nProtectHome=tmpfs\n").unwrap();
+    std::fs::write(&unit, written + "[Service]\nProtectHome=tmpfs\n").unwrap();
     refused(&[], 2, &["filch has not written"]);
     filch(&["service", "uninstall"]).refused(2, &["filch has not written"]);
     assert!(std::fs::read_to_string(&unit).unwrap().contains("ProtectHome"));

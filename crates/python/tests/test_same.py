@@ -460,6 +460,15 @@ PROGRAMS = {
         decimal.getcontext().rounding = decimal.ROUND_HALF_UP
         print(call(round, decimal.Decimal("2.665"), 2))
     """,
+    "threads of a call round as those of the program": """
+        import concurrent.futures, decimal
+        decimal.getcontext()
+        decimal.DefaultContext.prec = 9
+        def third():
+            with concurrent.futures.ThreadPoolExecutor() as threads:
+                return threads.submit(lambda: decimal.Decimal(1) / 3).result()
+        print(call(third))
+    """,
     "what an initializer sets stays": """
         import decimal
         def begin(): decimal.getcontext().prec = 4

@@ -226,7 +226,7 @@ _LONG, _SLOW = 0.001, 2
 _ALWAYS = ("sys", "warnings", "locale")
 #: The other modules with settings, and whether they compute as they do by default.
 _USUAL: dict[str, Callable[[Any], bool]] = {
-    "decimal": lambda decimal: ((now := decimal.getcontext()).prec, now.rounding) == (28, "ROUND_HALF_EVEN"),
+    "decimal": lambda decimal: all((one.prec, one.rounding) == (28, "ROUND_HALF_EVEN") for one in (decimal.getcontext(), decimal.DefaultContext)),
     "numpy": lambda numpy: numpy.geterr() == {"divide": "warn", "over": "warn", "under": "ignore", "invalid": "warn"},
     "mpmath": lambda mpmath: mpmath.mp.prec == 53,
     "matplotlib": lambda matplotlib: True,

@@ -197,9 +197,14 @@ def _set_sys(module, value: tuple) -> None:
 
 
 def _decimal(module) -> tuple:
-    """Returns the context without the flags of past calculations."""
+    """Returns the context without the flags of past calculations, and how new threads round."""
     parts = module.getcontext().__reduce__()[1]
-    return (*parts[:6], [], *parts[7:])
+    return (*parts[:6], [], *parts[7:]), module.DefaultContext.prec, module.DefaultContext.rounding
+
+
+def _set_decimal(module, value: tuple) -> None:
+    context, module.DefaultContext.prec, module.DefaultContext.rounding = value
+    module.setcontext(module.Context(*context))
 
 
 def _numpy(module) -> tuple:
@@ -266,7 +271,7 @@ SETTINGS = {
     "sys": (lambda sys: (sys.getrecursionlimit(), most_digits()), _set_sys),
     "warnings": (lambda warnings: [*map(Filter, warnings.filters)], _set_filters),
     "locale": (_locale, _set_locale),
-    "decimal": (_decimal, lambda decimal, value: decimal.setcontext(decimal.Context(*value))),
+    "decimal": (_decimal, _set_decimal),
     "mpmath": (lambda mpmath: mpmath.mp.prec, lambda mpmath, bits: setattr(mpmath.mp, "prec", bits)),
     "numpy": (_numpy, _set_numpy),
     "matplotlib": (_is_inline, _set_inline),

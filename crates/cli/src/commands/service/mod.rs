@@ -119,12 +119,12 @@ fn install(args: &InstallArgs, global: &Global) -> Result<u8, Error> {
     Ok(0)
 }
 
-/// Fails if there is a unit that filch has not written. It may have settings that protect the machine.
+/// Fails if there is a unit that filch has not written, or that was edited. It may have settings that protect the machine.
 pub(crate) fn check_own(system: bool) -> Result<(), Error> {
     let path = path(system)?;
-    if fs::read_to_string(&path).is_ok_and(|text| !text.contains(unit::DESCRIPTION)) {
+    if fs::read_to_string(&path).is_ok_and(|text| !unit::is_own(&text)) {
         return Err(Error::usage(
-            format!("filch has not written {}, and leaves it as it is", path.display()),
+            format!("filch has not written {} as it is now, and leaves it alone", path.display()),
             "change it yourself, or move it away; `systemctl edit filch` adds settings to a unit of filch",
         ));
     }

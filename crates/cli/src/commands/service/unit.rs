@@ -9,8 +9,6 @@ use filch_api::paths::{DATA_DIR_VAR, SOCKET_VAR};
 use crate::args::Global;
 use crate::commands::log::LOG_VAR;
 
-/// Line by which filch knows a unit as its own.
-pub(super) const DESCRIPTION: &str = "Description=filch, a node of a compute cluster";
 /// Time that a node may take to end after the grace period, before systemd kills it.
 const HAND_OVER: Duration = Duration::from_secs(110);
 /// Variables of a node that decide which programs and GPUs its tasks find.
@@ -48,9 +46,9 @@ pub(super) fn text(
     // Only the node gets SIGTERM: it lets its tasks end, hands over their results and ends what is
     // left. A task that the kernel kills for its memory is no reason to end the others. With
     // `Delegate`, the kernel counts what each task uses.
-    format!(
+    let unit = format!(
         "[Unit]
-{DESCRIPTION}
+Description=filch, a node of a compute cluster
 Wants=network-online.target
 After=network-online.target
 
@@ -69,7 +67,21 @@ TasksMax=infinity
 [Install]
 WantedBy={target}
 "
+    );
+    mark(&unit) + &unit
+}
+
+/// Returns the line before a unit by which filch knows that nobody has edited it.
+fn mark(unit: &str) -> String {
+    format!(
+        "# Written by filch ({:.12}); `systemctl edit filch` adds settings.\n",
+        blake3::hash(unit.as_bytes()).to_hex()
     )
+}
+
+/// Returns true if a unit is as filch has written it.
+pub(super) fn is_own(text: &str) -> bool {
+    text.split_once('\n').is_some_and(|(_, unit)| text.starts_with(&mark(unit)))
 }
 
 /// Returns the lines that give the service its [`variables`].
