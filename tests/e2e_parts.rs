@@ -129,3 +129,29 @@ fn options_of_the_whole_job_have_no_placeholders() {
     }
     c.down();
 }
+
+#[test]
+fn a_later_part_or_a_retry_does_not_replace_what_is_left_of_an_input() {
+    let c = Cluster::start(1);
+    let node = &c.nodes[0];
+    let all = |place: &str| node.shell(&format!("cat {place} | sort -u")).run().ok().text();
+    node.shell("mkdir a b all; echo A > a/x; echo B > b/x; echo 'mkdir all; mv $1 all; echo' > m")
+        .run()
+        .ok();
+    let moved = slowly(node, "a/x b/x", "filch map --collect sh m");
+    moved.expect(4).tells(&["`all/x` is of"]);
+    assert_eq!(all("b/x all/x"), "A\nB\n");
+
+    let script = "echo 'cat $1 >> log; rm $1' > s; echo E > e; echo F > f
+        filch run --collect sh s e; filch run --collect sh s f";
+    node.shell(script).run().expect(125).tells(&["`log` is of a task that has removed its input"]);
+    node.shell("filch run --collect -i log sh s f").run().ok();
+    assert_eq!(all("log"), "E\nF\n");
+
+    let added = "echo C > c; echo D > d; echo 0 > sum
+        job=$(filch submit -q --collect \"test {} = c -o -e $PWD/ok && cat {} >> sum && rm {}\" ::: c d)
+        filch wait $job; touch ok; filch retry $job";
+    node.shell(added).run().expect(4).tells(&["`sum` is of another task"]);
+    assert_eq!(all("d sum"), "0\nC\nD\n");
+    c.down();
+}

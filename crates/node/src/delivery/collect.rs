@@ -21,6 +21,7 @@ pub struct Left {
     /// Node that sent the result.
     pub by: NodeId,
     pub file: OutFile,
+    pub has_succeeded: bool,
 }
 
 /// Returns the files that these winners left, also if they failed. Blocks.
@@ -38,7 +39,8 @@ pub fn files(
         for run in result_batch.of(w) {
             let (filch_types::Outcome::Success(output) | filch_types::Outcome::Failed(_, output)) =
                 run.outcome;
-            let left = |file| Left { task: run.lo, by: result_batch.by, file };
+            let left =
+                |file| Left { task: run.lo, by: result_batch.by, file, has_succeeded: w.success };
             out.extend(output.files.into_iter().map(left));
         }
     }
@@ -51,7 +53,7 @@ pub fn named_data(manifest: &Manifest) -> Option<Left> {
     let input = spec.data.as_ref().and(spec.steps.first())?.inputs.first()?;
     let file =
         OutFile { path: input.path.clone(), mode: input.mode, content: input.content().into() };
-    Some(Left { task: 0, by: manifest.owner, file })
+    Some(Left { task: 0, by: manifest.owner, file, has_succeeded: true })
 }
 
 /// Returns the blobs that are needed to write these files.

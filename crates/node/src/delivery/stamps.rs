@@ -7,6 +7,7 @@ use std::collections::{BTreeSet, HashMap, VecDeque};
 use filch_types::codec;
 use parking_lot::Mutex;
 use rustix::fs::Stat;
+use serde::{Deserialize, Serialize};
 
 /// Prefix of the keys of the notes in the ledger; the number of the part follows.
 pub(super) const PREFIX: &str = "written/";
@@ -27,6 +28,19 @@ pub(super) struct Stamp {
     pub(super) task: Option<u32>,
     /// First bytes of the id of the job; for a retry or a later part, of the first one. Missing in those notes, too.
     pub(super) first: Option<u64>,
+    pub(super) worth: Worth,
+}
+
+/// What is lost if a file of a task is replaced.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub(super) enum Worth {
+    /// Nothing that a retry should keep.
+    #[default]
+    Draft,
+    /// The task has succeeded in a job of one step, so a retry or a later part of that job has only other tasks.
+    Final,
+    /// The task has removed an input, of which this may be all that is left.
+    Remains,
 }
 
 /// Files as jobs wrote them here.
@@ -34,7 +48,7 @@ pub(super) struct Stamp {
 pub struct Stamps(Mutex<Table>);
 
 /// Inode of a file, and the time of its last change in nanoseconds: they differ whenever the file does.
-type StampKey = (u64, i64);
+pub(super) type StampKey = (u64, i64);
 
 #[derive(Default)]
 struct Table {
@@ -57,21 +71,22 @@ fn key(stat: &Stat) -> StampKey {
     (stat.st_ino, seconds.saturating_add(rest))
 }
 
-/// Encodes a part: the files with their times, as earlier versions did, then the tasks, and then the jobs.
+/// Encodes a part: the files with their times, as earlier versions did, then the tasks, the jobs, and what the files are worth.
 fn encode(files: &[(StampKey, Stamp)]) -> Option<Vec<u8>> {
-    let split = files.iter().map(|(key, stamp)| ((*key, stamp.read_ms), stamp.task, stamp.first));
-    codec::encode(&split.collect::<(Vec<_>, Vec<_>, Vec<_>)>(), NOTE_BYTES).ok()
+    let split = files.iter().map(|(key, s)| ((*key, s.read_ms), s.task, s.first, s.worth));
+    codec::encode(&split.collect::<(Vec<_>, Vec<_>, Vec<_>, Vec<_>)>(), NOTE_BYTES).ok()
 }
 
 fn decode(note: &[u8]) -> Option<Vec<(StampKey, Stamp)>> {
-    type Lists = (Vec<(StampKey, u64)>, Vec<Option<u32>>, Vec<Option<u64>>);
+    type Lists = (Vec<(StampKey, u64)>, Vec<Option<u32>>, Vec<Option<u64>>, Vec<Worth>);
     // A list that an earlier version has left out is read as an empty one, which is a zero.
     let filled = |lacking| codec::decode::<Lists>(&[note, &vec![0; lacking]].concat(), NOTE_BYTES);
-    let (times, tasks, jobs) = (0..3).find_map(|lacking| filled(lacking).ok())?;
+    let (times, tasks, jobs, worths) = (0..4).find_map(|lacking| filled(lacking).ok())?;
     let stamp = |n: usize, read_ms| Stamp {
         read_ms,
         task: tasks.get(n).copied().flatten(),
         first: jobs.get(n).copied().flatten(),
+        worth: worths.get(n).copied().unwrap_or_default(),
     };
     Some(times.into_iter().enumerate().map(|(n, (key, ms))| (key, stamp(n, ms))).collect())
 }
@@ -89,9 +104,20 @@ impl Stamps {
         Self(Mutex::new(table))
     }
 
-    /// Notes that a file is as this job wants it.
-    pub(super) fn note(&self, stat: &Stat, stamp: Stamp) {
+    /// Notes that a file is as this job wants it. It is worth no less than before.
+    pub(super) fn note(&self, stat: &Stat, stamp: Stamp) -> StampKey {
         self.0.lock().add(key(stat), stamp);
+        key(stat)
+    }
+
+    /// Notes that these files are [what remains](Worth::Remains) of an input.
+    pub(super) fn raise(&self, files: Vec<StampKey>) {
+        let mut table = self.0.lock();
+        for key in files {
+            if let Some(&(stamp, _)) = table.files.get(&key) {
+                table.add(key, Stamp { worth: Worth::Remains, ..stamp });
+            }
+        }
     }
 
     /// Returns the stamp of the last job that wants the file as it is.
@@ -118,9 +144,13 @@ impl Stamps {
 }
 
 impl Table {
-    fn add(&mut self, key: StampKey, stamp: Stamp) {
-        if self.files.get(&key).is_some_and(|(before, _)| before.read_ms >= stamp.read_ms) {
-            return;
+    fn add(&mut self, key: StampKey, mut stamp: Stamp) {
+        if let Some(&(before, _)) = self.files.get(&key) {
+            let last = if before.read_ms >= stamp.read_ms { before } else { stamp };
+            stamp = Stamp { worth: before.worth.max(stamp.worth), ..last };
+            if stamp == before {
+                return;
+            }
         }
         let last = self.parts.back().map(|(number, files)| (*number, files.len()));
         let number = match last {
@@ -152,7 +182,7 @@ mod tests {
     use super::*;
 
     fn at(read_ms: u64) -> Stamp {
-        Stamp { read_ms, task: Some(9), first: Some(u64::MAX) }
+        Stamp { read_ms, task: Some(9), first: Some(u64::MAX), worth: Worth::Remains }
     }
 
     #[test]
@@ -162,11 +192,17 @@ mod tests {
         let old = codec::encode(&vec![((1_u64, 2_i64), 3_u64)], NOTE_BYTES).unwrap();
         assert_eq!(
             decode(&old),
-            Some(vec![((1, 2), Stamp { read_ms: 3, task: None, first: None })])
+            Some(vec![(
+                (1, 2),
+                Stamp { read_ms: 3, task: None, first: None, worth: Worth::Draft }
+            )])
         );
         let old =
             codec::encode(&(vec![((1_u64, 2_i64), 3_u64)], vec![Some(9_u32)]), NOTE_BYTES).unwrap();
-        assert_eq!(decode(&old), Some(vec![((1, 2), Stamp { first: None, ..at(3) })]));
+        assert_eq!(
+            decode(&old),
+            Some(vec![((1, 2), Stamp { first: None, worth: Worth::Draft, ..at(3) })])
+        );
     }
 
     #[test]

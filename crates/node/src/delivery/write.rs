@@ -211,6 +211,7 @@ fn write_all(
     let mut declarations = Checker::new(manifest, &*tools.host);
     for of_task in files.chunk_by(|a, b| a.task == b.task) {
         let Some(first) = of_task.first() else { continue };
+        target.begin_task(first.has_succeeded && manifest.spec.steps.len() == 1);
         match declarations.declared(first.task) {
             Ok(declared) => {
                 let from = TaskOutputs {

@@ -22,6 +22,7 @@ use rustix::fs::{
 use rustix::io::Errno;
 
 use super::rights::Rights;
+use super::stamps::{StampKey, Worth};
 use super::{Destination, Shared};
 use file::TargetFile;
 pub(super) use file::copy;
@@ -78,6 +79,9 @@ pub struct Target {
     pub(super) first: u64,
     /// True if the job goes on with an earlier one, as a retry does.
     pub(super) continues: bool,
+    /// What the files of the current task are worth, and those that it has so far.
+    worth: Worth,
+    made: RefCell<Vec<StampKey>>,
     /// True once the path of an input that is still here was to be written or removed.
     pub(super) has_met_inputs: bool,
     /// Task whose files are written.
@@ -114,6 +118,8 @@ impl Target {
             is_guest: read_ms == 0 || to.is_other && read_ms != Destination::FORCE,
             expected,
             continues,
+            worth: Worth::Draft,
+            made: RefCell::default(),
             has_met_inputs: false,
             task,
             first,
@@ -282,6 +288,7 @@ impl Target {
                 "`{path}` has changed here since the job was submitted, so it stays; a task removed it"
             )));
         }
+        self.shared.stamps.raise(self.made.take());
         unlinkat(&place.dir, &*place.name, AtFlags::empty()).map_err(|e| place.failed(e))
     }
 

@@ -13,7 +13,7 @@ use super::file::TargetFile;
 use super::{DeliverError, Target, Written};
 use crate::clock::Clock;
 use crate::delivery::sent::{Got, SentFiles};
-use crate::delivery::stamps::Stamp;
+use crate::delivery::stamps::{Stamp, Worth};
 use crate::delivery::{Destination, changed_ms, is_temporary};
 
 /// Maximum number of entries that tell whose a directory is.
@@ -36,6 +36,12 @@ pub(super) enum Expected {
 }
 
 impl Target {
+    /// Notes that the files of another task follow, and whether they are [final](Worth::Final).
+    pub(in crate::delivery) fn begin_task(&mut self, is_final: bool) {
+        self.worth = if is_final { Worth::Final } else { Worth::Draft };
+        self.made.get_mut().clear();
+    }
+
     /// Notes which task has left the path that is written next, and what the job has said of it. Fails if that cannot be
     /// known now.
     pub(in crate::delivery) fn expect(
@@ -121,14 +127,16 @@ impl Target {
     /// Notes that the file is of this job.
     pub(super) fn stamp(&self, place: &TargetFile) {
         if let (Ok(stat), true) = (place.stat(), self.read_ms != Destination::FORCE) {
-            self.shared.stamps.note(
+            let key = self.shared.stamps.note(
                 &stat,
                 Stamp {
                     read_ms: self.read_ms,
                     task: (!self.continues).then_some(self.task),
                     first: Some(self.first),
+                    worth: self.worth,
                 },
             );
+            self.made.borrow_mut().push(key);
         }
     }
 
@@ -192,6 +200,9 @@ impl Target {
         {
             return Some("is a named pipe, a socket or a device");
         }
+        if let Some(why) = self.why_of_other_task(place, &stat) {
+            return Some(why);
+        }
         if self.changed(place, &stat, true) {
             return Some(match self.expected {
                 Expected::Addition => "was here, and the job neither got nor named it",
@@ -212,6 +223,25 @@ impl Target {
         }
         // The task may have got the file that it leads to, and changed that.
         (mode.is_some() && kind == FileType::Symlink && was_sent).then_some("is a symbolic link")
+    }
+
+    /// Returns the reason why a file that a task of another job has made must stay, unless this task has got it.
+    fn why_of_other_task(&self, place: &TargetFile, stat: &Stat) -> Option<&'static str> {
+        let stamp = self.shared.stamps.get(stat).filter(|stamp| !self.has_made(*stamp))?;
+        let is_same_command = self.continues && stamp.first == Some(self.first);
+        let why = match stamp.worth {
+            _ if self.read_ms == Destination::FORCE => return None,
+            Worth::Final | Worth::Remains if is_same_command => {
+                "is of another task of this command"
+            }
+            Worth::Remains if matches!(self.expected, Expected::Addition) => {
+                "is of a task that has removed its input, and neither -i nor -o names it"
+            }
+            _ => return None,
+        };
+        let has_got =
+            matches!(self.expected, Expected::Sent(Some(got)) if place.holds(&got.into()));
+        (!has_got).then_some(why)
     }
 
     /// Returns true if this file has changed here since the job read its inputs, and not by this job or, with `may_undo`, one that it goes on with. What an earlier job has
