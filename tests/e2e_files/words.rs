@@ -119,3 +119,20 @@ fn a_variable_names_the_file_that_it_has_in_the_task() {
     );
     c.down();
 }
+
+#[test]
+fn dots_behind_a_link_give_no_task_the_wrong_file() {
+    let c = Cluster::start(1);
+    let n = &c.nodes[0];
+    n.shell("mkdir -p r/v2 v3; echo new > r/conf; echo old > conf; touch r/v2/n v3/n; ln -s r/v2 now; ln -s v3 near").run().ok();
+    for line in [
+        "filch run 'cat now/n; cmp conf now/../conf'",
+        "filch run --collect 'cat now/n; echo >> now/../log'",
+        "filch map cat now/n conf ::: now/../conf",
+    ] {
+        n.shell(line).run().refused(2, &["behind a symbolic link"]);
+    }
+    let fine = "filch run cat near/n near/../conf; filch map -i {} cat {in} ::: now/../conf";
+    assert_eq!(n.shell(fine).run().ok().text(), "old\nnew\n");
+    c.down();
+}

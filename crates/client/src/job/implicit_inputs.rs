@@ -55,6 +55,8 @@ pub(super) struct Implicit {
     values: bool,
     /// True if a word of the command is a value, not only `{in}`.
     pub(super) reads_values: bool,
+    /// A path in the command that [turns behind a link](turns_behind_link).
+    pub(super) behind_link: Option<String>,
 }
 
 /// Relative path that may be that of a file or directory here.
@@ -140,6 +142,11 @@ impl Implicit {
     fn take(&mut self, word: Word) {
         if word.in_home {
             return self.in_home.push(word.text);
+        }
+        if let Some(Part::Text(known)) = word.text.0.first()
+            && turns_behind_link(known)
+        {
+            self.behind_link = Some(word.text.to_string());
         }
         if word.is_written {
             return;
@@ -354,6 +361,17 @@ fn sourced(path: &Path, variables: &Variables) -> Vec<Template> {
 pub(super) fn above(path: &str) -> usize {
     let up = path.split('/').take_while(|part| *part == "..").count();
     if is_only_dots(path) { 0 } else { up }
+}
+
+/// Returns true if `..` in a relative path leads elsewhere than the text says, because a symbolic link is before it. Tasks have
+/// directories in the place of links.
+pub(super) fn turns_behind_link(path: &str) -> bool {
+    let mut turns = path.match_indices("/../").filter(|_| !path.starts_with('/'));
+    turns.any(|(at, _)| {
+        let link = text::to_path(&path[..at]);
+        let real = |dir: &Path| Path::new(".").join(dir).canonicalize().ok();
+        link.is_symlink() && link.is_dir() && real(&link.join("..")) != link.parent().and_then(real)
+    })
 }
 
 fn is_only_dots(path: &str) -> bool {

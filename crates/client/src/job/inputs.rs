@@ -7,7 +7,7 @@ use filch_types::manifest::Edge;
 use filch_types::{OutputKind, text};
 
 use super::files::{Files, InputFile, whole};
-use super::implicit_inputs::{MATCHES_HERE, Name, is_covered};
+use super::implicit_inputs::{MATCHES_HERE, Name, is_covered, turns_behind_link};
 use super::outputs::Match;
 use super::plan::{Plan, Task};
 use super::{JobError, JobErrorKind};
@@ -25,6 +25,12 @@ impl Plan {
                 let why = format!("the input `{path}` matches no file below this directory");
                 self.error(JobErrorKind::NoMatch, task.index, &path, &why)
             })?;
+            let is_declared = |name: &&String| task.paths.contains(name);
+            let mut texts = names.iter().map(|name| &name.text).filter(|name| !is_declared(name));
+            if let Some(path) = implicit.behind_link.as_ref().or(texts.find(|name| turns_behind_link(name))) {
+                let why = "has `..` behind a symbolic link, which tasks do not have: name its real path";
+                return Err(self.bad_input(task.index, path, why));
+            }
             for name in &names {
                 if is_covered(&name.place, &task.places) {
                     self.check_hidden(task, name)?;
