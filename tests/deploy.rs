@@ -236,6 +236,8 @@ fn a_service_says_whether_its_node_runs() {
     assert!(home.join("data/filch.sock").exists(), "it is where the shell says");
     let again = filch(&["service", "install", "--", "--slots", "1"]);
     assert!(again.ok().err.contains("the node runs"), "its own node is no hindrance");
+    let other = home.join("other").display().to_string();
+    filch(&["service", "install", "--data-dir", &other]).refused(2, &["runs another node"]);
     let written = std::fs::read_to_string(&unit).unwrap();
     assert!(filch(&["service", "uninstall"]).ok().err.contains("the node was shut down"));
     assert!(!unit.exists() && !home.join("data/filch.sock").exists());

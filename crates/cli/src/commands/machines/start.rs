@@ -49,7 +49,7 @@ impl Start {
     /// for the options that `up` names anew. Fails if it could not start so.
     pub(super) fn new(up: &[String], global: &Global) -> Result<Self, Error> {
         if starts_with_user() {
-            service::check_own(false)?;
+            service::check_node(false, &config(global)?.data_dir)?;
         }
         let old = node(global).map(|node| Self::of_process(node.pid));
         let old = old.or_else(|| Some(Started::read(global)?.start)).unwrap_or_default();
@@ -145,7 +145,7 @@ impl Start {
         if starts_with_user() && lingers() {
             return self.run(global);
         }
-        let lasts = cron(Some(&self.cron_line(global)?));
+        let lasts = cron(Some(&self.cron_line(global)?), global);
         self.note(lasts, global);
         Ok(lasts)
     }
@@ -171,12 +171,12 @@ impl Start {
             if !lingered {
                 fs::write(config(global)?.data_dir.join(LINGERS), "")?;
             }
-            cron(None);
+            cron(None, global);
             return Ok(true);
         }
         let up = [&["up", "--detach"], &options[..]].concat();
         filch_with(global, &up, &self.variables)?;
-        Ok(cron(Some(&self.cron_line(global)?)))
+        Ok(cron(Some(&self.cron_line(global)?), global))
     }
 
     fn cron_line(&self, global: &Global) -> Result<String, Error> {
@@ -191,7 +191,7 @@ impl Start {
         words.extend_from_slice(&self.options);
         let line = words.iter().map(|word| super::quoted(word)).collect::<Vec<_>>().join(" ");
         // For cron, `%` ends the command.
-        Ok(format!("@reboot {} {MARK}", line.replace('%', "\\%")))
+        Ok(format!("@reboot {}", line.replace('%', "\\%")))
     }
 }
 
@@ -213,7 +213,7 @@ pub(super) fn tell_of_wait(global: &Global) {
 
 /// Ends the node and its service, if there are any.
 fn end(global: &Global) -> Result<(), Error> {
-    if starts_with_user() {
+    if starts_with_user() && service::check_node(false, &config(global)?.data_dir).is_ok() {
         let _ = filch(global, &["service", "uninstall"]);
     }
     if node(global).is_some() {
@@ -225,7 +225,7 @@ fn end(global: &Global) -> Result<(), Error> {
 /// Ends the node, and removes what starts it.
 pub(super) fn undo(global: &Global) -> Result<(), Error> {
     end(global)?;
-    cron(None);
+    cron(None, global);
     let _ = fs::remove_file(config(global)?.data_dir.join(STARTED));
     if fs::remove_file(config(global)?.data_dir.join(LINGERS)).is_ok() {
         loginctl("disable-linger");
@@ -237,8 +237,12 @@ fn loginctl(what: &str) -> bool {
     Command::new("loginctl").arg(what).output().is_ok_and(|done| done.status.success())
 }
 
-/// Replaces the line of `filch add` in this user's table of cron. Returns whether there is one.
-fn cron(line: Option<&str>) -> bool {
+/// Replaces the line for this node in this user's table of cron. Returns whether there is one.
+fn cron(line: Option<&str>, global: &Global) -> bool {
+    let Ok(config) = config(global) else { return false };
+    let dir = config.data_dir.canonicalize().unwrap_or(config.data_dir);
+    let mark = format!("{MARK} {:.8}", blake3::hash(dir.as_os_str().as_encoded_bytes()).to_hex());
+    let line = line.map(|line| format!("{line} {mark}"));
     let Ok(old) = Command::new("crontab").env("LC_ALL", "C").arg("-l").output() else {
         return false;
     };
@@ -248,7 +252,7 @@ fn cron(line: Option<&str>) -> bool {
     else {
         return false;
     };
-    let kept = old.lines().filter(|known| !known.ends_with(MARK)).chain(line);
+    let kept = old.lines().filter(|known| !known.ends_with(&mark)).chain(line.as_deref());
     let text: String = kept.flat_map(|line| [line, "\n"]).collect();
     if text == old {
         return true;

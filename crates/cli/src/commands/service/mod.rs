@@ -89,14 +89,15 @@ fn install(args: &InstallArgs, global: &Global) -> Result<u8, Error> {
     let (places, options) = (unit::places(global), absolute(&args.up, ".".as_ref()));
     let config = check(&places, &options)?;
     let program = std::env::current_exe()?;
-    let text = unit::text(&program, &places, &options, user.as_deref(), config.grace);
+    let text =
+        unit::text(&program, &places, &options, user.as_deref(), (&config.data_dir, config.grace));
     if args.print {
         crate::render::put(&text)?;
         return Ok(0);
     }
     let systemd = Systemd { system: args.system };
     could_start(&config, systemd.state()?.pid, &places)?;
-    check_own(args.system)?;
+    check_node(args.system, &config.data_dir)?;
     let path = path(args.system)?;
     write(&path, &text, args.system)?;
     let known = systemd.ctl(&["daemon-reload"]).and_then(|()| systemd.ctl(&["enable", UNIT]));
@@ -120,12 +121,25 @@ fn install(args: &InstallArgs, global: &Global) -> Result<u8, Error> {
 }
 
 /// Fails if there is a unit that filch has not written, or that was edited. It may have settings that protect the machine.
-pub(crate) fn check_own(system: bool) -> Result<(), Error> {
+fn check_own(system: bool) -> Result<(), Error> {
     let path = path(system)?;
     if fs::read_to_string(&path).is_ok_and(|text| !unit::is_own(&text)) {
         return Err(Error::usage(
             format!("filch has not written {} as it is now, and leaves it alone", path.display()),
             "change it yourself, or move it away; `systemctl edit filch` adds settings to a unit of filch",
+        ));
+    }
+    Ok(())
+}
+
+/// Fails if there is a unit that must not be replaced by one for the node of this data directory.
+pub(crate) fn check_node(system: bool, data_dir: &Path) -> Result<(), Error> {
+    check_own(system)?;
+    let path = path(system)?;
+    if fs::read_to_string(&path).is_ok_and(|text| !text.contains(&unit::node_line(data_dir))) {
+        return Err(Error::usage(
+            format!("{} runs another node than that of {}", path.display(), data_dir.display()),
+            "there is one service for each user: `filch service uninstall` ends that node, `filch up --detach` starts a second one",
         ));
     }
     Ok(())

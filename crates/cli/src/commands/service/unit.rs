@@ -31,7 +31,7 @@ pub(super) fn text(
     places: &[String],
     options: &[String],
     user: Option<&str>,
-    grace: Duration,
+    (data_dir, grace): (&Path, Duration),
 ) -> String {
     let program = program.display().to_string();
     let words = [program, "up".to_owned()];
@@ -47,7 +47,7 @@ pub(super) fn text(
     // left. A task that the kernel kills for its memory is no reason to end the others. With
     // `Delegate`, the kernel counts what each task uses.
     let unit = format!(
-        "[Unit]
+        "{}[Unit]
 Description=filch, a node of a compute cluster
 Wants=network-online.target
 After=network-online.target
@@ -66,9 +66,16 @@ TasksMax=infinity
 
 [Install]
 WantedBy={target}
-"
+",
+        node_line(data_dir)
     );
     mark(&unit) + &unit
+}
+
+/// Returns the line of a unit that says which node it runs.
+pub(super) fn node_line(data_dir: &Path) -> String {
+    let real = filch_disk::links::real(data_dir).unwrap_or_else(|_| data_dir.to_owned());
+    format!("# The node of \"{}\".\n", real.display().to_string().escape_debug())
 }
 
 /// Returns the line before a unit by which filch knows that nobody has edited it.
@@ -124,7 +131,13 @@ mod tests {
     fn words_survive_systemd() {
         let unit = |options: &[&str], user| {
             let options: Vec<String> = options.iter().map(|o| (*o).to_owned()).collect();
-            text(Path::new("/usr/bin/filch"), &[], &options, user, Duration::from_secs(600))
+            text(
+                Path::new("/usr/bin/filch"),
+                &[],
+                &options,
+                user,
+                (Path::new("/d"), Duration::from_secs(600)),
+            )
         };
         let text = unit(&["--name", "my 100% $HOME", "--lan"], None);
         let line = r#"ExecStart=/usr/bin/filch up --name "my 100%% $$HOME" --lan"#;
