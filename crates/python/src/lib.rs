@@ -107,6 +107,13 @@ fn refuse_exposed(path: PathBuf, inner: Vec<PathBuf>) -> PyResult<()> {
     Ok(())
 }
 
+/// Raises `PermissionError` if a link of another user leads from a path to what is not that user's.
+#[pyfunction]
+fn refuse_planted(path: PathBuf) -> PyResult<()> {
+    let refused = |e| PyPermissionError::new_err(format!("{}: {e}", path.display()));
+    links::real(&path).map(drop).map_err(refused)
+}
+
 /// Begins the name of data of the cluster, in place of a path.
 const NAMED: &str = "data:";
 
@@ -529,6 +536,7 @@ fn _filch(m: &Bound<'_, PyModule>) -> PyResult<()> {
     m.add_function(wrap_pyfunction!(locks::read_keeping_locks, m)?)?;
     m.add_function(wrap_pyfunction!(memfd_create, m)?)?;
     m.add_function(wrap_pyfunction!(refuse_exposed, m)?)?;
+    m.add_function(wrap_pyfunction!(refuse_planted, m)?)?;
     m.add_class::<Session>()?;
     m.add_class::<Calling>()
 }

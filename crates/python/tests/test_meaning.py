@@ -2774,6 +2774,67 @@ class Meaning(unittest.TestCase):
         self.assertEqual(done.stdout, "first!\n", done.stderr)
         self.assertEqual([word in done.stderr for word in ("first!", "second!", "third!", "early!")], [False, True, True, False], done.stderr)
 
+    def test_save_opens_no_directory_and_follows_no_planted_link(self):
+        self.check(
+            """
+            import os, filch
+            os.chdir(os.path.dirname(__file__))
+            os.umask(0o022)
+            os.makedirs("made/keys"), open("made/keys/new", "w").close()
+            os.makedirs("mine/keys", 0o700), os.chmod("mine", 0o750), os.mkdir("shared"), os.mkdir("home")
+            filch.File("made").save("mine")
+            print(*(oct(os.stat(path).st_mode & 0o777) for path in ("mine", "mine/keys")), os.listdir("mine/keys"))
+            if os.getuid() == 0:
+                os.symlink("../home", "shared/keys"), os.lchown("shared/keys", 4199, 4199)
+                try: filch.File("made").save("shared")
+                except PermissionError: pass
+            print(os.listdir("home"))
+            """,
+            "0o750 0o700 ['new']\n[]\n",
+        )
+
+    def test_a_call_has_no_setting_of_a_later_one_that_has_overtaken_it(self):
+        self.check(
+            """
+            import filch, config, model, os, time
+            app = filch.Filch()
+            go = os.path.abspath(__file__ + ".go")
+            @app.task
+            def slow(go):
+                while not os.path.exists(go): time.sleep(0.01)
+            @app.task
+            def price(_): return model.tax()
+            @app.task
+            def describe(): return config.PARAMS["tax"]
+            first = slow.delay(go)
+            prices = [price.delay(first) for _ in range(20)]
+            config.PARAMS["tax"] = 5
+            later = describe.delay()
+            if sum(node.slots for node in app.nodes()) > 1: later.get()
+            open(go, "w").close()
+            print(later.get(), {r.get() for r in prices}, describe.delay().get(), price.delay(0).get())
+            """,
+            "5 {1} 5 5\n",
+            config="PARAMS = {'tax': 1}",
+            model="from config import PARAMS\ndef tax(): return PARAMS['tax']",
+        )
+
+    def test_an_executor_that_was_dropped_leaves_its_workers_to_no_other(self):
+        self.check(
+            """
+            import filch, gc, os
+            def pids(): return {*filch.Executor().map(lambda _: os.getpid(), range(9))}
+            before = pids()
+            gc.collect()
+            print(before & pids())
+            """,
+            "set()\n",
+        )
+
+    def test_a_private_node_says_that_it_knows_no_ids_of_others(self):
+        done = self.run_program("import filch\napp = filch.Filch()\napp.result(app.task(abs).delay(1).id).get()\nprint(flush=True)\napp.result('ab' * 32 + ':0').status")
+        self.assertEqual((done.stdout, done.stderr.count("start `filch up` before them")), ("\n", 1), done.stderr)
+
     def test_modules_of_spawned_processes_go_when_they_are_old(self):
         self.check(
             """

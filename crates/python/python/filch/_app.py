@@ -17,7 +17,7 @@ from concurrent.futures import CancelledError, Future
 from concurrent.futures import TimeoutError as FutureTimeout
 from typing import TYPE_CHECKING, Any, Generic, NamedTuple, ParamSpec, TypeVar, overload
 
-from . import _copies, _environment, _files, _habits, _main, _nested, _pack, _pickler, _progress, _session, _surroundings, _wheels, _worker, errors
+from . import _copies, _environment, _files, _habits, _main, _nested, _output, _pack, _pickler, _progress, _session, _surroundings, _wheels, _worker, errors
 
 P = ParamSpec("P")
 R = TypeVar("R", covariant=True)
@@ -129,7 +129,13 @@ class Filch:
             job, count = self.session.native.find(job)
             if not colon and count != 1:
                 raise ValueError(f"{id!r} are {count} calls: add the number of one, as in '{id}:0'. `filch show {id} --tasks` lists them")
-        return AsyncResult(self, place=(job, int(task or 0)))
+        place, session = (job, int(task or 0)), self.session
+        if session.private is not None and place not in session.taken and place not in session.held:
+            try:
+                session.native.state(*place)
+            except errors.NoSuchJob:
+                _output.tell("this process has a private node, which knows no calls of other processes, such as the other workers of a web server: start `filch up` before them")
+        return AsyncResult(self, place=place)
 
     def as_completed(self, results: Iterable[AsyncResult[R]], timeout: float | None = None, *, progress: bool = False) -> Iterator[AsyncResult[R]]:
         """Yields results as they end, with a bar if `progress` is true. Raises `TimeoutError` if some take longer than `timeout` seconds."""

@@ -179,13 +179,23 @@ class Executor(futures.Executor):
             _send_measured(sent, send, calls, min(known.slots, self._limit or 1), time.monotonic() + patience)
         return _results(sent, until, lambda: None, self._drop)
 
+    def _close(self) -> None:
+        """Takes nothing more. If no other one is open, the next executor has new workers."""
+        global _round
+        was_open, self._closed = not self._closed, True
+        if was_open and not self._is_of_joblib and all(one._closed or one._initializer for one in _alive()):
+            _round += 1
+
+    def __del__(self) -> None:
+        try:
+            self._close()
+        except Exception:  # Its `__init__` may have failed, or the program ends.
+            pass
+
     def shutdown(self, wait: bool = True, *, cancel_futures: bool = False) -> None:
         """Takes nothing more. Waits for what runs unless `wait` is false; `cancel_futures` drops what has not started."""
-        global _round
         with self._lock:
-            was_open, self._closed = not self._closed, True
-            if was_open and not self._is_of_joblib and all(one._closed or one._initializer for one in _alive()):
-                _round += 1
+            self._close()
             if cancel_futures:
                 self._cancel_queue()
             pending = list(self._open)

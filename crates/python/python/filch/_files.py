@@ -176,11 +176,8 @@ class File(os.PathLike[str]):
         to = pathlib.Path(path)
         if os.path.basename(path) in ("", ".", "..") or to.is_dir() and not self._path.is_dir():
             to = to / self.name
-        to.parent.mkdir(parents=True, exist_ok=True)
-        if self._path.is_dir():
-            shutil.copytree(self._path, to, dirs_exist_ok=True, copy_function=_copy)
-        else:
-            _copy(self._path, to)
+        _checked(to.parent).mkdir(parents=True, exist_ok=True)
+        _save(self._path, _checked(to))
         return to
 
     def __deepcopy__(self, memo: object = None) -> File:
@@ -269,6 +266,26 @@ def _allow_to_run(path: str | os.PathLike[str]) -> None:
 
 def _is_private(path: str | os.PathLike[str]) -> bool:
     return not os.stat(path).st_mode & 0o077
+
+
+def _checked(path: pathlib.Path) -> pathlib.Path:
+    """Returns this path, for writing. Raises `OSError` if a link of another user leads to what is not theirs."""
+    if "filch_worker" in sys.modules:  # Workers lack the native part.
+        return path
+    from . import _filch
+
+    _filch.refuse_planted(str(path))
+    return path
+
+
+def _save(path: pathlib.Path, to: pathlib.Path) -> None:
+    """Copies a file, or a directory over another one. Directories that are there keep their permissions."""
+    if not path.is_dir():
+        return _copy(path, to)
+    names = os.listdir(path)  # Before `to` may be among them.
+    to.mkdir(path.stat().st_mode & 0o777 | 0o700, exist_ok=True)
+    for name in names:
+        _save(path / name, _checked(to / name))
 
 
 def _copy(path: str | os.PathLike[str], to: str | os.PathLike[str]) -> None:

@@ -201,6 +201,23 @@ early: dict = {}
 searched: dict = {}
 
 
+def import_all(modules: list, imported: dict) -> None:
+    """Imports the modules that code needs. `imported`: the variables of its call. A new module must not take those that only
+    another call has brought, which may have been made later: it finds what a new worker has."""
+    hidden = []
+    for (place, name), (version, _, first) in () if sys.modules.keys() >= {*modules} else list(replaced.items()):
+        variables = getattr(sys.modules.get(place), "__dict__", {})
+        if name in variables and imported.get(place, {}).get(name, (0,))[0] != version:
+            hidden.append((variables, name, variables[name]))
+            variables[name] = first
+    try:
+        for name in modules:
+            sys.modules["filch_worker"].found(name)
+    finally:
+        for variables, name, value in hidden:
+            variables[name] = value
+
+
 def restore(imported: dict) -> None:
     """Makes variables of imported modules what they were in the program when it made a call."""
     import importlib
@@ -502,8 +519,7 @@ def restore_changed(imported: dict, modules: list) -> None:
     their import has added to such variables in the program, too."""
     changed = {place: {name: one for name, one in variables.items() if one[0] or (place, name) in replaced} for place, variables in imported.items()}
     if any(changed.values()):
-        for name in modules:
-            sys.modules["filch_worker"].found(name)
+        import_all(modules, imported)
         restore(changed)
 
 

@@ -414,8 +414,7 @@ class Functions:
                         linecache.cache[name] = len(text), None, text.splitlines(True), name
                     self.prepare(head)
                     remove_handlers()
-                    for name in head["modules"]:  # Before the variables that are shared with them.
-                        found(name)
+                    filch_main.import_all(head["modules"], head["imported"])  # Before the variables that are shared with them.
                     for one in head["loggers"]:
                         set_logger(*one)
                     for one in self.levels:
