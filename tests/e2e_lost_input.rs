@@ -76,3 +76,12 @@ fn pieces_are_given_again_if_a_job_with_the_same_bytes_takes_them_along() {
     }
     c.down();
 }
+
+#[test]
+fn kept_pieces_hold_few_files_open() {
+    let c = Cluster::start(1);
+    let line = "seq 110000 > f; ulimit -n 128
+        filch wait $(filch submit -q --pipe --block 300k $(printf -- '-a f %.0s' $(seq 130)) 'wc -l') | awk '{ s += $1 } END { print s }'";
+    assert_eq!(c.nodes[0].bash(line).run().ok().text(), "14300000\n");
+    c.down();
+}

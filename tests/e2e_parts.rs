@@ -147,6 +147,19 @@ fn a_later_part_or_a_retry_does_not_replace_what_is_left_of_an_input() {
     node.shell(script).run().expect(125).tells(&["`log` is of a task that has removed its input"]);
     node.shell("filch run --collect -i log sh s f").run().ok();
     assert_eq!(all("log"), "E\nF\n");
+    let more = "filch run --collect 'echo F >> log'; echo G > g; filch run --collect sh s g";
+    node.shell(more).run().expect(125);
+    let emptied = "echo 'cat $1 >> log2; : > $1' > s; echo H > h; filch run --collect sh s g; filch run --collect sh s h";
+    node.shell(emptied).run().expect(125);
+    assert_eq!(all("log log2*"), "E\nF\nG\nH\n");
+    slowly(node, "b/x", "filch map --collect -o all/ 'mv {} all/; echo'").expect(4);
+    assert_eq!(all("b/x all/x"), "A\nB\n");
+
+    let draft = "filch run --collect 'echo head > out'
+        job=$(filch submit -q --collect \"echo head > out; test -e $PWD/go && echo body >> out\")
+        filch wait $job; touch go; filch retry $job";
+    node.shell(draft).run().ok();
+    assert_eq!(all("out"), "body\nhead\n");
 
     let added = "echo C > c; echo D > d; echo 0 > sum
         job=$(filch submit -q --collect \"test {} = c -o -e $PWD/ok && cat {} >> sum && rm {}\" ::: c d)

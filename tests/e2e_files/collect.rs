@@ -547,3 +547,13 @@ fn a_file_that_is_opened_to_read_and_write_goes_along() {
     transcript(&c.nodes[0], &[(line, "Xbc\n")]);
     c.down();
 }
+
+#[test]
+fn one_name_of_a_file_is_removed_though_the_task_has_touched_another() {
+    let c = Cluster::start(1);
+    transcript(
+        &c.nodes[0],
+        &[("echo 1 > a; ln a b; filch run --collect 'touch a; rm b'; ls", "a\n")],
+    );
+    c.down();
+}

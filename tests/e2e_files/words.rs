@@ -129,10 +129,12 @@ fn dots_behind_a_link_give_no_task_the_wrong_file() {
         "filch run 'cat now/n; cmp conf now/../conf'",
         "filch run --collect 'cat now/n; echo >> now/../log'",
         "filch map cat now/n conf ::: now/../conf",
+        "mkdir now/sub; filch run --collect 'cat now/n conf; rm now//sub/./../../conf'",
     ] {
         n.shell(line).run().refused(2, &["behind a symbolic link"]);
     }
-    let fine = "filch run cat near/n near/../conf; filch map -i {} cat {in} ::: now/../conf";
-    assert_eq!(n.shell(fine).run().ok().text(), "old\nnew\n");
+    let fine = "filch run cat near/n near/../conf; filch map -i {} cat {in} ::: now/../conf
+        mkdir p; mv r now p; filch run -i p cat p/now/../conf";
+    assert_eq!(n.shell(fine).run().ok().text(), "old\nnew\nnew\n");
     c.down();
 }

@@ -2788,9 +2788,9 @@ class Meaning(unittest.TestCase):
                 os.symlink("../home", "shared/keys"), os.lchown("shared/keys", 4199, 4199)
                 try: filch.File("made").save("shared")
                 except PermissionError: pass
-            print(os.listdir("home"))
+            print(os.listdir("home"), os.listdir(filch.File("made").save("made/keys/copy") / "keys"))
             """,
-            "0o750 0o700 ['new']\n[]\n",
+            "0o750 0o700 ['new']\n[] ['new']\n",
         )
 
     def test_a_call_has_no_setting_of_a_later_one_that_has_overtaken_it(self):
@@ -2834,6 +2834,25 @@ class Meaning(unittest.TestCase):
     def test_a_private_node_says_that_it_knows_no_ids_of_others(self):
         done = self.run_program("import filch\napp = filch.Filch()\napp.result(app.task(abs).delay(1).id).get()\nprint(flush=True)\napp.result('ab' * 32 + ':0').status")
         self.assertEqual((done.stdout, done.stderr.count("start `filch up` before them")), ("\n", 1), done.stderr)
+
+    def test_the_first_result_of_a_library_does_not_undo_its_settings_on_workers(self):
+        for pool, inside in ("initializer=setup", "pass"), ("", "import money"):
+            self.check(
+                f"""
+                import filch
+                def setup():
+                    import decimal
+                    decimal.getcontext().prec = 6
+                def third(_):
+                    {inside}
+                    from decimal import Decimal
+                    return Decimal(1) / 3
+                with filch.Executor(1, {pool}) as pool:
+                    print(*{{str(pool.submit(third, n).result()) for n in range(6)}})
+                """,
+                "0.333333\n",
+                money="import decimal\ndecimal.getcontext().prec = 6",
+            )
 
     def test_modules_of_spawned_processes_go_when_they_are_old(self):
         self.check(

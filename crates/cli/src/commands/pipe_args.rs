@@ -134,7 +134,7 @@ fn read(
     let (to, pieces) = channel(AHEAD);
     let work = move || {
         for path in files {
-            if let Err(e) = cut(&path, &how, &spool, &to) {
+            if let Err(e) = cut(&path, &how, &spool.for_file(), &to) {
                 let _ = to.blocking_send(Err(e));
                 return;
             }

@@ -36,7 +36,7 @@ const LOOK: Duration = Duration::from_millis(50);
 /// Room for the pieces that this process keeps until their jobs are accepted, in bytes of memory. Further ones are not kept.
 static KEPT: Semaphore = Semaphore::const_new(64 << 20);
 /// What an open file counts there, and a part of one.
-const OPEN_FILE: usize = 512 << 10;
+const OPEN_FILE: u32 = 1 << 20;
 const PART: usize = 256;
 
 /// Directory from which the node takes files; none if this process cannot use it, because the node
@@ -48,6 +48,8 @@ pub(super) struct Spool {
     brief: bool,
     /// False once the node could not open a file of this process.
     open: Arc<AtomicBool>,
+    /// Room for the file that is cut, which stays open as long as parts of it are kept.
+    source: Option<Arc<SemaphorePermit<'static>>>,
 }
 
 /// A piece that the node has, and how to give it again unless too many are kept.
@@ -91,14 +93,21 @@ impl Spool {
     /// once this process has ended.
     pub(super) async fn find(client: &Client, brief: bool) -> Self {
         let open = Arc::new(AtomicBool::new(true));
-        let Ok(node) = client.node().await else { return Self { dir: None, brief, open } };
+        let Ok(node) = client.node().await else {
+            return Self { dir: None, brief, open, source: None };
+        };
         let dir = Path::new(&node.data_dir).join("incoming");
         let usable = client.check_paths([dir.as_path()]).await.is_ok() && {
             let tried = free(&dir)
                 .and_then(|path| name(&tempfile::tempfile_in(&dir)?, &path).map(|()| path));
             tried.and_then(std::fs::remove_file).is_ok()
         };
-        Self { dir: usable.then_some(dir), brief, open }
+        Self { dir: usable.then_some(dir), brief, open, source: None }
+    }
+
+    /// Returns the spool for the pieces of another file.
+    pub(super) fn for_file(&self) -> Self {
+        Self { source: KEPT.try_acquire_many(OPEN_FILE).ok().map(Arc::new), ..self.clone() }
     }
 
     /// Returns an empty file for a long piece. `None` if this process cannot use the directory.
@@ -230,7 +239,8 @@ impl Piece {
         let (stored, piece) = self.put(client).await?;
         let size = match &piece {
             Piece::Short(bytes) => PART + bytes.len(),
-            Piece::Long(..) => OPEN_FILE,
+            Piece::Long(..) => OPEN_FILE as usize,
+            Piece::FileSpan(.., Spool { source: None, .. }) => return Ok((stored, None)),
             Piece::FileSpan(header, ..) => PART + header.len(),
         };
         let room = u32::try_from(size).ok().and_then(|size| KEPT.try_acquire_many(size).ok());

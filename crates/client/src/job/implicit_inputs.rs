@@ -55,8 +55,8 @@ pub(super) struct Implicit {
     values: bool,
     /// True if a word of the command is a value, not only `{in}`.
     pub(super) reads_values: bool,
-    /// A path in the command that [turns behind a link](turns_behind_link).
-    pub(super) behind_link: Option<String>,
+    /// Beginnings of paths in the command that have `..` further on.
+    pub(super) turning: Vec<String>,
 }
 
 /// Relative path that may be that of a file or directory here.
@@ -144,9 +144,9 @@ impl Implicit {
             return self.in_home.push(word.text);
         }
         if let Some(Part::Text(known)) = word.text.0.first()
-            && turns_behind_link(known)
+            && known.contains("/..")
         {
-            self.behind_link = Some(word.text.to_string());
+            self.turning.push(known.clone());
         }
         if word.is_written {
             return;
@@ -363,15 +363,26 @@ pub(super) fn above(path: &str) -> usize {
     if is_only_dots(path) { 0 } else { up }
 }
 
-/// Returns true if `..` in a relative path leads elsewhere than the text says, because a symbolic link is before it. Tasks have
-/// directories in the place of links.
-pub(super) fn turns_behind_link(path: &str) -> bool {
-    let mut turns = path.match_indices("/../").filter(|_| !path.starts_with('/'));
-    turns.any(|(at, _)| {
-        let link = text::to_path(&path[..at]);
-        let real = |dir: &Path| Path::new(".").join(dir).canonicalize().ok();
-        link.is_symlink() && link.is_dir() && real(&link.join("..")) != link.parent().and_then(real)
-    })
+/// Returns the symbolic link in a relative path because of which `..` leads elsewhere than the text says.
+pub(super) fn link_before_turn(path: &str) -> Option<String> {
+    if path.starts_with('/') || !path.contains("/..") {
+        return None;
+    }
+    let real =
+        |parts: &[&str]| Path::new(".").join(text::to_path(&parts.join("/"))).canonicalize().ok();
+    let mut way: Vec<&str> = Vec::new();
+    for part in path.split('/').filter(|part| !["", "."].contains(part)) {
+        way.push(part);
+        if let [before @ .., left, ".."] = way.as_slice()
+            && *left != ".."
+        {
+            if real(&way).is_some_and(|there| Some(there) != real(before)) {
+                return Some(way[..way.len() - 1].join("/"));
+            }
+            way.truncate(way.len() - 2);
+        }
+    }
+    None
 }
 
 fn is_only_dots(path: &str) -> bool {

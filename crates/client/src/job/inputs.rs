@@ -7,7 +7,7 @@ use filch_types::manifest::Edge;
 use filch_types::{OutputKind, text};
 
 use super::files::{Files, InputFile, whole};
-use super::implicit_inputs::{MATCHES_HERE, Name, is_covered, turns_behind_link};
+use super::implicit_inputs::{MATCHES_HERE, Name, is_covered, link_before_turn};
 use super::outputs::Match;
 use super::plan::{Plan, Task};
 use super::{JobError, JobErrorKind};
@@ -25,12 +25,7 @@ impl Plan {
                 let why = format!("the input `{path}` matches no file below this directory");
                 self.error(JobErrorKind::NoMatch, task.index, &path, &why)
             })?;
-            let is_declared = |name: &&String| task.paths.contains(name);
-            let mut texts = names.iter().map(|name| &name.text).filter(|name| !is_declared(name));
-            if let Some(path) = implicit.behind_link.as_ref().or(texts.find(|name| turns_behind_link(name))) {
-                let why = "has `..` behind a symbolic link, which tasks do not have: name its real path";
-                return Err(self.bad_input(task.index, path, why));
-            }
+            self.check_turns(task, &names)?;
             for name in &names {
                 if is_covered(&name.place, &task.places) {
                     self.check_hidden(task, name)?;
@@ -127,6 +122,32 @@ impl Plan {
             Some((self.inputs.get(*n)?, &**task.paths.get(*n)?, &**task.places.get(*n)?))
         };
         self.moved.iter().filter_map(one)
+    }
+
+    /// Refuses `..` behind a symbolic link. A task has a directory in its place, unless the link stays within an input directory.
+    fn check_turns(&self, task: &Task<'_>, names: &[Name]) -> Result<(), JobError> {
+        let named = || names.iter().map(|name| &name.text);
+        let stays = |link: &String| {
+            let link = text::to_path(link);
+            let is_around = |dir: &String| {
+                let dir = text::to_path(dir).canonicalize().unwrap_or_default();
+                let is_in =
+                    |path: PathBuf| path.canonicalize().is_ok_and(|real| real.starts_with(&dir));
+                dir.is_absolute()
+                    && is_in(link.join(".."))
+                    && is_in(Path::new(".").join(link.with_file_name("")))
+            };
+            link.read_link().is_ok_and(|to| to.is_relative())
+                && named().chain(task.paths.iter()).any(is_around)
+        };
+        let values = named().filter(|name| !task.paths.contains(name));
+        let mut all = self.implicit.turning.iter().chain(values);
+        let Some(path) = all.find(|path| link_before_turn(path).is_some_and(|link| !stays(&link)))
+        else {
+            return Ok(());
+        };
+        let why = "has `..` behind a symbolic link, which tasks do not have: name its real path";
+        Err(self.bad_input(task.index, path, why))
     }
 
     /// Refuses a file that the command names if an input from elsewhere would be in its place, unless that was given this name.

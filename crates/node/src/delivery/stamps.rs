@@ -104,14 +104,14 @@ impl Stamps {
         Self(Mutex::new(table))
     }
 
-    /// Notes that a file is as this job wants it. It is worth no less than before.
+    /// Notes that a file is as this job wants it.
     pub(super) fn note(&self, stat: &Stat, stamp: Stamp) -> StampKey {
         self.0.lock().add(key(stat), stamp);
         key(stat)
     }
 
     /// Notes that these files are [what remains](Worth::Remains) of an input.
-    pub(super) fn raise(&self, files: Vec<StampKey>) {
+    pub(super) fn raise(&self, files: impl IntoIterator<Item = StampKey>) {
         let mut table = self.0.lock();
         for key in files {
             if let Some(&(stamp, _)) = table.files.get(&key) {
@@ -147,7 +147,10 @@ impl Table {
     fn add(&mut self, key: StampKey, mut stamp: Stamp) {
         if let Some(&(before, _)) = self.files.get(&key) {
             let last = if before.read_ms >= stamp.read_ms { before } else { stamp };
-            stamp = Stamp { worth: before.worth.max(stamp.worth), ..last };
+            // A file is final only for the jobs that go on with its own.
+            let counts = |one: &Stamp| one.first == last.first || one.worth == Worth::Remains;
+            let worth = [before, stamp].into_iter().filter(counts).map(|one| one.worth).max();
+            stamp = Stamp { worth: worth.unwrap_or_default(), ..last };
             if stamp == before {
                 return;
             }

@@ -278,14 +278,15 @@ def _checked(path: pathlib.Path) -> pathlib.Path:
     return path
 
 
-def _save(path: pathlib.Path, to: pathlib.Path) -> None:
-    """Copies a file, or a directory over another one. Directories that are there keep their permissions."""
+def _save(path: pathlib.Path, to: pathlib.Path, top: pathlib.Path | None = None) -> None:
+    """Copies a file, or a directory over another one. Directories that are there keep their permissions. `top`, where all goes, is left out."""
     if not path.is_dir():
         return _copy(path, to)
-    names = os.listdir(path)  # Before `to` may be among them.
+    if top and path.samefile(top):
+        return None
     to.mkdir(path.stat().st_mode & 0o777 | 0o700, exist_ok=True)
-    for name in names:
-        _save(path / name, _checked(to / name))
+    for name in os.listdir(path):
+        _save(path / name, _checked(to / name), top or to)
 
 
 def _copy(path: str | os.PathLike[str], to: str | os.PathLike[str]) -> None:

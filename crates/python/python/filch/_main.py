@@ -191,6 +191,8 @@ def as_prepared(function):
 
 #: Variables of the user's modules that the program has changed: their versions, what brought them, and their values after the import, by module and name.
 replaced: dict = {}
+#: Stands there for the first value of a variable that the program has added.
+MISSING = object()
 #: The steps that set what functions in their values have brought along.
 brought: dict = {}
 #: Those that functions have named, changed or not.
@@ -209,7 +211,7 @@ def import_all(modules: list, imported: dict) -> None:
         variables = getattr(sys.modules.get(place), "__dict__", {})
         if name in variables and imported.get(place, {}).get(name, (0,))[0] != version:
             hidden.append((variables, name, variables[name]))
-            variables[name] = first
+            variables.pop(name) if first is MISSING else variables.update({name: first})
     try:
         for name in modules:
             sys.modules["filch_worker"].found(name)
@@ -419,13 +421,16 @@ def replace(place: str, name: str, version: int, value, packed=None) -> None:
     named.add(key)
     if not version and key not in replaced:
         return
-    known, _, first = replaced.pop(key, None) or (0, None, getattr(module, name, None))
+    known, _, first = replaced.pop(key, None) or (0, None, getattr(module, name, MISSING))
     if version:
         replaced[key] = version, packed, first
         if early.get(key, [None])[0] == version:
             value = early.pop(key)[1]
     if known != version:
-        setattr(module, name, value if version else first)
+        if version or first is not MISSING:
+            setattr(module, name, value if version else first)
+        else:
+            getattr(module, "__dict__", {}).pop(name, None)
         if is_used:
             forget()
 

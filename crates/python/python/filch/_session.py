@@ -775,7 +775,8 @@ class Session:
         """Cancels those of these calls that no worker has begun. If the node is away or silent, that happens when it is back."""
         if self.private is not None:
             return self._cancel_waiting(futures)
-        _in_background(self._cancel_waiting, futures, patience=0 if self.is_away() else _FAREWELL)
+        # What is called when a result comes must not wait for other news.
+        _in_background(self._cancel_waiting, futures, patience=0 if self.is_away() or threading.current_thread() is self.listener else _FAREWELL)
 
     def _cancel_waiting(self, futures: set[Future]) -> None:
         own = {(one.job, one.task): one.number for one in list(self.calls.values()) if one.future in futures and one.wait_sent(_FAREWELL)}

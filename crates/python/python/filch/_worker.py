@@ -276,6 +276,23 @@ SETTINGS = {
     "numpy": (_numpy, _set_numpy),
     "matplotlib": (_is_inline, _set_inline),
 }
+_PRINTING = {
+    "edgeitems": 3, "threshold": 1000, "floatmode": "maxprec", "precision": 8, "suppress": False, "linewidth": 75, "nanstr": "nan", "infstr": "inf",
+    "sign": "-", "legacy": False,
+}
+#: For the libraries for numbers: whether their settings are those after the import.
+UNTOUCHED = {
+    "decimal": lambda context, *default: (*context[:6], len(context[7]), *default)
+    == (28, "ROUND_HALF_EVEN", -999999, 999999, 1, 0, 3, 28, "ROUND_HALF_EVEN"),
+    "numpy": lambda errors, printing: errors == {"divide": "warn", "over": "warn", "under": "ignore", "invalid": "warn"}
+    and all(_PRINTING.get(name) == one for name, one in printing.items()),
+    "mpmath": lambda bits: bits == 53,
+}
+
+
+def is_untouched(name: str, value) -> bool:
+    """Whether a value of `SETTINGS` is that of a library for numbers in which nobody has set anything."""
+    return name in UNTOUCHED and UNTOUCHED[name](*(value if type(value) is tuple else [value]))
 
 
 #: The loggers of the program by their names, each with the handler that stands for the program's, if it has one.
@@ -542,7 +559,8 @@ class Functions:
             filch_main.prepared = [cache for cache in filch_main.caches() if cache.cache_info()[:2] != caches.get(cache, (0, 0))]
             if may_seed:
                 filch_main.seeded = {key: now for key, now in filch_main.states(further).items() if states.get(key) != now}
-            self.fixed = {name for name, value in before.items() if SETTINGS[name][0](sys.modules[name]) != value}
+            after = {name: SETTINGS[name][0](sys.modules[name]) for name in {*before, *UNTOUCHED} if name in sys.modules}
+            self.fixed = {name for name, now in after.items() if (now != before[name] if name in before else not is_untouched(name, now))}
             self.initializer = None
 
     def set_environment(self, head: dict, further: dict) -> None:
@@ -570,9 +588,11 @@ class Functions:
         for name, value in {**self.usual, **settings}.items():
             if self.settings.get(name) != value and name not in self.fixed:
                 if found(name):
-                    if name in ("decimal", "numpy", "mpmath") and name not in self.usual:
+                    if name in UNTOUCHED and name not in self.usual:
                         self.usual[name] = SETTINGS[name][0](sys.modules[name])
-                    SETTINGS[name][1](sys.modules[name], value)
+                    # A program that has only imported the library does not undo what the import of another module has set here.
+                    if name in self.settings or not is_untouched(name, value):
+                        SETTINGS[name][1](sys.modules[name], value)
                 self.settings[name] = value
 
 

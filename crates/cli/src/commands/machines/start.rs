@@ -224,6 +224,9 @@ fn end(global: &Global) -> Result<(), Error> {
 
 /// Ends the node, and removes what starts it.
 pub(super) fn undo(global: &Global) -> Result<(), Error> {
+    if let Some(e) = starts_with_user().then(|| service::check_own(false).err()).flatten() {
+        say(format_args!("{e}: it may start the node again"));
+    }
     end(global)?;
     cron(None, global);
     let _ = fs::remove_file(config(global)?.data_dir.join(STARTED));

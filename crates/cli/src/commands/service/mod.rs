@@ -121,7 +121,7 @@ fn install(args: &InstallArgs, global: &Global) -> Result<u8, Error> {
 }
 
 /// Fails if there is a unit that filch has not written, or that was edited. It may have settings that protect the machine.
-fn check_own(system: bool) -> Result<(), Error> {
+pub(crate) fn check_own(system: bool) -> Result<(), Error> {
     let path = path(system)?;
     if fs::read_to_string(&path).is_ok_and(|text| !unit::is_own(&text)) {
         return Err(Error::usage(

@@ -75,6 +75,8 @@ pub struct Target {
     /// True if the job comes from elsewhere or has another directory: it replaces only what jobs have written.
     is_guest: bool,
     expected: Expected,
+    /// True if an output has the very name of the path that is written.
+    is_named: bool,
     /// See [`Stamp::first`](super::stamps::Stamp::first).
     pub(super) first: u64,
     /// True if the job goes on with an earlier one, as a retry does.
@@ -117,6 +119,7 @@ impl Target {
             only_adds,
             is_guest: read_ms == 0 || to.is_other && read_ms != Destination::FORCE,
             expected,
+            is_named: false,
             continues,
             worth: Worth::Draft,
             made: RefCell::default(),
@@ -240,9 +243,7 @@ impl Target {
         rename: &dyn Fn(&TargetFile) -> Result<Written, DeliverError>,
     ) -> Result<Written, DeliverError> {
         let Some(why) = self.why_it_stays(place, mode) else {
-            let written = rename(place)?;
-            self.stamp(place);
-            return Ok(written);
+            return self.take_place(place, content, || rename(place));
         };
         if there(place) {
             return Ok(self.same(place));
@@ -279,8 +280,8 @@ impl Target {
             let _ = unlinkat(&place.dir, &*place.name, AtFlags::REMOVEDIR);
             return Ok(());
         }
-        if self.is_own(&place) {
-            // Another task has made it.
+        if stat.st_nlink == 1 && self.is_own(&place) {
+            // Another task has made it. With further names, the stamp may be of one of those.
             return Ok(());
         }
         if self.changed(&place, &stat, false) {

@@ -5,7 +5,7 @@ use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
 
 use filch_exec::Declared;
-use filch_types::{BlobRef, Mode};
+use filch_types::{BlobRef, Content, Mode};
 use rustix::fs::{AtFlags, FileType, Stat, readlinkat, statat};
 use walkdir::WalkDir;
 
@@ -13,7 +13,7 @@ use super::file::TargetFile;
 use super::{DeliverError, Target, Written};
 use crate::clock::Clock;
 use crate::delivery::sent::{Got, SentFiles};
-use crate::delivery::stamps::{Stamp, Worth};
+use crate::delivery::stamps::{Stamp, StampKey, Worth};
 use crate::delivery::{Destination, changed_ms, is_temporary};
 
 /// Maximum number of entries that tell whose a directory is.
@@ -51,7 +51,7 @@ impl Target {
         sent: &SentFiles,
         path: &Path,
     ) -> Result<(), DeliverError> {
-        self.task = task;
+        (self.task, self.is_named) = (task, declared.is_output_by_name(path));
         self.expected = if self.read_ms == Destination::FORCE {
             Expected::Output
         } else if declared.is_addition(path, self.only_adds) {
@@ -125,19 +125,32 @@ impl Target {
     }
 
     /// Notes that the file is of this job.
-    pub(super) fn stamp(&self, place: &TargetFile) {
-        if let (Ok(stat), true) = (place.stat(), self.read_ms != Destination::FORCE) {
-            let key = self.shared.stamps.note(
-                &stat,
-                Stamp {
-                    read_ms: self.read_ms,
-                    task: (!self.continues).then_some(self.task),
-                    first: Some(self.first),
-                    worth: self.worth,
-                },
-            );
-            self.made.borrow_mut().push(key);
+    pub(super) fn stamp(&self, place: &TargetFile) -> Option<StampKey> {
+        let stat = place.stat().ok().filter(|_| self.read_ms != Destination::FORCE)?;
+        let (task, first) = ((!self.continues).then_some(self.task), Some(self.first));
+        let stamp = Stamp { read_ms: self.read_ms, task, first, worth: self.worth };
+        let key = self.shared.stamps.note(&stat, stamp);
+        self.made.borrow_mut().push(key);
+        Some(key)
+    }
+
+    /// Gives a file with this content its place by `rename`. It inherits what remains of inputs in a file that the task got.
+    pub(super) fn take_place<T>(
+        &self,
+        place: &TargetFile,
+        content: &Content,
+        rename: impl FnOnce() -> Result<T, DeliverError>,
+    ) -> Result<T, DeliverError> {
+        let got = place.stat().ok().filter(|_| matches!(self.expected, Expected::Sent(_)));
+        let worth = got.and_then(|stat| self.shared.stamps.get(&stat)).map(|stamp| stamp.worth);
+        if content.len() == 0 && got.is_some_and(|stat| stat.st_size > 0) {
+            // To empty an input is to remove it.
+            self.shared.stamps.raise(self.made.take());
         }
+        let renamed = rename()?;
+        let key = self.stamp(place);
+        self.shared.stamps.raise(key.filter(|_| worth == Some(Worth::Remains)));
+        Ok(renamed)
     }
 
     /// Returns true if no job has written the file, and this one has said nothing of it or is a guest here.
@@ -234,7 +247,7 @@ impl Target {
             Worth::Final | Worth::Remains if is_same_command => {
                 "is of another task of this command"
             }
-            Worth::Remains if matches!(self.expected, Expected::Addition) => {
+            Worth::Remains if !self.is_named => {
                 "is of a task that has removed its input, and neither -i nor -o names it"
             }
             _ => return None,
