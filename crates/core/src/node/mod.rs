@@ -215,9 +215,9 @@ impl Node {
             self.cx.share_limits(|id| self.jobs.get(id)?.share());
         }
         let queued = || self.jobs.values().map(|job| job.work.queued()).sum::<u64>();
-        debug_assert_eq!(
-            self.cx.slots.queued(),
-            queued(),
+        // With thousands of jobs, this check would hold up a restart for minutes.
+        debug_assert!(
+            self.jobs.len() > 100 || self.cx.slots.queued() == queued(),
             "heartbeats say how much is queued here"
         );
     }
