@@ -2803,7 +2803,9 @@ class Meaning(unittest.TestCase):
             def slow(go):
                 while not os.path.exists(go): time.sleep(0.01)
             @app.task
-            def price(_): return model.tax()
+            def price(_):
+                import model
+                return model.tax()
             @app.task
             def describe(): return config.PARAMS["tax"]
             first = slow.delay(go)
@@ -2819,14 +2821,29 @@ class Meaning(unittest.TestCase):
             model="from config import PARAMS\ndef tax(): return PARAMS['tax']",
         )
 
+    def test_a_module_finds_what_the_initializer_has_loaded(self):
+        self.check(
+            """
+            import filch, config
+            config.load()
+            import model
+            with filch.Executor(initializer=config.load) as pool:
+                print(pool.submit(model.tax).result())
+            """,
+            "5\n",
+            config="import configparser\nCFG = configparser.ConfigParser()\ndef load(): CFG.read_dict({'tax': {'rate': 5}})",
+            model="from config import CFG\ndef tax(): return CFG.get('tax', 'rate', fallback=0)",
+        )
+
     def test_an_executor_that_was_dropped_leaves_its_workers_to_no_other(self):
         self.check(
             """
             import filch, gc, os
-            def pids(): return {*filch.Executor().map(lambda _: os.getpid(), range(9))}
-            before = pids()
-            gc.collect()
-            print(before & pids())
+            def futures(pool): return [pool.submit(os.getpid) for _ in range(9)]
+            before = futures(filch.Executor())
+            pids = {one.result() for one in before}
+            while filch._executor._alive(): gc.collect()
+            print(pids & {one.result() for one in futures(filch.Executor())})
             """,
             "set()\n",
         )

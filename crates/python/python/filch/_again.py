@@ -26,6 +26,9 @@ WATCHED = 1 << 16
 past: dict = {}
 #: Those of them that were imported here.
 done: set = set()
+#: The variables of modules that the function which runs names, by module, and those that the initializer has brought.
+of_call: dict = {}
+of_initializer: set = set()
 #: While one is being imported: what is to be put back.
 around: "Surroundings | None" = None
 
@@ -52,21 +55,37 @@ def again(execute):
         mine = around = around or Surroundings()
         mine.may_seed |= may_seed
         mine.roots.update(roots)
+        hidden = hide() if is_outermost else []
         sent = outlines(key for key, (_, packed, _) in list(filch_main.replaced.items()) if is_outermost and len(packed or b"") <= WATCHED)
         try:
             execute(loader, module)
+            done.add(name)
+            compare(name, read)
+            tell_of_changes(name, sent)
         finally:
+            for variables, key, value in hidden:
+                variables[key] = value
             if is_outermost:
                 around = None
                 mine.put_back()
-        done.add(name)
-        compare(name, read)
-        tell_of_changes(name, sent)
         unite(name, vars(module))
 
     # Python leaves the steps of an import out of tracebacks by the name of their file.
     exec_module.__code__ = exec_module.__code__.replace(co_filename="<frozen importlib._bootstrap_external>")
     return exec_module
+
+
+def hide() -> list:
+    """Takes back the variables that only other calls have brought, which may have been made later: an import finds what a new worker has.
+    Returns each with its module's table and its value."""
+    hidden = []
+    for (place, name), (version, _, first) in () if sys.modules["filch_worker"].functions.initializer else list(filch_main.replaced.items()):
+        variables = getattr(sys.modules.get(place), "__dict__", {})
+        wanted = [one.get(place, {}).get(name, (0,))[0] for one in (of_call, filch_main.of_arguments)]
+        if name in variables and version not in wanted and (place, name) not in of_initializer:
+            hidden.append((variables, name, variables[name]))
+            variables.pop(name) if first is filch_main.MISSING else variables.update({name: first})
+    return hidden
 
 
 class OwnBlocks:

@@ -65,6 +65,7 @@ class Future(_session.Interruptible):
         finally:
             _callbacks.here = before
             self._ended(self)
+            self._ended, self._done_callbacks = lambda _: None, []  # They would keep an executor open that the program has dropped.
 
     def result(self, timeout: float | None = None) -> Any:
         """Waits for the value. A callback cannot."""

@@ -203,23 +203,6 @@ early: dict = {}
 searched: dict = {}
 
 
-def import_all(modules: list, imported: dict) -> None:
-    """Imports the modules that code needs. `imported`: the variables of its call. A new module must not take those that only
-    another call has brought, which may have been made later: it finds what a new worker has."""
-    hidden = []
-    for (place, name), (version, _, first) in () if sys.modules.keys() >= {*modules} else list(replaced.items()):
-        variables = getattr(sys.modules.get(place), "__dict__", {})
-        if name in variables and imported.get(place, {}).get(name, (0,))[0] != version:
-            hidden.append((variables, name, variables[name]))
-            variables.pop(name) if first is MISSING else variables.update({name: first})
-    try:
-        for name in modules:
-            sys.modules["filch_worker"].found(name)
-    finally:
-        for variables, name, value in hidden:
-            variables[name] = value
-
-
 def restore(imported: dict) -> None:
     """Makes variables of imported modules what they were in the program when it made a call."""
     import importlib
@@ -524,25 +507,26 @@ def restore_changed(imported: dict, modules: list) -> None:
     their import has added to such variables in the program, too."""
     changed = {place: {name: one for name, one in variables.items() if one[0] or (place, name) in replaced} for place, variables in imported.items()}
     if any(changed.values()):
-        import_all(modules, imported)
+        for name in modules:
+            sys.modules["filch_worker"].found(name)
         restore(changed)
 
 
 #: Variables of modules that code in the arguments which are unpickled now may name.
-_of_arguments: dict = {}
+of_arguments: dict = {}
 
 
 def before_arguments(packed: bytes) -> None:
     """Gives the worker what the code in the arguments of a call needs. Some of it runs while they are unpickled, as `__setstate__` does."""
-    global _of_arguments
-    _of_arguments, modules, settings, environment = pickle.loads(packed)
+    global of_arguments
+    of_arguments, modules, settings, environment = pickle.loads(packed)
     sys.modules["filch_worker"].functions.add(settings, environment)
-    restore_changed(_of_arguments, modules)
+    restore_changed(of_arguments, modules)
 
 
 def numbered(number: int, seeds: dict) -> int:
     """Returns the number of a call whose arguments have code, once they have brought their modules."""
-    if unchanged := {place: {name: one for name, one in variables.items() if not one[0]} for place, variables in _of_arguments.items()}:
+    if unchanged := {place: {name: one for name, one in variables.items() if not one[0]} for place, variables in of_arguments.items()}:
         restore(unchanged)
     found = sys.modules["filch_worker"].found
     drawing.extend([(sys.modules[name], seed) for name, seed in seeds.items() if found(name)])

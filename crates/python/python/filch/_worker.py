@@ -431,7 +431,8 @@ class Functions:
                         linecache.cache[name] = len(text), None, text.splitlines(True), name
                     self.prepare(head)
                     remove_handlers()
-                    filch_main.import_all(head["modules"], head["imported"])  # Before the variables that are shared with them.
+                    for name in head["modules"]:  # Before the variables that are shared with them.
+                        found(name)
                     for one in head["loggers"]:
                         set_logger(*one)
                     for one in self.levels:
@@ -519,7 +520,7 @@ class Functions:
         import filch_again
         import filch_main
 
-        filch_again.past = head["past"]
+        filch_again.past, filch_again.of_call = head["past"], head["imported"]
         if sys.modules["__main__"].__spec__ is None:  # No function of the program itself has come so far.
             sys.modules["__main__"].__spec__ = filch_main.Started()
         if head["argv"] != self.argv:  # Else these two stay as the initializer has set them.
@@ -561,6 +562,7 @@ class Functions:
                 filch_main.seeded = {key: now for key, now in filch_main.states(further).items() if states.get(key) != now}
             after = {name: SETTINGS[name][0](sys.modules[name]) for name in {*before, *UNTOUCHED} if name in sys.modules}
             self.fixed = {name for name, now in after.items() if (now != before[name] if name in before else not is_untouched(name, now))}
+            filch_again.of_initializer = {*filch_main.replaced}
             self.initializer = None
 
     def set_environment(self, head: dict, further: dict) -> None:
