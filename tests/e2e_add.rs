@@ -699,3 +699,22 @@ fn a_long_task_does_not_begin_again_for_other_options() {
     w.with_ssh(&["add", "desktop"]).ok();
     assert_eq!(fs::read_to_string(runs).unwrap(), "\n");
 }
+
+#[test]
+fn a_machine_is_refused_before_anything_of_it_is_lost() {
+    let Some(w) = World::new("a_machine_is_refused_before_anything_of_it_is_lost") else { return };
+    let config = w.at("attic").join(".config/filch/config.toml");
+    fs::create_dir_all(config.parent().unwrap()).unwrap();
+    let before = fs::read_to_string(&config).unwrap_or_default();
+    fs::write(&config, format!("lan = false\n{before}")).unwrap();
+    // What the person's shell prints is no part of the machine's answers.
+    fs::write(w.at("attic").join(".bashrc"), "echo welcome; printf 'to the attic'\n").unwrap();
+    let node = || w.at_machine(2, &["nodes", "--this"]).run().ok();
+    w.at_machine(2, &["up", "--detach"]).run().ok();
+    w.with_ssh(&["add", "attic"]).tells(&["`lan = false`"]);
+    node();
+    w.with_ssh(&["add", "attic", "--", "--data-dir", "big"]).tells(&["set `data_dir`"]);
+    w.with_ssh(&["remove", "--uninstall", "attic"]).tells(&["it is not of this cluster"]);
+    node();
+    assert!(!w.filch(&["members"]).text().contains("attic"));
+}

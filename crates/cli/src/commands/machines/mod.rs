@@ -80,7 +80,7 @@ pub(crate) struct RemoveArgs {
     /// Also end the node there and remove the program and the key, by ssh. Its data stays
     #[arg(long)]
     uninstall: bool,
-    /// Also if it has the last copy of named data, or of a job that has ended
+    /// Also if it has the last copy of named data or of a job that has ended, or is of another cluster
     #[arg(long)]
     force: bool,
     #[command(flatten)]
@@ -145,7 +145,8 @@ pub(crate) fn remove(args: &RemoveArgs, global: &Global) -> Result<u8, Error> {
             return Ok(Row { host: host.to_owned(), state: "out".to_owned(), ..Row::default() });
         }
         let arch = look(&ssh, host)?.arch;
-        let guest = who(&ssh, host, None, &[])?;
+        let key = if args.force { None } else { Some(key(global)?) };
+        let guest = who(&ssh, host, key.as_deref(), None)?;
         let members = door.members()?;
         // In an open cluster, the key that is deleted is all that made it a member.
         let state = match member(&members, host, &guest)? {
@@ -186,10 +187,12 @@ fn member<'m>(
 }
 
 /// Returns which node a machine has. Fails if it could not start with the options `up`, or has a cluster with another `key`.
-fn who(ssh: &Ssh, host: &str, key: Option<&str>, up: &[String]) -> Result<Guest, Error> {
+/// Without options, it is to be removed.
+fn who(ssh: &Ssh, host: &str, key: Option<&str>, up: Option<&[String]>) -> Result<Guest, Error> {
     let cluster =
         key.map_or_else(String::new, |key| format!(" --cluster {}", settle::fingerprint(key)));
-    let script = format!("~/{PROGRAM} service settle --who{cluster} --{}", as_words(up));
+    let rest = up.map_or("leaving".to_owned(), as_words);
+    let script = format!("~/{PROGRAM} service settle --who{cluster} --{rest}");
     let said = ssh.run(host, &script, Stdio::null())?;
     serde_json::from_str(&said).map_err(|_| unknown(&said))
 }
@@ -314,7 +317,7 @@ impl Here<'_> {
     fn add(&self, host: &str) -> Result<(NodeInfo, String), Error> {
         let found = look(self.ssh, host)?;
         self.copy(host, &found)?;
-        let guest = who(self.ssh, host, Some(self.key), self.up)?;
+        let guest = who(self.ssh, host, Some(self.key), Some(self.up))?;
         let welcome = self.door.admit(&guest, self.key, self.addresses(found.caller))?;
         let script = format!("~/{PROGRAM} service settle --{}", as_words(self.up));
         let said =

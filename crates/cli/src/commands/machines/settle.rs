@@ -39,6 +39,9 @@ pub(crate) struct SettleArgs {
     /// With --who, fail unless it can join the cluster with this fingerprint
     #[arg(long, value_name = "FINGERPRINT", requires = "who")]
     cluster: Option<String>,
+    /// With --who, it is to be removed: fail unless it is of that cluster
+    #[arg(long, requires = "who")]
+    leaving: bool,
     /// End the node and remove the key, the opposite
     #[arg(long, conflicts_with = "who")]
     undo: bool,
@@ -74,6 +77,22 @@ pub(super) struct Guest {
     pub(super) successor: Option<Successor>,
 }
 
+/// Returns which node this user has, for its removal. Fails if it is not of the cluster with this fingerprint.
+fn leaving(cluster: Option<&str>, global: &Global) -> Result<Guest, Error> {
+    let key = fs::read_to_string(key_file(global)?).ok();
+    if key.zip(cluster).is_some_and(|(key, cluster)| fingerprint(&key) != cluster) {
+        let hint = "--force ends its node and deletes its key all the same";
+        return Err(Error::usage("it is not of this cluster: nothing was removed", hint));
+    }
+    let Config { name, data_dir, .. } = config(global)?;
+    let (id, name) = match node(global) {
+        Some(node) if is_contained(&node) => return Err(in_container(&node)),
+        Some(node) => (node.id, node.name),
+        None => (filch_node::identity(&data_dir)?, name),
+    };
+    Ok(Guest { id, name, successor: None })
+}
+
 /// A node that others reach.
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) struct Settled {
@@ -100,6 +119,10 @@ pub(super) fn came_back(aside: &Path) -> String {
 pub(crate) fn run(args: &SettleArgs, global: &Global) -> Result<u8, Error> {
     if args.undo {
         return undo(global);
+    }
+    if args.leaving {
+        crate::render::object(&leaving(args.cluster.as_deref(), global)?)?;
+        return Ok(0);
     }
     if args.who {
         args.cluster.iter().try_for_each(|cluster| may_join(cluster, global))?;
@@ -165,6 +188,12 @@ fn key_file(global: &Global) -> Result<PathBuf, Error> {
 
 /// Returns which node this user has or will have. Fails if it could not start with the options `up`: such a machine must not become a member.
 pub(super) fn guest(up: &[String], global: &Global) -> Result<Guest, Error> {
+    let is_place =
+        |word: &&String| matches!(word.split('=').next(), Some("--data-dir" | "--socket"));
+    if let Some(option) = up.iter().find(is_place) {
+        let hint = "set `data_dir` or `socket` in ~/.config/filch/config.toml on that machine";
+        return Err(Error::usage(format!("with {option}, commands would not find the node"), hint));
+    }
     let Config { name, .. } = check(&places(global), up)?;
     let data_dir = config(global)?.data_dir;
     key_file(global)?;
@@ -174,11 +203,13 @@ pub(super) fn guest(up: &[String], global: &Global) -> Result<Guest, Error> {
             if !up.is_empty() || !runs_this(node.pid) || is_closed(&node) {
                 may_restart(&node, global)?;
             }
-            Start::new(up, global)?;
             (node.id, node.name)
         }
         None => (filch_node::identity(&data_dir)?, name),
     };
+    if Start::new(up, global)?.needs_opening() {
+        closed_config()?;
+    }
     Ok(Guest { id, name, successor: Some(Successor::of(&data_dir)?) })
 }
 
@@ -327,7 +358,7 @@ pub(super) fn settle(
     if let Some(welcome) = moves {
         write_key(&file, &welcome.key)?;
     }
-    if start.as_ref().is_ok_and(|start| !start.has("--listen") && !start.has("--config")) {
+    if start.as_ref().is_ok_and(Start::needs_opening) {
         open(global)?;
     }
     let before = node(global);
@@ -446,32 +477,33 @@ fn write_key(file: &Path, key: &str) -> Result<(), Error> {
     crate::commands::keygen::write(file, &format!("{key}\n"))
 }
 
-/// Writes into the user's configuration that the node is open to others.
-fn open(global: &Global) -> Result<(), Error> {
-    let Some(path) = filch_api::paths::config_file() else { return Ok(()) };
+/// Returns the path and text of the user's configuration, unless that opens the node to others. Fails if it forbids that.
+fn closed_config() -> Result<Option<(PathBuf, String)>, Error> {
+    let Some(path) = filch_api::paths::config_file() else { return Ok(None) };
     let text = match fs::read_to_string(&path) {
         Err(e) if e.kind() == std::io::ErrorKind::NotFound => String::new(),
         text => text?,
     };
     let settings = if text.is_empty() { Settings::default() } else { Settings::read(&path)? };
     match settings.lan {
-        Some(true) => Ok(()),
-        _ if settings.listen.is_some() => Ok(()),
+        Some(true) => Ok(None),
+        _ if settings.listen.is_some() => Ok(None),
         Some(false) => Err(Error::usage(
             format!("{} says `lan = false`", path.display()),
             "remove that line: others must reach the node",
         )),
-        None => {
-            replace(&path, &format!("{OPEN}\n{text}"))?;
-            if !global.quiet {
-                say(format_args!(
-                    "{} says `{OPEN}` now, also for a later `filch up`",
-                    path.display()
-                ));
-            }
-            Ok(())
-        }
+        None => Ok(Some((path, text))),
     }
+}
+
+/// Writes into the user's configuration that the node is open to others.
+fn open(global: &Global) -> Result<(), Error> {
+    let Some((path, text)) = closed_config()? else { return Ok(()) };
+    replace(&path, &format!("{OPEN}\n{text}"))?;
+    if !global.quiet {
+        say(format_args!("{} says `{OPEN}` now, also for a later `filch up`", path.display()));
+    }
+    Ok(())
 }
 
 /// Gives a file of the user another text, or leaves it as it is. A link to it stays one.

@@ -11,6 +11,9 @@ use tempfile::TempDir;
 use crate::error::Error;
 use crate::render::words;
 
+/// Line before the output of a script. What comes earlier is of the person's shell, such as a greeting in `.bashrc`.
+const BEGIN: &str = "filch-begins";
+
 /// The program `ssh` with its options.
 pub(super) struct Ssh {
     words: Vec<String>,
@@ -51,10 +54,16 @@ impl Ssh {
             "ControlPersist=60",
             "-o",
             "ConnectTimeout=10",
+            "-o",
+            "ServerAliveInterval=15",
         ]);
         command.arg("-o").arg(format!("ControlPath={}/%C", self.sockets.path().display()));
         // The person's own shell may be another one.
-        command.args(["--", host, &format!("exec sh -c {}", quoted(script))]);
+        command.args([
+            "--",
+            host,
+            &format!("exec sh -c {}", quoted(&format!("echo {BEGIN}; {script}"))),
+        ]);
         command
     }
 
@@ -84,7 +93,11 @@ impl Ssh {
             )
         })?;
         if done.status.success() {
-            return Ok(String::from_utf8_lossy(&done.stdout).into_owned());
+            let said = String::from_utf8_lossy(&done.stdout);
+            return Ok(said
+                .split_once(&format!("{BEGIN}\n"))
+                .map_or(&*said, |(_, own)| own)
+                .to_owned());
         }
         let said = String::from_utf8_lossy(&done.stderr);
         let lines: Vec<&str> =

@@ -98,6 +98,11 @@ impl Start {
         self.options.iter().any(|word| word.split('=').next() == Some(option))
     }
 
+    /// Returns whether the user's configuration decides if others reach the node.
+    pub(super) fn needs_opening(&self) -> bool {
+        !self.has("--listen") && !self.has("--config")
+    }
+
     /// Leaves out these options, each with its value if it has one.
     pub(super) fn without(mut self, names: &[&str]) -> Self {
         let mut words = std::mem::take(&mut self.options).into_iter().peekable();
