@@ -144,7 +144,7 @@ fn a_later_part_or_a_retry_does_not_replace_what_is_left_of_an_input() {
 
     let script = "echo 'cat $1 >> log; rm $1' > s; echo E > e; echo F > f
         filch run --collect sh s e; filch run --collect sh s f";
-    node.shell(script).run().expect(125).tells(&["`log` is of a task that has removed its input"]);
+    node.shell(script).run().expect(125).tells(&["`log` is of a task that has removed an input"]);
     node.shell("filch run --collect -i log sh s f").run().ok();
     assert_eq!(all("log"), "E\nF\n");
     let more = "filch run --collect 'echo F >> log'; echo G > g; filch run --collect sh s g";
@@ -152,7 +152,8 @@ fn a_later_part_or_a_retry_does_not_replace_what_is_left_of_an_input() {
     let emptied = "echo 'cat $1 >> log2; : > $1' > s; echo H > h; filch run --collect sh s g; filch run --collect sh s h";
     node.shell(emptied).run().expect(125);
     assert_eq!(all("log log2*"), "E\nF\nG\nH\n");
-    slowly(node, "b/x", "filch map --collect -o all/ 'mv {} all/; echo'").expect(4);
+    node.shell("filch run -o all/ 'echo A2 > all/x'; echo A > a/x").run().ok();
+    slowly(node, "a/x b/x", "filch map --collect -o all/ 'mv {} all/; echo'").expect(4);
     assert_eq!(all("b/x all/x"), "A\nB\n");
 
     let draft = "filch run --collect 'echo head > out'

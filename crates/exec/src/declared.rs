@@ -164,11 +164,6 @@ impl Declared {
         self.names(path) || self.written.iter().any(|output| path.starts_with(output))
     }
 
-    /// Returns whether that is so by the path's own name, not by a directory or a pattern.
-    pub fn is_output_by_name(&self, path: &Path) -> bool {
-        self.paths.iter().chain(&self.written).any(|output| output == path)
-    }
-
     /// Returns the first hidden directory on the way to a path that no output names. Those around the working directory and
     /// [`FAILED`] do not count.
     pub fn hidden_directory<'p>(&self, path: &'p Path) -> Option<&'p Path> {

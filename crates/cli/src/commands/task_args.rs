@@ -94,9 +94,9 @@ impl TaskArgs {
             shell_context::set(job, shell_context::variables(words.iter().chain(&options.worker)));
         job = options.write(self.files.write(job, names)?, names)?;
         Ok(self.whole.write(job.deliver_to("."), self.slots).limits(|limits| {
-            // A worker in place serves the jobs of one command.
+            // A worker in place serves the jobs of one command, and none of them replaces the files of another.
             let shares = limits.at_once.is_some() || limits.delay_ms > 0 || !self.files.is_apart();
-            limits.with = self.limited_with.filter(|_| shares);
+            limits.with = self.limited_with.filter(|_| shares || self.has_outputs());
         }))
     }
     /// Refuses placeholders in options that are the same for all tasks.

@@ -75,8 +75,6 @@ pub struct Target {
     /// True if the job comes from elsewhere or has another directory: it replaces only what jobs have written.
     is_guest: bool,
     expected: Expected,
-    /// True if an output has the very name of the path that is written.
-    is_named: bool,
     /// See [`Stamp::first`](super::stamps::Stamp::first).
     pub(super) first: u64,
     /// True if the job goes on with an earlier one, as a retry does.
@@ -119,7 +117,6 @@ impl Target {
             only_adds,
             is_guest: read_ms == 0 || to.is_other && read_ms != Destination::FORCE,
             expected,
-            is_named: false,
             continues,
             worth: Worth::Draft,
             made: RefCell::default(),

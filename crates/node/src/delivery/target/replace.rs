@@ -51,7 +51,7 @@ impl Target {
         sent: &SentFiles,
         path: &Path,
     ) -> Result<(), DeliverError> {
-        (self.task, self.is_named) = (task, declared.is_output_by_name(path));
+        self.task = task;
         self.expected = if self.read_ms == Destination::FORCE {
             Expected::Output
         } else if declared.is_addition(path, self.only_adds) {
@@ -143,7 +143,7 @@ impl Target {
     ) -> Result<T, DeliverError> {
         let got = place.stat().ok().filter(|_| matches!(self.expected, Expected::Sent(_)));
         let worth = got.and_then(|stat| self.shared.stamps.get(&stat)).map(|stamp| stamp.worth);
-        if content.len() == 0 && got.is_some_and(|stat| stat.st_size > 0) {
+        if content.is_empty() && got.is_some_and(|stat| stat.st_size > 0) {
             // To empty an input is to remove it.
             self.shared.stamps.raise(self.made.take());
         }
@@ -247,8 +247,8 @@ impl Target {
             Worth::Final | Worth::Remains if is_same_command => {
                 "is of another task of this command"
             }
-            Worth::Remains if !self.is_named => {
-                "is of a task that has removed its input, and neither -i nor -o names it"
+            Worth::Remains if matches!(self.expected, Expected::Addition) => {
+                "is of a task that has removed an input, and the job has no -i to add to it or -o to replace it"
             }
             _ => return None,
         };
