@@ -65,10 +65,19 @@ pub(crate) async fn run(args: DemoArgs, cx: &mut Context) -> Result<u8, Error> {
         played = tokio::time::timeout(LIMIT, play(&dir, cx)) => played.unwrap_or_else(|_| {
             Err(Error::failed("the demo did not end within five minutes", "try again when the machine is less busy"))
         }),
-        _ = tokio::signal::ctrl_c() => {
+        () = interrupted() => {
             cx.say("interrupted; the nodes were ended");
             Ok(3)
         }
+    }
+}
+
+/// Waits for Ctrl-C or SIGTERM, which would else leave the copies of the files behind.
+async fn interrupted() {
+    let mut term = tokio::signal::unix::signal(tokio::signal::unix::SignalKind::terminate()).ok();
+    tokio::select! {
+        _ = tokio::signal::ctrl_c() => {}
+        Some(()) = async { term.as_mut()?.recv().await } => {}
     }
 }
 
