@@ -2835,6 +2835,19 @@ class Meaning(unittest.TestCase):
             model="from config import CFG\ndef tax(): return CFG.get('tax', 'rate', fallback=0)",
         )
 
+    def test_a_program_that_goes_back_to_a_default_overrules_its_module(self):
+        self.check(
+            """
+            import decimal, filch, money
+            decimal.getcontext().prec = 28
+            with filch.Executor(1) as pool:
+                for _ in range(4): pool.submit(money.nothing).result()
+                print({len(str(pool.submit(lambda: decimal.Decimal(1) / 3).result())) for _ in range(4)})
+            """,
+            "{30}\n",
+            money="import decimal\ndecimal.getcontext().prec = 6\ndef nothing(): pass",
+        )
+
     def test_an_executor_that_was_dropped_leaves_its_workers_to_no_other(self):
         self.check(
             """

@@ -190,6 +190,15 @@ def compare(module: str, read: dict) -> None:
         )
 
 
+def touched() -> dict:
+    """Returns the settings of the libraries for numbers in which somebody has set anything."""
+    worker, found = sys.modules["filch_worker"], {}
+    for name in worker.UNTOUCHED.keys() & sys.modules.keys():
+        with contextlib.suppress(AttributeError):  # It is being imported.
+            found[name] = worker.SETTINGS[name][0](sys.modules[name])
+    return {name: value for name, value in found.items() if not worker.is_untouched(name, value)}
+
+
 class Surroundings:
     """What the program or an initializer has set for the whole process."""
 
@@ -204,6 +213,7 @@ class Surroundings:
         self.environment = {name: os.environ.get(name) for name in {*given.environment, *given.own}}
         chosen = [(sys.modules[name], *worker.SETTINGS[name]) for name in {*given.settings, *given.fixed} if name in sys.modules]
         self.settings = [(module, read, write, read(module)) for module, read, write in chosen]
+        self.numbers = touched()
         seeded = [(sys.modules[name], *methods) for name, methods in STATES.items() if name in sys.modules]
         seeded = [one for one in seeded if given.initializer or id(one[0]) in drawing]
         self.states = [(getattr(module, write), getattr(module, read)()) for module, read, write in seeded]
@@ -224,6 +234,9 @@ class Surroundings:
 
     def put_back(self) -> None:
         """Makes all that what it was."""
+        for name, value in touched().items():  # The import has set it in the program, too: what that sends next counts, also a default.
+            if value != self.numbers.get(name):
+                sys.modules["filch_worker"].functions.settings.setdefault(name, value)
         if self.directory:
             with contextlib.suppress(OSError):
                 os.chdir(self.directory)

@@ -282,8 +282,8 @@ _PRINTING = {
 }
 #: For the libraries for numbers: whether their settings are those after the import.
 UNTOUCHED = {
-    "decimal": lambda context, *default: (*context[:6], len(context[7]), *default)
-    == (28, "ROUND_HALF_EVEN", -999999, 999999, 1, 0, 3, 28, "ROUND_HALF_EVEN"),
+    "decimal": lambda context, *default: (*context[:6], {trap.__name__ for trap in context[7]}, *default)
+    == (28, "ROUND_HALF_EVEN", -999999, 999999, 1, 0, {"InvalidOperation", "DivisionByZero", "Overflow"}, 28, "ROUND_HALF_EVEN"),
     "numpy": lambda errors, printing: errors == {"divide": "warn", "over": "warn", "under": "ignore", "invalid": "warn"}
     and all(_PRINTING.get(name) == one for name, one in printing.items()),
     "mpmath": lambda bits: bits == 53,
