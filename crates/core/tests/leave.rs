@@ -238,6 +238,24 @@ fn an_owner_without_room_for_the_results_lets_another_node_hand_out_the_tasks() 
 }
 
 #[test]
+fn only_a_common_limit_keeps_a_later_part_with_an_owner_without_room() {
+    for at_once in [None, Some(2)] {
+        let (mut w, first) = done(3);
+        let mut part = spec(12);
+        let limits = part.limits.get_or_insert_default();
+        (limits.with, limits.at_once) = (Some(first), at_once);
+        let job = w.submit(1, part);
+        w.small.insert(id(1));
+        for _ in 0..4 {
+            w.input(id(1), Input::DiskFull { tasks_fit: false });
+            w.finish_one(1000, left_a_file());
+            w.pass_ms(3000);
+        }
+        assert_eq!(w.node(2).job(job).unwrap().steward == id(1), at_once.is_some());
+    }
+}
+
+#[test]
 fn a_steward_without_room_for_the_results_makes_way_and_the_job_goes_on() {
     let mut w = World::new(3, 2);
     let mut one_by_one = spec(4);

@@ -288,7 +288,8 @@ impl Job {
             s.rate_limit.assume_a_start(cx.now);
         }
         s.locality = Locality::new(&self.manifest.spec);
-        if let Some(first) = self.manifest.spec.limits.as_ref().and_then(|l| l.with) {
+        let first = self.manifest.spec.limits.as_ref().and_then(|l| l.with);
+        if let Some(first) = first.filter(|_| self.manifest.spec.is_one_by_one()) {
             cx.shared_limits.join(first, id);
         }
         s.repool(self.facts.fold(), Range::new(0, self.facts.fold().total()));
