@@ -1,6 +1,7 @@
 //! Commands that make several jobs: of input that arrives slowly, or of a log that an earlier one has left.
 
-use crate::harness::{Cluster, Done, Node};
+use crate::harness::cluster::job_id;
+use crate::harness::{Cluster, Done, LONG, Node, check, until};
 
 /// Runs `filch map` in bash. Each value is sent once the task of the one before has printed a line.
 fn slowly(node: &Node, values: &str, command: &str) -> Done {
@@ -144,7 +145,10 @@ fn a_later_part_or_a_retry_does_not_replace_what_is_left_of_an_input() {
 
     let script = "echo 'cat $1 >> log; rm $1' > s; echo E > e; echo F > f
         filch run --collect sh s e; filch run --collect sh s f";
-    node.shell(script).run().expect(125).tells(&["`log` is of a task that has removed an input"]);
+    let kept = node.shell(script).run().expect(125);
+    let kept = kept
+        .tells(&["`log` is of a task that has removed an input", "only if you need none of them"]);
+    assert!(!kept.err.contains("try again"), "it would be in vain: {}", kept.err);
     node.shell("filch run --collect -i log sh s f").run().ok();
     assert_eq!(all("log"), "E\nF\n");
     let more = "filch run --collect 'echo F >> log'; echo G > g; filch run --collect sh s g";
@@ -167,5 +171,51 @@ fn a_later_part_or_a_retry_does_not_replace_what_is_left_of_an_input() {
         filch wait $job; touch ok; filch retry $job";
     node.shell(added).run().expect(4).tells(&["`sum` is of another task"]);
     assert_eq!(all("d sum"), "0\nC\nD\n");
+
+    let fetched = "mkdir again; cd again; echo 'cat $1 >> log2; rm $1' > s; echo I > i; echo J > j; job=$(filch submit -q --collect sh s i)
+        filch wait $job; rm log2; filch fetch $job; filch run --collect sh s j";
+    node.shell(fetched).run().expect(125);
+    assert_eq!(all("again/log2 again/j"), "I\nJ\n");
+    c.down();
+}
+
+#[test]
+fn tasks_of_a_retry_do_not_replace_each_other_after_a_restart() {
+    let mut c = Cluster::start(1);
+    let (ok, go) = (c.path("ok"), c.path("go"));
+    let node = &mut c.nodes[0];
+    let (ok_path, go_path) = (ok.display(), go.display());
+    let task = format!(
+        "test -e {ok_path} || exit 1; until test {{}} = a -o -e {go_path}; do sleep 0.05; done; cat {{}} >> all; rm {{}}"
+    );
+    node.shell("echo A > a; echo B > b").run().ok();
+    let first =
+        job_id(&node.filch(["submit", "-j1", "--collect", &task, ":::", "a", "b"]).run().ok());
+    node.filch(["wait", &first]).run().expect(1);
+    std::fs::write(ok, "").unwrap();
+    let retry = node.filch(["retry", &first]).start();
+    until("the first input is gone", LONG, || {
+        check(!node.work().join("a").exists(), "it is there")
+    });
+    node.filch(["down", "--grace", "0s"]).run().ok();
+    node.ended();
+    std::fs::write(go, "").unwrap();
+    node.restart();
+    retry.wait().expect(4).tells(&["both made this file"]);
+    assert_eq!(node.shell("cat all b").run().ok().text(), "A\nB\n");
+    c.down();
+}
+
+#[test]
+fn on_another_node_too_a_retry_leaves_the_file_of_a_task_that_has_succeeded() {
+    let c = Cluster::start(2);
+    let (owner, other, ok) = (&c.nodes[0], &c.nodes[1], c.path("ok"));
+    let task = format!("echo {{}} > out/log; test {{}} = 1 -o -e {}", ok.display());
+    let job = job_id(&owner.filch(["submit", "-o", "out/", &task, ":::", "1", "2"]).run().ok());
+    owner.filch(["wait", &job]).run();
+    other.filch(["fetch", &job]).run();
+    std::fs::write(ok, "").unwrap();
+    other.filch(["retry", &job]).run().expect(4).tells(&["`out/log` is of another task"]);
+    assert_eq!(other.shell("cat out/log out/log.*").run().ok().text(), "1\n2\n");
     c.down();
 }

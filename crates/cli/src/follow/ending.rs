@@ -59,7 +59,7 @@ pub(crate) fn unwritten(job: JobId, d: &Delivery, all: bool) -> Vec<String> {
     };
     let take = || {
         format!(
-            "`{}` puts the files of the job in their places{others}: use it only if you trust the nodes of the job",
+            "`{}` replaces the files that are here by those of the job{others}: use it only if you need none of them, and trust the nodes of the job",
             fetch(options, job, d)
         )
     };

@@ -17,16 +17,18 @@ const PART: usize = 512;
 /// somebody else.
 const PARTS: usize = 400;
 /// Maximum size of a note in bytes.
-const NOTE_BYTES: usize = 64 * PART;
+const NOTE_BYTES: usize = 80 * PART;
 
 /// Tells who has written a file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Stamp {
     /// Time at which the job read its inputs.
     pub(super) read_ms: u64,
-    /// Missing for a retry or a later part, and in the notes of earlier versions.
+    /// Missing in the notes of earlier versions, as are the next two.
     pub(super) task: Option<u32>,
-    /// First bytes of the id of the job; for a retry or a later part, of the first one. Missing in those notes, too.
+    /// First bytes of the id of the job.
+    pub(super) job: Option<u64>,
+    /// The same, but for a retry or a later part those of the first job.
     pub(super) first: Option<u64>,
     pub(super) worth: Worth,
 }
@@ -71,22 +73,24 @@ fn key(stat: &Stat) -> StampKey {
     (stat.st_ino, seconds.saturating_add(rest))
 }
 
-/// Encodes a part: the files with their times, as earlier versions did, then the tasks, the jobs, and what the files are worth.
+/// A part in the ledger: the files with their times, then one list for each field that a stamp has got since.
+type Lists =
+    (Vec<(StampKey, u64)>, Vec<Option<u32>>, Vec<Option<u64>>, Vec<Worth>, Vec<Option<u64>>);
+
 fn encode(files: &[(StampKey, Stamp)]) -> Option<Vec<u8>> {
-    let split = files.iter().map(|(key, s)| ((*key, s.read_ms), s.task, s.first, s.worth));
-    codec::encode(&split.collect::<(Vec<_>, Vec<_>, Vec<_>, Vec<_>)>(), NOTE_BYTES).ok()
+    let split = files.iter().map(|(key, s)| ((*key, s.read_ms), s.task, s.first, s.worth, s.job));
+    codec::encode(&split.collect::<Lists>(), NOTE_BYTES).ok()
 }
 
 fn decode(note: &[u8]) -> Option<Vec<(StampKey, Stamp)>> {
-    type Lists = (Vec<(StampKey, u64)>, Vec<Option<u32>>, Vec<Option<u64>>, Vec<Worth>);
     // A list that an earlier version has left out is read as an empty one, which is a zero.
     let filled = |lacking| codec::decode::<Lists>(&[note, &vec![0; lacking]].concat(), NOTE_BYTES);
-    let (times, tasks, jobs, worths) = (0..4).find_map(|lacking| filled(lacking).ok())?;
-    let stamp = |n: usize, read_ms| Stamp {
-        read_ms,
-        task: tasks.get(n).copied().flatten(),
-        first: jobs.get(n).copied().flatten(),
-        worth: worths.get(n).copied().unwrap_or_default(),
+    let (times, tasks, firsts, worths, jobs) = (0..5).find_map(|lacking| filled(lacking).ok())?;
+    let stamp = |n: usize, read_ms| {
+        let (task, first) = (tasks.get(n).copied().flatten(), firsts.get(n).copied().flatten());
+        // Notes without jobs have a task only for a first job.
+        let job = jobs.get(n).copied().unwrap_or(task.and(first));
+        Stamp { read_ms, task, job, first, worth: worths.get(n).copied().unwrap_or_default() }
     };
     Some(times.into_iter().enumerate().map(|(n, (key, ms))| (key, stamp(n, ms))).collect())
 }
@@ -185,7 +189,13 @@ mod tests {
     use super::*;
 
     fn at(read_ms: u64) -> Stamp {
-        Stamp { read_ms, task: Some(9), first: Some(u64::MAX), worth: Worth::Remains }
+        Stamp {
+            read_ms,
+            task: Some(9),
+            job: Some(u64::MAX - 1),
+            first: Some(u64::MAX),
+            worth: Worth::Remains,
+        }
     }
 
     #[test]
@@ -197,14 +207,14 @@ mod tests {
             decode(&old),
             Some(vec![(
                 (1, 2),
-                Stamp { read_ms: 3, task: None, first: None, worth: Worth::Draft }
+                Stamp { read_ms: 3, task: None, job: None, first: None, worth: Worth::Draft }
             )])
         );
         let old =
             codec::encode(&(vec![((1_u64, 2_i64), 3_u64)], vec![Some(9_u32)]), NOTE_BYTES).unwrap();
         assert_eq!(
             decode(&old),
-            Some(vec![((1, 2), Stamp { first: None, worth: Worth::Draft, ..at(3) })])
+            Some(vec![((1, 2), Stamp { job: None, first: None, worth: Worth::Draft, ..at(3) })])
         );
     }
 

@@ -142,11 +142,11 @@ fn replace(
     };
     // A link needs the other files in their places; else it is enough that they are beside them.
     let has_problems = out.problems.len() > from.problems_before;
-    let is_clash = out.lacks_only_clashes();
+    let kind = out.lasting();
     let lacks_files = out.missing() > from.missing_before;
     each(packed, from, out, &mut |inner, mode, node| {
         let place = at.join(inner);
-        let spare = || target.spare(&text::from_path(&place), "changed", is_clash).map(|()| None);
+        let spare = || target.spare(&text::from_path(&place), "changed", kind).map(|()| None);
         match &node {
             // An archive may have a path twice.
             _ if !inputs.contains(&place) || !from.declared.has_entry(at, inner, &node) => Ok(None),
@@ -184,7 +184,7 @@ pub(super) fn remove(
         let gone = if makers.has(path) || !declared.is_from_here(place) {
             Ok(())
         } else if out.problems.len() > from.problems_before {
-            target.spare(path, "removed", out.lacks_only_clashes())
+            target.spare(path, "removed", out.lasting())
         } else if !declared.was_sent(place) && !target.leads_here(path) {
             // Of what is around the files that were sent, a task can remove directories, not links.
             Ok(())

@@ -5,11 +5,11 @@ use std::sync::Arc;
 
 use filch_exec::{Checker, Declared};
 use filch_types::result::OutFile;
-use filch_types::{Manifest, NodeId, text};
+use filch_types::{JobId, Manifest, NodeId, text};
 
 use super::collect::{self, Left};
 use super::sent::Got;
-use super::target::{DeliverError, Target};
+use super::target::{DeliverError, Lasting, Target};
 use super::{Destination, Makers, trees};
 use crate::tools::Tools;
 use crate::transfer::TransferError;
@@ -40,9 +40,10 @@ impl Outcome {
         (self.problems.len() as u64).saturating_sub(self.changed)
     }
 
-    /// Returns true if files are missing, and all because of clashes.
-    pub(super) fn lacks_only_clashes(&self) -> bool {
-        self.clashes > 0 && self.clashes == self.missing()
+    /// Returns the kind of the problems, if no file is missing but for clashes.
+    pub(super) fn lasting(&self) -> Option<Lasting> {
+        let kind = if self.clashes > 0 { DeliverError::Clash } else { DeliverError::Changed };
+        (self.clashes == self.missing()).then_some(kind)
     }
 
     /// Counts what has become of an output, or of an entry in it. `written` has the length if that is a file.
@@ -204,9 +205,8 @@ fn write_all(
     };
     target.read_by_now_ms = to.read_by_now_ms(&tools.passed);
     let earlier = manifest.spec.limits.as_ref().and_then(|limits| limits.with);
-    target.continues = earlier.is_some();
-    target.first =
-        earlier.unwrap_or(makers.job).0.first_chunk().map_or(0, |id| u64::from_be_bytes(*id));
+    let short = |job: JobId| job.0.first_chunk().map_or(0, |id| u64::from_be_bytes(*id));
+    (target.job, target.first) = (short(makers.job), short(earlier.unwrap_or(makers.job)));
     let may_clash = manifest.spec.steps.iter().flat_map(|step| &step.outputs).count() > 1;
     let mut declarations = Checker::new(manifest, &*tools.host);
     for of_task in files.chunk_by(|a, b| a.task == b.task) {

@@ -64,6 +64,9 @@ pub enum Written {
 /// Decides whether content is written. It gets the hash, and the task of the job that has written other content there.
 pub(super) type MayWrite<'a> = &'a dyn Fn(BlobId, Option<u32>) -> Result<bool, DeliverError>;
 
+/// Kind of an error that another try would bring again.
+pub(super) type Lasting = fn(String) -> DeliverError;
+
 /// Open directory that files are delivered into.
 pub struct Target {
     dir: OwnedFd,
@@ -75,10 +78,9 @@ pub struct Target {
     /// True if the job comes from elsewhere or has another directory: it replaces only what jobs have written.
     is_guest: bool,
     expected: Expected,
-    /// See [`Stamp::first`](super::stamps::Stamp::first).
+    /// The job and the first one of its command, as in a [`Stamp`](super::stamps::Stamp).
+    pub(super) job: u64,
     pub(super) first: u64,
-    /// True if the job goes on with an earlier one, as a retry does.
-    pub(super) continues: bool,
     /// What the files of the current task are worth, and those that it has so far.
     worth: Worth,
     made: RefCell<Vec<StampKey>>,
@@ -107,7 +109,7 @@ impl Target {
     pub fn open(to: &Destination, store: BlobStore, shared: Shared) -> Result<Self, DeliverError> {
         let dir = to.open()?;
         let Destination { umask, read_ms, only_adds, .. } = *to;
-        let (expected, continues, task, first, last, spelling) = Default::default();
+        let (expected, job, task, first, last, spelling) = Default::default();
         let read_by_now_ms = read_ms;
         Ok(Self {
             dir,
@@ -117,7 +119,7 @@ impl Target {
             only_adds,
             is_guest: read_ms == 0 || to.is_other && read_ms != Destination::FORCE,
             expected,
-            continues,
+            job,
             worth: Worth::Draft,
             made: RefCell::default(),
             has_met_inputs: false,
@@ -268,7 +270,14 @@ impl Target {
     /// Removes what a task has removed, unless it has changed here or a directory is not empty.
     pub fn remove(&mut self, path: &str) -> Result<(), DeliverError> {
         let path = paths::normalise(path)?;
-        if self.only_adds || !self.has(&path) {
+        if self.only_adds {
+            return Ok(());
+        }
+        if !self.has(&path) {
+            if matches!(self.expected, Expected::Sent(Some(_))) {
+                // The input has gone before, as when the files are fetched again.
+                self.shared.stamps.raise(self.made.take());
+            }
             return Ok(());
         }
         let place = self.place(&path)?;
@@ -290,18 +299,18 @@ impl Target {
         unlinkat(&place.dir, &*place.name, AtFlags::empty()).map_err(|e| place.failed(e))
     }
 
-    /// Returns an error if there is something of this path, to which a task has `done` something and which stays. If the reason
-    /// `is_clash`, so is the error: another try would not help.
-    pub fn spare(&self, path: &str, done: &str, is_clash: bool) -> Result<(), DeliverError> {
+    /// Returns an error if there is something of this path, to which a task has `done` something and which stays. If
+    /// another try would not help, the error is of the `kind` of the reason.
+    pub fn spare(&self, path: &str, done: &str, kind: Option<Lasting>) -> Result<(), DeliverError> {
         if !self.has(path) {
             return Ok(());
         }
-        let hint = if is_clash { "; `filch fetch --force` goes ahead" } else { "" };
+        let hint = if kind.is_some() { "; `filch fetch --force` goes ahead" } else { "" };
         let why = format!(
             "a task {done} it, but it stays here: not all files of that task were written{hint}"
         );
         let error = DeliverError::new(path, why);
-        Err(if is_clash { DeliverError::Clash(error.to_string()) } else { error })
+        Err(kind.map(|kind| kind(error.to_string())).unwrap_or(error))
     }
 
     /// Returns true if there is something of this path, also by way of links.

@@ -99,19 +99,20 @@ impl Target {
     /// Returns the task of this job that has written what is in this place.
     pub(super) fn maker(&self, place: &TargetFile) -> Option<u32> {
         let stamp = self.shared.stamps.get(&place.stat().ok()?)?;
-        // Jobs from elsewhere all have the time 0, and the retries of one job are alike.
-        stamp.task.filter(|_| self.read_ms != 0 && !self.continues && self.has_made(stamp))
+        stamp.task.filter(|_| self.is_of_this_job(stamp))
     }
 
     /// Returns true if a stamp is of a job that goes on with this one. Times do not tell that for jobs from elsewhere.
     fn is_of_its_retry(&self, stamp: Stamp) -> bool {
-        self.read_ms == 0
-            && !self.continues
-            && stamp.task.is_none()
-            && stamp.first == Some(self.first)
+        self.read_ms == 0 && stamp.first == Some(self.job) && stamp.job != stamp.first
     }
 
-    /// Returns true if a stamp is of this job.
+    /// Returns true if a stamp is of this very job.
+    fn is_of_this_job(&self, stamp: Stamp) -> bool {
+        self.has_made(stamp) && stamp.job == Some(self.job)
+    }
+
+    /// Returns true if a stamp is of this job, or of one of its command with the same time, as all from elsewhere have.
     fn has_made(&self, stamp: Stamp) -> bool {
         stamp.read_ms == self.read_ms && stamp.first.is_none_or(|first| first == self.first)
     }
@@ -127,8 +128,8 @@ impl Target {
     /// Notes that the file is of this job.
     pub(super) fn stamp(&self, place: &TargetFile) -> Option<StampKey> {
         let stat = place.stat().ok().filter(|_| self.read_ms != Destination::FORCE)?;
-        let (task, first) = ((!self.continues).then_some(self.task), Some(self.first));
-        let stamp = Stamp { read_ms: self.read_ms, task, first, worth: self.worth };
+        let (task, job, first) = (Some(self.task), Some(self.job), Some(self.first));
+        let stamp = Stamp { read_ms: self.read_ms, task, job, first, worth: self.worth };
         let key = self.shared.stamps.note(&stat, stamp);
         self.made.borrow_mut().push(key);
         Some(key)
@@ -240,8 +241,8 @@ impl Target {
 
     /// Returns the reason why a file that a task of another job has made must stay, unless this task has got it.
     fn why_of_other_task(&self, place: &TargetFile, stat: &Stat) -> Option<&'static str> {
-        let stamp = self.shared.stamps.get(stat).filter(|stamp| !self.has_made(*stamp))?;
-        let is_same_command = self.continues && stamp.first == Some(self.first);
+        let stamp = self.shared.stamps.get(stat).filter(|stamp| !self.is_of_this_job(*stamp))?;
+        let is_same_command = self.job != self.first && stamp.first == Some(self.first);
         let why = match stamp.worth {
             _ if self.read_ms == Destination::FORCE => return None,
             Worth::Final | Worth::Remains if is_same_command => {

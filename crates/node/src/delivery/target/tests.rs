@@ -236,7 +236,8 @@ fn jobs_of_the_same_millisecond_are_two_jobs() {
     let to = Destination { dir: out.clone(), read_ms: Clock.wall_ms(), ..usual() };
     let [first, second] = [1, 2].map(|job| {
         let mut target = Target::open(&to, store.clone(), shared.clone()).unwrap();
-        (target.first, target.expected) = (job.into(), Expected::Sent(Some(got)));
+        (target.job, target.first) = (job.into(), job.into());
+        target.expected = Expected::Sent(Some(got));
         let may = |_, maker: Option<u32>| {
             assert_eq!(maker, None);
             Ok(true)
@@ -289,7 +290,7 @@ fn a_job_from_elsewhere_does_not_replace_what_its_retry_has_written() {
     let to = Destination { dir: out.clone(), ..usual() };
     for (is_retry, content) in [(false, "draft"), (true, "final"), (false, "draft")] {
         let mut target = Target::open(&to, store.clone(), shared.clone()).unwrap();
-        target.continues = is_retry;
+        target.job = is_retry.into();
         let _ = target.write(&inline("f", content.as_bytes()), None);
     }
     assert_eq!(std::fs::read(out.join("f")).unwrap(), b"final");
