@@ -234,6 +234,54 @@ class Meaning(unittest.TestCase):
         self.assertEqual(re.findall(r"another value than this program for (.*?):", done.stderr), ["lib.OUT, lib.settings"], done.stderr)
         self.assertIn("lost.txt", done.stderr)
 
+    def test_a_program_hears_of_that_also_if_the_function_imports_the_module(self):
+        done = self.run_program(
+            """
+            import filch, settings
+            settings.CONF.update(url="prod")
+            import db
+            def where():
+                import db
+                return db.where()
+            with filch.Executor(1) as pool: print(pool.submit(where).result())
+            """,
+            settings="CONF = {}",
+            db="from settings import CONF\ndef where(): return CONF.get('url')",
+        )
+        self.assertTrue(done.stdout == "prod\n" or "another value than this program for db.CONF" in done.stderr, done)
+
+    def test_a_callback_cancels_calls_that_were_made_while_it_ran(self):
+        for make, cancel in (
+            ("pool.submit(time.sleep, 600)", "[one.cancel() for one in reversed(calls)]"),
+            ("pool.submit(time.sleep, 600)", "pool.shutdown(wait=False, cancel_futures=True)"),
+            ("sleep.delay(600)", "[one.cancel() for one in calls]"),
+        ):
+            self.check(
+                f"""
+                import filch, threading, time
+                from concurrent.futures import wait
+                app = filch.Filch()
+                pool, sleep = filch.Executor(app=app), app.task(time.sleep)
+                began, made, ended = (threading.Event() for _ in range(3))
+                def stop(_):
+                    began.set(); made.wait()
+                    try: {cancel}
+                    finally: ended.set()
+                while not began.is_set():  # Until one is open when it gets its callback.
+                    pool.submit(time.sleep, 0.1).add_done_callback(lambda one: threading.current_thread() is threading.main_thread() or began.is_set() or stop(one))
+                    began.wait(1)
+                slots = sum(node.slots for node in app.nodes())
+                calls = [{make} for _ in range(slots + 40)]
+                while not app.session.busy(): pass
+                made.set(); ended.wait()
+                futures = [getattr(one, "future", one) for one in calls]
+                while sum(one.cancelled() for one in futures) < 40: wait([one for one in futures if not one.done()], 0.1)
+                print("cancelled")
+                pool.kill_workers()
+                """,
+                "cancelled\n",
+            )
+
     def test_a_program_hears_of_large_data_tables_and_objects_that_the_import_draws(self):
         done = self.run_program(
             """

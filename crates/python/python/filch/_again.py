@@ -61,6 +61,8 @@ def again(execute):
             execute(loader, module)
             done.add(name)
             compare(name, read)
+            named = filch_main.uncompared.pop(name, {})
+            filch_main.tell_of_others([f"{name}.{one}" for one, there in named.items() if filch_main.differs(module, one, there)])
             tell_of_changes(name, sent)
         finally:
             for variables, key, value in hidden:

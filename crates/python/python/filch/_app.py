@@ -697,6 +697,8 @@ class AsyncResult(Generic[R]):
             return False
         if self._call and self._app.session.drop(self._call):
             return True
+        if self._call and _session.is_in_callback():
+            self._app.session.wait_sent(self._call)
         try:
             self._ask(self._app.session.native.cancel)
         except errors.NodeError as error:

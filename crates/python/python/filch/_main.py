@@ -199,6 +199,8 @@ brought: dict = {}
 named: set = set()
 #: Those that came, as imported by name, before their module: the version, the object that all functions get, and its first `digest`.
 early: dict = {}
+#: The fingerprints of unchanged ones whose module was not here when a function named them, by module and name.
+uncompared: dict = {}
 #: The number that came last for an unchanged one, and the generators of random numbers in it.
 searched: dict = {}
 
@@ -216,11 +218,7 @@ def restore(imported: dict) -> None:
             sys.modules["filch_worker"].notes.append("a node cannot import %r, so it lacks what this program has set there: %s" % (place, error))
     # What is put back comes first, for the other values may name it.
     unchanged = [(place, name, about) for place, variables in imported.items() for name, (version, about) in variables.items() if not version]
-    if others := ["%s.%s" % one[:2] for one in unchanged if not as_imported(*one)]:
-        sys.modules["filch_worker"].notes.append(
-            "workers have another value than this program for %s: they import your modules anew, at another time and without all of your files and "
-            "environment. If functions need your value, pass it as an argument, or give `env={…}` what it is made from" % ", ".join(others[:10])
-        )
+    tell_of_others(["%s.%s" % one[:2] for one in unchanged if not as_imported(*one)])
     for place, variables in imported.items():
         for name, (version, packed) in variables.items():
             known = replaced.get((place, name))
@@ -239,11 +237,22 @@ def restore(imported: dict) -> None:
                     replace(place, name, version, value, packed)
 
 
+def tell_of_others(variables: list) -> None:
+    """Says that the import has given these variables other values than in the program."""
+    if variables:
+        sys.modules["filch_worker"].notes.append(
+            "workers have another value than this program for %s: they import your modules anew, at another time and without all of your files and "
+            "environment. If functions need your value, pass it as an argument, or give `env={…}` what it is made from" % ", ".join(variables[:10])
+        )
+
+
 def as_imported(place: str, name: str, about: "bytes | int | None") -> bool:
     """Gives a variable the value of the import. `about`: the fingerprint of that of the program, or a number for the generators in it. Returns
     false, once, if it is known to differ from that of the program."""
     is_first, module = (place, name) not in named, sys.modules.get(place)
     replace(place, name, 0, None)
+    if module is None and type(about) is bytes:
+        uncompared.setdefault(place, {})[name] = about
     if not about or module is None or name not in vars(module):
         return True
     if type(about) is bytes:

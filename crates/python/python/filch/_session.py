@@ -281,6 +281,9 @@ class Session:
         self.over = False
         #: Whether news are being handled, and so callbacks may run; and whether those have made calls at the end of the program.
         self.is_hearing = self.has_called = False
+        #: The news that are handed out now, and later ones that a callback has read.
+        self.news: list[tuple] = []
+        self.ahead: list[tuple] = []
         #: Whether tasks may have called tasks.
         self.nested = False
         is_apart = socket is None and _is_in_task()
@@ -748,6 +751,20 @@ class Session:
             _news.notify_all()
         return True
 
+    def wait_sent(self, pending: Pending) -> bool:
+        """Waits some seconds until the node has a call that is to be cancelled, and returns whether it does. A callback reads ahead in the
+        news for that: nobody else takes any while it runs."""
+        if threading.current_thread() is not self.listener:
+            return pending.wait_sent(_FAREWELL)
+        until = time.monotonic() + _FAREWELL
+        while not pending.wait_sent(0) and not pending.future.done() and self.is_hearing:
+            known = self.news + self.ahead
+            self._hear(one for one in known if one[1] == "sent")
+            if pending.job or any(one[0] == pending.number for one in known) or time.monotonic() > until or self.is_away():
+                break
+            self.ahead += self._news()
+        return pending.job is not None
+
     def withdraw(self, number: int, begun: bool = False) -> bool:
         """Cancels a call that no worker has begun, or with `begun` one that runs, too. Returns whether it was one."""
         pending = self.calls.get(number)
@@ -757,8 +774,7 @@ class Session:
         if loop and self.private is None and self.is_away():  # It cancels at a time limit, and must not wait.
             _in_background(self.withdraw, number, begun)
             return False
-        # What is called when a result comes must not wait for other news.
-        if not pending.wait_sent(0 if threading.current_thread() is self.listener else _FAREWELL):
+        if not self.wait_sent(pending):
             return pending.future.cancelled()
         try:
             if not begun and (pending.ask(self.native.state) != "waiting" or not _worker.claim(self.gate, [number], _worker.CANCELLED)):
@@ -779,7 +795,7 @@ class Session:
         _in_background(self._cancel_waiting, futures, patience=0 if self.is_away() or threading.current_thread() is self.listener else _FAREWELL)
 
     def _cancel_waiting(self, futures: set[Future]) -> None:
-        own = {(one.job, one.task): one.number for one in list(self.calls.values()) if one.future in futures and one.wait_sent(_FAREWELL)}
+        own = {(one.job, one.task): one.number for one in list(self.calls.values()) if one.future in futures and self.wait_sent(one)}
         waiting = {}
         for job in {job for job, _ in own}:
             with contextlib.suppress(errors.NodeError):
@@ -918,11 +934,14 @@ class Session:
             except (Exception, SystemExit):
                 _output.show(traceback.format_exc(), sys.stderr)
 
+    def _news(self) -> list[tuple]:
+        """Waits a moment for news. A greenlet that did so in the native part would stop all others."""
+        return sys.modules["gevent"].get_hub().threadpool.apply(self.calling.news, (_PACE,)) if _WAS_GREEN else self.calling.news(_PACE)
+
     def _collect(self) -> None:
-        # A greenlet that waits in the native part would stop all others.
-        pool = sys.modules["gevent"].get_hub().threadpool if _WAS_GREEN else None
         while True:
-            news = pool.apply(self.calling.news, (_PACE,)) if pool is not None else self.calling.news(_PACE)
+            self.news = news = self.ahead or self._news()
+            self.ahead = []
             if self in _forked:  # Greenlets may survive a fork.
                 return
             before, self.returned = self.returned, []
