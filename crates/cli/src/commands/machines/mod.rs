@@ -16,6 +16,7 @@ use std::time::{Duration, Instant};
 
 use clap::Args;
 use filch_api::{Admissions, Admitted, NodeInfo};
+use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use super::as_root;
@@ -26,7 +27,7 @@ use crate::render::words;
 use door::Door;
 pub(crate) use invite::{InviteArgs, JoinArgs, invite, join};
 pub(crate) use members::{DISSENT_MEND, MembersArgs, dissent, run as members};
-use settle::{Guest, Settled, is_far, key};
+use settle::{Guest, Leaving, Settled, is_far, key};
 pub(crate) use settle::{SettleArgs, run as settle};
 use ssh::{Ssh, quoted};
 
@@ -145,8 +146,14 @@ pub(crate) fn remove(args: &RemoveArgs, global: &Global) -> Result<u8, Error> {
             return Ok(Row { host: host.to_owned(), state: "out".to_owned(), ..Row::default() });
         }
         let arch = look(&ssh, host)?.arch;
-        let key = if args.force { None } else { Some(key(global)?) };
-        let guest = who(&ssh, host, key.as_deref(), None)?;
+        // The program there may be an earlier one.
+        let guest: Leaving = who(&ssh, host, "")?;
+        if let Some(cluster) = guest.cluster.as_ref().filter(|_| !args.force)
+            && *cluster != settle::fingerprint(&key(global)?)
+        {
+            let hint = "--force ends its node and deletes its key all the same";
+            return Err(Error::usage("it is not of this cluster: nothing was removed", hint));
+        }
         let members = door.members()?;
         // In an open cluster, the key that is deleted is all that made it a member.
         let state = match member(&members, host, &guest)? {
@@ -170,7 +177,7 @@ pub(crate) fn remove(args: &RemoveArgs, global: &Global) -> Result<u8, Error> {
 fn member<'m>(
     all: &'m Admissions,
     host: &str,
-    says: &Guest,
+    says: &Leaving,
 ) -> Result<Option<&'m Admitted>, Error> {
     let claimed = all.members.iter().find(|member| member.id == says.id);
     let names = [host.rsplit('@').next().unwrap_or(host), &says.name];
@@ -186,13 +193,9 @@ fn member<'m>(
     ))
 }
 
-/// Returns which node a machine has. Fails if it could not start with the options `up`, or has a cluster with another `key`.
-/// Without options, it is to be removed.
-fn who(ssh: &Ssh, host: &str, key: Option<&str>, up: Option<&[String]>) -> Result<Guest, Error> {
-    let cluster =
-        key.map_or_else(String::new, |key| format!(" --cluster {}", settle::fingerprint(key)));
-    let rest = up.map_or("leaving".to_owned(), as_words);
-    let script = format!("~/{PROGRAM} service settle --who{cluster} --{rest}");
+/// Returns which node a machine has, if it passes the checks that `options` ask for.
+fn who<T: DeserializeOwned>(ssh: &Ssh, host: &str, options: &str) -> Result<T, Error> {
+    let script = format!("~/{PROGRAM} service settle --who {options}");
     let said = ssh.run(host, &script, Stdio::null())?;
     serde_json::from_str(&said).map_err(|_| unknown(&said))
 }
@@ -317,7 +320,8 @@ impl Here<'_> {
     fn add(&self, host: &str) -> Result<(NodeInfo, String), Error> {
         let found = look(self.ssh, host)?;
         self.copy(host, &found)?;
-        let guest = who(self.ssh, host, Some(self.key), Some(self.up))?;
+        let checks = format!("--cluster {} --{}", settle::fingerprint(self.key), as_words(self.up));
+        let guest: Guest = who(self.ssh, host, &checks)?;
         let welcome = self.door.admit(&guest, self.key, self.addresses(found.caller))?;
         let script = format!("~/{PROGRAM} service settle --{}", as_words(self.up));
         let said =

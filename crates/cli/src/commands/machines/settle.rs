@@ -36,12 +36,9 @@ pub(crate) struct SettleArgs {
     /// Only print which node this is
     #[arg(long)]
     who: bool,
-    /// With --who, fail unless it can join the cluster with this fingerprint
+    /// With --who, fail unless it can join the cluster with this fingerprint. Without one, it is to be removed
     #[arg(long, value_name = "FINGERPRINT", requires = "who")]
     cluster: Option<String>,
-    /// With --who, it is to be removed: fail unless it is of that cluster
-    #[arg(long, requires = "who")]
-    leaving: bool,
     /// End the node and remove the key, the opposite
     #[arg(long, conflicts_with = "who")]
     undo: bool,
@@ -77,20 +74,26 @@ pub(super) struct Guest {
     pub(super) successor: Option<Successor>,
 }
 
-/// Returns which node this user has, for its removal. Fails if it is not of the cluster with this fingerprint.
-fn leaving(cluster: Option<&str>, global: &Global) -> Result<Guest, Error> {
-    let key = fs::read_to_string(key_file(global)?).ok();
-    if key.zip(cluster).is_some_and(|(key, cluster)| fingerprint(&key) != cluster) {
-        let hint = "--force ends its node and deletes its key all the same";
-        return Err(Error::usage("it is not of this cluster: nothing was removed", hint));
-    }
+/// A node that is to be removed.
+#[derive(Debug, Serialize, Deserialize)]
+pub(super) struct Leaving {
+    pub(super) id: NodeId,
+    pub(super) name: String,
+    /// Fingerprint of its key, if it has one. Earlier programs do not tell.
+    #[serde(default)]
+    pub(super) cluster: Option<String>,
+}
+
+/// Returns which node this user has, for its removal.
+fn leaving(global: &Global) -> Result<Leaving, Error> {
+    let cluster = fs::read_to_string(key_file(global)?).ok().map(|key| fingerprint(&key));
     let Config { name, data_dir, .. } = config(global)?;
     let (id, name) = match node(global) {
         Some(node) if is_contained(&node) => return Err(in_container(&node)),
         Some(node) => (node.id, node.name),
         None => (filch_node::identity(&data_dir)?, name),
     };
-    Ok(Guest { id, name, successor: None })
+    Ok(Leaving { id, name, cluster })
 }
 
 /// A node that others reach.
@@ -120,13 +123,13 @@ pub(crate) fn run(args: &SettleArgs, global: &Global) -> Result<u8, Error> {
     if args.undo {
         return undo(global);
     }
-    if args.leaving {
-        crate::render::object(&leaving(args.cluster.as_deref(), global)?)?;
+    if let Some(cluster) = &args.cluster {
+        may_join(cluster, global)?;
+        crate::render::object(&guest(&args.up, global)?)?;
         return Ok(0);
     }
     if args.who {
-        args.cluster.iter().try_for_each(|cluster| may_join(cluster, global))?;
-        crate::render::object(&guest(&args.up, global)?)?;
+        crate::render::object(&leaving(global)?)?;
         return Ok(0);
     }
     let mut welcome = String::new();
