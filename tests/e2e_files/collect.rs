@@ -4,6 +4,19 @@ use super::transcript;
 use crate::harness::{Cluster, NodeOptions};
 
 #[test]
+fn modules_that_python_compiles_are_no_results() {
+    let c = Cluster::start(1);
+    let node = &c.nodes[0];
+    if node.shell("command -v python3").run().code() != 0 {
+        return crate::harness::skip("modules_that_python_compiles", "python3 is missing");
+    }
+    let line = r#"touch m.py; echo 'import m, sys; open(sys.argv[1], "w")' > s.py
+        filch map --collect -i m.py python3 s.py {}.o ::: a b && ls"#;
+    assert_eq!(node.shell(line).run().ok().text(), "a.o\nb.o\nm.py\ns.py\n");
+    c.down();
+}
+
+#[test]
 fn a_job_changes_no_file_that_it_did_not_get() {
     let c = Cluster::of(&[NodeOptions { slots: Some(1), ..NodeOptions::default() }]);
     transcript(

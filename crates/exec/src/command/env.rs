@@ -3,6 +3,7 @@
 use std::path::Path;
 
 use filch_types::manifest::DATA_DIR;
+use filch_types::output::Output;
 use filch_types::text;
 
 use crate::config::ExecConfig;
@@ -40,6 +41,10 @@ pub(crate) fn build(
         env.set("LC_CTYPE", "C.UTF-8");
     }
     env.set("TZ", "UTC");
+    if step.outputs.iter().any(Output::is_changes) {
+        // Each task would return other bytes for the same file in `__pycache__`.
+        env.set("PYTHONDONTWRITEBYTECODE", "1");
+    }
     let cpus = match step.resources.cpus {
         0 => config.cpus_per_slot,
         cpus => {
