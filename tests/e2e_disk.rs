@@ -555,6 +555,25 @@ fn a_full_disk_costs_its_own_copies_only() {
 }
 
 #[test]
+fn an_idle_node_makes_room_and_still_answers_for_a_job_whose_files_it_has_written() {
+    if !possible("an_idle_node_makes_room_and_still_answers_for_a_job_whose_files_it_has_written") {
+        return;
+    }
+    let c = Cluster::of(&[NodeOptions { slots: Some(0), ..small(64) }, NodeOptions::default()]);
+    let (n, task) = (&c.nodes[0], "head -c 20M /dev/urandom > out; echo done");
+    let id = job_id(&n.filch(["submit", "-o", "out", task]).run().ok());
+    n.filch(["wait", &id]).run().ok();
+    disk::fill(&n.data().join("ballast"));
+    until("it has dropped its copy", LONG, || {
+        let space = rustix::fs::statvfs(n.data()).unwrap();
+        check(space.f_bavail * space.f_frsize > 15 << 20, space.f_bavail)
+    });
+    disk::fill(&n.data().join("more"));
+    assert_eq!(n.filch(["wait", &id]).run().ok().text(), "done\n");
+    c.down();
+}
+
+#[test]
 fn finished_jobs_go_by_age_or_when_they_are_told_to() {
     let keeps = NodeOptions { config: "keep = \"2s\"\n".into(), ..NodeOptions::default() };
     let mut c = Cluster::of(&[NodeOptions::default(), keeps]);

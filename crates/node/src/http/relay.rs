@@ -14,7 +14,7 @@ use axum::extract::{Extension, Request, State};
 use axum::http::{StatusCode, Uri, header};
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
-use filch_api::{Code, Counts, JobDetail, JobSummary, NodeRef, Role, routes};
+use filch_api::{Code, Counts, Delivery, JobDetail, JobSummary, NodeRef, Role, routes};
 use filch_core::Node;
 use filch_core::view::{JobView, PeerView};
 use filch_net::BlobStream;
@@ -87,8 +87,9 @@ pub fn no_room(app: &App, view: &JobView, other: &str) -> Fail {
 /// `to_the_end`: the client waits for the job, so it must have ended there, and have no files that are to be written here.
 async fn ahead(app: &SharedApp, view: &JobView, to_the_end: bool) -> Option<NodeId> {
     let own = view.counts;
+    let is_unwritten = |files: Delivery| files.failed > 0 || !app.keeper.has_left(view.job);
     if own.finals == own.total
-        || to_the_end && app.deliveries.destination(view.job).is_some()
+        || to_the_end && app.deliveries.view(view.job).is_some_and(is_unwritten)
         || !app.driver.read(full::here).await.ok()?
     {
         return None;

@@ -227,6 +227,11 @@ impl Ended {
         self.write(job);
     }
 
+    /// Returns whether it has.
+    pub fn has_left(&self, job: JobId) -> bool {
+        self.marks.get(&job).is_some_and(|mark| mark.left)
+    }
+
     /// Drops the mark of a job that is deleted.
     pub fn remove(&mut self, job: JobId) {
         self.wanters.remove(&job);

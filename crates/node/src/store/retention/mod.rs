@@ -36,6 +36,8 @@ const PACE: Duration = Duration::from_secs(3600);
 const SETTLE: Duration = Duration::from_secs(1);
 /// Factor by which jobs stay longer if nobody has fetched their results.
 const UNFETCHED: u32 = 3;
+/// Time between two looks at whether other programs have taken room on the disk.
+const LOOK_AT_DISK: Duration = Duration::from_secs(15);
 /// Time for which a node remembers a job that it has given up, if jobs are kept for ever.
 const LEFT: Duration = Duration::from_secs(30 * 24 * 3600);
 /// Time limit for the removal of a job.
@@ -151,6 +153,11 @@ impl Keeper {
     /// Takes note that a client reads something that the results of a job name.
     pub fn touch(&self, job: JobId) {
         self.ended.lock().touch(job);
+    }
+
+    /// Returns whether this node has given up its copy of a job of its own, whose results were fetched.
+    pub fn has_left(&self, job: JobId) -> bool {
+        self.ended.lock().has_left(job)
     }
 
     /// Returns the finished jobs that were submitted here, the oldest first, without their sizes.
@@ -300,9 +307,16 @@ impl Keeper {
         let pace = keep.clamp(Duration::from_millis(100), PACE);
         let mut next = Instant::now() + pace;
         let mut absences = Absences::new(self.tools.reader.meta(absences::KEY).ok().flatten());
+        let (mut looks, mut was_free) = (tokio::time::interval(LOOK_AT_DISK), 0);
         loop {
             tokio::select! {
                 () = ending.cancelled() => return,
+                _ = looks.tick() => {
+                    let free = self.room().map_or(0, |(free, _)| free);
+                    if free < std::mem::replace(&mut was_free, free) {
+                        self.short.notify_one();
+                    }
+                }
                 () = tokio::time::sleep_until(next) => {
                     self.remove_old(keep, &mut absences).await;
                     // Older ones are left to the sweep.
