@@ -250,6 +250,61 @@ class Meaning(unittest.TestCase):
         )
         self.assertTrue(done.stdout == "prod\n" or "another value than this program for db.CONF" in done.stderr, done)
 
+    def test_modules_that_import_each_other_are_compared_when_all_are_there(self):
+        done = self.run_program(
+            """
+            import filch, views
+            def routes():
+                import views
+                return views.routes()
+            with filch.Executor(1) as pool: print(pool.submit(routes).result())
+            """,
+            core="ROUTES = []\nimport views",
+            views="import core\ncore.ROUTES.append('/')\ndef routes(): return core.ROUTES",
+        )
+        self.assertEqual((done.stdout, done.stderr), ("['/']\n", ""))
+
+    def test_an_id_comes_while_a_callback_waits_for_a_lock_of_who_asks(self):
+        self.check(
+            """
+            import filch, threading, time
+            sleep, lock, began = filch.Filch().task(time.sleep), threading.RLock(), threading.Event()
+            def forget(_):
+                if threading.current_thread() is not threading.main_thread(): began.set()
+                with lock: pass
+            with lock:
+                while not began.is_set():
+                    sleep.delay(0.1).future.add_done_callback(forget)
+                    began.wait(1)
+                later = [sleep.delay(0) for _ in range(5)]
+                ids = {r.id for r in later}
+            print(len(ids), [r.get() for r in later] == [None] * 5)
+            """,
+            "5 True\n",
+        )
+
+    def test_a_callback_cancels_the_calls_that_need_the_one_that_has_failed(self):
+        self.check(
+            """
+            import filch, os, pathlib, threading, time
+            app, go, ended = filch.Filch(), str(pathlib.Path(__file__).with_name("go")), threading.Event()
+            @app.task
+            def load(n):
+                while n or not os.path.exists(go): time.sleep(0.01)
+                raise ValueError
+            train, calls = app.task(abs), []
+            for n in range(3):
+                calls.append(load.delay(n)); calls.append(train.delay(calls[-1]))
+            def stop(_):
+                try: print([r.cancel() for r in calls])
+                finally: ended.set()
+            calls[0].future.add_done_callback(stop)
+            open(go, "w").close(); ended.wait()
+            for r in calls: r.get(propagate=False)
+            """,
+            "[False, True, True, True, True, True]\n",
+        )
+
     def test_a_callback_cancels_calls_that_were_made_while_it_ran(self):
         for make, cancel in (
             ("pool.submit(time.sleep, 600)", "[one.cancel() for one in reversed(calls)]"),

@@ -61,8 +61,8 @@ def again(execute):
             execute(loader, module)
             done.add(name)
             compare(name, read)
-            named = filch_main.uncompared.pop(name, {})
-            filch_main.tell_of_others([f"{name}.{one}" for one, there in named.items() if filch_main.differs(module, one, there)])
+            if is_outermost:
+                compare_named()
             tell_of_changes(name, sent)
         finally:
             for variables, key, value in hidden:
@@ -180,6 +180,13 @@ def tell_of_changes(module: str, before: dict) -> None:
             "workers import %s after they have got %s from this program, and that import changes it once more. "
             "Import it in an initializer" % (module, ", ".join(changed[:10]))
         )
+
+
+def compare_named() -> None:
+    """Says which variables have other values than in the program, of those that a function has named before their modules were here."""
+    for place in done & filch_main.uncompared.keys():
+        module, named = sys.modules.get(place), filch_main.uncompared.pop(place)
+        filch_main.tell_of_others([f"{place}.{name}" for name, there in named.items() if filch_main.differs(module, name, there)])
 
 
 def compare(module: str, read: dict) -> None:

@@ -695,12 +695,11 @@ class AsyncResult(Generic[R]):
         """Ends the call, also if it runs; `get` then raises `CancelledError`. False if it is over already."""
         if self.ready():
             return False
-        if self._call and self._app.session.drop(self._call):
+        call, session = self._call, self._app.session
+        if call and (session.drop(call) or _session.is_in_callback() and not session.wait_sent(call) and session.drop(call)):
             return True
-        if self._call and _session.is_in_callback():
-            self._app.session.wait_sent(self._call)
         try:
-            self._ask(self._app.session.native.cancel)
+            self._ask(session.native.cancel)
         except errors.NodeError as error:
             hint = "the node of the program that made the call can always cancel it"
             raise errors.NodeError(f"{error}; {hint}") from None

@@ -7,6 +7,7 @@ import atexit
 import base64
 import collections
 import contextlib
+import copy
 import importlib
 import itertools
 import json
@@ -42,6 +43,8 @@ _ASKED, _TIMES = 16, 4
 #: After so many news at once the next ones gather for some seconds: each time that threads of a program take turns costs both.
 _MANY = 64
 _GATHER = 0.01
+#: Seconds after which a thread that waits to hear of a call reads ahead in the news.
+_GLANCE = 0.05
 #: Seconds that a short call takes when there are many. The last ones should not wait for more.
 _EACH = 2e-5
 #: Seconds that calls which are on their way to the node may take, when they are to be cancelled.
@@ -108,6 +111,8 @@ class Pending:
     hurried = False
     #: Whether another call follows at once. They become one job then, and begin in their order.
     has_more = False
+    #: Whether a callback has read ahead that the native part gives it back unsent.
+    is_coming_back = False
 
     def __init__(self, future: Future):
         self.future = future
@@ -140,8 +145,13 @@ class Pending:
             refuse_in_callback()
         if self.session and not self.job:
             self.session.hurry([self])
-        with _news:
-            _news.wait_for(lambda: self.job or self.future.done(), timeout)
+        until = time.monotonic() + (float("inf") if timeout is None else timeout)
+        while not (self.is_coming_back and is_in_callback()):
+            with _news:
+                if _news.wait_for(lambda: self.job or self.future.done(), min(until - time.monotonic(), _GLANCE)) or time.monotonic() >= until:
+                    break
+            for one in list(_sessions.values()):
+                one.read_ahead()
         return self.job is not None
 
     def ask(self, request: Callable[..., Any], *more: Any) -> Any:
@@ -281,9 +291,10 @@ class Session:
         self.over = False
         #: Whether news are being handled, and so callbacks may run; and whether those have made calls at the end of the program.
         self.is_hearing = self.has_called = False
-        #: The news that are handed out now, and later ones that a callback has read.
-        self.news: list[tuple] = []
-        self.ahead: list[tuple] = []
+        #: The rest of the news that are handed out now, the batches that were read ahead, and the lock of who reads.
+        self.unheard: Iterator[tuple] = iter([])
+        self.ahead: collections.deque[list[tuple]] = collections.deque()
+        self.reading = threading.RLock()
         #: Whether tasks may have called tasks.
         self.nested = False
         is_apart = socket is None and _is_in_task()
@@ -744,7 +755,8 @@ class Session:
 
     def drop(self, pending: Pending) -> bool:
         """Cancels a call that was not sent yet. Returns whether it was one."""
-        if not self.graph.drop(pending) and not self.calling.recall(pending.number):
+        is_unsent = pending.is_coming_back and threading.current_thread() is self.listener
+        if not is_unsent and not self.graph.drop(pending) and not self.calling.recall(pending.number):
             return False
         self._end(pending.number, "cancelled", None, "", "")
         with _news:
@@ -752,18 +764,27 @@ class Session:
         return True
 
     def wait_sent(self, pending: Pending) -> bool:
-        """Waits some seconds until the node has a call that is to be cancelled, and returns whether it does. A callback reads ahead in the
-        news for that: nobody else takes any while it runs."""
-        if threading.current_thread() is not self.listener:
-            return pending.wait_sent(_FAREWELL)
-        until = time.monotonic() + _FAREWELL
-        while not pending.wait_sent(0) and not pending.future.done() and self.is_hearing:
-            known = self.news + self.ahead
-            self._hear(one for one in known if one[1] == "sent")
-            if pending.job or any(one[0] == pending.number for one in known) or time.monotonic() > until or self.is_away():
-                break
-            self.ahead += self._news()
-        return pending.job is not None
+        """Waits some seconds until the node has a call that is to be cancelled, and returns whether it does. No result waits for a node that is away."""
+        is_in_vain = not pending.job and threading.current_thread() is self.listener and (not self.is_hearing or self.is_away())
+        return pending.wait_sent(0 if is_in_vain else _FAREWELL)
+
+    def read_ahead(self) -> None:
+        """Learns which calls were sent, while a callback holds up the news: it may wait for that itself, or for a lock of a thread that does."""
+        if not self.is_hearing:
+            return
+        try:
+            if not self.reading.acquire(blocking=False):
+                return
+            self.ahead.extend(filter(None, map(self.calling.news, [_GATHER])))  # In one step, so that Ctrl-C loses none.
+            for number, what, _, job, task in itertools.chain(copy.copy(self.unheard), *self.ahead):
+                pending = self.calls.get(number)
+                if pending and not pending.job and what == "sent":
+                    pending.task, pending.job = task, job
+                elif pending and what == "back" and threading.current_thread() is self.listener:
+                    pending.is_coming_back = True
+        finally:
+            with contextlib.suppress(RuntimeError):
+                self.reading.release()
 
     def withdraw(self, number: int, begun: bool = False) -> bool:
         """Cancels a call that no worker has begun, or with `begun` one that runs, too. Returns whether it was one."""
@@ -775,7 +796,7 @@ class Session:
             _in_background(self.withdraw, number, begun)
             return False
         if not self.wait_sent(pending):
-            return pending.future.cancelled()
+            return pending.future.cancelled() or pending.is_coming_back and self.drop(pending)
         try:
             if not begun and (pending.ask(self.native.state) != "waiting" or not _worker.claim(self.gate, [number], _worker.CANCELLED)):
                 return False
@@ -896,6 +917,7 @@ class Session:
                     calls[number].note_seen()
             elif what == "back":
                 pending, (function, data, uses, hurried) = self.adopt(value), more
+                pending.is_coming_back = False
                 if number in calls:
                     pending.hurried |= hurried
                     self._hold(function, (number, pending.made, data, None, None), pending, [*map(self.adopt, uses)])
@@ -934,20 +956,23 @@ class Session:
             except (Exception, SystemExit):
                 _output.show(traceback.format_exc(), sys.stderr)
 
-    def _news(self) -> list[tuple]:
+    def _next_news(self) -> list[tuple]:
         """Waits a moment for news. A greenlet that did so in the native part would stop all others."""
+        if self.ahead:
+            return self.ahead.popleft()
         return sys.modules["gevent"].get_hub().threadpool.apply(self.calling.news, (_PACE,)) if _WAS_GREEN else self.calling.news(_PACE)
 
     def _collect(self) -> None:
         while True:
-            self.news = news = self.ahead or self._news()
-            self.ahead = []
+            with self.reading:
+                news = self._next_news()
+                self.unheard = iter(news)
             if self in _forked:  # Greenlets may survive a fork.
                 return
             before, self.returned = self.returned, []
             self.is_hearing = True
             number = next(numbers) if _exiting else None
-            self._hear_all(iter(news))
+            self._hear_all(self.unheard)
             self.has_called |= number is not None and next(numbers) > number + 1
             self.is_hearing = False
             # Who waits for the last value goes on when this thread does nothing more.
