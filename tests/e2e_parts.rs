@@ -146,8 +146,8 @@ fn a_later_part_or_a_retry_does_not_replace_what_is_left_of_an_input() {
     let script = "echo 'cat $1 >> log; rm $1' > s; echo E > e; echo F > f
         filch run --collect sh s e; filch run --collect sh s f";
     let kept = node.shell(script).run().expect(125);
-    let kept = kept
-        .tells(&["`log` is of a task that has removed an input", "only if you need none of them"]);
+    let kept =
+        kept.tells(&["`log` is of a task that has removed an input", "need none of those files"]);
     assert!(!kept.err.contains("try again"), "it would be in vain: {}", kept.err);
     node.shell("filch run --collect -i log sh s f").run().ok();
     assert_eq!(all("log"), "E\nF\n");

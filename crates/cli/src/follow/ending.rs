@@ -59,7 +59,7 @@ pub(crate) fn unwritten(job: JobId, d: &Delivery, all: bool) -> Vec<String> {
     };
     let take = || {
         format!(
-            "`{}` replaces the files that are here by those of the job{others}: use it only if you need none of them, and trust the nodes of the job",
+            "`{}` replaces the files that are here by those of the job{others}: use it only if you trust the nodes of the job, and need none of those files",
             fetch(options, job, d)
         )
     };
