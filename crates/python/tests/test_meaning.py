@@ -283,6 +283,23 @@ class Meaning(unittest.TestCase):
             "5 True\n",
         )
 
+    def test_a_callback_does_not_wait_for_a_call_that_the_node_has_refused(self):
+        self.check(
+            """
+            import filch, threading, time
+            app, ended = filch.Filch(), threading.Event()
+            sleep, refused = app.task(time.sleep), app.task(abs, on="x" * 500)
+            def stop(_):
+                if threading.current_thread() is not threading.main_thread() and not ended.is_set():
+                    try: call = refused.delay(1); app.session.wait_sent(call._call); print(call.cancel())
+                    finally: ended.set()
+            while not ended.is_set():
+                first = sleep.delay(0.1); first.future.add_done_callback(stop); first.get()
+                ended.wait(1)
+            """,
+            "False\n",
+        )
+
     def test_a_callback_cancels_the_calls_that_need_the_one_that_has_failed(self):
         self.check(
             """

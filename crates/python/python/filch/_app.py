@@ -698,6 +698,8 @@ class AsyncResult(Generic[R]):
         call, session = self._call, self._app.session
         if call and (session.drop(call) or _session.is_in_callback() and not session.wait_sent(call) and session.drop(call)):
             return True
+        if call and call.ahead == "lost" and not call.job:
+            return False
         try:
             self._ask(session.native.cancel)
         except errors.NodeError as error:

@@ -111,8 +111,8 @@ class Pending:
     hurried = False
     #: Whether another call follows at once. They become one job then, and begin in their order.
     has_more = False
-    #: Whether a callback has read ahead that the native part gives it back unsent.
-    is_coming_back = False
+    #: What a callback has read ahead of it: the native part gives it `back` unsent, or it is `lost`.
+    ahead = ""
 
     def __init__(self, future: Future):
         self.future = future
@@ -146,7 +146,7 @@ class Pending:
         if self.session and not self.job:
             self.session.hurry([self])
         until = time.monotonic() + (float("inf") if timeout is None else timeout)
-        while not (self.is_coming_back and is_in_callback()):
+        while not (self.ahead and is_in_callback()):
             with _news:
                 if _news.wait_for(lambda: self.job or self.future.done(), min(until - time.monotonic(), _GLANCE)) or time.monotonic() >= until:
                     break
@@ -294,7 +294,7 @@ class Session:
         #: The rest of the news that are handed out now, the batches that were read ahead, and the lock of who reads.
         self.unheard: Iterator[tuple] = iter([])
         self.ahead: collections.deque[list[tuple]] = collections.deque()
-        self.reading = threading.RLock()
+        self.reading = threading.Lock()
         #: Whether tasks may have called tasks.
         self.nested = False
         is_apart = socket is None and _is_in_task()
@@ -755,7 +755,7 @@ class Session:
 
     def drop(self, pending: Pending) -> bool:
         """Cancels a call that was not sent yet. Returns whether it was one."""
-        is_unsent = pending.is_coming_back and threading.current_thread() is self.listener
+        is_unsent = pending.ahead == "back" and threading.current_thread() is self.listener
         if not is_unsent and not self.graph.drop(pending) and not self.calling.recall(pending.number):
             return False
         self._end(pending.number, "cancelled", None, "", "")
@@ -769,22 +769,25 @@ class Session:
         return pending.wait_sent(0 if is_in_vain else _FAREWELL)
 
     def read_ahead(self) -> None:
-        """Learns which calls were sent, while a callback holds up the news: it may wait for that itself, or for a lock of a thread that does."""
-        if not self.is_hearing:
+        """Learns what has become of calls on their way, while a callback holds up the news: it may wait for that itself, or for a lock of a thread that does."""
+        if self.is_hearing and threading.current_thread() is self.listener:
+            self._read_ahead()
+        elif self.is_hearing:  # Where no handler of a signal comes in between.
+            _in_background(self._read_ahead, patience=_GLANCE)
+
+    def _read_ahead(self) -> None:
+        if not self.reading.acquire(blocking=False):
             return
         try:
-            if not self.reading.acquire(blocking=False):
-                return
-            self.ahead.extend(filter(None, map(self.calling.news, [_GATHER])))  # In one step, so that Ctrl-C loses none.
+            self.ahead.extend(filter(None, [self.calling.news(_GATHER)]))
             for number, what, _, job, task in itertools.chain(copy.copy(self.unheard), *self.ahead):
                 pending = self.calls.get(number)
                 if pending and not pending.job and what == "sent":
                     pending.task, pending.job = task, job
-                elif pending and what == "back" and threading.current_thread() is self.listener:
-                    pending.is_coming_back = True
+                elif pending and what in ("back", "lost") and threading.current_thread() is self.listener:
+                    pending.ahead = what
         finally:
-            with contextlib.suppress(RuntimeError):
-                self.reading.release()
+            self.reading.release()
 
     def withdraw(self, number: int, begun: bool = False) -> bool:
         """Cancels a call that no worker has begun, or with `begun` one that runs, too. Returns whether it was one."""
@@ -796,7 +799,7 @@ class Session:
             _in_background(self.withdraw, number, begun)
             return False
         if not self.wait_sent(pending):
-            return pending.future.cancelled() or pending.is_coming_back and self.drop(pending)
+            return pending.future.cancelled() or pending.ahead == "back" and self.drop(pending)
         try:
             if not begun and (pending.ask(self.native.state) != "waiting" or not _worker.claim(self.gate, [number], _worker.CANCELLED)):
                 return False
@@ -917,7 +920,7 @@ class Session:
                     calls[number].note_seen()
             elif what == "back":
                 pending, (function, data, uses, hurried) = self.adopt(value), more
-                pending.is_coming_back = False
+                pending.ahead = ""
                 if number in calls:
                     pending.hurried |= hurried
                     self._hold(function, (number, pending.made, data, None, None), pending, [*map(self.adopt, uses)])
