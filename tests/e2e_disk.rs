@@ -555,6 +555,34 @@ fn a_full_disk_costs_its_own_copies_only() {
 }
 
 #[test]
+fn a_full_disk_deletes_no_job_whose_other_keeper_is_away() {
+    if !possible("a_full_disk_deletes_no_job_whose_other_keeper_is_away") {
+        return;
+    }
+    let mut c = Cluster::of(&[small(96), NodeOptions::default()]);
+    let fetched = |n: &Node, out: &str| {
+        let task = format!("head -c 15M /dev/urandom > {out}; echo done");
+        let id = job_id(&n.filch(["submit", "-o", out, &task]).run().ok());
+        n.filch(["wait", &id]).run().ok();
+        id
+    };
+    let shared = fetched(&c.nodes[0], "shared");
+    c.nodes[1].down();
+    let n = &c.nodes[0];
+    until("it is alone", LONG, || n.sees().and_then(|all| check(all.is_empty(), all)));
+    // Only this node keeps the later job, whose turn comes second.
+    let alone = fetched(n, "alone");
+    disk::fill(&n.data().join("ballast"));
+    let has = |id: &str| n.jobs().map(|jobs| jobs.iter().any(|j| j.job.to_string() == id));
+    until("it has made room", LONG, || check(!(has(&shared)? && has(&alone)?), "both are there"));
+    assert_eq!((has(&shared), has(&alone)), (Ok(true), Ok(false)));
+    c.nodes[1].restart();
+    c.nodes[1].filch(["fetch", &shared]).run().ok();
+    assert_eq!(std::fs::metadata(c.nodes[1].work().join("shared")).unwrap().len(), 15 << 20);
+    c.down();
+}
+
+#[test]
 fn an_idle_node_makes_room_and_still_answers_for_a_job_whose_files_it_has_written() {
     if !possible("an_idle_node_makes_room_and_still_answers_for_a_job_whose_files_it_has_written") {
         return;

@@ -127,6 +127,33 @@ fn members_leave_one_after_the_other_and_the_last_copy_stays() {
 }
 
 #[test]
+fn a_keeper_that_is_away_counts_until_it_has_left_or_is_removed() {
+    let (mut w, job) = done(2);
+    w.kill(2);
+    w.pass_ms(400_000);
+    assert!(!w.node(1).other_keepers(job).unwrap().is_empty() && !leaves(&mut w, 1, job));
+    w.kill(1);
+    w.restart(1, 2);
+    assert!(!w.node(1).other_keepers(job).unwrap().is_empty(), "it has heard nobody yet");
+    w.restart(2, 2);
+    has_free(&mut w, 2, 150);
+    for _ in 0..200 {
+        w.pass_ms(100);
+        assert!(!w.node(1).other_keepers(job).unwrap().is_empty());
+    }
+    assert!(leaves(&mut w, 1, job) && w.node(2).other_keepers(job).unwrap().is_empty());
+    // Who has left is not on disk, but is found out.
+    w.kill(2);
+    w.restart(2, 2);
+    w.pass_ms(20_000);
+    assert!(!leaves(&mut w, 2, job) && w.node(2).other_keepers(job).unwrap().is_empty());
+
+    let (mut w, job) = done(2);
+    w.input(id(1), Input::PutOut { all: vec![id(2)], removed: vec![id(2)] });
+    assert!(w.node(1).other_keepers(job).unwrap().is_empty());
+}
+
+#[test]
 fn one_that_is_not_the_first_leaves_if_the_first_one_stays() {
     let (mut w, job) = done(3);
     assert!(leaves(&mut w, 3, job));

@@ -5,6 +5,8 @@
 //!
 //! That it left is soft state. A member that has not heard of it asks it to keep the job again, and is told.
 
+use std::collections::BTreeSet;
+
 use filch_types::ranges::Range;
 use filch_types::record::Record;
 use filch_types::time::Span;
@@ -18,6 +20,19 @@ use crate::node::job::Job;
 use crate::node::{AfterCommit, Asker, Node, RequestKind};
 
 impl Node {
+    /// Returns the other nodes that may keep a job which is here: all that were meant to, unless they are there and known not to.
+    pub fn other_keepers(&self, id: JobId) -> Option<BTreeSet<NodeId>> {
+        let (job, cx) = (self.jobs.get(&id)?, &self.cx);
+        let (holders, unable) = (job.replication.holders(), job.replication.unable());
+        let lacks = |n: &NodeId| match holders.contains_key(n) {
+            true => cx.is_full(*n) && job.is_filling(n, cx),
+            false => job.sync.lacks(n) || unable.iter().any(|(node, _)| node == n),
+        };
+        let all = job.replication.replicas().iter().chain(holders.keys()).copied();
+        let others = all.filter(|n| *n != cx.me && !cx.removed.contains(n));
+        Some(others.filter(|n| !(cx.alive(*n) && lacks(n))).collect())
+    }
+
     /// Gives up this node's copy of a job for a client, if others have everything.
     pub(in crate::node) fn on_leave(&mut self, client: ClientId, id: JobId) {
         let Some(job) = self.jobs.get_mut(&id) else {

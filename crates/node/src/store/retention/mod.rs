@@ -51,8 +51,8 @@ struct Finished {
     passed_on: bool,
     /// Node that it was submitted to, if that is away and still keeps it.
     absent: Option<NodeId>,
-    /// True if another node has a copy.
-    elsewhere: bool,
+    /// True if other nodes may keep it, and all of them are away: the copy here cannot go without theirs.
+    is_left_alone: bool,
     /// Time until which a client may still read it.
     in_use: Instant,
     /// True if its results were read, but will be asked for again: they do not count as fetched.
@@ -182,10 +182,17 @@ impl Keeper {
             // Named data stay until somebody removes them.
             jobs.retain(|j| j.data.is_none());
             jobs.retain(|j| !there.contains(&j.owner) || j.passed_on);
-            (jobs, known, open)
+            let is_left_alone = |job: &JobId| {
+                let others = n.other_keepers(*job).unwrap_or_default();
+                !others.is_empty() && !others.iter().any(|id| there.contains(id))
+            };
+            let alone: HashSet<JobId> = jobs.iter().map(|j| j.job).filter(is_left_alone).collect();
+            (jobs, known, open, alone)
         };
         // Without an answer the state is unknown, so nothing is removed.
-        let Ok((jobs, known, open)) = self.tools.driver.read(over).await else { return Vec::new() };
+        let Ok((jobs, known, open, alone)) = self.tools.driver.read(over).await else {
+            return Vec::new();
+        };
         let (passed, mut all) = (&self.tools.passed, self.ended.lock());
         let now_ms = passed.now_ms();
         all.retain(&known, self.keep.unwrap_or(LEFT), now_ms);
@@ -194,7 +201,6 @@ impl Keeper {
             .map(|j| {
                 let ended = *all.add(j.job, now_ms);
                 let (own, passed_on) = (j.owner == me, j.passed_on);
-                let elsewhere = j.holders.iter().any(|(n, _)| *n != me);
                 let is_attended = own
                     && j.manifest
                         .as_ref()
@@ -217,11 +223,12 @@ impl Keeper {
                 };
                 let (age, in_use) = (ended.age(now_ms), ended.in_use);
                 let absent = (!own && !passed_on).then_some(j.owner);
+                let is_left_alone = alone.contains(&j.job);
                 Finished {
                     own,
                     passed_on,
                     absent,
-                    elsewhere,
+                    is_left_alone,
                     in_use,
                     is_wanted,
                     is_attended,

@@ -1,7 +1,7 @@
 //! Makes room on the disk.
 //!
 //! When the disk is full, what came only for a client goes first. Then the copies of finished jobs go whose results were fetched or delivered, then those of other nodes' jobs. Others go
-//! on keeping theirs; only a job that no other node keeps is removed.
+//! on keeping theirs; only a job that no other node keeps is removed. A keeper that is away counts: the job stays until it is back.
 
 use std::collections::{HashMap, HashSet};
 use std::path::Path;
@@ -97,20 +97,16 @@ impl Keeper {
         let now = free();
         let mut found = self.all_finished().await;
         found.retain(|f| (f.own || f.passed_on) && (f.job.fetched || with_wanted && f.is_wanted));
+        found.retain(|f| !f.is_left_alone);
         // What somebody still reads goes in a moment; after a restart it stays for longer.
         // Nobody waits for that before wanted results were looked at.
         let (begin, waits) = (Instant::now(), with_wanted || !self.ended.lock().has_wanters());
         let soon = if waits { begin + READING } else { begin };
         found.retain(|f| f.in_use <= soon);
         let in_use: HashMap<JobId, Instant> = found.iter().map(|f| (f.job.job, f.in_use)).collect();
-        let elsewhere: HashSet<JobId> =
-            found.iter().filter(|f| f.elsewhere).map(|f| f.job.job).collect();
         let mut jobs: Vec<Prunable> = found.into_iter().map(|f| f.job).collect();
         jobs.sort_by_key(|job| (!job.is_done_with(), in_use.get(&job.job)));
-        let of_others = self.of_others().await;
-        let elsewhere: HashSet<JobId> =
-            elsewhere.into_iter().chain(of_others.iter().map(|job| job.job)).collect();
-        jobs.extend(of_others);
+        jobs.extend(self.of_others().await);
         let mut jobs = self.with_sizes(jobs).await;
         jobs.sort_by_cached_key(|job| {
             let is_small = job.bytes < want.saturating_sub(now) / MANY;
@@ -139,7 +135,7 @@ impl Keeper {
                         continue;
                     }
                 }
-                if !elsewhere.contains(&job.job) {
+                if in_use.contains_key(&job.job) && self.is_last_keeper(job.job).await {
                     if self.remove(job).await {
                         tracing::info!(job = ?job.job, name, %freed, "removed: the disk is full, and no other node keeps it");
                     }
@@ -178,6 +174,12 @@ impl Keeper {
     async fn is_awaited(&self, job: JobId) -> bool {
         let awaited = move |n: &filch_core::Node| n.job(job).is_some_and(|view| view.awaited);
         self.tools.driver.read(awaited).await.unwrap_or(true)
+    }
+
+    /// Returns true if no other node keeps the job at this moment, and false if that is unknown.
+    async fn is_last_keeper(&self, job: JobId) -> bool {
+        let others = self.tools.driver.read(move |n| n.other_keepers(job)).await;
+        others.ok().flatten().is_some_and(|others| others.is_empty())
     }
 
     /// Removes the blobs that came here only for clients or tasks which have read them.
