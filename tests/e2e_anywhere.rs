@@ -855,6 +855,28 @@ fn a_control_group_counts_children_for_which_nobody_waits() {
 }
 
 #[test]
+fn a_retry_gets_its_inputs_from_the_only_node_that_has_them() {
+    // The new job gets two of the four others at random, unless it is told who has its inputs.
+    let idle = NodeOptions { slots: Some(0), ..NodeOptions::default() };
+    let mut options = vec![idle; 5];
+    options[0] = NodeOptions::default();
+    let c = Cluster::of(&options);
+    let (theirs, mine) = (&c.nodes[0], &c.nodes[1]);
+    for round in 0..6 {
+        let (input, go) =
+            (format!("round {round}\n").repeat(10_000), c.path(&format!("go{round}")));
+        std::fs::write(theirs.work().join("in"), &input).unwrap();
+        let line = format!("test -e {} && wc -l < in", go.display());
+        let submit = ["submit", "--copies", "1", "-i", "in", &line];
+        let job = job_id(&theirs.filch(submit).run().ok());
+        theirs.filch(["wait", &job]).run().expect(1);
+        std::fs::write(&go, "").unwrap();
+        assert_eq!(mine.filch(["retry", &job]).run().ok().text().trim(), "10000");
+    }
+    c.down();
+}
+
+#[test]
 fn a_retry_of_somebody_elses_job_leaves_the_files_here_alone() {
     let c = Cluster::start(2);
     let (mine, theirs, go) = (&c.nodes[0], &c.nodes[1], c.path("go"));

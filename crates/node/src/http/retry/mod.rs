@@ -14,7 +14,7 @@ use filch_core::view::JobView;
 use filch_types::jobs::{Kept, MAX_LISTED, Wanted};
 use filch_types::manifest::{InFile, Timeout};
 use filch_types::ranges::{Range, RangeSet};
-use filch_types::{JobId, JobSpec, Manifest, Mode, Nonce};
+use filch_types::{JobId, JobSpec, Manifest, Mode, Nonce, limits};
 
 use super::files::Without;
 use super::problem::{Fail, fail, internal};
@@ -446,6 +446,9 @@ impl Old {
                 (file.blob, file.len, file.mode) = (now.blob, now.len, now.mode);
             }
         })?;
+        // The inputs are where the old job is kept.
+        spec.sources = input::others(app, &self.view);
+        spec.sources.truncate(limits::MAX_REPLICAS);
         let store = app.store.clone();
         let put = move || lists.iter().try_for_each(|list| store.put_bytes(list).map(drop));
         let put = tokio::task::spawn_blocking(put).await.map_err(internal)?;
