@@ -4,7 +4,7 @@ use filch_core::io::ClientId;
 use filch_core::view::Role;
 use filch_core::{Input, Reply};
 use filch_types::wire::JobState;
-use filch_types::{JobId, Load, NodeId, Outcome, TaskOutput};
+use filch_types::{JobId, JobSpec, Load, NodeId, Outcome, TaskOutput};
 
 use crate::common::*;
 
@@ -151,6 +151,26 @@ fn a_keeper_that_is_away_counts_until_it_has_left_or_is_removed() {
     let (mut w, job) = done(2);
     w.input(id(1), Input::PutOut { all: vec![id(2)], removed: vec![id(2)] });
     assert!(w.node(1).other_keepers(job).unwrap().is_empty());
+}
+
+#[test]
+fn a_member_without_room_for_the_inputs_is_no_keeper_after_a_restart_either() {
+    let mut w = World::new(2, 2);
+    let job = w.submit(1, JobSpec { closure_blobs: 1, closure_bytes: 10, ..spec(6) });
+    w.run_all(1000);
+    w.pass_ms(10_000);
+    assert!(leaves(&mut w, 2, job));
+    w.small.insert(id(2));
+    [1, 2].into_iter().for_each(|n| w.kill(n));
+    [2, 1].into_iter().for_each(|n| w.restart(n, 2));
+    has_free(&mut w, 2, 150);
+    w.pass_ms(60_000);
+    // It knows the job now, and this one has forgotten what it has answered.
+    w.kill(1);
+    w.restart(1, 2);
+    w.pass_ms(60_000);
+    assert!(!leaves(&mut w, 1, job));
+    assert_eq!(w.node(1).other_keepers(job), Some([].into()));
 }
 
 #[test]

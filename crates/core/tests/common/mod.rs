@@ -147,7 +147,7 @@ pub struct World {
     pub full: BTreeSet<NodeId>,
     /// Nodes to which no files of results come.
     pub starved: BTreeSet<NodeId>,
-    /// Nodes that have no room for them.
+    /// Nodes that have no room for them, or for inputs.
     pub small: BTreeSet<NodeId>,
     /// Launches so far.
     pub launches: u64,
@@ -430,6 +430,10 @@ impl World {
                 }
                 Output::Publish(_) => {}
                 Output::Commit { ticket, records, .. } => self.committed(n, ticket, records),
+                Output::FetchClosure { job, .. } if self.small.contains(&n) => {
+                    let failed = Input::ClosureFailed { job, why: "no room".into(), full: true };
+                    self.inbox.push_back((n, failed))
+                }
                 Output::FetchClosure { job, .. } => {
                     self.inbox.push_back((n, Input::ClosureHeld(job)))
                 }

@@ -311,7 +311,7 @@ impl Job {
     /// Asks new members to keep the job, once the fact that adds them is on disk. If they were
     /// asked before, and a full disk or a crash took the fact away, they would wait for it for
     /// ever.
-    pub fn ask_to_join(&mut self, new: Vec<NodeId>, cx: &mut Cx) {
+    pub fn ask_to_join(&self, new: Vec<NodeId>, cx: &mut Cx) {
         for n in new {
             let manifest = (*self.signed).clone();
             cx.ask(n, Request::Replicate(manifest), RequestKind::Replicate(self.id));

@@ -47,6 +47,7 @@ impl Node {
         let next = others.first().copied().filter(|_| first.is_none() && job.is_settled_here());
         let Some(next) = next else {
             job.greet_others(&mut self.cx);
+            job.ask_members_without_a_copy(&mut self.cx);
             return self.cx.refuse_client(client, ClientError::Unreachable);
         };
         self.give_up(Some(client), id, next);
@@ -184,6 +185,20 @@ impl Job {
             if !self.sync.is_settled(&p) {
                 self.compare_with(p, cx);
             }
+        }
+    }
+
+    /// Asks living members that are not known to hold the job whether they can. That one has no room for it is not on disk here.
+    fn ask_members_without_a_copy(&self, cx: &mut Cx) {
+        let same = |kind: &RequestKind| matches!(kind, RequestKind::Replicate(j) if *j == self.id);
+        let asked: BTreeSet<NodeId> = cx.effects.asked(same).collect();
+        let is_open = |p: &NodeId| {
+            !self.replication.holders.contains_key(p) && !self.sync.lacks(p) && !asked.contains(p)
+        };
+        let others = self.replication.replicas().iter().copied().filter(|p| *p != cx.me);
+        let open: Vec<NodeId> = others.filter(|p| cx.alive(*p) && is_open(p)).collect();
+        if self.replication.held() {
+            self.ask_to_join(open, cx);
         }
     }
 
