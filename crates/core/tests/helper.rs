@@ -555,3 +555,27 @@ fn a_replica_that_a_result_has_not_reached_asks_for_it_when_a_client_does() {
     w.input(id(3), Input::Watch(job));
     assert_eq!(has(&w), 1);
 }
+
+#[test]
+fn a_reader_asks_the_keepers_as_soon_as_they_are_back() {
+    for away_ms in [10_000, 45_000, 100_000, 2_000_000] {
+        let mut w = World::with_slots(&[1, 0, 0, 0, 0, 0, 0, 0]);
+        let job = w.submit(1, spec(2));
+        w.pass_ms(1000);
+        let keepers = w.node(1).job(job).unwrap().replicas;
+        let (keepers, others): (Vec<u8>, Vec<u8>) =
+            (1..=8).partition(|n| keepers.contains(&id(*n)));
+        w.input(id(others[0]), Input::Watch(job));
+        w.pass_ms(3000);
+        keepers.iter().for_each(|n| w.kill(*n));
+        w.pass_ms(away_ms);
+        keepers.iter().for_each(|n| w.restart(*n, u16::from(*n == 1)));
+        for _ in 0..10 {
+            w.run_all(1000);
+            w.pass_ms(1000);
+        }
+        assert_eq!(w.node(1).job(job).unwrap().state, JobState::Succeeded);
+        let seen = w.node(others[0]).job(job).unwrap();
+        assert_eq!((seen.counts.finals, seen.behind), (2, false), "{away_ms}");
+    }
+}

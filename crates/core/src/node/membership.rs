@@ -8,6 +8,7 @@ use super::job::Job;
 use super::peers::Peer;
 use super::{Node, Timer};
 use crate::io::{Event, Output, Token};
+use crate::view::Role;
 
 impl Job {
     /// Removes a peer from the holders of everything that it acked with an earlier store.
@@ -30,14 +31,18 @@ impl Job {
             self.sync.differs(&p);
             self.sync.may_hold(&p);
             self.sync.may_be_ahead(&[p]);
-            self.outbox.try_soon();
-            self.outbox.end_quiet();
+            // It is asked first, not when its turn comes among all peers.
+            self.outbox.known();
             if !self.outbox.is_empty() {
                 cx.timers.sooner(Timer::Resend(self.id), cx.now);
             }
             self.nudge_submission(cx);
             self.look_again(cx);
-            cx.timers.ensure(Timer::AntiEntropy(self.id), cx.now + cx.cfg.timing.beat);
+            let (timer, at) = (Timer::AntiEntropy(self.id), cx.now + cx.cfg.timing.beat);
+            match self.replication.role() {
+                Role::Observer => cx.timers.sooner(timer, at),
+                _ => cx.timers.ensure(timer, at),
+            }
         }
         self.choose_steward(cx);
         self.copies_changed(cx);

@@ -164,14 +164,14 @@ impl Outbox {
     /// Notes that a node which should know the job does not: the quiet is longer each time, up to `most`.
     fn unknown(&mut self, now: Timestamp, first: Span, most: Span) {
         debug_assert!(first <= most, "the quiet grows");
-        self.strayed = (self.strayed + 1).min(MAX_STRAYED);
-        self.quiet_until = now + Span((first.0 << self.strayed).min(most.0));
+        self.strayed = self.strayed.saturating_add(1);
+        self.quiet_until = now + Span((first.0 << self.strayed.min(MAX_STRAYED)).min(most.0));
     }
     /// Ends the quiet, because somebody may keep the job.
     pub fn end_quiet(&mut self) {
         self.quiet_until = Timestamp::default();
     }
-    /// Ends the quiet, because somebody keeps the job.
+    /// Ends the quiet and forgets who did not know the job, because a keeper is there.
     pub fn known(&mut self) {
         (self.strayed, self.unheard) = (0, 0);
         self.end_quiet();
