@@ -877,6 +877,18 @@ fn a_retry_gets_its_inputs_from_the_only_node_that_has_them() {
 }
 
 #[test]
+fn a_retry_that_finds_nothing_names_the_keepers_that_are_away() {
+    let idle = NodeOptions { slots: Some(0), ..NodeOptions::default() };
+    let mut c = Cluster::of(&[idle.clone(), idle]);
+    let job = job_id(&c.nodes[0].filch(["submit", "true"]).run().ok());
+    c.nodes[1].down();
+    let n = &c.nodes[0];
+    until("it is alone", LONG, || n.sees().and_then(|all| check(all.is_empty(), all)));
+    n.filch(["retry", &job]).run().expect(2).tells(&["as far as is known without n1"]);
+    c.down();
+}
+
+#[test]
 fn a_retry_of_somebody_elses_job_leaves_the_files_here_alone() {
     let c = Cluster::start(2);
     let (mine, theirs, go) = (&c.nodes[0], &c.nodes[1], c.path("go"));

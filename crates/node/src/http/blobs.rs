@@ -187,8 +187,9 @@ async fn bring(app: &SharedApp, blob: BlobId, job: &str) -> Result<(), Fail> {
     match app.fetcher.fetch(&[BlobRef { id: blob, len }], &from, &|_| ()).await {
         Ok(()) => Ok(()),
         Err(e) => {
-            let what =
-                format!("an output or input of job {} is damaged or lost here", view.job.short());
+            let is_keeper = view.role == filch_core::view::Role::Replica;
+            let state = if is_keeper { "damaged or lost" } else { "not" };
+            let what = format!("an output or input of job {} is {state} here", view.job.short());
             Err(input::not_fetched(app, what, &e).await)
         }
     }

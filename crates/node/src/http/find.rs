@@ -134,6 +134,13 @@ pub fn names(nodes: &[NodeRef]) -> String {
     text
 }
 
+/// Returns the other keepers of a job that are away, and may come back.
+pub(super) async fn absent_keepers(app: &App, view: &JobView) -> Vec<NodeId> {
+    let living = super::relay::living(app, &view.replicas).await;
+    let others = super::input::others(app, view).into_iter();
+    others.filter(|id| !living.contains(id) && !is_removed(app, *id)).collect()
+}
+
 /// Returns the error for a job whose keepers do not answer. It names them, so that clients wait.
 pub(super) async fn out_of_reach(app: &App, id: JobId) -> Fail {
     let view = app.driver.read(move |n| n.job(id)).await.ok().flatten();

@@ -16,7 +16,7 @@ use tokio::time::Instant;
 
 use super::App;
 pub use super::find::job;
-use super::find::{meet, names};
+use super::find::{absent_keepers, meet, names, out_of_reach};
 use super::problem::{Fail, fail};
 use crate::events::{Happening, job_of};
 use crate::transfer::TransferError;
@@ -67,7 +67,7 @@ pub async fn watched_job(app: &App, text: &str) -> Result<JobView, Fail> {
 }
 
 /// Returns the job as [`watched_job`] does, with its manifest, once this node has as many results
-/// as others, or has waited for them long enough. Fails if they are still on their way then; clients ask again.
+/// as others, or has waited for them long enough. Fails if they are still on their way then, or all keepers are away; clients ask again.
 pub async fn current_job(app: &App, text: &str) -> Result<(JobView, Arc<Manifest>), Fail> {
     let mut events = app.events.watch();
     let view = watched_job(app, text).await?;
@@ -96,6 +96,13 @@ pub async fn current_job(app: &App, text: &str) -> Result<(JobView, Arc<Manifest
     };
     if app.driver.read(lacks).await? {
         return Err(not_here_yet(app, &view, "all results").await);
+    }
+    if view.behind
+        && !is_keeper
+        && super::relay::living(app, &view.replicas).await.is_empty()
+        && !absent_keepers(app, &view).await.is_empty()
+    {
+        return Err(out_of_reach(app, job).await);
     }
     Ok((view, manifest))
 }

@@ -247,7 +247,12 @@ async fn unsuccessful(
     let tasks = app.driver.read(read).await?;
     if tasks.is_empty() {
         let or = if failed { "" } else { " or was cancelled" };
-        let why = format_args!("no task of job {} failed{or}", job.short());
+        let mut why = format!("no task of job {} failed{or}", job.short());
+        let away = find::absent_keepers(app, view).await;
+        if !view.state.is_over() && !away.is_empty() {
+            let names = find::names(&app.names.of(&away).await);
+            why += &format!(", as far as is known without {names}, which cannot be reached");
+        }
         return Err(fail(Code::NothingToRetry, why));
     }
     Ok(repeat::with_dependents(&manifest.spec, &tasks))
