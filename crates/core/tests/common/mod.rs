@@ -400,6 +400,15 @@ impl World {
         }]
     }
 
+    /// Gives a node the inputs of a job, if it has room for them.
+    fn fetch_closure(&mut self, n: NodeId, job: JobId) {
+        let answer = match self.small.contains(&n) {
+            true => Input::ClosureFailed { job, why: "no room".into(), full: true },
+            false => Input::ClosureHeld(job),
+        };
+        self.inbox.push_back((n, answer));
+    }
+
     fn drain(&mut self, n: NodeId) {
         while let Some(o) = self.nodes.get_mut(&n).unwrap().poll_output() {
             match o {
@@ -430,13 +439,7 @@ impl World {
                 }
                 Output::Publish(_) => {}
                 Output::Commit { ticket, records, .. } => self.committed(n, ticket, records),
-                Output::FetchClosure { job, .. } if self.small.contains(&n) => {
-                    let failed = Input::ClosureFailed { job, why: "no room".into(), full: true };
-                    self.inbox.push_back((n, failed))
-                }
-                Output::FetchClosure { job, .. } => {
-                    self.inbox.push_back((n, Input::ClosureHeld(job)))
-                }
+                Output::FetchClosure { job, .. } => self.fetch_closure(n, job),
                 Output::FetchBlobs { fetch, job, results, .. } => {
                     let answers =
                         self.fetched(n, job, fetch, results.into_iter().flat_map(|r| r.1));
