@@ -661,6 +661,26 @@ fn nobody_gets_more_rights_than_task_and_person_gave() {
 }
 
 #[test]
+fn no_part_of_the_data_directory_lies_with_a_stranger() {
+    if !harness::root("no_part_of_the_data_directory_lies_with_a_stranger") {
+        return;
+    }
+    let mut c = Cluster::start(1);
+    c.nodes[0].down();
+    let (n, open) = (&c.nodes[0], c.path("open"));
+    let make = "mkdir -p $d/scratch/mine && chmod 1777 $d && chown 65534 $d/scratch";
+    n.shell(&format!("d={}; {make}", open.display())).run().ok();
+    for part in ["blobs", "work", "incoming"] {
+        let link = n.data().join(part);
+        std::fs::remove_dir_all(&link).unwrap();
+        std::os::unix::fs::symlink(open.join("scratch/mine"), &link).unwrap();
+        let up = n.filch(["up", "--data-dir"]).arg(n.data());
+        up.run().refused(2, &["scratch belongs to another user", part]);
+        std::fs::remove_file(link).unwrap();
+    }
+}
+
+#[test]
 fn a_link_in_the_data_directory_costs_no_files() {
     let mut c = Cluster::start(1);
     for part in ["work", "incoming"] {

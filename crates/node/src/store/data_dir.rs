@@ -12,7 +12,7 @@ use filch_types::sign::{Ed25519, Keyring};
 use filch_types::{MachineId, NodeId, StoreId};
 
 use super::checksum::{self, forget_checksum};
-use super::rights::{adopt, check_ours};
+use super::rights::{PARTS, adopt, check_ours};
 use crate::cluster_key::ClusterKey;
 use crate::error::UpError;
 
@@ -78,7 +78,7 @@ impl DataDir {
         let store = StoreId(fixed(&path.join("store"), random::<16>)?);
         let boot = count_boot(&path.join("boot"))?;
         let incoming = path.join("incoming");
-        for sub in ["blobs", "work", "incoming"] {
+        for sub in PARTS {
             adopt(&path.join(sub))?;
             make_private(&path.join(sub))?;
         }

@@ -14,6 +14,9 @@ use crate::error::UpError;
 /// Files of the data directory that every start reads and writes.
 const USED: [&str; 7] = ["lock", "format", "boot", "identity", "store", "ledger.redb", "filch.log"];
 
+/// Directories in the data directory. Each may be a link or a mount.
+pub const PARTS: [&str; 3] = ["blobs", "work", "incoming"];
+
 /// Names that a data directory may contain before its first start is complete: files that this
 /// start makes first, files that a user may put there, and `lost+found` of a new file system.
 const EARLY: [&str; 7] =
@@ -33,6 +36,15 @@ pub fn check_ours(path: &Path) -> Result<(), UpError> {
             message,
             "give --data-dir a place that is neither that one nor below it",
         ));
+    }
+    for part in PARTS.map(|part| path.join(part)) {
+        if let Some(dir) = planted_on_way(&part) {
+            let dir = dir.display();
+            return Err(UpError::usage(
+                format!("{dir} belongs to another user, who could change what tasks run"),
+                format!("let {} lead to a place of your own, or remove it", part.display()),
+            ));
+        }
     }
     let entries = match fs::read_dir(path) {
         Ok(entries) => entries,
