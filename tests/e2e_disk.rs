@@ -576,7 +576,13 @@ fn a_full_disk_deletes_no_job_whose_other_keeper_is_away() {
     let has = |id: &str| n.jobs().map(|jobs| jobs.iter().any(|j| j.job.to_string() == id));
     until("it has made room", LONG, || check(!(has(&shared)? && has(&alone)?), "both are there"));
     assert_eq!((has(&shared), has(&alone)), (Ok(true), Ok(false)));
+    let data = n.data();
+    disk::fill(&data.join("more"));
     c.nodes[1].restart();
+    until("it has dropped its copy, now that it can", LONG, || {
+        let space = rustix::fs::statvfs(&data).unwrap();
+        check(space.f_bavail * space.f_frsize > 10 << 20, space.f_bavail)
+    });
     c.nodes[1].filch(["fetch", &shared]).run().ok();
     assert_eq!(std::fs::metadata(c.nodes[1].work().join("shared")).unwrap().len(), 15 << 20);
     c.down();

@@ -36,7 +36,7 @@ const PACE: Duration = Duration::from_secs(3600);
 const SETTLE: Duration = Duration::from_secs(1);
 /// Factor by which jobs stay longer if nobody has fetched their results.
 const UNFETCHED: u32 = 3;
-/// Time between two looks at whether other programs have taken room on the disk.
+/// Time between two looks at whether room is short: other programs take some, and keepers come back who allow a copy to go.
 const LOOK_AT_DISK: Duration = Duration::from_secs(15);
 /// Time for which a node remembers a job that it has given up, if jobs are kept for ever.
 const LEFT: Duration = Duration::from_secs(30 * 24 * 3600);
@@ -314,16 +314,12 @@ impl Keeper {
         let pace = keep.clamp(Duration::from_millis(100), PACE);
         let mut next = Instant::now() + pace;
         let mut absences = Absences::new(self.tools.reader.meta(absences::KEY).ok().flatten());
-        let (mut looks, mut was_free) = (tokio::time::interval(LOOK_AT_DISK), 0);
+        let mut looks = tokio::time::interval_at(Instant::now() + LOOK_AT_DISK, LOOK_AT_DISK);
+        looks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         loop {
             tokio::select! {
                 () = ending.cancelled() => return,
-                _ = looks.tick() => {
-                    let free = self.room().map_or(0, |(free, _)| free);
-                    if free < std::mem::replace(&mut was_free, free) {
-                        self.short.notify_one();
-                    }
-                }
+                _ = looks.tick() => self.short.notify_one(),
                 () = tokio::time::sleep_until(next) => {
                     self.remove_old(keep, &mut absences).await;
                     // Older ones are left to the sweep.
