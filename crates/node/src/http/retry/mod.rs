@@ -451,8 +451,10 @@ impl Old {
                 (file.blob, file.len, file.mode) = (now.blob, now.len, now.mode);
             }
         })?;
-        // The inputs are where the old job is kept.
-        spec.sources = input::others(app, &self.view);
+        // The inputs are where the old job is kept, or where that got them.
+        let keepers = input::others(app, &self.view);
+        spec.sources.retain(|node| !keepers.contains(node));
+        spec.sources.splice(..0, keepers);
         spec.sources.truncate(limits::MAX_REPLICAS);
         let store = app.store.clone();
         let put = move || lists.iter().try_for_each(|list| store.put_bytes(list).map(drop));
