@@ -877,6 +877,34 @@ fn a_retry_gets_its_inputs_from_the_only_node_that_has_them() {
 }
 
 #[test]
+fn a_node_that_has_read_a_part_of_a_job_names_the_keeper_that_is_away() {
+    let idle = NodeOptions { slots: Some(0), ..NodeOptions::default() };
+    let mut c = Cluster::of(&[NodeOptions::default(), idle]);
+    let go = c.path("go");
+    let line = format!("until [ {{}} = 1 -o -e {} ]; do sleep 0.05; done; echo {{}}", go.display());
+    let submit = ["submit", "--copies", "1", "--array", "1-2", &line];
+    let job = job_id(&c.nodes[0].filch(submit).run().ok());
+    let impatient = |n: &Node, words: &[&str]| n.filch(words).env("FILCH_RECONNECT", "1s");
+    let mut wait = impatient(&c.nodes[1], &["wait", &job]).start();
+    wait.until("it has the first result", |out, _| out.contains('1').then_some(()));
+    let fetch = impatient(&c.nodes[1], &["fetch", &job]).start();
+    c.nodes[0].kill();
+    let away = ["is kept by n0, and none of them can be reached"];
+    [wait, fetch].into_iter().for_each(|command| drop(command.wait().expect(4).tells(&away)));
+    let n = &c.nodes[1];
+    for words in [&["logs", &job][..], &["logs", &job, "1"], &["fetch", "--now", &job]] {
+        impatient(n, words).run().expect(4).tells(&away);
+    }
+    assert_eq!(n.filch(["logs", &job, "0"]).run().ok().text(), "1\n");
+    n.filch(["show", &job, "--tasks", "all"]).run().ok();
+    std::fs::write(go, "").unwrap();
+    let wait = n.filch(["wait", "-k", &job]).env("FILCH_RECONNECT", "1h").start();
+    c.nodes[0].restart();
+    assert_eq!(wait.wait().ok().text(), "1\n2\n");
+    c.down();
+}
+
+#[test]
 fn a_retry_that_finds_nothing_names_the_keepers_that_are_away() {
     let idle = NodeOptions { slots: Some(0), ..NodeOptions::default() };
     let mut c = Cluster::of(&[idle.clone(), idle]);

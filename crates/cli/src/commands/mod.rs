@@ -152,7 +152,7 @@ async fn warn_of_fault(cx: &Context, job: JobId) {
     }
 }
 
-/// Warns if results may still change, because the node that took the job is away or cannot store them.
+/// Warns if results may be missing or still change, because the node that took the job is away or cannot store them.
 async fn warn_not_final(cx: &Context, job: JobId) {
     let Ok(job) = cx.client.job(&job.to_string()).await else { return };
     let Ok(all) = cx.client.nodes().await else { return };
@@ -176,6 +176,14 @@ async fn warn_not_final(cx: &Context, job: JobId) {
         let owner = words::node(owner);
         cx.warn(format_args!(
             "{results} not final: {owner}, where the job was submitted, {how} a task that runs again may replace {them}"
+        ));
+    } else if there.is_none()
+        && !job.summary.state.is_over()
+        && job.replicas.iter().any(|n| n.id == owner.id)
+    {
+        let owner = words::node(owner);
+        cx.warn(format_args!(
+            "{owner}, where the job was submitted, is away and may have more results"
         ));
     }
 }

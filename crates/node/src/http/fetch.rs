@@ -14,6 +14,7 @@ use filch_types::{JobId, Manifest};
 use futures::{Stream, StreamExt, TryStreamExt, stream};
 use tokio::sync::broadcast::error::RecvError;
 
+use super::find::KeeperChecks;
 use super::jobs::counts;
 use super::ndjson::{self, Gone, Lines, Stop};
 use super::problem::{Fail, fail, internal};
@@ -94,7 +95,9 @@ async fn at_its_end(
 ) -> Result<JobView, Stop> {
     let (job, mut events) = (view.job, app.events.watch());
     let beat = Duration::from_millis(routes::HEARTBEAT_MS);
+    let mut keepers = KeeperChecks::new();
     while !view.state.is_over() {
+        keepers.check(app, job).await?;
         lines.now(&FetchLine::Waiting(counts(&view.counts))).await?;
         let until = tokio::time::Instant::now() + beat;
         let ended = async {

@@ -1,6 +1,6 @@
 //! Search for jobs in the whole cluster, by id or by a prefix of it.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use filch_api::{Code, NodeRef, Problem};
 use filch_core::Input;
@@ -19,6 +19,8 @@ const NAMED: usize = 5;
 const MEETING: Duration = Duration::from_secs(3);
 /// Interval of checks whether it has connected.
 const LOOK: Duration = Duration::from_millis(100);
+/// Time between two searches for the keepers of a job that a client waits for, while some are away.
+const CHECKS: Duration = Duration::from_secs(3);
 
 /// Returns how many others a new job should wait for: as many as it needs for its `copies`, or else as far as this node knows members. It
 /// gets no further copies later.
@@ -141,11 +143,55 @@ pub(super) async fn absent_keepers(app: &App, view: &JobView) -> Vec<NodeId> {
     others.filter(|id| !living.contains(id) && !is_removed(app, *id)).collect()
 }
 
+/// Fails if this node neither keeps a job nor has all of it, and no keeper answers. What it knows may be old then, and nothing new can come.
+pub(super) async fn check_keepers(app: &App, job: JobId) -> Result<(), Fail> {
+    let Some(here) = app.driver.read(move |n| n.job(job)).await? else { return Ok(()) };
+    let is_whole = here.state.is_over() && here.manifest.is_some() && !here.behind;
+    if here.role == Role::Replica || is_whole {
+        return Ok(());
+    }
+    let listed = super::input::others(app, &here);
+    if super::relay::living(app, &listed).await == listed {
+        return Ok(());
+    }
+    // Those that are there may have dropped their copies, and others may have got one.
+    let found = find(app, Wanted::one(job)).await?;
+    if found.jobs.is_empty() && found.deleted.is_empty() {
+        return Err(out_of_reach(app, job).await);
+    }
+    Ok(())
+}
+
+/// Repeats [`check_keepers`] for a client that waits for a job.
+pub(super) struct KeeperChecks(Instant);
+
+impl KeeperChecks {
+    /// Begins after a check.
+    pub fn new() -> Self {
+        Self(Instant::now())
+    }
+
+    /// Checks if that is due.
+    pub async fn check(&mut self, app: &App, job: JobId) -> Result<(), Fail> {
+        if self.0.elapsed() >= CHECKS {
+            check_keepers(app, job).await?;
+            self.0 = Instant::now();
+        }
+        Ok(())
+    }
+}
+
 /// Returns the error for a job whose keepers do not answer. It names them, so that clients wait.
 pub(super) async fn out_of_reach(app: &App, id: JobId) -> Fail {
     let view = app.driver.read(move |n| n.job(id)).await.ok().flatten();
-    let all = view.map(|v| v.replicas).unwrap_or_default();
-    let (removed, keepers): (Vec<_>, Vec<_>) = all.into_iter().partition(|id| is_removed(app, *id));
+    let all = view.map(|v| super::input::others(app, &v)).unwrap_or_default();
+    let living = super::relay::living(app, &all).await;
+    let (removed, mut keepers): (Vec<_>, Vec<_>) =
+        all.into_iter().partition(|id| is_removed(app, *id));
+    // One that is there and has not answered with the job keeps it no longer.
+    if keepers.iter().any(|id| !living.contains(id)) {
+        keepers.retain(|id| !living.contains(id));
+    }
     if keepers.is_empty() && !removed.is_empty() {
         let names = names(&app.names.of(&removed).await);
         let why = format!("job {} was only kept by who has been removed: {names}", id.short());

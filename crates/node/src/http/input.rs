@@ -9,6 +9,7 @@ use axum::http::request::Parts;
 use filch_api::{Code, routes};
 use filch_core::Input;
 use filch_core::view::{JobView, Role};
+use filch_types::ranges::Range;
 use filch_types::{JobId, Manifest, NodeId};
 use serde::de::DeserializeOwned;
 use tokio::sync::broadcast::Receiver;
@@ -16,7 +17,7 @@ use tokio::time::Instant;
 
 use super::App;
 pub use super::find::job;
-use super::find::{absent_keepers, meet, names, out_of_reach};
+use super::find::{absent_keepers, check_keepers, meet, names};
 use super::problem::{Fail, fail};
 use crate::events::{Happening, job_of};
 use crate::transfer::TransferError;
@@ -66,9 +67,24 @@ pub async fn watched_job(app: &App, text: &str) -> Result<JobView, Fail> {
     Ok(view)
 }
 
-/// Returns the job as [`watched_job`] does, with its manifest, once this node has as many results
-/// as others, or has waited for them long enough. Fails if they are still on their way then, or all keepers are away; clients ask again.
+/// Returns the job as [`caught_up_job`] does. Fails if results may be missing because all keepers are away; clients ask again.
 pub async fn current_job(app: &App, text: &str) -> Result<(JobView, Arc<Manifest>), Fail> {
+    let (view, manifest) = caught_up_job(app, text).await?;
+    check_absent_keepers(app, &view).await?;
+    Ok((view, manifest))
+}
+
+/// Waits for no keepers that were removed: what is here is all that is left then.
+async fn check_absent_keepers(app: &App, view: &JobView) -> Result<(), Fail> {
+    if view.role == Role::Replica || absent_keepers(app, view).await.is_empty() {
+        return Ok(());
+    }
+    check_keepers(app, view.job).await
+}
+
+/// Returns the job as [`watched_job`] does, with its manifest, once this node has as many results
+/// as others, or has waited for them long enough. Fails if they are still on their way then; clients ask again.
+pub async fn caught_up_job(app: &App, text: &str) -> Result<(JobView, Arc<Manifest>), Fail> {
     let mut events = app.events.watch();
     let view = watched_job(app, text).await?;
     let (mut view, manifest) = with_manifest(app, view, &mut events).await?;
@@ -76,8 +92,9 @@ pub async fn current_job(app: &App, text: &str) -> Result<(JobView, Arc<Manifest
         meet(app, others(app, &view).len()).await;
         view = known_job(app, view.job).await?;
     }
+    let is_cut_off = view.behind && check_absent_keepers(app, &view).await.is_err();
     let until = Instant::now() + CATCH_UP;
-    while view.behind && Instant::now() < until {
+    while view.behind && !is_cut_off && Instant::now() < until {
         if view.role == Role::Replica {
             app.inbox.push(Input::Watch(view.job));
         }
@@ -97,24 +114,23 @@ pub async fn current_job(app: &App, text: &str) -> Result<(JobView, Arc<Manifest
     if app.driver.read(lacks).await? {
         return Err(not_here_yet(app, &view, "all results").await);
     }
-    if view.behind
-        && !is_keeper
-        && super::relay::living(app, &view.replicas).await.is_empty()
-        && !absent_keepers(app, &view).await.is_empty()
-    {
-        return Err(out_of_reach(app, job).await);
-    }
     Ok((view, manifest))
 }
 
-/// Returns the job as [`current_job`] does, if it has this task.
+/// Returns the job as [`current_job`] does, if it has this task. For one whose result is here, no keeper is needed.
 pub async fn job_with_task(
     app: &App,
     text: &str,
     task: u32,
 ) -> Result<(JobView, Arc<Manifest>), Fail> {
-    let (view, manifest) = current_job(app, text).await?;
+    let (view, manifest) = caught_up_job(app, text).await?;
     check_task(&manifest, task)?;
+    let (job, one) = (view.job, Range::new(task, task + 1));
+    if view.role != Role::Replica
+        && app.driver.read(move |n| n.winners(job, one, 1).is_empty()).await?
+    {
+        check_absent_keepers(app, &view).await?;
+    }
     Ok((view, manifest))
 }
 

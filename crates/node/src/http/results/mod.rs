@@ -18,6 +18,7 @@ use serde::Deserialize;
 use tokio::sync::broadcast::Receiver;
 
 use self::behind::Behind;
+use super::find::{KeeperChecks, check_keepers};
 use super::input::Query;
 use super::jobs::{counts, delayed, excluded};
 use super::losses::Losses;
@@ -91,23 +92,12 @@ pub async fn results(
             app.inbox.push(Input::Watch(job));
         }
     }
-    // Before the answer begins: with that, a client tells its user that the wait is over.
-    check_keepers(&app, &view).await?;
+    if follow && options.task.is_none() && view.role != Role::Replica {
+        // Before the answer begins: with that, a client tells its user that the wait is over.
+        check_keepers(&app, view.job).await?;
+    }
     let watched = app.clone();
     Ok(ndjson::stream(&app, move |lines| write(watched, view, options, lines, follow)))
-}
-
-/// Fails if the job was submitted here, its copy here was dropped, and only nodes that are away have its results.
-async fn check_keepers(app: &SharedApp, view: &JobView) -> Result<(), Fail> {
-    if view.owner != app.net.id() || view.role == Role::Replica {
-        return Ok(());
-    }
-    let here = input::known_job(app, view.job).await?;
-    let is_whole = here.state.is_over() && here.manifest.is_some() && !here.behind;
-    if is_whole || !relay::living(app, &here.replicas).await.is_empty() {
-        return Ok(());
-    }
-    Err(input::not_here_yet(app, &here, "all results").await)
 }
 
 /// Returns the answer to `POST /v1/calls`: `first`, then the results of the job as they come.
@@ -196,6 +186,7 @@ struct Reader {
     events: Receiver<(u64, Happening)>,
     losses: Losses,
     told: Instant,
+    keepers: KeeperChecks,
     /// Number of nodes that were reported as excluded. Another one is reported at once.
     excluded: usize,
 }
@@ -236,6 +227,7 @@ impl Reader {
             events,
             losses: Losses::default(),
             told: Instant::now(),
+            keepers: KeeperChecks::new(),
             excluded: 0,
         })
     }
@@ -286,7 +278,9 @@ impl Reader {
             }
             if self.told.elapsed() >= PACE {
                 self.told = Instant::now();
-                check_keepers(&self.app, &view).await?;
+                if view.role != Role::Replica {
+                    self.keepers.check(&self.app, self.job).await?;
+                }
                 let hindrance = match self.owner && self.accepts_relay {
                     true => relay::ended_elsewhere(&self.app, &view).await,
                     false => relay::hindrance(&self.app, &view).await,
