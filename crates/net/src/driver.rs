@@ -410,7 +410,7 @@ impl Driver {
 
     fn refuse(&mut self, who: String, why: String, other_key: Option<OtherKey>, now: Instant) {
         self.count(|c| &c.refused);
-        if self.refusals.tell(&who, &why, now) {
+        if self.refusals.tell(&who, &why, other_key.as_ref(), now) {
             self.out.push_back(NetEvent::Refused { who, why, other_key });
         }
     }
