@@ -306,6 +306,17 @@ fn a_link_of_another_user_sends_nothing_private() {
     for private in ["../home/key", "../home", "/proc/self/root/..$PWD/home/key"] {
         linked(private).expect(2).tells(&["is private, and a link of another user"]);
     }
+    let make = "mkdir -m 744 listed; mkdir -m 711 passed; touch shadow run listed/x passed/x
+        chown :42 shadow; chmod 640 shadow; chmod 711 run; chmod 644 listed/x passed/x";
+    c.nodes[0].shell(make).run().ok();
+    for private in ["../shadow", "../run", "../listed/x", "../passed", "/proc/self/root/etc/passwd"]
+    {
+        linked(private).expect(2).tells(&["is private, and a link of another user"]);
+    }
+    linked("../passed/x").ok();
+    c.nodes[0].shell("chown :42 d; chmod 775 d").run().ok();
+    linked("../shadow").ok(); // Only members of that group could make the link.
+    c.nodes[0].shell("chown :0 d").run().ok();
     // The home that Ubuntu makes.
     c.nodes[0].shell("mkdir -m 750 own; echo secret >own/key").run().ok();
     c.nodes[0].shell("ln -sfn ../own/key d/x; chown -h 54321:54321 d/x; chmod 777 d").run().ok();

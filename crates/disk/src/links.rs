@@ -13,6 +13,10 @@ use rustix::io::Errno;
 const MAX_LINKS: usize = 40;
 /// Directory whose links do not lead where their text says, as `/proc/7/root`.
 const PROC: &str = "/proc";
+/// Permission bits of one class of users.
+const READ: u32 = 0o4;
+const WRITE: u32 = 0o2;
+const ENTER: u32 = 0o1;
 /// What is said of a file that a path [`exposes`].
 pub const EXPOSED: &str = "is private, and a link of another user leads to it";
 
@@ -41,37 +45,47 @@ pub enum Among {
     Planted,
 }
 
-/// Returns true if a link of another user leads from a path to what only this user may read.
+/// Returns true if a link of another user leads from a path to what that user may not read, as far as the link and its place show.
 ///
 /// # Errors
 /// There are too many links, or such a link leads nowhere.
 pub fn exposes(path: &Path, among: Among) -> io::Result<bool> {
-    let mut groups = Vec::new();
-    let mut note = |link: &Path, meta: &Metadata, _: &Path| {
-        let dir = link.parent().unwrap_or(link).metadata()?;
+    let (mut makers, mut is_unknown) = (Vec::new(), false);
+    let mut note = |link: &Path, meta: &Metadata, to: &Path| {
+        let parent = link.parent().unwrap_or(link);
+        let dir = parent.metadata()?;
         let is_planted = is_foreign(&dir) || dir.mode() & 0o022 != 0;
-        groups.extend((is_planted || among == Among::All).then(|| meta.gid()));
+        if is_planted || among == Among::All {
+            makers.push(groups_of_maker(meta, parent));
+            is_unknown |= to.starts_with(PROC);
+        }
         Ok(())
     };
     resolve(&std::path::absolute(path)?, &mut note, &mut (0..MAX_LINKS))?;
-    if groups.is_empty() {
-        return Ok(false);
+    if makers.is_empty() || is_unknown {
+        return Ok(is_unknown);
     }
-    // The system's own way, which also leads through `/proc`.
-    for part in path.canonicalize()?.ancestors() {
+    for (height, part) in path.canonicalize()?.ancestors().enumerate() {
         let meta = part.metadata()?;
-        if groups.iter().any(|group| rights_of_maker(*group, &meta) & 0o055 == 0) {
+        let need = if height == 0 { READ } else { 0 } | if meta.is_dir() { ENTER } else { 0 };
+        let rights =
+            |groups: &[u32]| meta.mode() >> if groups.contains(&meta.gid()) { 3 } else { 0 };
+        if makers.iter().any(|groups| rights(groups) & need != need) {
             return Ok(true);
         }
     }
     Ok(false)
 }
 
-/// Returns the permission bits of a file that may hold for another user, who has made a link with this group. Most systems give each user a
-/// group of their own, so that of this user counts only if the link has it, too.
-fn rights_of_maker(group: u32, file: &Metadata) -> u32 {
+/// Returns the groups that the maker of a link must be in: that of the link, and those that are needed to reach its directory and to write
+/// there. Most systems give each user a group of their own, so that of this user counts only if the link has it.
+fn groups_of_maker(link: &Metadata, dir: &Path) -> Vec<u32> {
+    let needed = dir.ancestors().enumerate().filter_map(|(height, dir)| {
+        let (meta, need) = (dir.metadata().ok()?, if height == 0 { WRITE | ENTER } else { ENTER });
+        (meta.mode() & need != need && meta.mode() >> 3 & need == need).then(|| meta.gid())
+    });
     let own = rustix::process::getegid().as_raw();
-    file.mode() & if file.gid() == own && group != own { 0o007 } else { 0o077 }
+    needed.filter(|group| *group != own).chain([link.gid()]).collect()
 }
 
 fn is_foreign(meta: &Metadata) -> bool {
