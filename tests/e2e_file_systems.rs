@@ -10,6 +10,7 @@ const EXFAT: &str =
 const SSHFS: &str =
     "printf '#!/bin/sh\\nexec /usr/lib/openssh/sftp-server\\n' > ssh && chmod +x ssh &&
     sshfs -o ssh_command=$PWD/ssh host:$PWD/real there";
+const NTFS: &str = "truncate -s 20M image && mkntfs -qFf image && ntfs-3g image there";
 const NO_CHMOD: &str = "bindfs --chmod-deny real there";
 
 /// A node, and a file system for its work.
@@ -87,6 +88,20 @@ fn names_that_differ_only_in_capitals_lose_nothing() {
     assert_eq!(usb.text("cat µж"), "4\n");
     let again = "for n in 1 2; do filch map --results r -o 'Out/{}' \"echo $n > {out}\" ::: c D || exit; done";
     assert_eq!(usb.text(&format!("{again}; cat Out/c Out/D")), "2\n2\n");
+}
+
+#[test]
+fn no_short_name_leads_into_a_hidden_directory() {
+    let Some(usb) = Mounted::by(NTFS) else { return };
+    usb.text("mkdir .git 'old~1'; touch a");
+    // Windows gives such names by itself.
+    let (git, flags) = (usb.dir.path().join("there/.git"), rustix::fs::XattrFlags::empty());
+    rustix::fs::setxattr(git, "system.ntfs_dos_name", b"GIT~1", flags).unwrap();
+    let task = |dir| {
+        format!("filch run -i a --collect 'd={dir}; mkdir -p $d~1/hooks; touch $d~1/hooks/x'")
+    };
+    usb.shell(&task("GIT")).run().expect(125).tells(&["`GIT~1` is the short name of another file"]);
+    assert_eq!(usb.text(&format!("{}; find . -name hooks", task("old"))), "./old~1/hooks\n");
 }
 
 #[test]

@@ -237,6 +237,18 @@ fn who_appends_to_an_output_hears_that_it_begins_empty() {
 }
 
 #[test]
+fn who_puts_a_file_in_the_way_does_not_choose_the_group_of_the_one_beside_it() {
+    if !crate::harness::root("who_puts_a_file_in_the_way_does_not_choose_the_group") {
+        return;
+    }
+    let c = Cluster::start(1);
+    let line = "job=$(filch submit -q -o out \"until [ -e $PWD/go ]; do sleep 0.05; done; echo secret > out\")
+        echo theirs > out; chown 54321:54321 out; touch go; filch wait $job; stat -c %g out.filch-*";
+    assert_eq!(c.nodes[0].shell(line).run().ok().text(), "0\n");
+    c.down();
+}
+
+#[test]
 fn a_file_beside_a_private_one_is_private() {
     let c = Cluster::start(1);
     let line = "umask 022; echo old > out; chmod 600 out

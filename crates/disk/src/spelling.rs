@@ -23,11 +23,7 @@ impl Spelling {
         for (depth, name) in path.iter().enumerate() {
             // Where capitals matter, this is rarely true, and so nothing is listed.
             if respelled(name).iter().any(|other| has(&dir.join(other))) {
-                self.0.resize_with(self.0.len().max(depth + 1), Default::default);
-                let (listed, names) = self.0.get_mut(depth)?;
-                if *listed != dir || !names.contains(name) {
-                    (*listed, *names) = (dir.clone(), list(top, &dir)?);
-                }
+                let names = self.names(top, &dir, depth, name)?;
                 if !names.contains(name) {
                     let fold = |name: &OsStr| name.to_string_lossy().to_uppercase();
                     let folded = fold(name);
@@ -37,6 +33,37 @@ impl Spelling {
             dir.push(name);
         }
         None
+    }
+
+    /// Returns the first name in `path` that is the short one of another file below `top`, as `GIT~1` is for `.git` on Windows.
+    pub fn short_name<'a>(&mut self, top: &OwnedFd, path: &'a Path) -> Option<&'a OsStr> {
+        let mut dir = PathBuf::from(".");
+        for (depth, name) in path.iter().enumerate() {
+            if name.as_bytes().windows(2).any(|two| matches!(two, [b'~', b'0'..=b'9'])) {
+                statat(top, dir.join(name), AtFlags::SYMLINK_NOFOLLOW).ok()?;
+                if !self.names(top, &dir, depth, name)?.contains(name) {
+                    return Some(name);
+                }
+            }
+            dir.push(name);
+        }
+        None
+    }
+
+    /// Returns the names in a directory. It is listed anew unless it had `name` before.
+    fn names(
+        &mut self,
+        top: &OwnedFd,
+        dir: &Path,
+        depth: usize,
+        name: &OsStr,
+    ) -> Option<&HashSet<OsString>> {
+        self.0.resize_with(self.0.len().max(depth + 1), Default::default);
+        let (listed, names) = self.0.get_mut(depth)?;
+        if listed != dir || !names.contains(name) {
+            (*listed, *names) = (dir.to_owned(), list(top, dir)?);
+        }
+        Some(names)
     }
 }
 

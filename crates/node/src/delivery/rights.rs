@@ -94,6 +94,8 @@ fn set_mode(file: BorrowedFd<'_>, bits: u32) -> Result<(), Errno> {
 
 /// Who had access to a regular file that is replaced.
 pub(super) struct Replaced {
+    /// True if it belongs to this user.
+    pub(super) is_own: bool,
     bits: u32,
     group: u32,
     /// Its access list, which is empty if it has none.
@@ -111,7 +113,8 @@ impl Replaced {
         let mut list = vec![0; lgetxattr_query(&*path, LIST).unwrap_or(0)];
         // One that has grown meanwhile stays zeros, which no file can be given.
         let _ = (!list.is_empty()).then(|| lgetxattr(&*path, LIST, &mut list[..]));
-        Some(Self { bits: stat.st_mode & 0o777, group: stat.st_gid, list })
+        let is_own = stat.st_uid == rustix::process::geteuid().as_raw();
+        Some(Self { is_own, bits: stat.st_mode & 0o777, group: stat.st_gid, list })
     }
 
     /// Gives a new file the group and the access list. Returns the permission bits, without those of the group if that fails: they

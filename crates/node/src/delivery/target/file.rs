@@ -96,6 +96,8 @@ impl TargetFile {
     ) -> Result<Written, DeliverError> {
         filch_disk::confirm_writes(made).map_err(|e| self.failed(e))?;
         let replaced = Replaced::of(&self.dir, self.beside.as_ref().unwrap_or(&self.name));
+        // Who has put a file in the way does not choose the readers of the one beside it.
+        let replaced = replaced.filter(|old| self.beside.is_none() || old.is_own);
         self.rights
             .finish(made.as_fd(), file.mode, replaced.as_ref())
             .map_err(|e| self.failed(e))?;

@@ -362,6 +362,11 @@ impl Target {
         let path = paths::normalise(path)?;
         let (parent, name) = path.rsplit_once('/').unwrap_or(("", &path));
         let name = text::to_bytes(name).into_owned();
+        if let Some(short) = self.spelling.short_name(&self.dir, &text::to_path(&path)) {
+            let why =
+                "is the short name of another file here; fetch the job onto another file system";
+            return Err(DeliverError::new(&path, format_args!("`{}` {why}", short.display())));
+        }
         let dir = self.enter(&path, parent)?;
         let rights = Rights::within(dir.as_fd(), self.umask);
         let stat = fstat(&dir).map_err(|e| DeliverError::new(&path, e))?;
