@@ -105,25 +105,43 @@ fn find(pattern: &Pattern, dir: &Path) -> Vec<PathBuf> {
     found
 }
 
+/// Follows all ways through the pattern at once: to try one after the other would take for ever with several `**`.
 fn look(parts: &[Component], names: &[&str]) -> Pick {
-    match (parts.split_first(), names.split_first()) {
-        (None, None) => Pick::Take,
-        (None, Some(_)) => Pick::Skip,
-        (Some(_), None) => Pick::Enter,
-        (Some((Component::Name(part), parts)), Some((name, names))) => {
-            if part.matches_with(name, OPTIONS) { look(parts, names) } else { Pick::Skip }
+    // Whether the names so far lead to each component, or to the end.
+    let mut reached: Vec<bool> = (0..=parts.len()).map(|at| at == 0).collect();
+    for name in names {
+        let mut next = vec![false; reached.len()];
+        for (at, part) in parts.iter().enumerate() {
+            match part {
+                _ if !reached[at] => {}
+                Component::Name(part) => next[at + 1] |= part.matches_with(name, OPTIONS),
+                Component::Any if at + 1 == parts.len() => return Pick::Take,
+                Component::Any => {
+                    reached[at + 1] = true;
+                    // As in a shell, hidden directories are not searched.
+                    next[at] |= !name.starts_with('.');
+                }
+            }
         }
-        (Some((Component::Any, rest)), Some((name, behind))) => {
-            let here = if rest.is_empty() { Pick::Take } else { look(rest, names) };
-            // As in a shell, hidden directories are not searched.
-            if name.starts_with('.') { here } else { here.max(look(parts, behind)) }
-        }
+        reached = next;
+    }
+    match reached.iter().rposition(|is| *is) {
+        Some(at) if at == parts.len() => Pick::Take,
+        Some(_) => Pick::Enter,
+        None => Pick::Skip,
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn many_double_stars_cost_little() {
+        let (pattern, deep) = (Pattern::new(&("**/".repeat(30) + "x"), ""), "d/".repeat(60));
+        assert_eq!(pattern.pick(Path::new(&format!("{deep}y"))), Pick::Enter);
+        assert_eq!(pattern.pick(Path::new(&format!("{deep}x"))), Pick::Take);
+    }
 
     #[test]
     fn as_a_shell_does() {
