@@ -46,8 +46,12 @@ fn kill(dir: &Path, slots: &[PathBuf]) -> Result<(), usize> {
         .collect();
     let marks = [mark("FILCH_DIR", dir), mark(DIR_VAR, dir)];
     let until = Instant::now() + PATIENCE;
+    let mut is_first = true;
     loop {
-        let victims = victims(&procs::all(), &marks, &records);
+        // Anybody can set a variable. For a node of root, another user could do so again and again.
+        let of_anybody = std::mem::take(&mut is_first);
+        let is_marked = |pid| procs::environ_has(pid, &marks) && (of_anybody || procs::is_own(pid));
+        let victims = victims(&procs::all(), is_marked, &records);
         if victims.is_empty() {
             return Ok(());
         }
@@ -64,13 +68,12 @@ fn mark(name: &str, dir: &Path) -> Vec<u8> {
     [name.as_bytes(), b"=", dir.as_os_str().as_bytes(), b"/"].concat()
 }
 
-fn victims(all: &[Proc], marks: &[Vec<u8>], records: &[Record]) -> Vec<Proc> {
+fn victims(all: &[Proc], is_marked: impl Fn(i32) -> bool, records: &[Record]) -> Vec<Proc> {
     let me = i32::try_from(std::process::id()).unwrap_or(-1);
     let my_group = all.iter().find(|p| p.pid == me).map_or(-1, |p| p.group);
     let recorded = |p: &Proc| records.iter().any(|r| r.pid == p.pid && born_then(p, r));
-    let seeds = all
-        .iter()
-        .filter(|p| p.pid != me && !p.zombie && (recorded(p) || procs::environ_has(p.pid, marks)));
+    let seeds =
+        all.iter().filter(|p| p.pid != me && !p.zombie && (recorded(p) || is_marked(p.pid)));
     let mut ids: BTreeSet<i32> = seeds.map(|p| p.pid).collect();
     let groups: BTreeSet<i32> = all
         .iter()

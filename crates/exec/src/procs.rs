@@ -75,7 +75,7 @@ pub fn memory_of_children() -> u64 {
 
 /// Returns the same for another process.
 pub(crate) fn memory_of(root: u32) -> u64 {
-    let kib = |pid: &i32| memory_kib(*pid, "VmRSS:");
+    let kib = |pid: &i32| status(*pid, "VmRSS:");
     family(root).iter().filter_map(kib).sum::<u64>() * 1024
 }
 
@@ -86,7 +86,7 @@ pub(crate) fn own_memory_of_children() -> u64 {
         let line = sizes.lines().find_map(|line| line.strip_prefix("Pss:"))?;
         line.split_ascii_whitespace().next()?.parse::<u64>().ok()
     };
-    let kib = |pid: &i32| pss(pid).or_else(|| memory_kib(*pid, "VmRSS:"));
+    let kib = |pid: &i32| pss(pid).or_else(|| status(*pid, "VmRSS:"));
     family(std::process::id()).iter().filter_map(kib).sum::<u64>() * 1024
 }
 
@@ -100,8 +100,13 @@ pub(crate) fn lower_io(pid: Pid) {
     unsafe { libc::syscall(libc::SYS_ioprio_set, IO_OF_PROCESS, pid.as_raw_pid(), LOWEST) };
 }
 
-/// Returns a size from `/proc/PID/status`.
-pub(crate) fn memory_kib(pid: i32, name: &str) -> Option<u64> {
+/// Returns true if the user of this process has started another one.
+pub(crate) fn is_own(pid: i32) -> bool {
+    status(pid, "Uid:") == Some(rustix::process::getuid().as_raw().into())
+}
+
+/// Returns the first number of a line of `/proc/PID/status`. Sizes are in KiB.
+pub(crate) fn status(pid: i32, name: &str) -> Option<u64> {
     let status = read(format!("/proc/{pid}/status")).ok()?;
     let line = status.lines().find_map(|line| line.strip_prefix(name))?;
     line.split_ascii_whitespace().next()?.parse().ok()

@@ -107,7 +107,7 @@ impl Meter {
     /// have together now.
     pub(super) fn look(&mut self) {
         let largest = procs::family(self.spawner).into_iter().filter_map(|pid| {
-            let peak = procs::memory_kib(pid, "VmHWM:")?;
+            let peak = procs::status(pid, "VmHWM:")?;
             // Resets the peak (proc(5)). Without it, the peak is that of all tasks so far.
             let _ = std::fs::write(format!("/proc/{pid}/clear_refs"), "5");
             Some(peak)

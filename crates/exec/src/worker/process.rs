@@ -146,7 +146,7 @@ impl Process {
 
     /// Returns the memory of the worker's main process in bytes.
     pub(super) fn memory(&self) -> Option<u64> {
-        Some(procs::memory_kib(self.pid()?, "VmRSS:")? * 1024)
+        Some(procs::status(self.pid()?, "VmRSS:")? * 1024)
     }
 
     /// Returns the lengths of stdout and stderr. A file whose length is unknown counts as too long.
