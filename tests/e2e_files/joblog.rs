@@ -40,6 +40,18 @@ fn a_joblog_destroys_nothing_and_waits_for_no_pipe_beside_it() {
 }
 
 #[test]
+fn no_commands_are_taken_from_a_log_that_a_stranger_has_put_there() {
+    if !crate::harness::root("no_commands_are_taken_from_a_log_that_a_stranger_has_put_there") {
+        return;
+    }
+    let c = Cluster::start(1);
+    let line = "mkdir -m 1777 tmp; filch map -q --joblog tmp/log false ::: a; chown 54321 tmp/log
+        filch map --joblog tmp/log --retry-failed";
+    c.nodes[0].shell(line).run().expect(2).tells(&["it belongs to another user"]);
+    c.down();
+}
+
+#[test]
 fn resume_tells_if_a_number_means_another_index_or_piece() {
     let c = Cluster::start(1);
     let lines = [

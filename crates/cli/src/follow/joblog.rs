@@ -274,8 +274,15 @@ impl Joblog {
         let mut commands: BTreeMap<u32, Vec<u8>> =
             failed.map(|(task, _)| (task, Vec::new())).collect();
         // A log that can't be opened has no failed tasks.
-        let lines = File::open(path).map(|file| BufReader::new(file).split(b'\n'));
-        for line in lines.into_iter().flatten() {
+        let file = File::open(path).ok();
+        if let Some(file) = &file {
+            let me = rustix::process::geteuid().as_raw();
+            filch_api::paths::refuse_planted(path, &file.metadata()?, me).map_err(|e| {
+                let why = format!("--retry-failed: {}: {e}", path.display());
+                Error::usage(why, "if you trust the commands in it, give a copy of your own")
+            })?;
+        }
+        for line in file.into_iter().flat_map(|file| BufReader::new(file).split(b'\n')) {
             let line = line?;
             let mut columns = line.splitn(9, |byte| *byte == b'\t');
             let task = columns.next().and_then(|text| std::str::from_utf8(text).ok()?.parse().ok());
