@@ -1,5 +1,5 @@
 # A cluster of three nodes, which find each other by the name of their service.
-#   kubectl create secret generic filch --from-literal=cluster.key=$(filch keygen)
+#   filch keygen | kubectl create secret generic filch --from-file=cluster.key=/dev/stdin
 #   kubectl apply -f examples/deploy/kubernetes.yaml
 #   kubectl exec filch-0 -- filch nodes
 # More or fewer nodes: kubectl scale statefulset filch --replicas 5

@@ -250,6 +250,10 @@ fn make_private(path: &Path) -> Result<(), UpError> {
     let meta = fs::metadata(path).map_err(io_at(path))?;
     if meta.permissions().mode() & 0o077 != 0 {
         fs::set_permissions(path, fs::Permissions::from_mode(0o700)).map_err(io_at(path))?;
+        if fs::metadata(path).is_ok_and(|meta| meta.permissions().mode() & 0o077 != 0) {
+            let path = path.display();
+            tracing::warn!(%path, "other users can read this: its file system has no permissions");
+        }
     }
     Ok(())
 }
