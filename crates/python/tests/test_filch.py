@@ -324,6 +324,21 @@ class Calls(unittest.TestCase):
                 self.assertEqual([*map(change, pool.map(make, [count] * 2, chunksize=2))], [count] * 2)
 
     @unittest.skipIf("FILCH_SOCKET" in os.environ, "only private nodes pass long values in memory")
+    def test_long_values_go_to_no_directory_that_is_made_anew(self):
+        """systemd empties /dev/shm at a logout, and any user can then take the name that all could see."""
+        program = """if True:
+            import pathlib, shutil, filch
+            app = filch.Filch()
+            seen = pathlib.Path(*pathlib.Path(app.session.memory).parts[:4])
+            shutil.rmtree(seen)
+            seen.mkdir()
+            before = seen.stat().st_mtime_ns
+            assert len(app.task(lambda data: data * 2).delay(bytes(3 << 20)).get(timeout=60)) == 6 << 20
+            assert seen.stat().st_mtime_ns == before
+        """
+        subprocess.run([sys.executable, "-c", program], check=True)
+
+    @unittest.skipIf("FILCH_SOCKET" in os.environ, "only private nodes pass long values in memory")
     def test_long_values_leave_memory_with_their_call(self):
         memory = pathlib.Path(app.session.memory)
 

@@ -2,6 +2,7 @@
 //! program.
 
 use std::fs::Permissions;
+use std::hash::{BuildHasher, RandomState};
 use std::io::{BufRead, BufReader, Read, Write};
 use std::os::unix::fs::PermissionsExt;
 use std::process::{Child, Command, Stdio};
@@ -72,7 +73,7 @@ impl Drop for PrivateNode {
 pub(super) struct Home {
     dir: tempfile::TempDir,
     /// Directory in which the program and its workers pass long values to each other. `memory`
-    /// beside the socket leads there.
+    /// beside the socket leads into it.
     _memory: Option<tempfile::TempDir>,
 }
 
@@ -90,7 +91,10 @@ impl Home {
         // Without it, long values go through the data directory.
         let memory = named.tempdir_in(SHARED_MEMORY).ok();
         if let Some(memory) = &memory {
-            std::os::unix::fs::symlink(memory.path(), dir.path().join("memory"))?;
+            // systemd empties that place at a logout. Another user can then make the directory anew, but cannot guess what was in it.
+            let secret = memory.path().join(format!("{:016x}", RandomState::new().hash_one(())));
+            std::fs::create_dir(&secret)?;
+            std::os::unix::fs::symlink(secret, dir.path().join("memory"))?;
         }
         Ok(Self { dir, _memory: memory })
     }
