@@ -8,6 +8,7 @@ import socket
 import subprocess
 import sys
 import tempfile
+import textwrap
 import types
 import unittest
 import warnings
@@ -17,7 +18,7 @@ from unittest import mock
 import cloudpickle
 import joblib
 import nodes
-from filch import Executor, Filch, _environment, errors
+from filch import Executor, Filch, _environment, _install, errors
 from filch._session import program
 
 LIMIT = 120
@@ -75,6 +76,8 @@ class Environment(unittest.TestCase):
         (self.dir / "base.txt").write_text("six==1 \\\n    --hash=sha256:ab\n    # via a\n-r base.txt\n")
         file.write_text("numpy\n-r base.txt\n")
         self.assertEqual(_environment.packages(file).wanted, ("numpy", "six==1 --hash=sha256:ab"))
+        file.write_text("-e .\n.[dev]\n-e ../lib\nfilch>=0.1\nfilch @ file:///a.whl\nfilch-more\n-e git+https://example.org/a\n")
+        self.assertEqual(_environment.packages(file).wanted, ("filch-more", "-e git+https://example.org/a"))
         file.write_text("-c base.txt\n")
         self.assertRaisesRegex(ValueError, "nodes lack", _environment.packages, file)
         if sys.version_info >= (3, 11):
@@ -164,6 +167,94 @@ class Environment(unittest.TestCase):
         runs = [subprocess.run([sys.executable, "-c", text, site], env=env, capture_output=True, text=True, timeout=LIMIT) for _ in range(2)]
         self.assertEqual([run.stdout for run in runs], ["1.5 2.0\n" * 2] * 2, runs[0].stderr)
         self.assertEqual([run.stderr.count("filch: packs") for run in runs], [2, 0], "the next run finds the wheels")
+
+    def project(self, node, requirements, tasks, is_far=False):
+        """Runs `main()` of a module with tasks. The program has 1.0 of two packages, of which the index has 2.0 as well, and a third one."""
+        site = self.dir / "site-packages"
+        if not site.exists():
+            for version in "1.0", "2.0":
+                wheel(self.dir, "filchtest", version, 'filchtest_more; extra == "more"')
+                wheel(self.dir, "filchtest_more", version)
+            wheel(self.dir, "filchtool", "1.0", "filchtest")
+            pip = [sys.executable, "-m", "pip", "install", "--no-index", "--find-links", self.dir, "--target", site]
+            subprocess.run([*pip, "filchtest==1.0", "filchtest_more==1.0"], check=True, capture_output=True)
+        (self.dir / "requirements.txt").write_text(f"--no-index\n--find-links {self.dir}\n{requirements}")
+        head = """
+            import filch
+            app = filch.Filch(environment="requirements.txt")
+            def versions():
+                import filchtest, filchtest_more
+                return filchtest.__version__, filchtest_more.__version__
+        """
+        (self.dir / "tasks.py").write_text(textwrap.dedent(head) + textwrap.dedent(tasks))
+        far = 'filch._environment.here = lambda: {"boot": "another", "places": [], "last": []}\n' * is_far
+        (self.dir / "main.py").write_text(f"import sys; sys.path.append({str(site)!r})\nimport filch, tasks\n{far}tasks.main()")
+        env = dict(os.environ, FILCH_SOCKET=str(node.socket))
+        run = subprocess.run([sys.executable, "main.py"], cwd=self.dir, env=env, capture_output=True, text=True, timeout=LIMIT)
+        self.assertEqual(run.returncode, 0, run.stderr)
+        return run
+
+    def test_listed_packages_have_the_versions_of_the_program(self):
+        node = nodes.Node(self, "--slots", "1")
+        tasks = """
+            @app.task
+            def found():
+                return versions()
+            def main():
+                print(*found.delay().get())
+        """
+        run = self.project(node, 'filchtest[more]>=1\ncolorama; sys_platform == "win32"', tasks)
+        self.assertEqual((run.stdout, run.stderr), ("1.0 1.0\n", ""), "nothing is installed")
+        for is_far in False, True:
+            self.assertEqual(self.project(node, "filchtest[more]\nfilchtool", tasks, is_far).stdout, "1.0 1.0\n")
+        self.assertEqual(self.project(node, "filchtest[more]>1", tasks).stdout, "2.0 2.0\n", "unless these do not fit")
+
+    def test_calls_of_a_task_have_the_packages_of_the_app(self):
+        tasks = """
+            @app.task(on="n1")
+            def child():
+                return versions()
+            @app.task(on="n0")
+            def parent():
+                return child.delay().id
+            def main():
+                print(*app.result(parent.delay().get()).get())
+        """
+        self.assertEqual(self.project(self.cluster(None, None), "filchtest[more]", tasks, is_far=True).stdout, "1.0 1.0\n")
+
+    def test_the_requirements_of_a_task_come_before_the_environment(self):
+        tasks = """
+            def main():
+                app.packages = filch._environment.Packages(exact=(*app.packages.wanted, "filchtest==1.0", "filchtest_more==1.0"))
+                print(*app.task(requirements=[*app.packages.exact[:2], "filchtest==2.0"])(versions).delay().get())
+        """
+        self.assertEqual(self.project(nodes.Node(self, "--slots", "1"), "", tasks, is_far=True).stdout, "2.0 1.0\n")
+
+    def test_a_package_from_a_repository_is_not_fetched_again(self):
+        (info := self.dir / "filchtest-1.dist-info").mkdir()
+        origin = '{"url": "ssh://git@example.org/a", "subdirectory": "sub", "vcs_info": {"vcs": "git", "commit_id": "%s"}}' % ("a" * 40)
+        for name, text in ("METADATA", "Name: filchtest\nVersion: 1\n"), ("INSTALLER", "pip"), ("direct_url.json", origin):
+            (info / name).write_text(text)
+        with mock.patch.object(sys, "path", [str(self.dir), *sys.path]):
+            (line,) = [line for line in _environment._installed.__wrapped__() if line.startswith("filchtest")]
+            self.assertEqual(line, f"filchtest @ git+ssh://git@example.org/a@{'a' * 40}#subdirectory=sub")
+            self.assertEqual([_install.is_there(line), _install.is_there(line.replace("aaa", "bbb"))], [True, False])
+
+    def test_a_file_that_stays_on_another_machine_is_named(self):
+        tasks = """
+            import os
+            @app.task
+            def write(path):
+                with open(path, "w") as file:
+                    file.write("a")
+            def main():
+                write.delay(os.path.abspath("shared")).get()
+                # As if the other machine had nothing else in this directory.
+                filch._surroundings.near = lambda up="": [(os.getcwd(), ["data"])]
+                app.task(write.run).delay(os.path.abspath("apart")).get()
+        """
+        told = self.project(nodes.Node(self, "--slots", "1"), "", tasks, is_far=True).stderr
+        self.assertRegex(told, r"^filch: write\(\) has written to '.*/apart' on n0: .*\n$")
 
     def test_a_node_that_cannot_install_leaves_calls_to_others(self):
         app = self.cluster(self.uv("cut-off", "echo no route >&2; exit 1"), self.uv("well", INSTALL_NOTHING)).app()

@@ -10,6 +10,7 @@ import tempfile
 import textwrap
 import unittest
 from concurrent import futures
+from unittest import mock
 
 import nodes
 
@@ -1182,6 +1183,75 @@ class Same(unittest.TestCase):
     def prints(self, text, expected):
         for env in {}, {"FILCH_SOCKET": str(self.node.socket)}:
             self.assertEqual(self.run_program(text, "filch", **env), expected)
+
+    def test_a_task_and_the_rest_of_its_module_have_the_same_variables(self):
+        module = """
+            import contextlib, filch, functools, importlib
+            app, RATE = filch.Filch(), 1
+            def rate(): return RATE
+            class Item:
+                def rate(self): return RATE
+            @contextlib.contextmanager
+            def timed(): yield
+            class Traced:
+                def __init__(self, f): functools.update_wrapper(self, f)
+                def __call__(self, *args): return self.__wrapped__(*args)
+                def __reduce__(self): return self.__qualname__
+            @app.task
+            {decorator}
+            def task(item=None):
+                global RATE
+                RATE = 7
+                {end}
+            def prepared(Pool):
+                def begin():
+                    global RATE
+                    RATE = 7
+                with Pool(initializer=begin) as pool: return pool.submit(rate).result()
+        """
+        cases = [
+            ("", "", "return item.rate()", "task.delay(Item()).get()"),
+            ("", "", "return item.rate()", "call(task, Item())"),
+            ("", "", "import reader; return reader.rate()", "task.delay().get()"),
+            ("", "", "import reader; return reader.rate()", "__import__('reader') and task.delay().get()"),
+            ("", "", "return importlib.import_module('reader').rate()", "task.delay().get()"),
+            ("", "", "return globals().get('ra' + 'te'.lower(), int)()", "task.delay().get()"),
+            ("", "", "return 7 * ('/modules/' in __file__)", "task.delay().get()"),
+            ("", "", "pass", "prepared(Pool)"),
+            ("", "@timed()", "return RATE", "task.delay().get()"),
+            ("", "@Traced", "return RATE", "task.delay().get()"),
+            ("site-packages", "", "return rate()", "task.delay().get()"),
+        ]
+        for place, decorator, end, call in cases:
+            files = {os.path.join(place, "rated.py"): module.format(decorator=decorator, end=end), "reader.py": "import rated\ndef rate(): return rated.RATE"}
+            with self.subTest(end, call=call), mock.patch.dict(FILES, files):
+                text = f"sys.path.append({place!r})\nfrom rated import *\nprint({call})"
+                self.assertEqual(self.run_program(text, "filch"), "7\n")
+
+    def test_an_attribute_imports_no_module_of_its_name(self):
+        files = {
+            "till/__init__.py": "",
+            "till/report.py": "print('imported')",
+            "till/work.py": "def run(job): return job.report",
+            "till/more.py": "import till as shop\ndef other(): return shop.report.__name__",
+        }
+        text = """
+            import till.more, till.report, till.work, types
+            print(call(till.work.run, types.SimpleNamespace(report=1)))
+            print(call(till.more.other))
+        """
+        with mock.patch.dict(FILES, files):
+            self.prints(text, "imported\n1\nimported\ntill.report\n")
+
+    def test_a_package_that_goes_without_its_data_is_named(self):
+        text = """
+            import contextlib, pathlib
+            pathlib.Path("heavy").mkdir(); pathlib.Path("heavy/__init__.py").write_text("def one(): return 1")
+            pathlib.Path("heavy/model.bin").write_bytes(bytes(17 << 20))
+            import heavy
+            with contextlib.redirect_stderr(sys.stdout): call(heavy.one)
+        """
+        self.assertIn("heavy goes along without any of its data files", self.run_program(text, "filch"))
 
     def test_an_exception_with_its_own_arguments_keeps_its_text(self):
         text = """

@@ -17,7 +17,7 @@ from concurrent.futures import CancelledError, Future
 from concurrent.futures import TimeoutError as FutureTimeout
 from typing import TYPE_CHECKING, Any, Generic, NamedTuple, ParamSpec, TypeVar, overload
 
-from . import _copies, _environment, _files, _habits, _main, _nested, _output, _pack, _pickler, _progress, _session, _surroundings, _wheels, _worker, errors
+from . import _copies, _environment, _files, _habits, _imports, _main, _nested, _output, _pack, _pickler, _progress, _session, _surroundings, _wheels, _worker, errors
 
 P = ParamSpec("P")
 R = TypeVar("R", covariant=True)
@@ -208,6 +208,9 @@ class Task(_habits.OfTasks, Generic[P, R]):
         for key, value in getattr(function, "__dict__", {}).items():
             if key != "__wrapped__" and key not in vars(Task):
                 vars(self)[key] = value
+        file = getattr(sys.modules.get(place := str(getattr(function, "__module__", None))), "__file__", None)
+        if file and not _imports.is_own(file) and not place.endswith("main__") and place.partition(".")[0] not in ("filch", *_pack.WORKER):
+            _imports.with_tasks.add(place)
         self.app = app
         self.run = function
         self.name = name or getattr(function, "__qualname__", None) or type(function).__name__
@@ -285,6 +288,8 @@ class Task(_habits.OfTasks, Generic[P, R]):
                 data = _pack.arguments(args, kwargs, name, draws=uses.draws)
             finally:
                 _files.travelling.reset(token)
+            if not uses.is_settled():  # The arguments bring the function's module along.
+                function = self.known().handle
             if luggage.classes:
                 classes = _one_of_equal(tuple(dict.fromkeys((*classes, *luggage.classes))))
         _, ticket = session.call(function, data, luggage, call, app.detached, _worker.called(name, args, kwargs))

@@ -17,9 +17,12 @@ from collections.abc import Iterator
 from typing import Any, NamedTuple
 
 from . import _imports, errors
+from ._install import plain
 
 #: Packages that each Python has for itself, and this one, which travels.
 _TOOLS = ("pip", "setuptools", "wheel", "uv", "filch")
+#: Lines for pip that name a directory of the user, whose modules travel.
+_LOCAL = re.compile(r"(-e|--editable)[ =]?(file:.*|[^:]*)|\.(\[.*\])?")
 
 
 class Packages(NamedTuple):
@@ -32,8 +35,8 @@ class Packages(NamedTuple):
 
 
 def packages(environment: str | os.PathLike[str] | None) -> Packages:
-    """Returns what a file asks for, or for "same" what is installed here."""
-    if environment is None:
+    """Returns what a file asks for, or for "same" what is installed here. A worker that imports the module of an app has them already, but not the file."""
+    if environment is None or "filch_worker" in sys.modules:
         return Packages()
     if environment == "same":
         return Packages(exact=_installed())
@@ -46,7 +49,7 @@ def packages(environment: str | os.PathLike[str] | None) -> Packages:
         text = "\n".join(_declared(path))
     else:
         text = path.read_text()
-    found = tuple(_lines(text, path, ()))
+    found = tuple(line for line in _lines(text, path, ()) if plain(line) != "filch" and not _LOCAL.fullmatch(line))
     return Packages(exact=found) if path.name == "uv.lock" else Packages(wanted=found)
 
 
@@ -75,10 +78,17 @@ def _installed() -> tuple[str, ...]:
             continue
         source = origin.get("vcs_info")
         if source:
-            found.setdefault(name.lower(), f"{name} @ {source['vcs']}+{origin['url']}@{source['commit_id']}")
+            found.setdefault(name.lower(), f"{name} @ {source['vcs']}+{origin['url']}@{source['commit_id']}" + (f"#subdirectory={below}" if (below := origin.get("subdirectory")) else ""))
         else:
             found.setdefault(name.lower(), f"{name}=={one.version}")
     return tuple(found[name] for name in sorted(found))
+
+
+@functools.lru_cache(maxsize=256)
+def versions(requirements: tuple[str, ...]) -> list[str]:
+    """Returns the versions that this program has of some packages and of those that they need, unless a line names one."""
+    names = set().union(*map(_imports.needs, requirements)) - {plain(line) for line in requirements if "==" in line.partition(";")[0]}
+    return [line for line in _installed() if plain(line) in names and " @ " not in line] if names else []
 
 
 def _origin(package: Any) -> dict[str, Any]:

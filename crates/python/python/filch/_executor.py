@@ -138,7 +138,7 @@ class Executor(futures.Executor):
         known, own = self._known_as(fn)
         made = _worker.called(_name(fn), args, kwargs)
         args = (fn, *args) if own else args
-        return self._send(known, made, lambda: _pack.arguments(args, kwargs, _name(fn), own, known.uses.draws))
+        return self._send(fn, known, made, lambda: _pack.arguments(args, kwargs, _name(fn), own, known.uses.draws))
 
     def map(
         self, fn: Callable[..., T], *iterables: Iterable[Any], timeout: float | None = None,
@@ -164,7 +164,7 @@ class Executor(futures.Executor):
         def send(chunk: list[tuple], has_more: bool = False) -> futures.Future:
             made = _worker.called(_name(fn), chunk[0][own:]) + (f" or one of the next {len(chunk) - 1}" if len(chunk) > 1 else "")
             way = how | _worker.RAISES * (len(chunk) == 1)  # No other result is lost then, and the node knows of the failure.
-            return self._send(known, made, lambda: _pack.chunk(chunk, way, _name(fn), own, known.uses.draws), has_more)
+            return self._send(fn, known, made, lambda: _pack.chunk(chunk, way, _name(fn), own, known.uses.draws), has_more)
 
         if buffersize is not None:
             chunks = _chunked(calls, chunksize or 1)
@@ -306,7 +306,7 @@ class Executor(futures.Executor):
                 del self._tasks[next(iter(self._tasks))]
         return task
 
-    def _send(self, known: Declared, made: str, pack: Callable[[], list[Any]], has_more: bool = False) -> futures.Future:
+    def _send(self, fn: Callable[..., Any], known: Declared, made: str, pack: Callable[[], list[Any]], has_more: bool = False) -> futures.Future:
         known.session.refuse_in_child()
         future = Future(self._forget)
         luggage = _files.Luggage()
@@ -315,6 +315,8 @@ class Executor(futures.Executor):
             data = pack()
         finally:
             _files.travelling.reset(token)
+        if not known.uses.is_settled():  # The arguments bring the function's module along.
+            known, _ = self._known_as(fn)
 
         if self._limit != float("inf"):
             luggage.hold()

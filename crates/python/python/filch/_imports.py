@@ -77,6 +77,8 @@ _past: dict[str, tuple[bool, list[str], dict[tuple[str, ...], bytes]]] = {}
 _fingerprints: dict[tuple[str, str], tuple[Variable, bytes | None]] = {}
 #: Those that workers import, because a pickle has named them. Tasks and closures of the others travel without their module.
 needed: dict[str, bool] = {}
+#: Installed modules with tasks. They are the user's work, too, but do not travel.
+with_tasks: set[str] = set()
 #: What their lazy imports stand for, such as `shop.config.RATE`, by the names of module and variable.
 _lazy: dict[str, dict[str, str]] = {}
 #: How often one was imported or reloaded.
@@ -371,8 +373,8 @@ def resolve_lazy(variables: dict[str, Any], names: Iterable[str], attributes: Co
 
 
 def need(place: str) -> None:
-    """Notes that workers import a module, if it is one of them."""
-    if place in _known:
+    """Notes that workers import a module, if it is one of them or has tasks."""
+    if place in _known or place in with_tasks:
         needed[place] = True
 
 

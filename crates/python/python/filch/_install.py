@@ -18,12 +18,16 @@ LACKS = 127
 ENVIRONMENTS = 16
 #: Longest text for packages, in characters.
 LINE = 80
+#: An option behind a package.
+HASH = re.compile(r" --hash[ =]\S+")
+#: A package from a repository, with its name and commit.
+COMMIT = re.compile(r"([\w.-]+) @ \w+\+\S+@([0-9a-f]{40,})(?:#\S*)?")
 #: The Python whose pip installs.
 installer = sys.executable
 
 
-def provide(setup: dict, node_python: str) -> None:
-    """Makes the packages that the program asks for importable, or ends the worker."""
+def provide(setup: dict, node_python: str, is_here: bool) -> None:
+    """Makes the packages that the program asks for importable, or ends the worker. `is_here`: it has those of the program."""
     from importlib.util import find_spec
 
     global installer
@@ -32,16 +36,21 @@ def provide(setup: dict, node_python: str) -> None:
     options = [line for line in setup["packages"] if line.startswith("-")]
     lacking = [line for line in setup["packages"] if not is_there(line)]
     if lacking:
-        add(environment(options + lacking, True, setup["wheels"]))
-    if not all(map(is_there, setup["requirements"])):
-        add(environment(setup["requirements"], False, setup["wheels"]))
+        add(environment(options + lacking, True, setup["wheels"], []))
+    lines = setup["requirements"]
+    if not all(map(is_there, lines)):
+        # With hashes, pip wants a line for all that a package needs.
+        if is_here and not any(map(HASH.search, lines)):
+            lines = [line for line in lines if line.startswith("-") or not is_there(line)]
+        add(environment(lines, False, setup["wheels"], setup["versions"]))
 
 
 def add(place: str) -> None:
     """Gives installed packages to functions, and to the programs that these start."""
     worker = sys.modules["filch_worker"]
     # Others may be before the standard library, as after `module load`.
-    worker.add_packages([place], next((at for at, other in enumerate(sys.path) if other.endswith("-packages")), None))
+    first = (at for at, other in enumerate(sys.path) if other.endswith("-packages") or os.path.dirname(other) == os.path.dirname(place))
+    worker.add_packages([place], next(first, None))
     worker.installed += ("PYTHONPATH", place), ("PATH", os.path.join(place, "bin"))
 
 
@@ -51,30 +60,43 @@ def plain(requirement: str) -> str:
 
 
 def is_there(requirement: str) -> bool:
-    """Whether the Python of this node has a package, in the right version. pip knows the rules."""
+    """Whether the Python of this node has a package, in the right version and with its extras, or does not need it. pip knows the rules."""
     if requirement.startswith("-"):
         return True  # An option of pip.
+    requirement = HASH.sub("", requirement)
     try:
-        from importlib.metadata import version
+        from importlib.metadata import distribution, version
 
-        name, same, wanted = requirement.partition("==")
-        if same and wanted.replace(".", "").isalnum():
-            return version(name) == wanted
-        if re.fullmatch(r"[\w.-]+", requirement):
-            return bool(version(requirement))
-        from pip._vendor.packaging.requirements import Requirement
-
-        wanted = Requirement(requirement)
-        simple = not (wanted.extras or wanted.url or wanted.marker)
-        return simple and wanted.specifier.contains(version(wanted.name), prereleases=True)
+        if commit := COMMIT.fullmatch(requirement):
+            return json.loads(distribution(commit[1]).read_text("direct_url.json") or "")["vcs_info"]["commit_id"] == commit[2]
+        simple = re.fullmatch(r"([\w.-]+)(?:==([\w.]+))?", requirement)
+        return bool(simple and simple[2] in (version(simple[1]), None)) or fits(requirement, "", set())
     except Exception:
         return False
 
 
-def environment(requirements: list, whole: bool, wheels) -> str:
+def fits(requirement: str, extra: str, seen: set) -> bool:
+    """Does the same for a line that a package with this `extra` needs."""
+    from importlib.metadata import requires, version
+
+    try:
+        from pip._vendor.packaging.requirements import Requirement
+    except ImportError:
+        from packaging.requirements import Requirement  # type: ignore[assignment]
+
+    wanted = Requirement(requirement)
+    if (requirement, extra) in seen or wanted.marker and not wanted.marker.evaluate({"extra": extra}):
+        return True
+    seen.add((requirement, extra))
+    if wanted.url or not wanted.specifier.contains(version(wanted.name), prereleases=True):
+        return False
+    return all(fits(line, more, seen) for more in wanted.extras for line in requires(wanted.name) or ())
+
+
+def environment(requirements: list, whole: bool, wheels, versions: list) -> str:
     """Returns the directory of packages for these requirements, installed once for each node and kept by their hash. `whole`: they need no others.
-    `wheels`: the job that keeps those of the program, if there is one."""
-    name = hashlib.blake2b(json.dumps([sys.version, sorted(requirements), whole]).encode(), digest_size=16).hexdigest()
+    `wheels`: the job that keeps those of the program, if there is one. `versions`: those that the program has."""
+    name = hashlib.blake2b(json.dumps([sys.version, sorted(requirements), whole, versions]).encode(), digest_size=16).hexdigest()
     cache = os.path.join(os.environ["FILCH_CACHE"], "python")
     done = os.path.join(cache, name)
     if use(done):
@@ -87,7 +109,7 @@ def environment(requirements: list, whole: bool, wheels) -> str:
         fcntl.flock(lock, fcntl.LOCK_EX)
         if not use(done):
             prune(cache)
-            install(requirements, whole, wheels, done)
+            install(requirements, whole, wheels, versions, done)
             use(done)
     return done
 
@@ -121,18 +143,28 @@ def prune(cache: str) -> None:
             os.close(directory)
 
 
-def install(requirements: list, whole: bool, wheels, place: str) -> None:
-    """Installs packages into a new directory: from the wheels of the program, and if those are not enough, with an index."""
+def install(requirements: list, whole: bool, wheels, versions: list, place: str) -> None:
+    """Installs packages into a new directory: from the wheels of the program; else with an index, in the program's versions; else in any."""
     import tempfile
 
     with tempfile.TemporaryDirectory() as near:
-        with open(os.path.join(near, "requirements.txt"), "w") as file:
-            file.write("\n".join(requirements))
-        new = place + ".new"
-        options = ["--no-deps"] * whole + ["--target", new, "-r", file.name]
-        attempts = [options]
+
+        def listed(name: str, lines: list) -> str:
+            with open(os.path.join(near, name), "w") as file:
+                file.write("\n".join(lines))
+            return file.name
+
+        new, bare = place + ".new", [HASH.sub("", line) for line in requirements]
+        options = ["--no-deps"] * whole + ["--target", new]
+        attempts = [[*options, "-r", listed("requirements.txt", requirements)]]
+        same = ["-c", listed("versions.txt", versions)] if versions else []
+        if same and bare == requirements:
+            attempts.insert(0, attempts[0] + same)
         if wheels and fetch(wheels, set(map(plain, requirements)) if whole else None, near):
-            attempts = [[*options, "--find-links", near, "--no-index"], [*options, "--find-links", near]]
+            # These wheels were packed anew, so they have other hashes.
+            attempts = [[*attempt, "--find-links", near] if bare == requirements else attempt for attempt in attempts]
+            names = [commit[1] if whole and (commit := COMMIT.fullmatch(line)) else line for line in bare]
+            attempts.insert(0, [*options, "-r", listed("bare.txt", names), *same, "--find-links", near, "--no-index"])
         shutil.rmtree(new, ignore_errors=True)
         for attempt in attempts:
             if pip(attempt, os.path.dirname(place)):

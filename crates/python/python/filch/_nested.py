@@ -103,7 +103,7 @@ def passed_on(task: Task) -> tuple[list[tuple[str, bytes]], _pickler.Uses]:
     if not (here / _TASKS).exists():  # The connection is that of an earlier function.
         raise errors.NodeError(_ONLY_NAMED)
     setup = json.loads((home / "setup.json").read_text())
-    setup["requirements"] = sorted(task.options["requirements"])
+    setup["requirements"] = sorted({*setup["wanted"], *task.options["requirements"]})
     function, uses = pickle.loads((here / _TASKS).read_bytes()).get(task.key), _pickler.Uses()
     if function is None:  # It is of a module that this worker has imported.
         function, uses = _pack.function(task.run, task.name, head)

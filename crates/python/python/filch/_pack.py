@@ -202,6 +202,8 @@ def _sources() -> dict[str, pathlib.Path]:
         if module.name == "__init__.py":
             files = _below(module.parent) if with_data else None
             if files is None:
+                if with_data:
+                    _worker.tell(f"{module.parent} goes along without any of its data files, for they are too many or too large: pass those that functions read as `filch.File`")
                 files = sorted(pathlib.Path(place, name) for place, _, names in _walk(module.parent) for name in names if name.endswith(".py"))
         else:
             files = [module, *filter(pathlib.Path.is_file, _named(module, module.stat().st_mtime_ns) if with_data else ())]
@@ -502,7 +504,8 @@ def setup(packages: _environment.Packages, requirements: Iterable[str], wheels: 
 
     It names the run, too. Nodes start another worker when these bytes differ, so nothing that a run has left in one reaches the next."""
     level = logging.root.level if logging.root.handlers else None
-    known = {"packages": packages.exact, "requirements": sorted({*packages.wanted, *requirements}), "here": _environment.here()}
+    lines = tuple(sorted({*packages.wanted, *requirements}))
+    known = {"packages": packages.exact, "wanted": packages.wanted, "requirements": lines, "versions": _environment.versions(lines), "here": _environment.here()}
     known.update(python=sys.executable or "", prefix=os.path.realpath(sys.prefix), libraries=_surroundings.at_start("LD_LIBRARY_PATH"))
     return json.dumps({**known, "wheels": wheels, "unpack": unpack, "log": level, "memory": memory, "run": _surroundings.run()}).encode()
 
@@ -516,7 +519,7 @@ def function(call: Callable[..., Any], name: str, head: Callable[[_pickler.Uses]
     (packed, imported), uses = _settled(lambda uses: (dumps(whole, what, uses), uses.imported(_names_in_unimported)), function=True)
     # Code may count on a submodule that another part of the program has imported.
     below = [name for name in list(sys.modules) if "." in name and uses.reaches(name)]
-    own = {"name": name, "imported": imported, "modules": [*uses.modules, *below], "sources": uses.sources(), "seeds": uses.seeds()}
+    own = {"name": name, "imported": imported, "modules": [*uses.modules], "below": below, "sources": uses.sources(), "seeds": uses.seeds()}
     if isinstance(head, dict):  # Only the program knows what its modules need.
         own.update(imported=head["imported"], seeds={**own["seeds"], **head["seeds"]})
     else:

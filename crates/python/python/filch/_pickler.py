@@ -10,6 +10,7 @@ import io
 import itertools
 import linecache
 import os
+import pathlib
 import pickle
 import sys
 import threading
@@ -274,6 +275,8 @@ class Uses:
         self._is_imported: dict[str, bool] = {}
         #: Modules that are imported when it is unpickled, in this order.
         self.modules: dict[str, None] = {}
+        #: First names of the modules that it has as values.
+        self.held: set[str] = set()
         #: Texts in its code.
         self.texts: set[str] = set()
         #: Whether it has a generator of random numbers.
@@ -317,6 +320,20 @@ class Uses:
         for place in self._is_imported:
             _imports.need(place)
 
+    def _need_those_imported_later(self) -> None:
+        """Does the same for those that an import inside of a function leads back to."""
+
+        def is_meant(place: str, names: Collection[str]) -> bool:
+            return place in names or "." + place.rpartition(".")[2] in names
+
+        apart, names = [place for place, is_imported in self._is_imported.items() if not is_imported], set(self._imported_by_code)
+        files = {one.__name__: file for one in (_imports.own() if apart and names else ()) if (file := vars(one).get("__file__"))}
+        while reached := [place for place in files if is_meant(place, names)]:
+            names = names.union(*(_names.in_file(pathlib.Path(files.pop(place))).imports for place in reached))
+        for place in apart:
+            if is_meant(place, names):
+                _imports.need(place)
+
     def every(self, names: Collection[str]) -> set[str]:
         """Returns some names as they are now. It counts as a change when they become more."""
         self._counted.append((names, len(names)))
@@ -342,7 +359,10 @@ class Uses:
         """Whether code may use a submodule as an attribute of its package: by its name, or with `getattr`."""
         *above, name = module.split(".")
         words, names, owners = self._at_start or (self.words, self.names, self._owners)
-        return words.issuperset(above) and (name in names or not owners.isdisjoint(above))
+        if not words.issuperset(above) or name not in names and owners.isdisjoint(above):
+            return False
+        # `job.config` in a function of `shop` does not mean `shop.config`, whose import may have effects.
+        return not _imports.has(module) or above[0] in self.held or any(one.partition(".")[0] == above[0] for one in names)
 
     def close(self, function: Inside) -> None:
         """Nothing more is used than what `function` has used so far. It must be from before the pickle, or a change by another thread is missed."""
@@ -463,6 +483,7 @@ class Uses:
                     self._at_start = self._at_start or (set(self.words), set(self.names), set(self._owners))
                     self.note(_names.union(further))
                     continue
+                self._need_those_imported_later()
                 for module in near:
                     self._watch_classes(module)
                     if missing := self.names & _imports.to_come(module):
@@ -479,6 +500,8 @@ class Uses:
                     continue
                 if isinstance(value, types.ModuleType):
                     self.note_modules(value.__name__)
+                    if value.__name__ != f"{place}.{name}":
+                        self.held.add(value.__name__.partition(".")[0])
                 if _imports.is_special(name) or isinstance(value, types.ModuleType):
                     continue
                 _sharing.tell_of_variable(place, name, value)
@@ -793,6 +816,8 @@ class Pickler(cloudpickle.Pickler):
             return NotImplemented
         if kind is _Optional:
             return _main.optional, (dumps(obj.cls, uses=self.uses),)
+        if callable(obj) and _is_wrapper(obj) and (reduced := self._by_task(obj)):
+            return reduced
         if reduced := _main.of_wrapper(obj) or _main.of_declaration(obj) or _main.of_attribute_dict(obj) or self.unfinished.after_draft(obj):
             return reduced
         if kind in (object, _main.SENTINEL) and (home := _imports.made_by(obj)):
@@ -849,6 +874,8 @@ class Pickler(cloudpickle.Pickler):
             names, place = ("", obj.__name__) if isinstance(obj, types.ModuleType) else (obj.__qualname__, module_of(obj))
             self.uses.note(Names(frozenset(names.split("."))))
             self.uses.note_modules(place)
+            if isinstance(obj, types.ModuleType):
+                self.uses.held.add(place.partition(".")[0])
             if place and (reduced is NotImplemented or reduced[0] is cloudpickle.subimport):
                 self.uses.modules[place] = None
                 _imports.need(place)
@@ -887,8 +914,21 @@ class Pickler(cloudpickle.Pickler):
         """Whether functions of a module that travel by value have the variables of the imported one on a worker, as all its other functions do."""
         place = space.place[1]
         if "filch_worker" in sys.modules:
-            return space.own and space.arrived is None and bool(space.variables.get("__spec__")) and not place.endswith("main__")
-        return _imports.has(place) and self.uses.is_imported(place)
+            is_own = space.own or place in _imports.with_tasks
+            return is_own and space.arrived is None and bool(space.variables.get("__spec__")) and not place.endswith("main__")
+        return (_imports.has(place) or place in _imports.with_tasks) and self.uses.is_imported(place)
+
+    def _by_task(self, function: Any) -> tuple | None:
+        """Reduces a function with decorators to its name, if a task has taken that, and workers import its module. What decorators keep often cannot be pickled."""
+        space = space_with(vars(module)) if (module := sys.modules.get(module_of(function))) else None
+        name = getattr(function, "__qualname__", None)
+        task = space and type(name) is str and space.variables.get(name)
+        if (type(task).__module__, type(task).__name__) != ("filch._app", "Task") or task.run is not function or not self._is_imported(space):
+            return None
+        if _imports.version(module, name):
+            return None
+        self.uses.note(Names(frozenset([name])))
+        return getattr, (_Call(getattr, module, name), "run")
 
     def _shared(self, space: _Space) -> Any:
         return self.globals_ref.setdefault(id(space.variables), space)
@@ -911,6 +951,9 @@ class Pickler(cloudpickle.Pickler):
         # An object from an earlier run of a script must not bring the values of that run in place of the present ones.
         if space is None or space.variables is not self.first and space.is_over():
             return super()._dynamic_function_reduce(func)
+        # It may mean any function or variable of its module, or a file beside it.
+        if self.uses.prepares or _names.in_code(func.__code__).reads_any or "__file__" in named or "import_module" in func.__code__.co_names:
+            _imports.need(space.place[1])
         is_imported = self._is_imported(space)
         self.globals_ref.setdefault(id(space.variables), _Call(vars, space.module) if is_imported else space)
         make, args, (state, slots), *_ = super()._dynamic_function_reduce(func)
@@ -979,6 +1022,14 @@ def dumps(value: Any, protocol: int = 5, buffer_callback: Any = None, uses: Uses
         space.sent.update(names)
     with file:
         return file.getvalue()
+
+
+def _is_wrapper(function: Any) -> bool:
+    """Whether a decorator has made it. Asks no code of its class."""
+    try:
+        return "__wrapped__" in object.__getattribute__(function, "__dict__")
+    except Exception:
+        return False
 
 
 def _is_sendable(known: _Known) -> bool:

@@ -31,6 +31,8 @@ copies: "dict | None" = {}
 given: dict = {}
 #: Variables of the environment that the user's code has asked for in vain since the last call.
 unset: set = set()
+#: Whether the program runs on this machine.
+is_here = True
 _variable = type(os.environ).__getitem__
 
 
@@ -95,7 +97,7 @@ def wanted(event: str, args: tuple, frame):
         return None
     if event == "sqlite3.connect" or event == "open" and args[2] & (os.O_WRONLY | os.O_RDWR):
         path = os.path.abspath(os.fsdecode(path))
-        if copies is not None and len(copies) < MOST and is_lost(path) and not (caller or "").startswith("filch"):
+        if copies is not None and len(copies) < MOST and (is_lost(path) or is_apart(path)) and not (caller or "").startswith("filch"):
             copies.setdefault(path, stamp(path))
         if len(given) < MOST and in_given(path) and not (caller or "").startswith("filch"):
             given.setdefault(path, stamp(path))
@@ -120,6 +122,18 @@ def is_lost(path: str) -> bool:
         return False
     top = path[len(SLOT) + 1 :].partition(os.sep)[0]
     return path.startswith(HOME + os.sep) and not path.startswith(HOME + "/.") if top == "worker" else not top[1:].isdigit()
+
+
+def is_apart(path: str) -> bool:
+    """Whether a path is in a directory of the program, of which this machine has none of the other files. So it does not share it."""
+    if is_here or not worker.running or path.startswith(SLOT + os.sep):
+        return False
+    for there, names in worker.running[1]["near"]:
+        top = path[len(there) + 1 :].partition(os.sep)[0]
+        if path.startswith(there + os.sep) and not top.startswith("."):
+            others = [os.path.join(there, name) for name in names if name != top]
+            return bool(others) and not any(map(os.path.lexists, others))
+    return False
 
 
 def in_given(path: str) -> str:
@@ -152,6 +166,8 @@ def lost() -> str:
     if path is None:
         return ""
     copies = None
+    if not path.startswith(SLOT + os.sep):
+        return "has written to %r on %s: your program does not see that. Return it as a filch.File" % (path, os.environ.get("FILCH_NODE"))
     if not path.startswith(HOME + os.sep):
         return "has written to %r, above the directory of its call: your program does not see that. Return it" % (".." + path[len(SLOT) :])
     return "has written to %r beside its module, of which a worker has a copy: your program does not see that. Return it" % os.path.relpath(path, MODULES)
@@ -208,8 +224,10 @@ def fitting(path: str, directory: str, near: list, above: list) -> list:
                 found = [name for name in names if "." not in name]
             if place == SLOT and not is_lost(here):
                 return []
+            if is_here and place.startswith(MODULES) and not glob.glob(os.path.join(glob.escape(there), rest), recursive=True):
+                return []  # The program lacks it, too.
             if place in (HOME, SLOT):
                 found = [os.path.relpath(os.path.join(there, name), near[0][0]) for name in found]
-            is_here = stamp(here) if here in databases else found and (os.path.lexists(here) or glob.glob(here, recursive=True))
-            return [] if is_here else found
+            exists = stamp(here) if here in databases else found and (os.path.lexists(here) or glob.glob(here, recursive=True))
+            return [] if exists else found
     return []

@@ -62,7 +62,8 @@ def _keep(session: Session, wheels: dict[str, Distribution]) -> str | None:
     """Returns the job with these wheels: that of an earlier run, or else a new one."""
     if not wheels:
         return None
-    digest = hashlib.blake2b(repr([session.native.name, *wheels]).encode(), digest_size=8).hexdigest()
+    origins = [text for one in wheels.values() if (text := one.read_text("direct_url.json"))]  # Commits may have the same version.
+    digest = hashlib.blake2b(repr([session.native.name, *wheels, *origins]).encode(), digest_size=8).hexdigest()
     name = f"wheels of Python packages ({digest})"
     for id, other, _ in session.native.jobs(False):
         if other == name:

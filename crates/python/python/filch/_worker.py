@@ -357,7 +357,7 @@ def log_to_stderr(level: int) -> None:
     logging.basicConfig = basicConfig
 
 
-def found(module: str) -> bool:
+def found(module: str, failure: type = ImportError) -> bool:
     """Imports a module that a function names. If the node lacks it, the function will see."""
     if module in sys.modules:
         return sys.modules[module] is not None
@@ -366,7 +366,7 @@ def found(module: str) -> bool:
     try:
         __import__(module)
         return True
-    except ImportError:
+    except failure:
         return False
     finally:
         _set_filters(warnings, filters)
@@ -433,6 +433,8 @@ class Functions:
                     remove_handlers()
                     for name in head["modules"]:  # Before the variables that are shared with them.
                         found(name)
+                    for name in head["below"]:  # The function may prepare for such an import, as with `django.setup()`.
+                        found(name, Exception)
                     for one in head["loggers"]:
                         set_logger(*one)
                     for one in self.levels:
@@ -642,6 +644,8 @@ def hinted(error: BaseException) -> BaseException:
         )
     if isinstance(error, ImportError) and error.name == "__main__":
         add_note(error, "workers do not run your script, so a module cannot import from it: move that into a module")
+    if type(error).__name__ == "AppRegistryNotReady":
+        add_note(error, "workers do not run manage.py: call `django.setup()` in the function, and import models there, after it")
     if isinstance(error, NameError) and getattr(error, "name", None) == "display":
         add_note(error, "only notebooks know this name by themselves: write `from IPython.display import display`")
     if isinstance(error, (OSError, ImportError)) and "cannot open shared object" in text_of(error):
@@ -1354,7 +1358,7 @@ def main() -> None:
     if setup["packages"] or setup["requirements"]:
         import filch_install
 
-        filch_install.provide(setup, node_python)
+        filch_install.provide(setup, node_python, is_here)
     modules = os.path.join(home, "modules.zip")
     if setup["unpack"]:
         import zipfile
@@ -1371,7 +1375,7 @@ def main() -> None:
     import filch_sought
 
     global functions, sought
-    sought = filch_sought
+    sought, filch_sought.is_here = filch_sought, is_here
     if setup["log"] is not None:
         log_to_stderr(setup["log"])
     answers.write(b'{"worker":1,"ahead":true}\n')
