@@ -905,6 +905,21 @@ fn a_node_that_has_read_a_part_of_a_job_names_the_keeper_that_is_away() {
 }
 
 #[test]
+fn a_retry_names_no_new_job_while_the_keeper_of_its_inputs_is_away() {
+    let idle = NodeOptions { slots: Some(0), ..NodeOptions::default() };
+    let mut c = Cluster::of(&[NodeOptions::default(), idle]);
+    let submit = "seq 100000 > in; filch submit --copies 1 -i in false";
+    let job = job_id(&c.nodes[0].shell(submit).run().ok());
+    c.nodes[1].filch(["wait", &job]).run().expect(1);
+    c.nodes[0].down();
+    let n = &c.nodes[1];
+    until("it is alone", LONG, || n.sees().and_then(|all| check(all.is_empty(), all)));
+    let done = n.filch(["retry", &job]).env("FILCH_RECONNECT", "0s").run().expect(4);
+    assert!(!done.tells(&["is kept by n0"]).err.contains("task again"));
+    c.down();
+}
+
+#[test]
 fn a_retry_that_finds_nothing_names_the_keepers_that_are_away() {
     let idle = NodeOptions { slots: Some(0), ..NodeOptions::default() };
     let mut c = Cluster::of(&[idle.clone(), idle]);

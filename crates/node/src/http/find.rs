@@ -150,7 +150,12 @@ pub(super) async fn check_keepers(app: &App, job: JobId) -> Result<(), Fail> {
     if here.role == Role::Replica || is_whole {
         return Ok(());
     }
-    let listed = super::input::others(app, &here);
+    check_answer(app, &here).await
+}
+
+/// Fails if some keepers of a job are away, and no other one answers.
+pub(super) async fn check_answer(app: &App, view: &JobView) -> Result<(), Fail> {
+    let (job, listed) = (view.job, super::input::others(app, view));
     if super::relay::living(app, &listed).await == listed {
         return Ok(());
     }

@@ -10,7 +10,7 @@ use axum::body::Body;
 use axum::extract::{Path, State};
 use axum::response::Response;
 use filch_api::{Code, JobState, RetryRequest, SeenDirectory, SubmitLine, SubmitRequest};
-use filch_core::view::JobView;
+use filch_core::view::{JobView, Role};
 use filch_types::jobs::{Kept, MAX_LISTED, Wanted};
 use filch_types::manifest::{InFile, Timeout};
 use filch_types::ranges::{Range, RangeSet};
@@ -18,7 +18,7 @@ use filch_types::{JobId, JobSpec, Manifest, Mode, Nonce, limits};
 
 use super::files::Without;
 use super::problem::{Fail, fail, internal};
-use super::{App, SharedApp, files, find, input, ndjson, submit};
+use super::{App, SharedApp, files, find, input, ndjson, relay, submit};
 use crate::clock::Clock;
 use crate::delivery::collect;
 use crate::transfer::closure::item_lists;
@@ -446,11 +446,17 @@ impl Old {
         files: &Files,
     ) -> Result<SubmitRequest, Fail> {
         let left = self.left(app).await?;
+        let mut lacks = false;
         let Retry { mut spec, lists } = self.repeat(&left, &mut |file| {
             if let Some(now) = files.get(&file.path).filter(|_| !file.moved) {
                 (file.blob, file.len, file.mode) = (now.blob, now.len, now.mode);
             }
+            lacks = lacks || self.view.role != Role::Replica && app.store.len(file.blob).is_none();
         })?;
+        if lacks && relay::living(app, &spec.sources).await.is_empty() {
+            // Before the new job gets an id: it would be refused.
+            find::check_answer(app, &self.view).await?;
+        }
         // The inputs are where the old job is kept, or where that got them.
         let keepers = input::others(app, &self.view);
         spec.sources.retain(|node| !keepers.contains(node));
