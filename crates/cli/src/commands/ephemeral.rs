@@ -1,10 +1,10 @@
 //! `filch up --ephemeral`: a node for the program that starts it, which ends together with that
 //! program.
 
-use std::fs::Permissions;
+use std::fs::{DirBuilder, Permissions};
 use std::hash::{BuildHasher, RandomState};
 use std::io::{BufRead, BufReader, Read, Write};
-use std::os::unix::fs::PermissionsExt;
+use std::os::unix::fs::{DirBuilderExt, PermissionsExt};
 use std::process::{Child, Command, Stdio};
 
 use filch_api::paths::{DATA_DIR_VAR, SOCKET_VAR};
@@ -93,7 +93,7 @@ impl Home {
         if let Some(memory) = &memory {
             // systemd empties that place at a logout. Another user can then make the directory anew, but cannot guess what was in it.
             let secret = memory.path().join(format!("{:016x}", RandomState::new().hash_one(())));
-            std::fs::create_dir(&secret)?;
+            DirBuilder::new().mode(0o700).create(&secret)?;
             std::os::unix::fs::symlink(secret, dir.path().join("memory"))?;
         }
         Ok(Self { dir, _memory: memory })
