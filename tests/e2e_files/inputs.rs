@@ -314,6 +314,8 @@ fn a_link_of_another_user_sends_nothing_private() {
         linked(private).expect(2).tells(&["is private, and a link of another user"]);
     }
     linked("../passed/x").ok();
+    c.nodes[0].shell("cp -p shadow team; chown :65534 team; ln -sfn ../team d/x").run().ok();
+    c.nodes[0].shell("chown -h 65534 d/x; filch run -i d true").run().ok(); // `nobody` is in that group.
     c.nodes[0].shell("chown :42 d; chmod 775 d").run().ok();
     linked("../shadow").ok(); // Only members of that group could make the link.
     c.nodes[0].shell("chown :0 d").run().ok();

@@ -1,11 +1,13 @@
 //! Follows symbolic links on the way to a file, but none by which another user would choose where this one writes, or what private file it sends.
 
+use std::ffi::CString;
 use std::fs::Metadata;
 use std::io::{self, Error};
 use std::os::fd::OwnedFd;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
+use nix::unistd::{User, getgrouplist};
 use rustix::fs::{CWD, Mode, OFlags, ResolveFlags, openat2};
 use rustix::io::Errno;
 
@@ -45,7 +47,7 @@ pub enum Among {
     Planted,
 }
 
-/// Returns true if a link of another user leads from a path to what that user may not read, as far as the link and its place show.
+/// Returns true if a link of another user leads from a path to what that user may not read, as far as the system, the link and its place show.
 ///
 /// # Errors
 /// There are too many links, or such a link leads nowhere.
@@ -56,7 +58,7 @@ pub fn exposes(path: &Path, among: Among) -> io::Result<bool> {
         let dir = parent.metadata()?;
         let is_planted = is_foreign(&dir) || dir.mode() & 0o022 != 0;
         if is_planted || among == Among::All {
-            makers.push(groups_of_maker(meta, parent));
+            makers.push((meta.uid(), groups_of_maker(meta, parent)));
             is_unknown |= to.starts_with(PROC);
         }
         Ok(())
@@ -68,9 +70,13 @@ pub fn exposes(path: &Path, among: Among) -> io::Result<bool> {
     for (height, part) in path.canonicalize()?.ancestors().enumerate() {
         let meta = part.metadata()?;
         let need = if height == 0 { READ } else { 0 } | if meta.is_dir() { ENTER } else { 0 };
-        let rights =
-            |groups: &[u32]| meta.mode() >> if groups.contains(&meta.gid()) { 3 } else { 0 };
-        if makers.iter().any(|groups| rights(groups) & need != need) {
+        let has = |shift: u32| meta.mode() >> shift & need == need;
+        let may = |(user, groups): &(u32, Vec<u32>)| {
+            *user == meta.uid()
+                || has(0)
+                || has(3) && (groups.contains(&meta.gid()) || is_member(*user, meta.gid()))
+        };
+        if !makers.iter().all(may) {
             return Ok(true);
         }
     }
@@ -86,6 +92,13 @@ fn groups_of_maker(link: &Metadata, dir: &Path) -> Vec<u32> {
     });
     let own = rustix::process::getegid().as_raw();
     needed.filter(|group| *group != own).chain([link.gid()]).collect()
+}
+
+/// Returns true if the system knows a user as a member of a group.
+fn is_member(user: u32, group: u32) -> bool {
+    let Ok(Some(user)) = User::from_uid(user.into()) else { return false };
+    let groups = CString::new(user.name).ok().and_then(|name| getgrouplist(&name, user.gid).ok());
+    groups.is_some_and(|groups| groups.contains(&group.into()))
 }
 
 fn is_foreign(meta: &Metadata) -> bool {
