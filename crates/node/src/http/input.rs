@@ -69,22 +69,16 @@ pub async fn watched_job(app: &App, text: &str) -> Result<JobView, Fail> {
 
 /// Returns the job as [`caught_up_job`] does. Fails if results may be missing because all keepers are away; clients ask again.
 pub async fn current_job(app: &App, text: &str) -> Result<(JobView, Arc<Manifest>), Fail> {
-    let (view, manifest) = caught_up_job(app, text).await?;
-    check_absent_keepers(app, &view).await?;
-    Ok((view, manifest))
+    let (view, manifest, keepers) = caught_up_job(app, text).await?;
+    keepers.map(|()| (view, manifest))
 }
 
-/// Waits for no keepers that were removed: what is here is all that is left then.
-async fn check_absent_keepers(app: &App, view: &JobView) -> Result<(), Fail> {
-    if view.role == Role::Replica || absent_keepers(app, view).await.is_empty() {
-        return Ok(());
-    }
-    check_keepers(app, view.job).await
-}
-
-/// Returns the job as [`watched_job`] does, with its manifest, once this node has as many results
-/// as others, or has waited for them long enough. Fails if they are still on their way then; clients ask again.
-pub async fn caught_up_job(app: &App, text: &str) -> Result<(JobView, Arc<Manifest>), Fail> {
+/// Returns the job as [`watched_job`] does, with its manifest, once this node has as many results as others, or has waited for them
+/// long enough; and an error if that is impossible, as all keepers are away. Fails if results are still on their way; clients ask again.
+pub async fn caught_up_job(
+    app: &App,
+    text: &str,
+) -> Result<(JobView, Arc<Manifest>, Result<(), Fail>), Fail> {
     let mut events = app.events.watch();
     let view = watched_job(app, text).await?;
     let (mut view, manifest) = with_manifest(app, view, &mut events).await?;
@@ -92,9 +86,15 @@ pub async fn caught_up_job(app: &App, text: &str) -> Result<(JobView, Arc<Manife
         meet(app, others(app, &view).len()).await;
         view = known_job(app, view.job).await?;
     }
-    let is_cut_off = view.behind && check_absent_keepers(app, &view).await.is_err();
+    // Keepers that were removed are not waited for: what is here is all that is left then.
+    if view.role != Role::Replica
+        && !absent_keepers(app, &view).await.is_empty()
+        && let Err(away) = check_keepers(app, view.job).await
+    {
+        return Ok((view, manifest, Err(away)));
+    }
     let until = Instant::now() + CATCH_UP;
-    while view.behind && !is_cut_off && Instant::now() < until {
+    while view.behind && Instant::now() < until {
         if view.role == Role::Replica {
             app.inbox.push(Input::Watch(view.job));
         }
@@ -114,7 +114,12 @@ pub async fn caught_up_job(app: &App, text: &str) -> Result<(JobView, Arc<Manife
     if app.driver.read(lacks).await? {
         return Err(not_here_yet(app, &view, "all results").await);
     }
-    Ok((view, manifest))
+    // The last one may have gone meanwhile.
+    let keepers = match view.behind && !is_keeper && !absent_keepers(app, &view).await.is_empty() {
+        true => check_keepers(app, job).await,
+        false => Ok(()),
+    };
+    Ok((view, manifest, keepers))
 }
 
 /// Returns the job as [`current_job`] does, if it has this task. For one whose result is here, no keeper is needed.
@@ -123,13 +128,11 @@ pub async fn job_with_task(
     text: &str,
     task: u32,
 ) -> Result<(JobView, Arc<Manifest>), Fail> {
-    let (view, manifest) = caught_up_job(app, text).await?;
+    let (view, manifest, keepers) = caught_up_job(app, text).await?;
     check_task(&manifest, task)?;
     let (job, one) = (view.job, Range::new(task, task + 1));
-    if view.role != Role::Replica
-        && app.driver.read(move |n| n.winners(job, one, 1).is_empty()).await?
-    {
-        check_absent_keepers(app, &view).await?;
+    if keepers.is_err() && app.driver.read(move |n| n.winners(job, one, 1).is_empty()).await? {
+        keepers?;
     }
     Ok((view, manifest))
 }
