@@ -207,7 +207,8 @@ class Environment(unittest.TestCase):
         self.assertEqual((run.stdout, run.stderr), ("1.0 1.0\n", ""), "nothing is installed")
         for is_far in False, True:
             self.assertEqual(self.project(node, "filchtest[more]\nfilchtool", tasks, is_far).stdout, "1.0 1.0\n")
-        self.assertEqual(self.project(node, "filchtest[more]>1", tasks).stdout, "2.0 2.0\n", "unless these do not fit")
+        self.assertEqual(self.project(node, "filchtest==1.0\nfilchtool", tasks).stdout, "1.0 1.0\n")
+        self.assertEqual(self.project(node, "filchtest[more]>1", tasks).stdout, "2.0 1.0\n", "unless these do not fit")
 
     def test_calls_of_a_task_have_the_packages_of_the_app(self):
         tasks = """

@@ -1221,6 +1221,7 @@ class Same(unittest.TestCase):
             ("", "@timed()", "return RATE", "task.delay().get()"),
             ("", "@Traced", "return RATE", "task.delay().get()"),
             ("site-packages", "", "return rate()", "task.delay().get()"),
+            ("site-packages", "", "return rate() - 7 + BASE", "setattr(sys.modules['rated'], 'BASE', 7) or task.delay().get()"),
         ]
         for place, decorator, end, call in cases:
             files = {os.path.join(place, "rated.py"): module.format(decorator=decorator, end=end), "reader.py": "import rated\ndef rate(): return rated.RATE"}
@@ -1232,12 +1233,14 @@ class Same(unittest.TestCase):
         files = {
             "till/__init__.py": "",
             "till/report.py": "print('imported')",
-            "till/work.py": "def run(job): return job.report",
+            "till/work.py": "def run(job): return job.report\ndef plug():\n    from . import plugins\n    return plugins.csvx.ONE",
+            "till/plugins/__init__.py": "",
+            "till/plugins/csvx.py": "ONE = 1",
             "till/more.py": "import till as shop\ndef other(): return shop.report.__name__",
         }
         text = """
-            import till.more, till.report, till.work, types
-            print(call(till.work.run, types.SimpleNamespace(report=1)))
+            import till.more, till.plugins.csvx, till.report, till.work, types
+            print(call(till.work.run, types.SimpleNamespace(report=call(till.work.plug))))
             print(call(till.more.other))
         """
         with mock.patch.dict(FILES, files):

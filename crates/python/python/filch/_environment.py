@@ -86,8 +86,8 @@ def _installed() -> tuple[str, ...]:
 
 @functools.lru_cache(maxsize=256)
 def versions(requirements: tuple[str, ...]) -> list[str]:
-    """Returns the versions that this program has of some packages and of those that they need, unless a line names one."""
-    names = set().union(*map(_imports.needs, requirements)) - {plain(line) for line in requirements if "==" in line.partition(";")[0]}
+    """Returns the versions that this program has of some packages and of those that they need."""
+    names = set().union(*map(_imports.needs, requirements))
     return [line for line in _installed() if plain(line) in names and " @ " not in line] if names else []
 
 

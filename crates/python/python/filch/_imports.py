@@ -77,7 +77,7 @@ _past: dict[str, tuple[bool, list[str], dict[tuple[str, ...], bytes]]] = {}
 _fingerprints: dict[tuple[str, str], tuple[Variable, bytes | None]] = {}
 #: Those that workers import, because a pickle has named them. Tasks and closures of the others travel without their module.
 needed: dict[str, bool] = {}
-#: Installed modules with tasks. They are the user's work, too, but do not travel.
+#: Installed modules with tasks. They count as the user's, but for their files, which do not travel.
 with_tasks: set[str] = set()
 #: What their lazy imports stand for, such as `shop.config.RATE`, by the names of module and variable.
 _lazy: dict[str, dict[str, str]] = {}
@@ -373,8 +373,8 @@ def resolve_lazy(variables: dict[str, Any], names: Iterable[str], attributes: Co
 
 
 def need(place: str) -> None:
-    """Notes that workers import a module, if it is one of them or has tasks."""
-    if place in _known or place in with_tasks:
+    """Notes that workers import a module, if it is one of them."""
+    if place in _known:
         needed[place] = True
 
 
@@ -473,7 +473,9 @@ def _remember(module: types.ModuleType, is_new: bool = True) -> None:
         with contextlib.suppress(AttributeError):
             module.AssertionRewritingHook.exec_module = _remembering(module.AssertionRewritingHook.exec_module)
     file = getattr(module, "__file__", None) or ""
-    if module.__name__.partition(".")[0] in ("__main__", "__mp_main__", "<run_path>", "filch", "filch_main") or not file.endswith(".py") or not is_own(file):
+    if module.__name__.partition(".")[0] in ("__main__", "__mp_main__", "<run_path>", "filch", "filch_main") or not file.endswith(".py"):
+        return
+    if not is_own(file) and module.__name__ not in with_tasks:
         return
     _remember_text(file)
     _note_past(module, is_new)
@@ -548,7 +550,7 @@ def _set_in_spec(spec: ModuleSpec, name: str, value: Any) -> None:
         module = sys.modules.get(spec.name)
         # One of another type may be lazy, and a look would load it.
         if type(module) is types.ModuleType and vars(module).get("__spec__") is spec and _ended.get(spec.name) is not module:
-            if isinstance(spec.origin, str) and spec.origin.endswith(".py") and is_own(spec.origin):
+            if isinstance(spec.origin, str) and spec.origin.endswith(".py") and (is_own(spec.origin) or spec.name in with_tasks):
                 _remember(module)
 
 

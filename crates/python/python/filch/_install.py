@@ -36,13 +36,36 @@ def provide(setup: dict, node_python: str, is_here: bool) -> None:
     options = [line for line in setup["packages"] if line.startswith("-")]
     lacking = [line for line in setup["packages"] if not is_there(line)]
     if lacking:
-        add(environment(options + lacking, True, setup["wheels"], []))
+        add(environment(options + lacking, True, setup["wheels"], [], options + lacking))
     lines = setup["requirements"]
     if not all(map(is_there, lines)):
-        # With hashes, pip wants a line for all that a package needs.
-        if is_here and not any(map(HASH.search, lines)):
-            lines = [line for line in lines if line.startswith("-") or not is_there(line)]
-        add(environment(lines, False, setup["wheels"], setup["versions"]))
+        versions = [pin for pin in setup["versions"] if all(allows(line, pin) for line in lines)]
+        # What is left out must keep its version if another line needs it.
+        pinned = set(map(plain, versions))
+        needed = [line for line in lines if not (is_here and plain(line) in pinned and is_there(line))]
+        add(environment(lines, False, setup["wheels"], versions, needed))
+
+
+def allows(requirement: str, pin: str) -> bool:
+    """Whether a line for pip allows a version, such as `six==1.16.0`."""
+    requirement = HASH.sub("", requirement)
+    if plain(requirement) != plain(pin) or requirement == pin or re.fullmatch(r"[\w.-]+", requirement):
+        return True
+    try:
+        wanted = parsed(requirement)
+        return not wanted.url and wanted.specifier.contains(pin.partition("==")[2], prereleases=True)
+    except Exception:
+        return False
+
+
+def parsed(requirement: str):
+    """Returns the parts of a line for pip."""
+    try:
+        from pip._vendor.packaging.requirements import Requirement
+    except ImportError:
+        from packaging.requirements import Requirement  # type: ignore[assignment]
+
+    return Requirement(requirement)
 
 
 def add(place: str) -> None:
@@ -79,12 +102,7 @@ def fits(requirement: str, extra: str, seen: set) -> bool:
     """Does the same for a line that a package with this `extra` needs."""
     from importlib.metadata import requires, version
 
-    try:
-        from pip._vendor.packaging.requirements import Requirement
-    except ImportError:
-        from packaging.requirements import Requirement  # type: ignore[assignment]
-
-    wanted = Requirement(requirement)
+    wanted = parsed(requirement)
     if (requirement, extra) in seen or wanted.marker and not wanted.marker.evaluate({"extra": extra}):
         return True
     seen.add((requirement, extra))
@@ -93,23 +111,23 @@ def fits(requirement: str, extra: str, seen: set) -> bool:
     return all(fits(line, more, seen) for more in wanted.extras for line in requires(wanted.name) or ())
 
 
-def environment(requirements: list, whole: bool, wheels, versions: list) -> str:
+def environment(requirements: list, whole: bool, wheels, versions: list, needed: list) -> str:
     """Returns the directory of packages for these requirements, installed once for each node and kept by their hash. `whole`: they need no others.
-    `wheels`: the job that keeps those of the program, if there is one. `versions`: those that the program has."""
-    name = hashlib.blake2b(json.dumps([sys.version, sorted(requirements), whole, versions]).encode(), digest_size=16).hexdigest()
+    `wheels`: the job that keeps those of the program, if there is one. `versions`: those that the program has, with which the lines that are `needed` suffice."""
+    name = hashlib.blake2b(json.dumps([sys.version, sorted(requirements), whole, versions, needed]).encode(), digest_size=16).hexdigest()
     cache = os.path.join(os.environ["FILCH_CACHE"], "python")
     done = os.path.join(cache, name)
     if use(done):
         return done
     os.makedirs(cache, exist_ok=True)
-    packages = ", ".join(line for line in requirements if not line.startswith("-"))
+    packages = ", ".join(line for line in needed if not line.startswith("-"))
     packages = packages if len(packages) <= LINE else packages[:LINE] + "…"
     print("filch:", os.environ.get("FILCH_NODE"), INSTALLS, packages, file=sys.stderr, flush=True)
     with open(os.path.join(cache, "lock"), "w") as lock:
         fcntl.flock(lock, fcntl.LOCK_EX)
         if not use(done):
             prune(cache)
-            install(requirements, whole, wheels, versions, done)
+            install(requirements, whole, wheels, versions, needed, done)
             use(done)
     return done
 
@@ -143,7 +161,7 @@ def prune(cache: str) -> None:
             os.close(directory)
 
 
-def install(requirements: list, whole: bool, wheels, versions: list, place: str) -> None:
+def install(requirements: list, whole: bool, wheels, versions: list, needed: list, place: str) -> None:
     """Installs packages into a new directory: from the wheels of the program; else with an index, in the program's versions; else in any."""
     import tempfile
 
@@ -154,17 +172,16 @@ def install(requirements: list, whole: bool, wheels, versions: list, place: str)
                 file.write("\n".join(lines))
             return file.name
 
-        new, bare = place + ".new", [HASH.sub("", line) for line in requirements]
-        options = ["--no-deps"] * whole + ["--target", new]
+        new, has_hashes = place + ".new", any(map(HASH.search, requirements))
+        options, same = ["--no-deps"] * whole + ["--target", new], ["-c", listed("versions.txt", versions)] * bool(versions)
         attempts = [[*options, "-r", listed("requirements.txt", requirements)]]
-        same = ["-c", listed("versions.txt", versions)] if versions else []
-        if same and bare == requirements:
-            attempts.insert(0, attempts[0] + same)
+        if same and not has_hashes:  # pip would want them for these, too.
+            attempts.insert(0, [*options, "-r", listed("needed.txt", needed), *same])
         if wheels and fetch(wheels, set(map(plain, requirements)) if whole else None, near):
             # These wheels were packed anew, so they have other hashes.
-            attempts = [[*attempt, "--find-links", near] if bare == requirements else attempt for attempt in attempts]
-            names = [commit[1] if whole and (commit := COMMIT.fullmatch(line)) else line for line in bare]
-            attempts.insert(0, [*options, "-r", listed("bare.txt", names), *same, "--find-links", near, "--no-index"])
+            attempts = [attempt + ["--find-links", near] * (not has_hashes) for attempt in attempts]
+            names = [commit[1] if whole and (commit := COMMIT.fullmatch(line)) else HASH.sub("", line) for line in needed]
+            attempts.insert(0, [*options, "-r", listed("names.txt", names), *same, "--find-links", near, "--no-index"])
         shutil.rmtree(new, ignore_errors=True)
         for attempt in attempts:
             if pip(attempt, os.path.dirname(place)):

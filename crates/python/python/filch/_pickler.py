@@ -174,7 +174,7 @@ class _Space:
         self.variables = variables
         file = self.variables.get("__file__")
         #: Whether it is the user's, who may change it at any time.
-        self.own = not file or module.__name__ == "__main__" or is_own(file)
+        self.own = not file or module.__name__ == "__main__" or is_own(file) or module.__name__ in _imports.with_tasks
         #: The variables as they were last, the names of those that workers may have, and of those that have gone along for a text.
         self.known, self.sent, self.by_text = _histories.setdefault(module.__name__, ({}, set(), set()))
         #: What `look` has returned last. A variable may be as it once was, and yet workers have changed their object of that version.
@@ -362,7 +362,7 @@ class Uses:
         if not words.issuperset(above) or name not in names and owners.isdisjoint(above):
             return False
         # `job.config` in a function of `shop` does not mean `shop.config`, whose import may have effects.
-        return not _imports.has(module) or above[0] in self.held or any(one.partition(".")[0] == above[0] for one in names)
+        return not _imports.has(module) or above[0] in self.held or any(one.partition(".")[0] in above for one in names)
 
     def close(self, function: Inside) -> None:
         """Nothing more is used than what `function` has used so far. It must be from before the pickle, or a change by another thread is missed."""
@@ -500,7 +500,8 @@ class Uses:
                     continue
                 if isinstance(value, types.ModuleType):
                     self.note_modules(value.__name__)
-                    if value.__name__ != f"{place}.{name}":
+                    # The functions of a package may name its modules without an import.
+                    if value.__name__ != f"{place}.{name}" or place in self.modules:
                         self.held.add(value.__name__.partition(".")[0])
                 if _imports.is_special(name) or isinstance(value, types.ModuleType):
                     continue
@@ -914,9 +915,8 @@ class Pickler(cloudpickle.Pickler):
         """Whether functions of a module that travel by value have the variables of the imported one on a worker, as all its other functions do."""
         place = space.place[1]
         if "filch_worker" in sys.modules:
-            is_own = space.own or place in _imports.with_tasks
-            return is_own and space.arrived is None and bool(space.variables.get("__spec__")) and not place.endswith("main__")
-        return (_imports.has(place) or place in _imports.with_tasks) and self.uses.is_imported(place)
+            return space.own and space.arrived is None and bool(space.variables.get("__spec__")) and not place.endswith("main__")
+        return _imports.has(place) and self.uses.is_imported(place)
 
     def _by_task(self, function: Any) -> tuple | None:
         """Reduces a function with decorators to its name, if a task has taken that, and workers import its module. What decorators keep often cannot be pickled."""
@@ -951,9 +951,11 @@ class Pickler(cloudpickle.Pickler):
         # An object from an earlier run of a script must not bring the values of that run in place of the present ones.
         if space is None or space.variables is not self.first and space.is_over():
             return super()._dynamic_function_reduce(func)
-        # It may mean any function or variable of its module, or a file beside it.
-        if self.uses.prepares or _names.in_code(func.__code__).reads_any or "__file__" in named or "import_module" in func.__code__.co_names:
+        variables = [name for name in named if name not in vars(builtins) and not isinstance(space.variables.get(name), types.ModuleType)]
+        if self.uses.prepares and variables or "globals" in named or "__file__" in named:  # It is for the rest of its module, or may mean any of it.
             _imports.need(space.place[1])
+        if "import_module" in func.__code__.co_names:
+            self.uses.note(Names(imports=frozenset(text for text in func.__code__.co_consts if type(text) is str)))
         is_imported = self._is_imported(space)
         self.globals_ref.setdefault(id(space.variables), _Call(vars, space.module) if is_imported else space)
         make, args, (state, slots), *_ = super()._dynamic_function_reduce(func)

@@ -14,7 +14,7 @@ import zipfile
 from typing import TYPE_CHECKING
 
 from . import _environment, _imports, errors
-from ._install import plain
+from ._install import COMMIT, is_there, plain
 
 if TYPE_CHECKING:
     from importlib.metadata import Distribution
@@ -34,6 +34,7 @@ def job(session: Session, packages: _environment.Packages, requirements: tuple[s
     key = packages, requirements
     if key not in session.wheels:
         names = set(map(plain, packages.exact)).union(*map(_imports.needs, (*packages.wanted, *requirements)))
+        names -= {plain(line) for line in packages.exact if COMMIT.fullmatch(line) and not is_there(line)}
         try:
             session.wheels[key] = _keep(session, _installed(names)) if names else None
         except (OSError, errors.NodeError) as error:
