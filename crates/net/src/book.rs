@@ -64,6 +64,11 @@ struct BookEntry {
     addrs: Vec<Multiaddr>,
     /// Addresses at which another node has answered. A stranger can arrange that, so they count again when no other one is of use.
     doubted: Vec<Multiaddr>,
+    /// Addresses of the dial in progress.
+    dialled: Vec<Multiaddr>,
+    /// The other addresses of a dial that a wrong node has ended by answering first. They get the next dial for themselves, or else a
+    /// stranger could end each one from a new address.
+    cut_short: Vec<Multiaddr>,
     connected: bool,
     /// True as long as only mDNS has told of the node. Anybody on the LAN can make up thousands of those.
     hearsay: bool,
@@ -192,6 +197,8 @@ impl Book {
         }
         if let Some(entry) = self.entries.get_mut(&peer) {
             (entry.connected, entry.hearsay) = (true, false);
+            entry.dialled.clear();
+            entry.cut_short.clear();
             entry.dials.answered();
         }
         news
@@ -267,6 +274,13 @@ impl Book {
         if let Some(entry) = expected.and_then(|p| self.entries.get_mut(&p)) {
             entry.doubted.truncate(limits::MAX_ADDRS);
             entry.doubted.extend(entry.addrs.extract_if(.., |a| a == addr));
+            if entry.dialled.contains(addr) {
+                entry.cut_short = entry.dialled.drain(..).filter(|a| a != addr).collect();
+                if !entry.cut_short.is_empty() {
+                    // They have not failed, and are fewer each time.
+                    entry.dials.failures = 0;
+                }
+            }
         }
         if found == self.own {
             return;
@@ -306,7 +320,11 @@ impl Book {
         for (_, peer) in due.into_iter().take(room) {
             if let Some(entry) = self.entries.get_mut(&peer) {
                 entry.dials.busy = true;
-                list.push((Target::Peer(peer), entry.addrs.clone()));
+                entry.dialled = match entry.cut_short.is_empty() {
+                    true => entry.addrs.clone(),
+                    false => std::mem::take(&mut entry.cut_short),
+                };
+                list.push((Target::Peer(peer), entry.dialled.clone()));
             }
         }
         list
@@ -399,6 +417,8 @@ impl BookEntry {
         Self {
             addrs: Vec::new(),
             doubted: Vec::new(),
+            dialled: Vec::new(),
+            cut_short: Vec::new(),
             connected: false,
             hearsay: true,
             dials: Dials::new(next),

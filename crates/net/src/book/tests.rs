@@ -111,6 +111,28 @@ fn a_seed_is_dialled_until_somebody_answers() {
     assert_eq!(book.addresses(&others[0]), &[addr(1)]);
 }
 
+/// A stranger announced ever new addresses for a member, and passed each connection back before the member could answer.
+#[test]
+fn a_dial_that_a_wrong_node_has_ended_is_repeated_without_new_addresses() {
+    let (own, others) = ids();
+    let (member, mut now, mut book) = (others[0], Instant::now(), book(own));
+    book.wanted(member, &addr(1), now);
+    book.learn(member, &[addr(10), addr(11)], LearntBy::Lan, now);
+    let mut dials = Vec::new();
+    for made_up in [10, 11] {
+        dials.push(book.due(now).remove(0).1);
+        book.answered_by_other(Some(member), own, &addr(made_up), now);
+        book.failed(&Target::Peer(member), Failure::Other, now);
+        book.learn(member, &[addr(made_up + 10)], LearntBy::Lan, now);
+        now += RETRY_MIN;
+    }
+    dials.push(book.due(now).remove(0).1);
+    assert_eq!(dials, [&[addr(1), addr(10), addr(11)][..], &[addr(1), addr(11)], &[addr(1)]]);
+    // The member may have moved.
+    book.failed(&Target::Peer(member), Failure::Unreachable, now);
+    assert!(book.due(now + RETRY_MAX).remove(0).1.contains(&addr(21)));
+}
+
 #[test]
 fn dials_nodes_and_seeds_are_bounded() {
     let (own, others) = ids();
