@@ -85,6 +85,14 @@ impl Guard {
             hosts.extend([format!("localhost:{port}")]);
         }
         let host = names.first().map_or_else(|| address.to_string(), |n| n.to_ascii_lowercase());
+        // `localhost` names two addresses, and another user may listen on the other one.
+        let host =
+            match host.strip_prefix("localhost").filter(|p| p.is_empty() || p.starts_with(':')) {
+                Some(port) if address.is_ipv4() => format!("127.0.0.1{port}"),
+                Some(port) => format!("[::1]{port}"),
+                None => host,
+            };
+        hosts.insert(host.clone());
         let folder = format!("/{:016x}", u64::from_le_bytes(random()?));
         let (tickets, sessions) = (Mutex::default(), Mutex::default());
         Ok(Self { hosts, host, folder, cookie: format!("filch-{port}"), tickets, sessions })
