@@ -814,9 +814,12 @@ fn the_page_and_the_screens_show_the_cluster() {
     });
 
     // For a browser elsewhere the page gets one more name, at the same port.
-    for host in ["a.lan:80", "b.lan:80"] {
+    // A ticket for `localhost` could go to another user, who listens on ::1.
+    for (host, named) in
+        [("a.lan:80", "a.lan:80"), ("b.lan:80", "b.lan:80"), ("localhost:80", "127.0.0.1:80")]
+    {
         let url = c.nodes[1].filch(["web", "--listen", address, "--host", host]).run().ok().text();
-        assert!(url.starts_with(&format!("http://{host}/")), "{url}");
+        assert!(url.starts_with(&format!("http://{named}/")), "{url}");
     }
     // Who asks for nothing gets an address that only this machine reaches.
     let own = c.nodes[1].filch(["web"]).run().ok().text();
@@ -901,6 +904,25 @@ fn a_node_that_has_read_a_part_of_a_job_names_the_keeper_that_is_away() {
     let wait = n.filch(["wait", "-k", &job]).env("FILCH_RECONNECT", "1h").start();
     c.nodes[0].restart();
     assert_eq!(wait.wait().ok().text(), "1\n2\n");
+    c.down();
+}
+
+#[test]
+fn nobody_waits_for_a_job_that_its_only_keeper_has_lost() {
+    let idle = NodeOptions { slots: Some(0), ..NodeOptions::default() };
+    let mut c = Cluster::of(&[NodeOptions::default(), idle]);
+    let submit = ["submit", "--copies", "1", "--array", "1-2", "[ {} = 1 ] || sleep 999; echo {}"];
+    let job = job_id(&c.nodes[0].filch(submit).run().ok());
+    let patient = |word| c.nodes[1].filch([word, &*job]).env("FILCH_RECONNECT", "1h").start();
+    let (mut wait, fetch) = (patient("wait"), patient("fetch"));
+    wait.until("it has the first result", |out, _| out.contains('1').then_some(()));
+    c.nodes[0].kill();
+    std::fs::remove_file(c.nodes[0].data().join("ledger.redb")).unwrap();
+    c.nodes[0].restart();
+    for command in [wait, fetch] {
+        command.wait().expect(2).tells(&["no such job"]);
+    }
+    c.nodes[1].filch(["show", &job]).run().expect(2).tells(&["no such job"]);
     c.down();
 }
 

@@ -589,6 +589,22 @@ fn a_full_disk_deletes_no_job_whose_other_keeper_is_away() {
 }
 
 #[test]
+fn a_retry_on_a_full_node_names_one_that_keeps_the_job() {
+    if !possible("a_retry_on_a_full_node_names_one_that_keeps_the_job") {
+        return;
+    }
+    let c = Cluster::of(&[NodeOptions::default(), NodeOptions { slots: Some(0), ..small(40) }]);
+    let job = job_id(&c.filch(["submit", "--copies", "1", "false"]).run().ok());
+    c.filch(["wait", &job]).run().expect(1);
+    let full = &c.nodes[1];
+    disk::fill(&full.data().join("ballast"));
+    // It may notice that only now. Whether it waits for n0 shows in the test's time limit.
+    let done = full.filch(["retry", &job]).env("FILCH_RECONNECT", "1h").run().expect(4);
+    done.tells(&["free some space"]);
+    c.down();
+}
+
+#[test]
 fn an_idle_node_makes_room_and_still_answers_for_a_job_whose_files_it_has_written() {
     if !possible("an_idle_node_makes_room_and_still_answers_for_a_job_whose_files_it_has_written") {
         return;

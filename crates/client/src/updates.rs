@@ -65,6 +65,8 @@ pub struct Updates {
     unsteady: Option<Instant>,
     /// Tasks whose results have arrived, as long as the node may send them again.
     seen: RangeSet,
+    /// True if the node itself was away. Then it may not have heard of the job again yet.
+    was_cut_off: bool,
     ready: VecDeque<Update>,
     ended: bool,
 }
@@ -89,6 +91,7 @@ impl Updates {
             source,
             reopened: None,
             unsteady: None,
+            was_cut_off: false,
             ready: VecDeque::new(),
             ended: false,
         }
@@ -139,7 +142,7 @@ impl Updates {
                             self.reopened = Some(Instant::now());
                             self.ready.extend(self.unsteady.is_none().then_some(Update::Back));
                         }
-                        Err(e) if e.may_pass() && Instant::now() < until => {
+                        Err(e) if self.may_pass(&e) && Instant::now() < until => {
                             self.source = Connection::Away { until, next: Instant::now() + RETRY };
                         }
                         Err(e) => self.end(e)?,
@@ -228,9 +231,22 @@ impl Updates {
         Ok(())
     }
 
+    /// Returns whether a later try may succeed. A node that has stayed, and hears from all members that they lack the job, knows that it is lost.
+    fn may_pass(&mut self, e: &ClientError) -> bool {
+        match e {
+            ClientError::Problem(p) if p.code == Code::NoSuchJob && p.away.is_empty() => {
+                self.was_cut_off || self.how.submit.is_some()
+            }
+            _ => {
+                self.was_cut_off |= e.away().is_empty();
+                e.may_pass()
+            }
+        }
+    }
+
     /// Handles the loss of the connection: with an error, or by waiting for the node.
     fn lost(&mut self, e: ClientError) -> Result<(), ClientError> {
-        if !self.client.is_patient() || !e.may_pass() {
+        if !self.client.is_patient() || !self.may_pass(&e) {
             return self.end(e);
         }
         let now = Instant::now();

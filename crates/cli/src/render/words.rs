@@ -26,9 +26,10 @@ pub(crate) fn copies(holders: &[NodeRef]) -> String {
     let names: Vec<String> = holders.iter().map(node).collect();
     let names = names.join(", ");
     match holders.len() {
+        0 => "its copies are still being made".to_owned(),
         1 => format!("1 copy, on {names} only"),
         2 => format!("2 copies ({names}); survives the loss of either"),
-        n => format!("{n} copies ({names}); survives the loss of any {}", n.saturating_sub(1)),
+        n => format!("{n} copies ({names}); survives the loss of any {}", n - 1),
     }
 }
 
@@ -281,7 +282,8 @@ pub(crate) fn nodes(gone: &[NodeRef], tasks: u64, back: &[NodeRef]) -> String {
     };
     let whose = if gone.len() == 1 { "its" } else { "their" };
     let run = match tasks {
-        0 => "tasks run".to_owned(),
+        // Only the steward knows what they had.
+        0 => "tasks, if any, run".to_owned(),
         1 => "1 task runs".to_owned(),
         n => format!("{n} tasks run"),
     };

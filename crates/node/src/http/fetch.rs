@@ -14,8 +14,8 @@ use filch_types::{JobId, Manifest};
 use futures::{Stream, StreamExt, TryStreamExt, stream};
 use tokio::sync::broadcast::error::RecvError;
 
-use super::find::KeeperChecks;
 use super::jobs::counts;
+use super::keepers::KeeperChecks;
 use super::ndjson::{self, Gone, Lines, Stop};
 use super::problem::{Fail, fail, internal};
 use super::submit::destination;
@@ -35,7 +35,7 @@ pub async fn fetch(
     body: Body,
 ) -> Result<Response, Fail> {
     let request: FetchRequest = input::json(body).await?;
-    check_reach(&app, &input::job(&app, &id).await?).await?;
+    relay::check_reach(&app, &input::job(&app, &id).await?).await?;
     let (view, manifest) = input::current_job(&app, &id).await?;
     let own = app.deliveries.destination(view.job);
     let read_ms = match &own {
@@ -75,18 +75,6 @@ pub async fn fetch(
     }))
 }
 
-/// Returns an error if the results cannot come here.
-async fn check_reach(app: &App, view: &JobView) -> Result<(), Fail> {
-    // A keeper has results only with their files (P4).
-    if view.role == filch_core::view::Role::Replica
-        && view.counts.finals == view.counts.total
-        && !view.lacks_final
-    {
-        return Ok(());
-    }
-    relay::hindrance(app, view).await.map_or(Ok(()), |(fail, _)| Err(fail))
-}
-
 /// Waits until the job has ended, as far as this node knows.
 async fn at_its_end(
     app: &SharedApp,
@@ -118,7 +106,7 @@ async fn at_its_end(
             () = lines.gone() => return Err(Stop::Gone),
         }
         view = input::known_job(app, job).await?;
-        check_reach(app, &view).await?;
+        relay::check_reach(app, &view).await?;
     }
     Ok(view)
 }

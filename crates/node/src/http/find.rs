@@ -1,6 +1,6 @@
 //! Search for jobs in the whole cluster, by id or by a prefix of it.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use filch_api::{Code, NodeRef, Problem};
 use filch_core::Input;
@@ -11,6 +11,7 @@ use filch_types::jobs::Wanted;
 use filch_types::{JobId, NodeId};
 
 use super::App;
+use super::keepers::out_of_reach;
 use super::problem::{Fail, fail, internal, of_client};
 
 /// Nodes that an error names.
@@ -19,12 +20,10 @@ const NAMED: usize = 5;
 const MEETING: Duration = Duration::from_secs(3);
 /// Interval of checks whether it has connected.
 const LOOK: Duration = Duration::from_millis(100);
-/// Time between two searches for the keepers of a job that a client waits for, while some are away.
-const CHECKS: Duration = Duration::from_secs(3);
 
 /// Returns how many others a new job should wait for: as many as it needs for its `copies`, or else as far as this node knows members. It
 /// gets no further copies later.
-pub fn keepers(app: &App, copies: Option<u8>) -> usize {
+pub fn others_to_meet(app: &App, copies: Option<u8>) -> usize {
     let is_other = |id: &NodeId| *id != app.net.id() && !is_removed(app, *id);
     let known = || app.remembered.all().iter().filter(|(id, _)| is_other(id)).count();
     match copies {
@@ -95,14 +94,14 @@ pub async fn job(app: &App, text: &str) -> Result<JobView, Fail> {
             None => kept.into(),
         });
     }
-    // A job that was watched here can be read from the local copy of its facts.
+    // A job that was watched here can be read from the local copy of its facts. But one that all its keepers have lost never ends.
     let known = found.unconfirmed.first().copied().or(wanted.is_one().then_some(wanted.first));
     match known {
         Some(id) if found.deleted.is_empty() => {
             match (here(app, id).await?, found.unconfirmed.is_empty()) {
-                (Some(view), _) => Ok(view),
-                (None, true) => Err(no_such(app, text, &found).await),
-                (None, false) => Err(out_of_reach(app, id).await),
+                (Some(view), is_lost) if !is_lost || view.state.is_over() => Ok(view),
+                (_, true) => Err(no_such(app, text, &found).await),
+                (_, false) => Err(out_of_reach(app, id).await),
             }
         }
         _ => Err(no_such(app, text, &found).await),
@@ -136,78 +135,6 @@ pub fn names(nodes: &[NodeRef]) -> String {
     text
 }
 
-/// Returns the other keepers of a job that are away, and may come back.
-pub(super) async fn absent_keepers(app: &App, view: &JobView) -> Vec<NodeId> {
-    let living = super::relay::living(app, &view.replicas).await;
-    let others = super::input::others(app, view).into_iter();
-    others.filter(|id| !living.contains(id) && !is_removed(app, *id)).collect()
-}
-
-/// Fails if this node neither keeps a job nor has all of it, and no keeper answers. What it knows may be old then, and nothing new can come.
-pub(super) async fn check_keepers(app: &App, job: JobId) -> Result<(), Fail> {
-    let Some(here) = app.driver.read(move |n| n.job(job)).await? else { return Ok(()) };
-    let is_whole = here.state.is_over() && here.manifest.is_some() && !here.behind;
-    if here.role == Role::Replica || is_whole {
-        return Ok(());
-    }
-    check_answer(app, &here).await
-}
-
-/// Fails if some keepers of a job are away, and no other one answers.
-pub(super) async fn check_answer(app: &App, view: &JobView) -> Result<(), Fail> {
-    let (job, listed) = (view.job, super::input::others(app, view));
-    if super::relay::living(app, &listed).await == listed {
-        return Ok(());
-    }
-    // Those that are there may have dropped their copies, and others may have got one.
-    let found = find(app, Wanted::one(job)).await?;
-    if found.jobs.is_empty() && found.deleted.is_empty() {
-        return Err(out_of_reach(app, job).await);
-    }
-    Ok(())
-}
-
-/// Repeats [`check_keepers`] for a client that waits for a job.
-pub(super) struct KeeperChecks(Instant);
-
-impl KeeperChecks {
-    /// Begins after a check.
-    pub fn new() -> Self {
-        Self(Instant::now())
-    }
-
-    /// Checks if that is due.
-    pub async fn check(&mut self, app: &App, job: JobId) -> Result<(), Fail> {
-        if self.0.elapsed() >= CHECKS {
-            check_keepers(app, job).await?;
-            self.0 = Instant::now();
-        }
-        Ok(())
-    }
-}
-
-/// Returns the error for a job whose keepers do not answer. It names them, so that clients wait.
-pub(super) async fn out_of_reach(app: &App, id: JobId) -> Fail {
-    let view = app.driver.read(move |n| n.job(id)).await.ok().flatten();
-    let all = view.map(|v| super::input::others(app, &v)).unwrap_or_default();
-    let living = super::relay::living(app, &all).await;
-    let (removed, mut keepers): (Vec<_>, Vec<_>) =
-        all.into_iter().partition(|id| is_removed(app, *id));
-    // One that is there and has not answered with the job keeps it no longer.
-    if keepers.iter().any(|id| !living.contains(id)) {
-        keepers.retain(|id| !living.contains(id));
-    }
-    if keepers.is_empty() && !removed.is_empty() {
-        let names = names(&app.names.of(&removed).await);
-        let why = format!("job {} was only kept by who has been removed: {names}", id.short());
-        return fail(Code::NoSuchJob, why).hint("submit it again");
-    }
-    let keepers = app.names.of(&keepers).await;
-    let (id, names) = (id.short(), names(&keepers));
-    let why = format!("job {id} is kept by {names}, and none of them can be reached");
-    fail(Code::Unreachable, why).hint("ask again when one of them is back").away(keepers)
-}
-
 async fn no_such(app: &App, text: &str, found: &Found) -> Fail {
     if !found.deleted.is_empty() {
         return Fail(Problem::new(Code::JobDeleted).detail(format_args!("`{text}`")));
@@ -236,7 +163,7 @@ async fn missed(app: &App) -> Vec<NodeId> {
 }
 
 /// Returns whether a node was put out of the cluster. It never answers again.
-fn is_removed(app: &App, id: NodeId) -> bool {
+pub(super) fn is_removed(app: &App, id: NodeId) -> bool {
     app.net.members().rights(id) == Some(Rights::NONE)
 }
 

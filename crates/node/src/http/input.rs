@@ -15,10 +15,10 @@ use serde::de::DeserializeOwned;
 use tokio::sync::broadcast::Receiver;
 use tokio::time::Instant;
 
-use super::App;
 pub use super::find::job;
-use super::find::{absent_keepers, check_keepers, meet, names};
+use super::find::{meet, names};
 use super::problem::{Fail, fail};
+use super::{App, keepers};
 use crate::events::{Happening, job_of};
 use crate::transfer::TransferError;
 
@@ -69,16 +69,21 @@ pub async fn watched_job(app: &App, text: &str) -> Result<JobView, Fail> {
 
 /// Returns the job as [`caught_up_job`] does. Fails if results may be missing because all keepers are away; clients ask again.
 pub async fn current_job(app: &App, text: &str) -> Result<(JobView, Arc<Manifest>), Fail> {
-    let (view, manifest, keepers) = caught_up_job(app, text).await?;
-    keepers.map(|()| (view, manifest))
+    let CaughtUp { view, manifest, stale } = caught_up_job(app, text).await?;
+    stale.map_or(Ok((view, manifest)), Err)
 }
 
-/// Returns the job as [`watched_job`] does, with its manifest, once this node has as many results as others, or has waited for them
-/// long enough; and an error if that is impossible, as all keepers are away. Fails if results are still on their way; clients ask again.
-pub async fn caught_up_job(
-    app: &App,
-    text: &str,
-) -> Result<(JobView, Arc<Manifest>, Result<(), Fail>), Fail> {
+/// A job of which this node has as much as it can get at the moment.
+pub struct CaughtUp {
+    pub view: JobView,
+    pub manifest: Arc<Manifest>,
+    /// Why results may be missing: all keepers are away.
+    pub stale: Option<Fail>,
+}
+
+/// Returns the job as [`watched_job`] does, once this node has as many results as others, or has waited for them long enough.
+/// Fails if results are still on their way; clients ask again.
+pub async fn caught_up_job(app: &App, text: &str) -> Result<CaughtUp, Fail> {
     let mut events = app.events.watch();
     let view = watched_job(app, text).await?;
     let (mut view, manifest) = with_manifest(app, view, &mut events).await?;
@@ -86,13 +91,23 @@ pub async fn caught_up_job(
         meet(app, others(app, &view).len()).await;
         view = known_job(app, view.job).await?;
     }
-    // Keepers that were removed are not waited for: what is here is all that is left then.
-    if view.role != Role::Replica
-        && !absent_keepers(app, &view).await.is_empty()
-        && let Err(away) = check_keepers(app, view.job).await
-    {
-        return Ok((view, manifest, Err(away)));
+    let mut stale = keepers::awaited(app, &view).await;
+    if stale.is_none() {
+        view = catch_up(app, view, &mut events).await?;
+        if view.behind {
+            // The last one may have gone meanwhile.
+            stale = keepers::awaited(app, &view).await;
+        }
     }
+    Ok(CaughtUp { view, manifest, stale })
+}
+
+/// Waits up to [`CATCH_UP`] for the results that others have. Fails if some are still on their way.
+async fn catch_up(
+    app: &App,
+    mut view: JobView,
+    events: &mut Receiver<(u64, Happening)>,
+) -> Result<JobView, Fail> {
     let until = Instant::now() + CATCH_UP;
     while view.behind && Instant::now() < until {
         if view.role == Role::Replica {
@@ -114,12 +129,7 @@ pub async fn caught_up_job(
     if app.driver.read(lacks).await? {
         return Err(not_here_yet(app, &view, "all results").await);
     }
-    // The last one may have gone meanwhile.
-    let keepers = match view.behind && !is_keeper && !absent_keepers(app, &view).await.is_empty() {
-        true => check_keepers(app, job).await,
-        false => Ok(()),
-    };
-    Ok((view, manifest, keepers))
+    Ok(view)
 }
 
 /// Returns the job as [`current_job`] does, if it has this task. For one whose result is here, no keeper is needed.
@@ -128,11 +138,13 @@ pub async fn job_with_task(
     text: &str,
     task: u32,
 ) -> Result<(JobView, Arc<Manifest>), Fail> {
-    let (view, manifest, keepers) = caught_up_job(app, text).await?;
+    let CaughtUp { view, manifest, stale } = caught_up_job(app, text).await?;
     check_task(&manifest, task)?;
     let (job, one) = (view.job, Range::new(task, task + 1));
-    if keepers.is_err() && app.driver.read(move |n| n.winners(job, one, 1).is_empty()).await? {
-        keepers?;
+    if let Some(stale) = stale
+        && app.driver.read(move |n| n.winners(job, one, 1).is_empty()).await?
+    {
+        return Err(stale);
     }
     Ok((view, manifest))
 }

@@ -363,7 +363,7 @@ async fn revoke(
             Ok(Json(RevokeAnswer { job, state: ended.unwrap_or(state), away }))
         }
         Reply::Refused(filch_core::ClientError::Unreachable) => {
-            Err(super::find::out_of_reach(app, view.job).await)
+            Err(super::keepers::out_of_reach(app, view.job).await)
         }
         Reply::Refused(e) => Err(Fail(of_client(&e))),
         other => {

@@ -14,6 +14,7 @@ mod find;
 mod full;
 mod input;
 pub mod jobs;
+mod keepers;
 mod logs;
 mod losses;
 pub mod members;

@@ -76,6 +76,18 @@ pub async fn hindrance(app: &App, view: &JobView) -> Option<(Fail, NodeRef)> {
     Some((no_room(app, view, &node.name), node))
 }
 
+/// Returns an error if the results cannot come here.
+pub async fn check_reach(app: &App, view: &JobView) -> Result<(), Fail> {
+    // A keeper has results only with their files (P4).
+    if view.role == filch_core::view::Role::Replica
+        && view.counts.finals == view.counts.total
+        && !view.lacks_final
+    {
+        return Ok(());
+    }
+    hindrance(app, view).await.map_or(Ok(()), |(fail, _)| Err(fail))
+}
+
 /// Returns the problem of results that only an `other` node can have.
 pub fn no_room(app: &App, view: &JobView, other: &str) -> Fail {
     let (job, dir) = (view.job.short(), app.config.data_dir.display());

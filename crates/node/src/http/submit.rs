@@ -81,7 +81,7 @@ async fn start(
     {
         return Err(fail(Code::BadRequest, "`copies` must be 1 to 8"));
     }
-    if let others @ 1.. = find::keepers(app, request.copies) {
+    if let others @ 1.. = find::others_to_meet(app, request.copies) {
         find::meet(app, others).await;
     }
     let mut spec = request.spec;

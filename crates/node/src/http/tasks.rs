@@ -40,7 +40,7 @@ pub async fn tasks(
     Path(id): Path<String>,
     Query(options): Query<TasksQuery>,
 ) -> Result<Json<TaskPage>, Fail> {
-    let (view, manifest, _) = input::caught_up_job(&app, &id).await?;
+    let input::CaughtUp { view, manifest, .. } = input::caught_up_job(&app, &id).await?;
     let limit = options.limit.unwrap_or(ROWS).clamp(1, routes::MAX_PAGE) as usize;
     let total = manifest.spec.total();
     let now = Now::look(&app, view.job, view.state.is_over()).await;

@@ -18,9 +18,9 @@ use serde::Deserialize;
 use tokio::sync::broadcast::Receiver;
 
 use self::behind::Behind;
-use super::find::{KeeperChecks, check_keepers};
 use super::input::Query;
 use super::jobs::{counts, delayed, excluded};
+use super::keepers::{self, KeeperChecks};
 use super::losses::Losses;
 use super::ndjson::{self, Gone, Lines, Stop};
 use super::problem::Fail;
@@ -94,7 +94,7 @@ pub async fn results(
     }
     if follow && options.task.is_none() && view.role != Role::Replica {
         // Before the answer begins: with that, a client tells its user that the wait is over.
-        check_keepers(&app, view.job).await?;
+        keepers::check_needed(&app, view.job).await?;
     }
     let watched = app.clone();
     Ok(ndjson::stream(&app, move |lines| write(watched, view, options, lines, follow)))

@@ -18,7 +18,7 @@ use filch_types::{JobId, JobSpec, Manifest, Mode, Nonce, limits};
 
 use super::files::Without;
 use super::problem::{Fail, fail, internal};
-use super::{App, SharedApp, files, find, input, ndjson, relay, submit};
+use super::{App, SharedApp, files, find, input, keepers, ndjson, relay, submit};
 use crate::clock::Clock;
 use crate::delivery::collect;
 use crate::transfer::closure::item_lists;
@@ -38,6 +38,7 @@ pub async fn retry(
     body: Body,
 ) -> Result<Response, Fail> {
     let request: RetryRequest = input::json(body).await?;
+    relay::check_reach(&app, &input::job(&app, &id).await?).await?;
     let (mut view, mut manifest) = input::current_job(&app, &id).await?;
     if manifest.spec.data.is_some() {
         let why = format_args!("job {} is a version of named data", view.job.short());
@@ -248,7 +249,7 @@ async fn unsuccessful(
     if tasks.is_empty() {
         let or = if failed { "" } else { " or was cancelled" };
         let mut why = format!("no task of job {} failed{or}", job.short());
-        let away = find::absent_keepers(app, view).await;
+        let away = keepers::absent(app, view).await;
         if !view.state.is_over() && !away.is_empty() {
             let names = find::names(&app.names.of(&away).await);
             why += &format!(", as far as is known without {names}, which cannot be reached");
@@ -453,9 +454,12 @@ impl Old {
             }
             lacks = lacks || self.view.role != Role::Replica && app.store.len(file.blob).is_none();
         })?;
-        if lacks && relay::living(app, &spec.sources).await.is_empty() {
+        if lacks
+            && relay::living(app, &spec.sources).await.is_empty()
+            && !keepers::absent(app, &self.view).await.is_empty()
+        {
             // Before the new job gets an id: it would be refused.
-            find::check_answer(app, &self.view).await?;
+            keepers::check_reachable(app, &self.view).await?;
         }
         // The inputs are where the old job is kept, or where that got them.
         let keepers = input::others(app, &self.view);
