@@ -314,8 +314,33 @@ fn a_link_of_another_user_sends_nothing_private() {
         linked(private).expect(2).tells(&["is private, and a link of another user"]);
     }
     linked("../passed/x").ok();
+    // The link is the input itself, in a directory where others write.
+    let itself = "mkdir -m 777 in; ln -s ../home in/x; chown -h 54321 in/x; filch run -i in/x true";
+    c.nodes[0].shell(itself).run().expect(2).tells(&["is private, and a link of another user"]);
+    // With an access list, the bits of the group are only the limit for those whom it names.
+    c.nodes[0].shell("touch named; chown :65534 named").run().ok();
+    for (user, code) in [(7u32, 2), (65534, 0)] {
+        let entries = [
+            (1u8, 6, u32::MAX),
+            (2, 4, user),
+            (4, 0, u32::MAX),
+            (16, 4, u32::MAX),
+            (32, 0, u32::MAX),
+        ];
+        let entries = entries.map(|(tag, bits, id)| [[tag, 0, bits, 0], id.to_le_bytes()].concat());
+        let (list, flags) =
+            ([vec![2, 0, 0, 0], entries.concat()].concat(), rustix::fs::XattrFlags::empty());
+        let named = c.nodes[0].work().join("named");
+        if rustix::fs::setxattr(named, "system.posix_acl_access", &list, flags).is_ok() {
+            let line = "ln -sfn ../named d/x; chown -h 65534 d/x; filch run -i d true";
+            c.nodes[0].shell(line).run().expect(code);
+        }
+    }
     c.nodes[0].shell("cp -p shadow team; chown :65534 team; ln -sfn ../team d/x").run().ok();
     c.nodes[0].shell("chown -h 65534 d/x; filch run -i d true").run().ok(); // `nobody` is in that group.
+    // A directory with the setgid bit gives its group to the link of anybody.
+    let forged = "ln -sfn ../shadow d/x; chown -h 65534:42 d/x; filch run -i d true";
+    c.nodes[0].shell(forged).run().expect(2).tells(&["is private, and a link of another user"]);
     c.nodes[0].shell("chown :42 d; chmod 775 d").run().ok();
     linked("../shadow").ok(); // Only members of that group could make the link.
     c.nodes[0].shell("chown :0 d").run().ok();

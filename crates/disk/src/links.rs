@@ -8,7 +8,7 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 use nix::unistd::{User, getgrouplist};
-use rustix::fs::{CWD, Mode, OFlags, ResolveFlags, openat2};
+use rustix::fs::{CWD, Mode, OFlags, ResolveFlags, getxattr, openat2};
 use rustix::io::Errno;
 
 /// Maximum number of links on one way, as in Linux.
@@ -19,6 +19,12 @@ const PROC: &str = "/proc";
 const READ: u32 = 0o4;
 const WRITE: u32 = 0o2;
 const ENTER: u32 = 0o1;
+/// Kinds of entries in an access list, as Linux numbers them.
+const NAMED_USER: u16 = 2;
+const OWN_GROUP: u16 = 4;
+const NAMED_GROUP: u16 = 8;
+/// Maximum length of an extended attribute in bytes.
+const MAX_LIST: usize = 1 << 16;
 /// What is said of a file that a path [`exposes`].
 pub const EXPOSED: &str = "is private, and a link of another user leads to it";
 
@@ -47,44 +53,90 @@ pub enum Among {
     Planted,
 }
 
-/// Returns true if a link of another user leads from a path to what that user may not read, as far as the system, the link and its place show.
-///
-/// # Errors
-/// There are too many links, or such a link leads nowhere.
-pub fn exposes(path: &Path, among: Among) -> io::Result<bool> {
-    let (mut makers, mut is_unknown) = (Vec::new(), false);
+/// Another user whose link is on the way to a file.
+struct Maker {
+    user: u32,
+    groups: Vec<u32>,
+    /// True if nobody can tell where the link leads.
+    leads_to_proc: bool,
+}
+
+impl Maker {
+    /// Returns true if this user has the permission bits `need` for a file.
+    fn may(&self, need: u32, path: &Path, meta: &Metadata) -> bool {
+        let is_given = |(tag, bits, id): (u16, u32, u32)| {
+            bits & need == need
+                && match tag {
+                    NAMED_USER => id == self.user,
+                    OWN_GROUP => self.groups.contains(&meta.gid()),
+                    NAMED_GROUP => self.groups.contains(&id),
+                    _ => false,
+                }
+        };
+        let has = |shift: u32| meta.mode() >> shift & need == need;
+        self.user == meta.uid() || has(0) || has(3) && access_list(path).into_iter().any(is_given)
+    }
+}
+
+/// Returns kind, permission bits and id of the entries in a file's access list. The file's bits for its group limit all of them.
+fn access_list(path: &Path) -> Vec<(u16, u32, u32)> {
+    let mut list = vec![0; MAX_LIST];
+    let Ok(len) = getxattr(path, "system.posix_acl_access", &mut list[..]) else {
+        return vec![(OWN_GROUP, READ | WRITE | ENTER, 0)];
+    };
+    let (entries, _) = list.get(4..len).unwrap_or_default().as_chunks::<8>();
+    let entry = |&[a, b, bits, _, id @ ..]: &[u8; 8]| {
+        (u16::from_le_bytes([a, b]), bits.into(), u32::from_le_bytes(id))
+    };
+    entries.iter().map(entry).collect()
+}
+
+/// Returns the other users whose links lead from a path to what is not theirs.
+fn makers(path: &Path, among: Among) -> io::Result<Vec<Maker>> {
+    let mut makers = Vec::new();
     let mut note = |link: &Path, meta: &Metadata, to: &Path| {
         let parent = link.parent().unwrap_or(link);
         let dir = parent.metadata()?;
         let is_planted = is_foreign(&dir) || dir.mode() & 0o022 != 0;
         if is_planted || among == Among::All {
-            makers.push((meta.uid(), groups_of_maker(meta, parent)));
-            is_unknown |= to.starts_with(PROC);
+            let groups = groups_of(meta.uid()).unwrap_or_else(|| groups_of_maker(meta, parent));
+            makers.push(Maker { user: meta.uid(), groups, leads_to_proc: to.starts_with(PROC) });
         }
         Ok(())
     };
     resolve(&std::path::absolute(path)?, &mut note, &mut (0..MAX_LINKS))?;
-    if makers.is_empty() || is_unknown {
-        return Ok(is_unknown);
+    Ok(makers)
+}
+
+/// Returns true if another user has planted a link on the way to a directory, so that each file in it may be one that a path [`exposes`].
+///
+/// # Errors
+/// There are too many links.
+pub fn is_planted(dir: &Path) -> io::Result<bool> {
+    Ok(!makers(dir, Among::Planted)?.is_empty())
+}
+
+/// Returns true if a link of another user leads from a path to what that user may not read, as far as the system, the link and its place show.
+///
+/// # Errors
+/// There are too many links, or such a link leads nowhere.
+pub fn exposes(path: &Path, among: Among) -> io::Result<bool> {
+    let makers = makers(path, among)?;
+    if makers.is_empty() || makers.iter().any(|maker| maker.leads_to_proc) {
+        return Ok(!makers.is_empty());
     }
     for (height, part) in path.canonicalize()?.ancestors().enumerate() {
         let meta = part.metadata()?;
         let need = if height == 0 { READ } else { 0 } | if meta.is_dir() { ENTER } else { 0 };
-        let has = |shift: u32| meta.mode() >> shift & need == need;
-        let may = |(user, groups): &(u32, Vec<u32>)| {
-            *user == meta.uid()
-                || has(0)
-                || has(3) && (groups.contains(&meta.gid()) || is_member(*user, meta.gid()))
-        };
-        if !makers.iter().all(may) {
+        if !makers.iter().all(|maker| maker.may(need, part, &meta)) {
             return Ok(true);
         }
     }
     Ok(false)
 }
 
-/// Returns the groups that the maker of a link must be in: that of the link, and those that are needed to reach its directory and to write
-/// there. Most systems give each user a group of their own, so that of this user counts only if the link has it.
+/// Returns the groups of a link's maker whom the system does not know, as in a container: that of the link, and those that are needed to reach
+/// its directory and to write there. Most systems give each user a group of their own, so that of this user counts only if the link has it.
 fn groups_of_maker(link: &Metadata, dir: &Path) -> Vec<u32> {
     let needed = dir.ancestors().enumerate().filter_map(|(height, dir)| {
         let (meta, need) = (dir.metadata().ok()?, if height == 0 { WRITE | ENTER } else { ENTER });
@@ -94,11 +146,11 @@ fn groups_of_maker(link: &Metadata, dir: &Path) -> Vec<u32> {
     needed.filter(|group| *group != own).chain([link.gid()]).collect()
 }
 
-/// Returns true if the system knows a user as a member of a group.
-fn is_member(user: u32, group: u32) -> bool {
-    let Ok(Some(user)) = User::from_uid(user.into()) else { return false };
-    let groups = CString::new(user.name).ok().and_then(|name| getgrouplist(&name, user.gid).ok());
-    groups.is_some_and(|groups| groups.contains(&group.into()))
+/// Returns the groups of a user whom the system knows.
+fn groups_of(user: u32) -> Option<Vec<u32>> {
+    let user = User::from_uid(user.into()).ok()??;
+    let groups = getgrouplist(&CString::new(user.name).ok()?, user.gid).ok()?;
+    Some(groups.into_iter().map(Into::into).collect())
 }
 
 fn is_foreign(meta: &Metadata) -> bool {

@@ -138,6 +138,7 @@ pub(crate) fn pack_changes(
         reach: 0o777,
         entries: 0,
         foreign_link: None,
+        is_planted: outside == Outside::Follow && links::is_planted(dir)?,
         // Holes take no room, but the time to read them.
         room: filch_disk::space(dir)
             .map(|disk| disk.total)
@@ -164,6 +165,8 @@ struct Packer<'a, W: Write> {
     entries: usize,
     /// The last link of another user that was followed to what is not theirs.
     foreign_link: Option<PathBuf>,
+    /// True if such a link is on the way to the top.
+    is_planted: bool,
     /// Bytes that further files may have.
     room: u64,
 }
@@ -237,11 +240,9 @@ impl<W: Write> Packer<'_, W> {
         if is_link {
             let target = fs::read_link(at).map_err(failed)?;
             if self.stays_link(at, inner, &target) {
-                return Ok(self.out.append_link(
-                    &mut self.header(&meta, EntryType::Symlink),
-                    inner,
-                    target,
-                )?);
+                let (mut header, name) =
+                    (self.header(&meta, EntryType::Symlink), self.name(inner)?);
+                return Ok(self.out.append_link(&mut header, name, target)?);
             }
             meta = match fs::metadata(at) {
                 Ok(meta) => meta,
@@ -256,17 +257,17 @@ impl<W: Write> Packer<'_, W> {
                 return odd(leads_out(&target));
             }
         }
-        if self.is_behind_foreign_link(at, is_link)
-            && links::exposes(at, links::Among::All).map_err(failed)?
+        let among = match self.is_behind_foreign_link(at, is_link) {
+            true => Some(links::Among::All),
+            false => self.is_planted.then_some(links::Among::Planted),
+        };
+        if let Some(among) = among
+            && links::exposes(at, among).map_err(failed)?
         {
             return odd(links::EXPOSED.to_owned());
         }
         if meta.is_dir() {
-            self.out.append_data(
-                &mut self.header(&meta, EntryType::Directory),
-                inner,
-                io::empty(),
-            )?;
+            self.append(self.header(&meta, EntryType::Directory), inner, io::empty())?;
             return self.directory(at, inner, pick == Pick::Take);
         }
         self.file(at, inner, &meta)
@@ -323,8 +324,8 @@ impl<W: Write> Packer<'_, W> {
         header.set_size(meta.len());
         // A file that grows in the meantime is cut, and one that shrinks is an error, because its
         // header cannot be changed any more.
-        let mut exactly = Exactly { left: meta.len(), from: (&mut file).take(meta.len()) };
-        Ok(self.out.append_data(&mut header, inner, &mut exactly)?)
+        let exactly = Exactly { left: meta.len(), from: (&mut file).take(meta.len()) };
+        Ok(self.append(header, inner, exactly)?)
     }
 }
 
@@ -341,7 +342,24 @@ impl<W: Write> Packer<'_, W> {
         header.set_mode(0);
         header.set_device_major(0)?;
         header.set_device_minor(0)?;
-        Ok(self.out.append_data(&mut header, inner, io::empty())?)
+        Ok(self.append(header, inner, io::empty())?)
+    }
+
+    fn append(&mut self, mut header: Header, inner: &Path, data: impl Read) -> io::Result<()> {
+        let name = self.name(inner)?;
+        self.out.append_data(&mut header, name, data)
+    }
+
+    /// Returns the name for the header of the next entry. `tar` can fail on a long path that is no UTF-8, so that is written here, as GNU does it.
+    fn name<'p>(&mut self, inner: &'p Path) -> io::Result<&'p Path> {
+        let (path, mut header) = (inner.as_os_str().as_encoded_bytes(), Header::new_gnu());
+        if path.len() <= header.as_old().name.len() || inner.to_str().is_some() {
+            return Ok(inner);
+        }
+        header.set_entry_type(EntryType::GNULongName);
+        header.set_size(path.len() as u64 + 1);
+        self.out.append_data(&mut header, "@LongLink", path.chain(&[0][..]))?;
+        Ok(Path::new("long"))
     }
 
     fn header(&self, meta: &Metadata, kind: EntryType) -> Header {

@@ -42,6 +42,20 @@ fn what_comes_out_is_what_went_in() {
 }
 
 #[test]
+fn long_names_need_not_be_utf8() {
+    let (from, to) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let name = Path::new(OsStr::from_bytes(&[0xe0; 101]));
+    let (file, link) = (name.join(name), name.join("link"));
+    fs::create_dir(from.path().join(name)).unwrap();
+    fs::write(from.path().join(&file), "x").unwrap();
+    symlink(name, from.path().join(&link)).unwrap();
+    let archive = packed(from.path(), Outside::Follow).unwrap();
+    unpack(&archive[..], to.path(), &mut HashSet::new()).unwrap();
+    assert_eq!(fs::read(to.path().join(file)).unwrap(), b"x");
+    assert_eq!(fs::read_link(to.path().join(link)).unwrap(), name);
+}
+
+#[test]
 fn removed_entries_go_where_it_is_unpacked() {
     let tmp = tempfile::tempdir().unwrap();
     let (from, to) = (tmp.path().join("from"), tmp.path().join("to"));
