@@ -125,6 +125,16 @@ fn many_answers() -> Vec<u8> {
     .concat()
 }
 
+/// Returns a socket that has the port of mDNS on a host for itself.
+fn take_port(lan: &Lan, host: usize) -> UdpSocket {
+    let space = std::fs::File::open(format!("/run/netns/{}", lan.host(host))).unwrap();
+    let bind = || {
+        rustix::thread::move_into_link_name_space(space.as_fd(), None).unwrap();
+        UdpSocket::bind((Lan::address(host), 5353)).unwrap()
+    };
+    std::thread::scope(|scope| scope.spawn(bind).join().unwrap())
+}
+
 #[test]
 fn a_flood_of_answers_is_cut_off_and_nodes_meet_after_it() {
     if !possible("a_flood_of_answers_is_cut_off_and_nodes_meet_after_it", false) {
@@ -132,19 +142,19 @@ fn a_flood_of_answers_is_cut_off_and_nodes_meet_after_it() {
     }
     let (lan, mut c) = hosts(2, 1);
     c.nodes[0].restart();
-    let host = std::fs::File::open(format!("/run/netns/{}", lan.host(1))).unwrap();
-    let bind = || {
-        rustix::thread::move_into_link_name_space(host.as_fd(), None).unwrap();
-        UdpSocket::bind((Lan::address(1), 5353)).unwrap()
-    };
-    let socket = std::thread::scope(|scope| scope.spawn(bind).join().unwrap());
+    let socket = take_port(&lan, 1);
     until("the node notices the flood", LONG, || {
         (0..10).for_each(|_| _ = socket.send_to(&many_answers(), "224.0.0.251:5353").unwrap());
         let log = std::fs::read_to_string(&c.nodes[0].log).unwrap();
         check(log.contains("floods this network"), log)
     });
-    drop(socket);
+    // The other node finds its port taken, and tries again.
     c.nodes[1].restart();
+    until("that node says so", LONG, || {
+        let log = std::fs::read_to_string(&c.nodes[1].log).unwrap();
+        check(log.contains("udp port 5353"), log)
+    });
+    drop(socket);
     c.meshed();
     c.down();
 }

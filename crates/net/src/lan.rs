@@ -6,6 +6,7 @@
 
 use std::future::{pending, poll_fn};
 use std::io;
+use std::net::{Ipv4Addr, SocketAddr};
 use std::task::Poll;
 use std::time::{Duration, Instant};
 
@@ -13,12 +14,15 @@ use libp2p::core::transport::ListenerId;
 use libp2p::swarm::behaviour::{FromSwarm, NewListenAddr};
 use libp2p::swarm::{NetworkBehaviour, ToSwarm};
 use libp2p::{Multiaddr, PeerId, mdns};
+use rustix::net::{AddressFamily, SocketFlags, SocketType, sockopt};
 use rustix::time::{ClockId, clock_gettime};
 use tokio::sync::mpsc;
 
 use crate::address;
 use crate::pace::Pace;
 
+/// UDP port of mDNS, which all programs on a machine share.
+const PORT: u16 = 5353;
 /// Shortest time from the start of a search that ends by itself to that of the next one.
 const RETRY: Duration = Duration::from_secs(30);
 /// Processor time after which a search ends. Among a handful of nodes it lasts for hours.
@@ -113,6 +117,7 @@ async fn search(
     listening: &Listening,
     to: &mpsc::Sender<Found>,
 ) -> io::Result<()> {
+    check_port()?;
     let config = mdns::Config { ttl: TTL, query_interval, enable_ipv6: false };
     let (mut mdns, since) = (mdns::tokio::Behaviour::new(config, own)?, Instant::now());
     for &(listener_id, ref addr) in listening {
@@ -139,6 +144,20 @@ async fn search(
         }
     }
     Ok(())
+}
+
+/// Fails if another program has the port of mDNS for itself. The behaviour would only log that, and stay deaf.
+fn check_port() -> io::Result<()> {
+    let socket = rustix::net::socket_with(
+        AddressFamily::INET,
+        SocketType::DGRAM,
+        SocketFlags::CLOEXEC,
+        None,
+    )?;
+    sockopt::set_socket_reuseaddr(&socket, true)?;
+    sockopt::set_socket_reuseport(&socket, true)?;
+    rustix::net::bind(&socket, &SocketAddr::from((Ipv4Addr::UNSPECIFIED, PORT)))
+        .map_err(|e| io::Error::other(format!("udp port {PORT}: {e}")))
 }
 
 /// Returns whether this thread has used up its budget.

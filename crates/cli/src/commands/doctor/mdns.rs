@@ -21,6 +21,11 @@ const QUESTION: &[u8] = b"\0\0\0\0\0\x01\0\0\0\0\0\0\x04_p2p\x04_udp\x05local\0\
 pub(super) async fn check() -> Finding {
     match tokio::time::timeout(PATIENCE, answered()).await {
         Ok(Ok(())) => Finding::good("mdns", "nodes on the local network can be found"),
+        Ok(Err(e)) if e.kind() == std::io::ErrorKind::AddrInUse => Finding::wrong(
+            "mdns",
+            "another program has udp port 5353 for itself, so nodes do not find each other",
+            "`ss -ulpn sport 5353` names it; end it, or give --bootstrap with the address of one node",
+        ),
         Ok(Err(e)) => Finding::unknown("mdns", format!("cannot be tried: {e}")),
         Err(_) => Finding::wrong(
             "mdns",
