@@ -456,13 +456,8 @@ fn a_copied_data_directory_is_noticed() {
     c.down();
 }
 
-#[test]
-fn a_result_that_no_disk_has_any_more_is_a_failure_with_its_reason() {
-    let mut c = Cluster::start(1);
-    let n = &mut c.nodes[0];
-    let job = job_id(&n.shell("filch submit -- echo 'a result of its own'").run().ok());
-    n.succeeded(&job, LONG);
-    n.down();
+/// Damages the result that has printed `a result of its own`, in the ledger of a node that is down.
+fn damage_result(n: &Node) {
     let ledger = n.data().join("ledger.redb");
     let mut bytes = std::fs::read(&ledger).unwrap();
     let text = b"a result of its own\n";
@@ -471,10 +466,48 @@ fn a_result_that_no_disk_has_any_more_is_a_failure_with_its_reason() {
     assert!(!found.is_empty(), "short output is in the ledger");
     found.iter().for_each(|at| bytes[*at] ^= 1);
     std::fs::write(&ledger, bytes).unwrap();
+}
+
+#[test]
+fn a_result_that_only_an_absent_keeper_has_is_waited_for() {
+    let mut c = Cluster::start(2);
+    let submit = "filch submit -o out 'echo a result of its own | tee out'";
+    let job = job_id(&c.nodes[0].shell(submit).run().ok());
+    c.filch(["wait", &job]).run().ok();
+    c.nodes[0].down();
+    c.nodes[1].down();
+    damage_result(&c.nodes[0]);
+    c.nodes[0].restart();
+    for words in [&["fetch", &job, "again"][..], &["wait", &job]] {
+        let done = c.filch(words).env("FILCH_RECONNECT", "1s").run();
+        done.expect(4).tells(&["does not have all results", "for an answer from"]);
+    }
+    let fetch = c.filch(["fetch", &job, "again"]).env("FILCH_RECONNECT", "1h").start();
+    c.nodes[1].restart();
+    fetch.wait().ok();
+    assert!(c.nodes[0].work().join("again/out").is_file());
+    c.down();
+}
+
+#[test]
+fn a_result_that_no_disk_has_any_more_is_a_failure_with_its_reason() {
+    let mut c = Cluster::start(1);
+    let n = &mut c.nodes[0];
+    let job = job_id(&n.shell("filch submit -- echo 'a result of its own'").run().ok());
+    n.succeeded(&job, LONG);
+    n.down();
+    damage_result(n);
     n.start();
     n.ready();
     let wait = n.shell(&format!("filch wait {job}")).run().expect(1);
     assert!(wait.err.contains("its result was damaged on the disk"), "{wait:?}");
+    for command in ["logs", "fetch"] {
+        let done = n.filch([command, &job]).run();
+        assert!(
+            done.code() != 0 && done.err.contains("1 task") && done.err.contains("damaged"),
+            "{done:?}"
+        );
+    }
     assert_eq!(n.shell(&format!("filch retry {job}")).run().ok().text(), "a result of its own\n");
     c.down();
 }

@@ -93,6 +93,13 @@ async fn of_job(cx: &Context, job: JobId, args: &LogsArgs) -> Result<(), Error> 
                 let what = format!("this node does not have all results of job {}", job.short());
                 return Err(Error::failed(what, "ask again, or on a node that keeps the job"));
             }
+            let lost = before.counts.succeeded.saturating_sub(counts.succeeded);
+            if is_whole && before.counts.finals >= due && lost > 0 {
+                let (tasks, job) = (words::count(lost, "task"), job.short());
+                let what =
+                    format!("the results of {tasks} are damaged on every node that had them");
+                return Err(Error::failed(what, &format!("`filch retry {job}` makes them again")));
+            }
             say_left_out(cx, job, counts, printed).await;
             if state.is_over() {
                 printer.give_receipt().await?;

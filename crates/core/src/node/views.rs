@@ -392,6 +392,12 @@ impl Node {
         if !job.facts.none_coming() || !job.replication.replicas().iter().all(has_no_more) {
             return RangeSet::default();
         }
+        self.absent_results(id)
+    }
+
+    /// Returns the tasks that are known to have a final result which is not on this disk.
+    pub fn absent_results(&self, id: JobId) -> RangeSet {
+        let Some(job) = self.jobs.get(&id) else { return RangeSet::default() };
         let fold = job.facts.fold();
         let lost = fold
             .pins()

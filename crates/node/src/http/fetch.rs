@@ -18,6 +18,7 @@ use super::jobs::counts;
 use super::keepers::KeeperChecks;
 use super::ndjson::{self, Gone, Lines, Stop};
 use super::problem::{Fail, fail, internal};
+use super::retry::count;
 use super::submit::destination;
 use super::{App, SharedApp, input, relay};
 use crate::delivery::collect::{self, Left};
@@ -124,6 +125,8 @@ async fn write(
     let mut told = Instant::now();
     let makers = app.deliveries.makers(view.job);
     let mut missing = None;
+    // Before the results are read: one that comes later may be left out.
+    let absent = check_results(app, &view, manifest).await;
     let mut batches = std::pin::pin!(match collect::named_data(manifest) {
         Some(file) => stream::iter([Ok(vec![file])]).left_stream(),
         None => results(app, view.job, manifest.spec.total()).right_stream(),
@@ -154,6 +157,7 @@ async fn write(
         // All others are written. The same request goes on here once those nodes are back.
         return Err(input::not_fetched(app, "output files", &why).await.into());
     }
+    absent?;
     let is_home = app.deliveries.destination(view.job).is_some_and(|own| own.dir == to.dir);
     if is_home && view.state.is_over() && done.view().failed == 0 {
         app.deliveries.made_up_for(view.job, &done);
@@ -164,6 +168,28 @@ async fn write(
         app.keeper.fetched(view.job);
     }
     Ok(done)
+}
+
+/// Fails if final results of a job that has ended are not here, as after damage to the ledger.
+async fn check_results(app: &App, view: &JobView, manifest: &Manifest) -> Result<(), Fail> {
+    let job = view.job;
+    if !view.state.is_over() || manifest.spec.data.is_some() {
+        return Ok(());
+    }
+    match app.driver.read(move |n| (n.absent_results(job).len(), n.lost_results(job).len())).await?
+    {
+        (0, _) => Ok(()),
+        (_, 0) => Err(input::not_here_yet(app, view, "all results").await),
+        (_, lost) => {
+            let (tasks, job) = (count(lost, "task"), job.short());
+            let why = format!(
+                "the results of {tasks} of job {job} are damaged on every node that had them"
+            );
+            let hint =
+                format!("all other files are written; `filch retry {job}` makes these again");
+            Err(fail(Code::NoSuchBlob, why).hint(hint))
+        }
+    }
 }
 
 /// Returns the files that the tasks of a job have left so far, a few result batches at a time.

@@ -250,6 +250,7 @@ impl Reader {
             self.look(over, lines).await?;
             if over && !self.has_sent_all() {
                 self.lost(lines).await?;
+                self.check_absent(&view, lines).await?;
             }
             let is_complete = self.has_sent_all();
             let is_written = !self.is_whole() || self.app.deliveries.idle(self.job);
@@ -302,6 +303,24 @@ impl Reader {
                 false => self.wait(over, lines).await?,
             }
         }
+    }
+
+    /// Fails if final results are missing that only keepers have which are away. The client names those, and waits.
+    async fn check_absent(&self, view: &JobView, lines: &mut Lines) -> Result<(), Stop> {
+        let (job, others) = (self.job, input::others(&self.app, view));
+        if self.has_sent_all() || !self.follow || view.role != Role::Replica {
+            return Ok(());
+        }
+        let lacks =
+            move |n: &filch_core::Node| !n.is_receiving(job) && !n.absent_results(job).is_empty();
+        if others.is_empty()
+            || !self.app.driver.read(lacks).await?
+            || !relay::living(&self.app, &others).await.is_empty()
+        {
+            return Ok(());
+        }
+        lines.flush().await?;
+        Err(input::not_here_yet(&self.app, view, "all results").await.into())
     }
 
     async fn view(&self) -> Result<JobView, Fail> {

@@ -509,6 +509,6 @@ impl Old {
 }
 
 /// Returns a number with its noun.
-fn count(n: u64, noun: &str) -> String {
+pub(super) fn count(n: u64, noun: &str) -> String {
     format!("{n} {noun}{}", if n == 1 { "" } else { "s" })
 }
