@@ -945,11 +945,12 @@ fn a_retry_names_no_new_job_while_the_keeper_of_its_inputs_is_away() {
 fn a_retry_that_finds_nothing_names_the_keepers_that_are_away() {
     let idle = NodeOptions { slots: Some(0), ..NodeOptions::default() };
     let mut c = Cluster::of(&[idle.clone(), idle]);
-    let job = job_id(&c.nodes[0].filch(["submit", "true"]).run().ok());
+    let job = job_id(&c.nodes[1].filch(["submit", "true"]).run().ok());
     c.nodes[1].down();
     let n = &c.nodes[0];
     until("it is alone", LONG, || n.sees().and_then(|all| check(all.is_empty(), all)));
     n.filch(["retry", &job]).run().expect(2).tells(&["as far as is known without n1"]);
+    n.filch(["logs", &job]).run().ok().tells(&["is away and may have more results"]);
     c.down();
 }
 

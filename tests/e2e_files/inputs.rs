@@ -339,8 +339,13 @@ fn a_link_of_another_user_sends_nothing_private() {
     c.nodes[0].shell("cp -p shadow team; chown :65534 team; ln -sfn ../team d/x").run().ok();
     c.nodes[0].shell("chown -h 65534 d/x; filch run -i d true").run().ok(); // `nobody` is in that group.
     // A directory with the setgid bit gives its group to the link of anybody.
-    let forged = "ln -sfn ../shadow d/x; chown -h 65534:42 d/x; filch run -i d true";
-    c.nodes[0].shell(forged).run().expect(2).tells(&["is private, and a link of another user"]);
+    c.nodes[0].shell("mkdir box; chown :42 box; chmod 3777 box; ln -s ../shadow box/x").run().ok();
+    for user in [65534, 54321] {
+        let forged =
+            c.nodes[0].shell(&format!("chown -h {user} box/x; filch run -i box true")).run();
+        forged.expect(2).tells(&["is private, and a link of another user"]);
+    }
+    c.nodes[0].shell("rm -r box in").run().ok();
     c.nodes[0].shell("chown :42 d; chmod 775 d").run().ok();
     linked("../shadow").ok(); // Only members of that group could make the link.
     c.nodes[0].shell("chown :0 d").run().ok();

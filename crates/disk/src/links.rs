@@ -143,7 +143,10 @@ fn groups_of_maker(link: &Metadata, dir: &Path) -> Vec<u32> {
         (meta.mode() & need != need && meta.mode() >> 3 & need == need).then(|| meta.gid())
     });
     let own = rustix::process::getegid().as_raw();
-    needed.filter(|group| *group != own).chain([link.gid()]).collect()
+    // A directory with the setgid bit gives its group to the link of anybody.
+    let is_given =
+        dir.metadata().is_ok_and(|dir| dir.mode() & 0o2000 != 0 && dir.gid() == link.gid());
+    needed.filter(|group| *group != own).chain((!is_given).then(|| link.gid())).collect()
 }
 
 /// Returns the groups of a user whom the system knows.
