@@ -226,6 +226,12 @@ impl Book {
     /// Records that a dial failed.
     pub fn failed(&mut self, target: &Target, failure: Failure, now: Instant) {
         if let Target::Peer(peer) = target
+            && self.entries.get(peer).is_some_and(|entry| !entry.cut_short.is_empty())
+        {
+            // The other addresses have not failed, and are fewer each time.
+            return self.not_needed(target, now);
+        }
+        if let Target::Peer(peer) = target
             && let Some(entry) = self.entries.get_mut(peer)
             && (failure != Failure::Other || entry.addrs.is_empty())
         {
@@ -276,10 +282,6 @@ impl Book {
             entry.doubted.extend(entry.addrs.extract_if(.., |a| a == addr));
             if entry.dialled.contains(addr) {
                 entry.cut_short = entry.dialled.drain(..).filter(|a| a != addr).collect();
-                if !entry.cut_short.is_empty() {
-                    // They have not failed, and are fewer each time.
-                    entry.dials.failures = 0;
-                }
             }
         }
         if found == self.own {

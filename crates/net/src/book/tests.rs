@@ -124,13 +124,30 @@ fn a_dial_that_a_wrong_node_has_ended_is_repeated_without_new_addresses() {
         book.answered_by_other(Some(member), own, &addr(made_up), now);
         book.failed(&Target::Peer(member), Failure::Other, now);
         book.learn(member, &[addr(made_up + 10)], LearntBy::Lan, now);
-        now += RETRY_MIN;
+        now += 2 * RETRY_MIN;
     }
     dials.push(book.due(now).remove(0).1);
     assert_eq!(dials, [&[addr(1), addr(10), addr(11)][..], &[addr(1), addr(11)], &[addr(1)]]);
     // The member may have moved.
     book.failed(&Target::Peer(member), Failure::Unreachable, now);
     assert!(book.due(now + RETRY_MAX).remove(0).1.contains(&addr(21)));
+}
+
+#[test]
+fn a_node_whose_addresses_another_one_has_taken_is_dialled_less_and_less() {
+    let (own, others) = ids();
+    let (gone, start, mut book) = (others[0], Instant::now(), book(own));
+    book.learn(gone, &[addr(1), addr(2)], LearntBy::Own, start);
+    book.connected(others[1], None, start);
+    let mut dials = 0;
+    for now in (0..600).map(|n| start + second(n)) {
+        for (target, addrs) in book.due(now) {
+            book.answered_by_other(Some(gone), others[1], &addrs[0], now);
+            book.failed(&target, Failure::Other, now);
+            dials += 1;
+        }
+    }
+    assert!((10..60).contains(&dials), "{dials}");
 }
 
 #[test]
