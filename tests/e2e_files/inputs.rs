@@ -348,6 +348,7 @@ fn a_link_of_another_user_sends_nothing_private() {
     c.nodes[0].shell("rm -r box in").run().ok();
     c.nodes[0].shell("chown :42 d; chmod 775 d").run().ok();
     linked("../shadow").ok(); // Only members of that group could make the link.
+    c.nodes[0].shell("chown -h 65534 d/x; filch run -i d true").run().ok(); // They may have left it.
     c.nodes[0].shell("chown :0 d").run().ok();
     // The home that Ubuntu makes.
     c.nodes[0].shell("mkdir -m 750 own; echo secret >own/key").run().ok();

@@ -99,7 +99,11 @@ fn makers(path: &Path, among: Among) -> io::Result<Vec<Maker>> {
         let dir = parent.metadata()?;
         let is_planted = is_foreign(&dir) || dir.mode() & 0o022 != 0;
         if is_planted || among == Among::All {
-            let groups = groups_of(meta.uid()).unwrap_or_else(|| groups_of_maker(meta, parent));
+            // A directory with the setgid bit gives its group to the link of anybody.
+            let is_given = dir.mode() & 0o2000 != 0 && dir.gid() == meta.gid();
+            let of_link = || Vec::from_iter((!is_given).then(|| meta.gid()));
+            let groups =
+                [groups_of(meta.uid()).unwrap_or_else(of_link), groups_for(parent)].concat();
             makers.push(Maker { user: meta.uid(), groups, leads_to_proc: to.starts_with(PROC) });
         }
         Ok(())
@@ -135,21 +139,18 @@ pub fn exposes(path: &Path, among: Among) -> io::Result<bool> {
     Ok(false)
 }
 
-/// Returns the groups of a link's maker whom the system does not know, as in a container: that of the link, and those that are needed to reach
-/// its directory and to write there. Most systems give each user a group of their own, so that of this user counts only if the link has it.
-fn groups_of_maker(link: &Metadata, dir: &Path) -> Vec<u32> {
+/// Returns the groups that somebody was in who could reach a directory and write there. Most systems give each user a group of their own,
+/// so that of this user does not count.
+fn groups_for(dir: &Path) -> Vec<u32> {
     let needed = dir.ancestors().enumerate().filter_map(|(height, dir)| {
         let (meta, need) = (dir.metadata().ok()?, if height == 0 { WRITE | ENTER } else { ENTER });
         (meta.mode() & need != need && meta.mode() >> 3 & need == need).then(|| meta.gid())
     });
     let own = rustix::process::getegid().as_raw();
-    // A directory with the setgid bit gives its group to the link of anybody.
-    let is_given =
-        dir.metadata().is_ok_and(|dir| dir.mode() & 0o2000 != 0 && dir.gid() == link.gid());
-    needed.filter(|group| *group != own).chain((!is_given).then(|| link.gid())).collect()
+    needed.filter(|group| *group != own).collect()
 }
 
-/// Returns the groups of a user whom the system knows.
+/// Returns the groups of a user whom the system knows. One in a container may be unknown.
 fn groups_of(user: u32) -> Option<Vec<u32>> {
     let user = User::from_uid(user.into()).ok()??;
     let groups = getgrouplist(&CString::new(user.name).ok()?, user.gid).ok()?;
