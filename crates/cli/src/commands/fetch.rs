@@ -14,6 +14,9 @@ use crate::follow::{code, unwritten};
 use crate::render::{text, words};
 use crate::submit::delivery_dir;
 
+/// Number of beats, a second apart, after which the node has found the keepers of a job that runs.
+const STEADY: u64 = 5;
+
 /// Write a job's output files into a directory
 ///
 /// Works on every node. Waits until the job ends, unless --now is given. Replaces existing files, but not
@@ -98,9 +101,18 @@ pub(crate) async fn run(args: FetchArgs, cx: &mut Context) -> Result<u8, Error> 
     let (client, dir) = (&cx.client, dir.as_ref());
     // What is written already stays when the request is repeated.
     let fetch = || async {
-        written(cx, job, client.fetch(job, dir, args.now, args.all, args.force).await?).await
+        let (lines, mut beats) = (client.fetch(job, dir, args.now, args.all, args.force).await?, 0);
+        match written(cx, job, lines, &mut beats).await {
+            // All was well for a while, so this is a new absence, with a time limit of its own.
+            Err(e) if beats > STEADY && e.may_pass() => Ok(None),
+            done => done.map(Some),
+        }
     };
-    let delivery = cx.client.persist(fetch).await?;
+    let delivery = loop {
+        if let Some(delivery) = client.persist(fetch).await? {
+            break delivery;
+        }
+    };
     unwritten(job, &delivery, args.all).iter().for_each(|line| cx.warn(line));
     cx.print(&delivery, text::fetched)?;
     if let Ok(detail) = cx.client.job(&job.to_string()).await {
@@ -117,18 +129,19 @@ pub(crate) async fn run(args: FetchArgs, cx: &mut Context) -> Result<u8, Error> 
     Ok(if delivery.failed > 0 { code::INFRASTRUCTURE } else { 0 })
 }
 
-/// Waits until all files are written.
+/// Waits until all files are written. Counts the `beats` that say that the job still runs.
 pub(super) async fn written(
     cx: &Context,
     job: JobId,
     mut lines: Lines<FetchLine>,
+    beats: &mut u64,
 ) -> Result<Delivery, ClientError> {
-    let mut told = false;
     loop {
         match lines.next().await? {
             Some(FetchLine::Progress(_)) => {}
             Some(FetchLine::Waiting(counts)) => {
-                if !std::mem::replace(&mut told, true) {
+                *beats += 1;
+                if *beats == 1 {
                     let open = counts.waiting.saturating_add(counts.running);
                     let text = "tasks have not ended yet; waiting for them (--now writes the files so far)";
                     cx.say(format_args!("{open} of {} {text}", counts.total));

@@ -208,7 +208,7 @@ impl OutputArgs {
         let dir = delivery_dir(Some(Path::new(&d.dir)))?;
         let fetch = || cx.client.fetch(job, dir.as_ref(), false, false, false);
         let lines = cx.client.persist(fetch).await?;
-        let last = written(cx, job, lines).await?;
+        let last = written(cx, job, lines, &mut 0).await?;
         if last.failed > 0 {
             not_written(job, &last).iter().for_each(|line| cx.warn(line));
             return Ok(code::INFRASTRUCTURE);

@@ -38,8 +38,7 @@ pub async fn retry(
     body: Body,
 ) -> Result<Response, Fail> {
     let request: RetryRequest = input::json(body).await?;
-    relay::check_reach(&app, &input::job(&app, &id).await?).await?;
-    let (mut view, mut manifest) = input::current_job(&app, &id).await?;
+    let (mut view, mut manifest) = old_job(&app, &id).await?;
     if manifest.spec.data.is_some() {
         let why = format_args!("job {} is a version of named data", view.job.short());
         return Err(fail(Code::Refused, why).hint("give `filch data put` again"));
@@ -102,6 +101,19 @@ pub async fn retry(
             lines.now(&last).await
         }));
     }
+}
+
+/// Returns the job that is to be repeated. If its results have not come for want of room, the error does not make the client wait.
+async fn old_job(app: &App, id: &str) -> Result<(JobView, Arc<Manifest>), Fail> {
+    let found = input::current_job(app, id).await;
+    if found.as_ref().is_err_and(|fail| !fail.0.away.is_empty()) {
+        let view = input::job(app, id).await?;
+        let job = view.job;
+        if app.driver.read(move |n| n.lacks_room_for(job)).await? {
+            relay::check_reach(app, &view).await?;
+        }
+    }
+    found
 }
 
 /// Returns the first notes on a retry of these tasks.
