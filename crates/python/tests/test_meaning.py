@@ -774,6 +774,36 @@ class Meaning(unittest.TestCase):
             **{"a/model.txt": "1", "b/model.txt": "2"},
         )
 
+    def test_a_task_with_decorators_is_sent_once(self):
+        """One keeps what cannot be pickled, and one all variables of the module, as `pydantic.validate_call` does."""
+        for kept in "(n for n in ())", "Scope(f.__globals__)":
+            done = self.run_program(
+                """
+                import tasks
+                tasks.OTHER = 2
+                print(tasks.add.delay(1).get(), tasks.add.known() is tasks.add.known())
+                """,
+                checks=f"""
+                import functools
+                class Scope:
+                    def __init__(self, variables): self.variables = variables
+                    def __setstate__(self, state): raise RecursionError
+                def checked(f):
+                    kept = {kept}
+                    return functools.wraps(f)(lambda n: kept and f(n))
+                """,
+                tasks="""
+                import filch
+                from checks import checked
+                OTHER = 1
+                @filch.Filch().task
+                @checked
+                def add(n): return n + 1
+                """,
+            )
+            with self.subTest(kept):
+                self.assertEqual((done.stdout, done.stderr), ("2 True\n", ""))
+
     def test_a_call_has_another_name_and_its_cancel_is_returned(self):
         self.check(
             """

@@ -13,6 +13,7 @@ import types
 import weakref
 from collections import deque
 from collections.abc import Iterable
+from importlib.machinery import ModuleSpec
 from typing import Any
 
 from cloudpickle import cloudpickle
@@ -71,6 +72,11 @@ def is_loose(value: Any) -> bool:
     file = vars(value).get("__file__")
     # Some libraries put another object in the place of their module.
     return found is None or isinstance(file, str) and file.endswith(".py") and file != getattr(found, "__file__", file)
+
+
+def is_spec(value: Any) -> bool:
+    """Whether it is the `__spec__` of an imported module: a sign that the value around it keeps all variables of that module."""
+    return type(value) is ModuleSpec and getattr(sys.modules.get(value.name), "__dict__", {}).get("__spec__") is value
 
 
 def _attributes(owner: Any) -> dict[str, Any]:
@@ -277,8 +283,12 @@ class _Printer(pickle.Pickler):
 
     dispatch_table = cloudpickle.Pickler.dispatch_table
     apart: list[Any]
+    #: Whether it is for a variable of an imported module, which workers make themselves if it cannot be pickled.
+    is_of_module: bool
 
     def reducer_override(self, obj: Any) -> Any:
+        if self.is_of_module and is_spec(obj):
+            raise TypeError
         if obj is id or not _is_apart(obj) and type(obj) is not weakref.ref:  # `singledispatch` has such references.
             return NotImplemented
         self.apart.append(obj)
@@ -318,7 +328,7 @@ def digest(value: Any, apart: list[Any], most: int | None = None) -> bytes | Non
     file = _Digest(most)
     try:
         printer = _Printer(file, 5)
-        printer.apart = apart
+        printer.apart, printer.is_of_module = apart, most is not None
         printer.dump(value)
     except Exception as error:
         if is_race(error):

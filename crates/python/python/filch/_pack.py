@@ -524,7 +524,7 @@ def function(call: Callable[..., Any], name: str, head: Callable[[_pickler.Uses]
         own.update(imported=head["imported"], seeds={**own["seeds"], **head["seeds"]})
     else:
         own["state"] = _state_of(call)
-    uses.close(inside)
+    uses.close(Inside(classes) if any(one is call for one in uses.by_task) else inside)
     for line in uses.skipped():
         _worker.tell(f"workers may run tasks without importing their module, and so without {line}: if a task needs that line, repeat it there")
     # With the classes of warnings that the program defines.

@@ -30,7 +30,7 @@ from cloudpickle import cloudpickle
 from . import _faithful, _frames, _imports, _main, _names, _sharing, _worker
 from ._classes import Unfinished
 from ._imports import is_own
-from ._inside import LOCAL, Inside, attribute_version, contents, is_loose, is_race, module_of, module_with, running
+from ._inside import LOCAL, Inside, attribute_version, contents, is_loose, is_race, is_spec, module_of, module_with, running
 from ._main import is_random
 from ._names import Names
 
@@ -261,6 +261,8 @@ class Uses:
         self.pickled: dict[Any, None] = {}
         #: The tasks that it names, by their key.
         self.tasks: dict[str, Any] = {}
+        #: Functions that travel as the name of their task. They are compared as variables of their module.
+        self.by_task: list[Any] = []
         #: Names in its code, and parts of the names of modules that it uses.
         self.words: set[str] = set()
         #: Without the latter.
@@ -819,6 +821,8 @@ class Pickler(cloudpickle.Pickler):
             return _main.optional, (dumps(obj.cls, uses=self.uses),)
         if callable(obj) and _is_wrapper(obj) and (reduced := self._by_task(obj)):
             return reduced
+        if is_spec(obj):
+            _imports.need(obj.name)
         if reduced := _main.of_wrapper(obj) or _main.of_declaration(obj) or _main.of_attribute_dict(obj) or self.unfinished.after_draft(obj):
             return reduced
         if kind in (object, _main.SENTINEL) and (home := _imports.made_by(obj)):
@@ -928,6 +932,7 @@ class Pickler(cloudpickle.Pickler):
         if _imports.version(module, name):
             return None
         self.uses.note(Names(frozenset([name])))
+        self.uses.by_task.append(function)
         return getattr, (_Call(getattr, module, name), "run")
 
     def _shared(self, space: _Space) -> Any:
