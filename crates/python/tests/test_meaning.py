@@ -804,6 +804,29 @@ class Meaning(unittest.TestCase):
             with self.subTest(kept):
                 self.assertEqual((done.stdout, done.stderr), ("2 True\n", ""))
 
+    def test_an_installed_package_calls_its_tasks_and_makes_some_later(self):
+        files = {
+            "site-packages/shop/__init__": "",
+            "site-packages/shop/tasks": "import filch\napp = filch.Filch()\n@app.task\ndef mail(n): return n",
+            "site-packages/shop/helpers": "from .tasks import mail\ndef notify(n): return mail.delay(n).id",
+            "site-packages/rates": """
+                RATE, BASE = 1, 0
+                def rate(): return RATE + BASE
+                def register(app):
+                    @app.task()
+                    def task():
+                        global RATE
+                        RATE = 7
+                        return rate()
+                    return task
+            """,
+        }
+        head = "import os, sys; sys.path.append(os.path.join(sys.path[0], 'site-packages')); import filch, rates; from shop import helpers, tasks\n"
+        with self.subTest("a helper calls a task"):
+            self.check(head + "print(tasks.app.result(tasks.app.task(lambda: helpers.notify(3)).delay().get()).get())", "3\n", **files)
+        with self.subTest("a task that is made after the import has the variables of its module"):
+            self.check(head + "task = rates.register(tasks.app); rates.BASE = 10; print(task.delay().get())", "17\n", **files)
+
     def test_a_call_has_another_name_and_its_cancel_is_returned(self):
         self.check(
             """

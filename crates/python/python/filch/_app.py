@@ -114,9 +114,12 @@ class Filch:
         `cpus=4`, `memory="8GB"`, `gpus=0.5`, `resources={"licence": 1}`: what a call needs of its machine while it runs. `on`, `not_on`:
         labels or names of machines.
         """
-        if function is None:
-            return lambda function: Task(self, function, **options)
-        return Task(self, function, **options)
+
+        def make(function: Callable[..., Any]) -> Task:
+            _imports.note_task(function)
+            return Task(self, function, **options)
+
+        return make if function is None else make(function)
 
     def result(self, id: str) -> AsyncResult[Any]:
         """The result of a call that any program made, by its `id`. The first digits of the job are enough, as `filch ls` shows them."""
@@ -208,9 +211,6 @@ class Task(_habits.OfTasks, Generic[P, R]):
         for key, value in getattr(function, "__dict__", {}).items():
             if key != "__wrapped__" and key not in vars(Task):
                 vars(self)[key] = value
-        file = getattr(sys.modules.get(place := str(getattr(function, "__module__", None))), "__file__", None)
-        if file and not _imports.is_own(file) and not place.endswith("main__") and place.partition(".")[0] not in ("filch", *_pack.WORKER):
-            _imports.with_tasks.add(place)
         self.app = app
         self.run = function
         self.name = name or getattr(function, "__qualname__", None) or type(function).__name__

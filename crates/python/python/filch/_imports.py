@@ -15,6 +15,7 @@ import re
 import site
 import sys
 import sysconfig
+import traceback
 import types
 import weakref
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
@@ -370,6 +371,19 @@ def resolve_lazy(variables: dict[str, Any], names: Iterable[str], attributes: Co
             for place in [place for place in list(sys.lazy_modules) if place.startswith(name + ".")]:  # type: ignore[attr-defined]
                 with contextlib.suppress(Exception):
                     functools.reduce(getattr, itertools.takewhile(attributes.__contains__, place.split(".")[1:]), module)
+
+
+def note_task(function: Any) -> None:
+    """Counts an installed module as the user's if it makes a task of its own function, at its import or of an inner one."""
+    module = sys.modules.get(place := module_of(function))
+    file = getattr(module, "__file__", None)
+    if not module or not file or is_own(file) or place in with_tasks or place.endswith("main__"):
+        return
+    running = {frame.f_code.co_name for frame, _ in traceback.walk_stack(sys._getframe()) if frame.f_globals is vars(module)}
+    if "<module>" in running or running and "<locals>" in getattr(function, "__qualname__", ""):
+        with_tasks.add(place)
+        if "<module>" not in running and "filch_worker" not in sys.modules:  # Else that happens when its import ends.
+            _remember(module, is_new=False)
 
 
 def need(place: str) -> None:

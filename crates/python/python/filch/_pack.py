@@ -455,7 +455,7 @@ def _modules(count: tuple[int, int], typed: float) -> Modules:
 
 
 def _archive(files: dict[str, pathlib.Path]) -> Modules:
-    calling = {"delay", "apply_async"}
+    calling = {"delay", "apply_async", *(place.partition(".")[0] for place in _imports.with_tasks.copy())}
     texts = [_imports.source(path).decode(errors="replace") for path in files.values() if path.suffix == ".py"]
     if any(".delay(" in text or ".apply_async(" in text for text in texts):
         calling |= {name.partition("/")[0].removesuffix(".py") for name in files}
