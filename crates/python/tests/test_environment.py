@@ -231,6 +231,20 @@ class Environment(unittest.TestCase):
         """
         self.assertEqual(self.project(nodes.Node(self, "--slots", "1"), "", tasks, is_far=True).stdout, "2.0 1.0\n")
 
+    def test_the_pin_of_a_task_comes_before_that_of_its_caller(self):
+        tasks = """
+            @app.task(requirements=["filchtest==1.0"])
+            def child():
+                return versions()[0]
+            @app.task(requirements=["filchtest==2.0"])
+            def parent():
+                return versions()[0], child.delay().id
+            def main():
+                own, id = parent.delay().get()
+                print(own, app.result(id).get())
+        """
+        self.assertEqual(self.project(nodes.Node(self, "--slots", "1"), "filchtest_more", tasks).stdout, "2.0 1.0\n")
+
     def test_a_package_from_a_repository_is_not_fetched_again(self):
         (info := self.dir / "filchtest-1.dist-info").mkdir()
         origin = '{"url": "ssh://git@example.org/a", "subdirectory": "sub", "vcs_info": {"vcs": "git", "commit_id": "%s"}}' % ("a" * 40)

@@ -827,6 +827,17 @@ class Meaning(unittest.TestCase):
         with self.subTest("a task that is made after the import has the variables of its module"):
             self.check(head + "task = rates.register(tasks.app); rates.BASE = 10; print(task.delay().get())", "17\n", **files)
 
+    def test_who_lacks_the_setup_of_django_is_told_so(self):
+        done = self.run_program(
+            """
+            import filch
+            class AppRegistryNotReady(Exception): pass
+            def orders(): raise AppRegistryNotReady
+            filch.Filch().task(orders).delay().get()
+            """
+        )
+        self.assertIn("call `django.setup()` in the function", done.stderr)
+
     def test_a_call_has_another_name_and_its_cancel_is_returned(self):
         self.check(
             """

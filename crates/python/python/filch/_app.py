@@ -275,24 +275,17 @@ class Task(_habits.OfTasks, Generic[P, R]):
                 known.session.lose_node()
             if result:
                 return result
-        app, name, session, function, uses, _, _, classes, _, _ = known
+        app, name, session, _, uses, _, _, classes, _, _ = known
         call = _session.Call()
         call.unread = name
         luggage = None
         if not kwargs and not uses.draws and _worker.PLAIN.issuperset(map(type, args)):
             data = [pickle.dumps((args, {}), 5)]
         else:
-            luggage = _files.Luggage()
-            token = _files.travelling.set(luggage)
-            try:
-                data = _pack.arguments(args, kwargs, name, draws=uses.draws)
-            finally:
-                _files.travelling.reset(token)
-            if not uses.is_settled():  # The arguments bring the function's module along.
-                function = self.known().handle
+            known, data, luggage = self._packed(known, lambda: _pack.arguments(args, kwargs, name, draws=uses.draws))
             if luggage.classes:
                 classes = _one_of_equal(tuple(dict.fromkeys((*classes, *luggage.classes))))
-        _, ticket = session.call(function, data, luggage, call, app.detached, _worker.called(name, args, kwargs))
+        _, ticket = session.call(known.handle, data, luggage, call, app.detached, _worker.called(name, args, kwargs))
         if _nested.worker:
             _nested.keep(session, call)
         elif session.is_of_pool and not _session.is_in_callback():
@@ -304,6 +297,16 @@ class Task(_habits.OfTasks, Generic[P, R]):
         result._classes, result._origin = classes, (app, session, classes)
         setattr(result, "_own" if classes else "_ticket", ticket)
         return result
+
+    def _packed(self, known: Declared, pack: Callable[[], list[Any]]) -> tuple[Declared, list[Any], _files.Luggage]:
+        """Packs arguments. Returns the function, which is another one if they bring its module along, their data, and what else they bring."""
+        luggage = _files.Luggage()
+        token = _files.travelling.set(luggage)
+        try:
+            data = pack()
+        finally:
+            _files.travelling.reset(token)
+        return known if known.uses.is_settled() else self.known(), data, luggage
 
     def _taking(self, known: Declared, given: list[tuple[type, ...]]) -> Declared:
         """Returns the function with the classes of some results, which cost its calls nothing from then on."""

@@ -16,7 +16,7 @@ from collections.abc import Callable, Iterable, Iterator
 from concurrent import futures
 from typing import Any, TypeVar
 
-from . import _failures, _files, _main, _nested, _pack, _pickler, _session, _worker, errors
+from . import _failures, _main, _nested, _pack, _pickler, _session, _worker, errors
 from ._app import Declared, Filch, Task, overridden, task_in
 from ._inside import Inside
 
@@ -135,10 +135,10 @@ class Executor(futures.Executor):
 
     def submit(self, fn: Callable[..., T], /, *args: Any, **kwargs: Any) -> futures.Future[T]:
         """Calls `fn(*args, **kwargs)` somewhere in the cluster."""
-        known, own = self._known_as(fn)
-        made = _worker.called(_name(fn), args, kwargs)
+        task, own = self._task_of(fn)
+        known, made = task.known(), _worker.called(_name(fn), args, kwargs)
         args = (fn, *args) if own else args
-        return self._send(fn, known, made, lambda: _pack.arguments(args, kwargs, _name(fn), own, known.uses.draws))
+        return self._send(task, known, made, lambda: _pack.arguments(args, kwargs, _name(fn), own, known.uses.draws))
 
     def map(
         self, fn: Callable[..., T], *iterables: Iterable[Any], timeout: float | None = None,
@@ -154,7 +154,8 @@ class Executor(futures.Executor):
         if chunksize is None and type(self).submit is not Executor.submit:  # That of a subclass sees each call, as in the standard library.
             return super().map(fn, *iterables, timeout=timeout, **({"buffersize": buffersize} if buffersize else {}))
         until = None if timeout is None else time.monotonic() + timeout
-        known, own = self._known_as(fn)
+        task, own = self._task_of(fn)
+        known = task.known()
         calls = zip(itertools.repeat(fn), *iterables) if own and iterables else zip(*iterables)
         options = self._options_of(fn)
         # Retries and time limits are those of what travels together.
@@ -164,7 +165,7 @@ class Executor(futures.Executor):
         def send(chunk: list[tuple], has_more: bool = False) -> futures.Future:
             made = _worker.called(_name(fn), chunk[0][own:]) + (f" or one of the next {len(chunk) - 1}" if len(chunk) > 1 else "")
             way = how | _worker.RAISES * (len(chunk) == 1)  # No other result is lost then, and the node knows of the failure.
-            return self._send(fn, known, made, lambda: _pack.chunk(chunk, way, _name(fn), own, known.uses.draws), has_more)
+            return self._send(task, known, made, lambda: _pack.chunk(chunk, way, _name(fn), own, known.uses.draws), has_more)
 
         if buffersize is not None:
             chunks = _chunked(calls, chunksize or 1)
@@ -275,8 +276,8 @@ class Executor(futures.Executor):
             return self._options
         return {**overridden(self._options, task.chosen), "requirements": (*self._apply.options["requirements"], *task.options["requirements"])}
 
-    def _known_as(self, fn: Callable[..., Any]) -> tuple[Declared, bool]:
-        """Returns the function that the session knows, and whether `fn` must travel with its arguments: what is made anew for each call, such as
+    def _task_of(self, fn: Callable[..., Any]) -> tuple[Task, bool]:
+        """Returns the task that calls a function, and whether `fn` must travel with its arguments: what is made anew for each call, such as
         methods."""
         _nested.refuse_to_wait()
         self._limit = self._limit or self._find_limit()
@@ -289,9 +290,9 @@ class Executor(futures.Executor):
                 if not self._files:
                     self._cells, self._apply.files, self._files = cells, files, files
         if isinstance(fn, (Task, *_FUNCTIONS)) or inspect.isbuiltin(fn) and inspect.ismodule(fn.__self__) or _pickler.offered(fn):
-            return self._task_for(fn, fn.run if isinstance(fn, Task) else fn).known(), False
+            return self._task_for(fn, fn.run if isinstance(fn, Task) else fn), False
         inner = task_in(fn)
-        return (self._apply if inner is None else self._task_for(inner, _main.apply)).known(), True
+        return self._apply if inner is None else self._task_for(inner, _main.apply), True
 
     def _task_for(self, fn: Callable[..., Any], run: Callable[..., Any]) -> Task:
         """Returns the task of this executor that calls `run` with the name and the options of `fn`."""
@@ -306,18 +307,10 @@ class Executor(futures.Executor):
                 del self._tasks[next(iter(self._tasks))]
         return task
 
-    def _send(self, fn: Callable[..., Any], known: Declared, made: str, pack: Callable[[], list[Any]], has_more: bool = False) -> futures.Future:
+    def _send(self, task: Task, known: Declared, made: str, pack: Callable[[], list[Any]], has_more: bool = False) -> futures.Future:
         known.session.refuse_in_child()
         future = Future(self._forget)
-        luggage = _files.Luggage()
-        token = _files.travelling.set(luggage)
-        try:
-            data = pack()
-        finally:
-            _files.travelling.reset(token)
-        if not known.uses.is_settled():  # The arguments bring the function's module along.
-            known, _ = self._known_as(fn)
-
+        known, data, luggage = task._packed(known, pack)
         if self._limit != float("inf"):
             luggage.hold()
 

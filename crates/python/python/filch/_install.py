@@ -7,6 +7,7 @@ import os
 import re
 import shutil
 import sys
+from typing import NamedTuple
 
 #: A worker says this if its node lacks packages, and the program that waits shows it.
 INSTALLS = "installs packages, which may take a while:"
@@ -26,6 +27,18 @@ COMMIT = re.compile(r"([\w.-]+) @ \w+\+\S+@([0-9a-f]{40,})(?:#\S*)?")
 installer = sys.executable
 
 
+class Order(NamedTuple):
+    """Packages that are installed together."""
+
+    #: Lines for pip.
+    lines: list
+    #: Whether they need no others.
+    whole: bool
+    #: The versions that the program has, and the lines that suffice with these.
+    versions: list
+    needed: list
+
+
 def provide(setup: dict, node_python: str, is_here: bool) -> None:
     """Makes the packages that the program asks for importable, or ends the worker. `is_here`: it has those of the program."""
     from importlib.util import find_spec
@@ -36,14 +49,14 @@ def provide(setup: dict, node_python: str, is_here: bool) -> None:
     options = [line for line in setup["packages"] if line.startswith("-")]
     lacking = [line for line in setup["packages"] if not is_there(line)]
     if lacking:
-        add(environment(options + lacking, True, setup["wheels"], [], options + lacking))
+        add(environment(Order(options + lacking, True, [], options + lacking), setup["wheels"]))
     lines = setup["requirements"]
     if not all(map(is_there, lines)):
         versions = [pin for pin in setup["versions"] if all(allows(line, pin) for line in lines)]
         # What is left out must keep its version if another line needs it.
         pinned = set(map(plain, versions))
         needed = [line for line in lines if not (is_here and plain(line) in pinned and is_there(line))]
-        add(environment(lines, False, setup["wheels"], versions, needed))
+        add(environment(Order(lines, False, versions, needed), setup["wheels"]))
 
 
 def allows(requirement: str, pin: str) -> bool:
@@ -111,23 +124,22 @@ def fits(requirement: str, extra: str, seen: set) -> bool:
     return all(fits(line, more, seen) for more in wanted.extras for line in requires(wanted.name) or ())
 
 
-def environment(requirements: list, whole: bool, wheels, versions: list, needed: list) -> str:
-    """Returns the directory of packages for these requirements, installed once for each node and kept by their hash. `whole`: they need no others.
-    `wheels`: the job that keeps those of the program, if there is one. `versions`: those that the program has, with which the lines that are `needed` suffice."""
-    name = hashlib.blake2b(json.dumps([sys.version, sorted(requirements), whole, versions, needed]).encode(), digest_size=16).hexdigest()
+def environment(order: Order, wheels: "str | None") -> str:
+    """Returns the directory of some packages, installed once for each node and kept by their hash. `wheels`: the job that keeps those of the program."""
+    name = hashlib.blake2b(json.dumps([sys.version, *order]).encode(), digest_size=16).hexdigest()
     cache = os.path.join(os.environ["FILCH_CACHE"], "python")
     done = os.path.join(cache, name)
     if use(done):
         return done
     os.makedirs(cache, exist_ok=True)
-    packages = ", ".join(line for line in needed if not line.startswith("-"))
+    packages = ", ".join(line for line in order.needed if not line.startswith("-"))
     packages = packages if len(packages) <= LINE else packages[:LINE] + "…"
     print("filch:", os.environ.get("FILCH_NODE"), INSTALLS, packages, file=sys.stderr, flush=True)
     with open(os.path.join(cache, "lock"), "w") as lock:
         fcntl.flock(lock, fcntl.LOCK_EX)
         if not use(done):
             prune(cache)
-            install(requirements, whole, wheels, versions, needed, done)
+            install(order, wheels, done)
             use(done)
     return done
 
@@ -161,10 +173,11 @@ def prune(cache: str) -> None:
             os.close(directory)
 
 
-def install(requirements: list, whole: bool, wheels, versions: list, needed: list, place: str) -> None:
+def install(order: Order, wheels: "str | None", place: str) -> None:
     """Installs packages into a new directory: from the wheels of the program; else with an index, in the program's versions; else in any."""
     import tempfile
 
+    requirements, whole, versions, needed = order
     with tempfile.TemporaryDirectory() as near:
 
         def listed(name: str, lines: list) -> str:
