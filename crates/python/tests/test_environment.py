@@ -245,6 +245,14 @@ class Environment(unittest.TestCase):
         """
         self.assertEqual(self.project(nodes.Node(self, "--slots", "1"), "filchtest_more", tasks).stdout, "2.0 1.0\n")
 
+    def test_without_pip_a_least_version_is_found_and_else_the_remedy_is_named(self):
+        lines = "cloudpickle>=1", "cloudpickle >= 1.0", f"cloudpickle=={cloudpickle.__version__}", "cloudpickle>=10", "filchtest>=1"
+        with mock.patch.object(_install, "parsed", side_effect=ImportError):
+            self.assertEqual([*map(_install.is_there, lines)], [True, True, True, False, False])
+        with mock.patch.object(_install, "installer", "/bin/false"), mock.patch.dict(os.environ, PATH=""), contextlib.redirect_stderr(io.StringIO()) as said:
+            self.assertFalse(_install.pip([], str(self.dir)))
+        self.assertIn("run `/bin/false -m ensurepip`", said.getvalue())
+
     def test_a_package_from_a_repository_is_not_fetched_again(self):
         (info := self.dir / "filchtest-1.dist-info").mkdir()
         origin = '{"url": "ssh://git@example.org/a", "subdirectory": "sub", "vcs_info": {"vcs": "git", "commit_id": "%s"}}' % ("a" * 40)

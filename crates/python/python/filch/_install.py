@@ -64,6 +64,10 @@ def allows(requirement: str, pin: str) -> bool:
     requirement = HASH.sub("", requirement)
     if plain(requirement) != plain(pin) or requirement == pin or re.fullmatch(r"[\w.-]+", requirement):
         return True
+    # The usual forms need no `packaging`, which this Python may lack.
+    least, has = re.fullmatch(r"[\w.-]+ ?>= ?(\d+(?:\.\d+)*)", requirement), re.fullmatch(r".*==(\d+(?:\.\d+)*)", pin)
+    if least and has and [*map(int, has[1].split("."))] >= [*map(int, least[1].split("."))]:
+        return True
     try:
         wanted = parsed(requirement)
         return not wanted.url and wanted.specifier.contains(pin.partition("==")[2], prereleases=True)
@@ -105,8 +109,9 @@ def is_there(requirement: str) -> bool:
 
         if commit := COMMIT.fullmatch(requirement):
             return json.loads(distribution(commit[1]).read_text("direct_url.json") or "")["vcs_info"]["commit_id"] == commit[2]
-        simple = re.fullmatch(r"([\w.-]+)(?:==([\w.]+))?", requirement)
-        return bool(simple and simple[2] in (version(simple[1]), None)) or fits(requirement, "", set())
+        if simple := re.fullmatch(r"([\w.-]+)( ?[=>]= ?[\w.]+)?", requirement):
+            return allows(requirement, f"{simple[1]}=={version(simple[1])}")
+        return fits(requirement, "", set())
     except Exception:
         return False
 
@@ -233,6 +238,9 @@ def pip(options: list, home: str) -> bool:
     import subprocess
 
     uv = shutil.which("uv")
+    if not uv and subprocess.run([installer, "-c", "import pip"], capture_output=True, stdin=subprocess.DEVNULL).returncode:
+        print(f"{installer} has no pip to check and install packages, and the node finds no uv: run `{installer} -m ensurepip`, or put uv on the node's PATH", file=sys.stderr)
+        return False
     line = [uv, "pip", "install", "--python", installer] if uv else [installer, "-m", "pip", "install", "--no-input"]
     # Whoever runs the node may have another source of packages. A node without any should say so soon: others may have one.
     own = os.path.join(pwd.getpwuid(os.getuid()).pw_dir, ".config/pip/pip.conf")
