@@ -838,6 +838,27 @@ class Meaning(unittest.TestCase):
         )
         self.assertIn("call `django.setup()` in the function", done.stderr)
 
+    def test_an_exception_has_a_text_without_its_part_that_cannot_travel(self):
+        self.check(
+            """
+            import filch, formulas
+            error = filch.Executor().submit(formulas.parse).exception()
+            print(type(error).__name__, error)
+            """,
+            "FormulaError typo\n",
+            formulas="""
+            class Origin:
+                line = 1
+                def __reduce__(self): raise NotImplementedError
+            class FormulaError(Exception):
+                def __str__(self): return self.args[0] + (f" in {self.origin.line}" if self.origin else "")
+            def parse():
+                error = FormulaError("typo")
+                error.origin = Origin()
+                raise error
+            """,
+        )
+
     def test_a_call_has_another_name_and_its_cancel_is_returned(self):
         self.check(
             """

@@ -935,6 +935,11 @@ def text_of(value) -> str:
         return "<%s>" % type(value).__name__
 
 
+def has_text(error: BaseException) -> bool:
+    """Whether its `__str__` works."""
+    return text_of(error) != "<%s>" % type(error).__name__
+
+
 def described(error: BaseException, dumps, function, args=(), kwargs={}) -> tuple:
     """Returns the pickle of an exception, which the program may be unable to read, or `None`, and three texts: its traceback, the call, and the name of this node."""
     trace = error.__traceback__
@@ -949,18 +954,19 @@ def described(error: BaseException, dumps, function, args=(), kwargs={}) -> tupl
     texts = text, "" if function is None else called(function, args, kwargs), os.environ.get("FILCH_NODE", "")
     BaseException.with_traceback(error, None)  # A frozen dataclass takes no assignment.
 
-    def plain(value):
+    def plain(value, instead=text_of):
         """Returns a value, or its text if it cannot be pickled."""
         try:
             pickle.loads(dumps(value))
             return value
         except Exception:
-            return text_of(value)
+            return instead(value)
 
-    for form in (error, Remade(error), Remade(error, plain)):
+    for form in (error, Remade(error), Remade(error, plain), Remade(error, lambda value: plain(value, lambda _: None))):
         try:
-            pickle.loads(packed := dumps(form))
-            return packed, texts
+            copy = pickle.loads(packed := dumps(form))
+            if has_text(copy) or not has_text(error):
+                return packed, texts
         except Exception:
             pass
     return None, texts
