@@ -859,6 +859,22 @@ class Meaning(unittest.TestCase):
             """,
         )
 
+    def test_a_file_that_a_task_passes_on_is_not_lost(self):
+        done = self.run_program(
+            """
+            import filch, pathlib
+            app = filch.Filch()
+            @app.task
+            def read(file): return file.read_bytes()
+            @app.task
+            def write():
+                for name in "given", "left": pathlib.Path(name).write_text(name)
+                return read.delay(filch.File("given")).id
+            print(app.result(write.delay().get()).get())
+            """
+        )
+        self.assertEqual((done.stdout, re.findall(r"has written '(\w+)'", done.stderr)), ("b'given'\n", ["left"]), done.stderr)
+
     def test_a_call_has_another_name_and_its_cancel_is_returned(self):
         self.check(
             """

@@ -283,6 +283,8 @@ class Task(_habits.OfTasks, Generic[P, R]):
             data = [pickle.dumps((args, {}), 5)]
         else:
             known, data, luggage = self._packed(known, lambda: _pack.arguments(args, kwargs, name, draws=uses.draws))
+            if _nested.worker:
+                _nested.worker.passed.update(path for _, path in luggage.files)
             if luggage.classes:
                 classes = _one_of_equal(tuple(dict.fromkeys((*classes, *luggage.classes))))
         _, ticket = session.call(known.handle, data, luggage, call, app.detached, _worker.called(name, args, kwargs))

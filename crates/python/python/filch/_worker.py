@@ -118,6 +118,8 @@ notes: list = []
 tell = notes.append
 #: Names of the tasks of asyncio whose cancellation was told.
 cancelled: set = set()
+#: Real paths of the files that the running function has given to calls of its own.
+passed: set = set()
 #: Results of other calls that the arguments name: values, or (job, first task, task after the last one).
 asked: list = []
 
@@ -619,6 +621,7 @@ def add_note(error: BaseException, text: str) -> None:
 def hinted(error: BaseException) -> BaseException:
     """Adds what to do to an error that functions have only on workers."""
     sought.given.clear()
+    passed.clear()
     if isinstance(error, (FileNotFoundError, NotADirectoryError)) and isinstance(error.filename, str) and not (error.filename2 and os.path.lexists(error.filename)):
         hint = 'functions run in a directory of their own: to read "%s", pass it as a filch.File; to write it, return one'
         top, _, name = error.filename.removeprefix(sought.HOME + os.sep).partition(os.sep)
@@ -1066,7 +1069,7 @@ def call_each(function, given: list, directory: str, dumps, draw) -> tuple:
             took = clock() - began
         spent += took
         if took > INSTANT and index < last:
-            names = clear(directory)
+            names = unseen(directory, clear(directory))
             if names and not notes and not failure and not (type(value) is frozen and value.has_files()):
                 notes.append(removed(name_of(function, args), names))
         if not failure:
@@ -1129,9 +1132,18 @@ def written(directory: str) -> list:
     return [name for name in os.listdir(directory) if name not in ("filch-files", ".data")]
 
 
+def unseen(directory: str, names: list) -> list:
+    """Returns those of them of which the function has given nothing to a call."""
+    if not passed:
+        return names
+    tops = {os.path.relpath(path, os.path.realpath(directory)).partition(os.sep)[0] for path in passed}
+    passed.clear()
+    return [name for name in names if name not in tops]
+
+
 def look_around(directory: str, function, given, result: bytes) -> bool:
     """Notes if a function has written files that nobody will see, or looked for what has not travelled. Returns whether there is a note."""
-    names, changed = written(directory), sought.given and sought.changed()
+    names, changed = unseen(directory, written(directory)), sought.given and sought.changed()
     temporary = TEMPORARY and result.find(TEMPORARY, 0, LARGE) >= 0 and "has returned a path in the temporary directory of its worker, which goes with that: return a filch.File"
     if (names or changed or temporary) and b"filch._files" in result:  # It returns some.
         names = changed = temporary = None
