@@ -875,6 +875,24 @@ class Meaning(unittest.TestCase):
         )
         self.assertEqual((done.stdout, re.findall(r"has written '(\w+)'", done.stderr)), ("b'given'\n", ["left"]), done.stderr)
 
+    def test_the_cycles_of_earlier_calls_do_not_count_against_a_limit_of_memory(self):
+        self.check(
+            """
+            import filch, gc, weakref
+            class Cycle: pass
+            left = []
+            def work(_):
+                gc.disable()
+                kept = sum(one() is not None for one in left)
+                cycle = Cycle()
+                cycle.me, cycle.data = cycle, b"x" * (40 << 20)
+                left.append(weakref.ref(cycle))
+                return kept, len(left)
+            print(*filch.Executor(memory="500MB").map(work, range(3), chunksize=3))
+            """,
+            "(0, 1) (0, 2) (0, 3)\n",
+        )
+
     def test_a_call_has_another_name_and_its_cancel_is_returned(self):
         self.check(
             """

@@ -368,7 +368,7 @@ class Task(_habits.OfTasks, Generic[P, R]):
             if not calling.isdisjoint(uses.words):
                 session.nested = True
                 files += _nested.brought(uses.tasks, private, words)
-        files += [("call/retries", b"")] * bool(options["retries"])
+        files += [("call/retries", b"")] * bool(options["retries"]) + [("call/memory", b"")] * bool(options.get("memory"))
         at_start = _AT_START if private or _nested.worker else ()
         # All workers have the same hashes of texts, as processes have that were forked.
         env = {"PYTHONHASHSEED": _surroundings.hash_seed(), **{name: os.environ[name] for name in at_start if name in os.environ}, **options["env"]}

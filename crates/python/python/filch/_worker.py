@@ -20,6 +20,7 @@ Before a result there can be notes for the person who called: NOTED, the length 
 import faulthandler
 import fcntl
 import functools
+import gc
 import json
 import linecache
 import mmap
@@ -75,6 +76,10 @@ functions = None
 lasting = None
 #: The working directory that the initializer has chosen for all calls.
 chosen = None
+#: Whether the function that runs has the option `memory`, and the least pages that this worker has had since it has collected garbage.
+is_limited, least_pages = False, 0
+#: Bytes of growth from which on it does so again. That takes milliseconds.
+GROWTH = 1 << 23
 #: How calls that travel together are made: each with copies of its arguments; an exception ends all, so that they are retried.
 COPIES, RAISES = 1, 2
 #: Seconds from which on calls should not have travelled together.
@@ -455,8 +460,8 @@ class Functions:
             head = known[1]
             self.known[place], self.last = known, place
             self.seeds = [(sys.modules[name], seed) for name, seed in head["seeds"].items() if found(name)]
-            global running
-            running = place, head
+            global running, is_limited
+            running, is_limited = (place, head), os.path.exists(place + "/memory")
             if len(self.known) > KEPT:
                 self.known.pop(next(iter(self.known)))
         elif self.has_added:
@@ -1001,8 +1006,25 @@ def awaited(coroutine):
     return asyncio.run(whole())
 
 
+def pages() -> int:
+    """Returns the pages of memory that this process has."""
+    with open("/proc/self/statm", "rb") as file:
+        return int(file.read().split()[1])
+
+
+def collect() -> None:
+    """Frees the cycles that earlier calls have left, if the worker has grown: they would count against the limit of the next one."""
+    global least_pages
+    least_pages = min(least_pages, now := pages())
+    if (now - least_pages) * mmap.PAGESIZE > GROWTH:
+        gc.collect()
+        least_pages = pages()
+
+
 def finished(function, args, kwargs):
     """Returns the result of a function, or of its coroutine. A process that it has forked ends here: it would answer, too."""
+    if is_limited:
+        collect()
     try:
         result = function(*args, **kwargs)
         if isinstance(result, types.CoroutineType):
