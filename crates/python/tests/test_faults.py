@@ -3,6 +3,7 @@
 import json
 import os
 import pathlib
+import select
 import shutil
 import signal
 import socket
@@ -886,6 +887,22 @@ class Faults(unittest.TestCase):
                     said = program.stdout.readline()
                     program.kill()
                     self.assertEqual(said, "[True, True, True, True] PENDING PENDING\n", program.stderr.read())
+
+    def test_a_program_that_has_caught_ctrl_c_says_why_it_does_not_end(self):
+        for call in "filch.Filch().task(time.sleep).delay(3600)", "pool.submit(time.sleep, 3600)":
+            text = f"import filch, signal, time; signal.signal(2, signal.default_int_handler); pool = filch.Executor(); {call}; raise SystemExit(1)"
+            terminal, stderr = os.openpty()
+            self.addCleanup(os.close, terminal)
+            env = {name: value for name, value in os.environ.items() if name != "FILCH_SOCKET"}
+            with self.subTest(call), subprocess.Popen([sys.executable, "-c", text], stderr=stderr, env=env) as program:
+                try:
+                    os.close(stderr)
+                    self.assertTrue(select.select([terminal], [], [], nodes.LIMIT)[0], "it says something")
+                    self.assertIn(b"Ctrl-C cancels them", os.read(terminal, 1000))
+                    program.send_signal(signal.SIGINT)
+                    program.wait(nodes.LIMIT)
+                finally:
+                    program.kill()
 
     def test_ctrl_c_ends_a_program_whose_threads_wait(self):
         node = nodes.Node(self, "--slots", "2")

@@ -232,11 +232,15 @@ class Executor(futures.Executor):
                 self._fewer_open.wait_for(lambda: not self._open)
 
     def _wait_for_present(self) -> None:
-        """Waits until the calls that are open now have ended."""
-        with _session.waiting(), self._lock:
-            for future in list(self._open):
-                while future in self._open:
-                    self._fewer_open.wait()
+        """Waits until the calls that are open now have ended, at the end of the program."""
+        with _session.waiting():
+            with self._lock:
+                present = list(self._open)
+            _session.tell_of_wait(present)
+            with self._lock:
+                for future in present:
+                    while future in self._open:
+                        self._fewer_open.wait()
 
     def _has_unsent(self) -> bool:
         with self._lock:

@@ -49,6 +49,8 @@ _GLANCE = 0.05
 _EACH = 2e-5
 #: Seconds that calls which are on their way to the node may take, when they are to be cancelled.
 _FAREWELL = 5
+#: Seconds for which the end of the program waits for calls without a word.
+_SILENCE = 1
 #: Error for a result that ended with a private node.
 _GONE = "the result is gone: the node of this program has ended"
 #: Name of the thread that hands out results.
@@ -638,7 +640,9 @@ class Session:
             if not self.has_called:
                 break
             self.has_called = False
-            wait([pending.future for pending in self.open()])
+            left = [pending.future for pending in self.open()]
+            tell_of_wait(left)
+            wait(left)
             self.has_called &= with_later_calls
         while with_later_calls and self.nested and self.busy():
             time.sleep(_PACE / 5)
@@ -1186,6 +1190,12 @@ def waiting() -> Iterator[None]:
     except KeyboardInterrupt:
         interrupt()
         raise
+
+
+def tell_of_wait(calls: Sequence[Future]) -> None:
+    """Says at a terminal why the program does not end. It may have caught Ctrl-C, as click does, and nothing else shows that."""
+    if calls and os.isatty(2) and wait(calls, _SILENCE).not_done:
+        _output.tell("this program waits for its calls before it ends; Ctrl-C cancels them")
 
 
 def _before_threads_end() -> None:
