@@ -283,6 +283,31 @@ class Meaning(unittest.TestCase):
             "5 True\n",
         )
 
+    def test_an_id_comes_while_the_callback_of_a_failed_or_long_argument_waits(self):
+        for value, end in ("1 / 0", "ZeroDivisionError"), ("bytes(3 << 20)", "bool"):
+            self.check(
+                f"""
+                import faulthandler, filch, os, threading, time
+                faulthandler.dump_traceback_later(60, exit=True)
+                app, go, lock, began = filch.Filch(), __file__ + ".go", threading.Lock(), threading.Event()
+                @app.task
+                def load():
+                    while not os.path.exists(go): time.sleep(0.01)
+                    return {value}
+                def forget(_):
+                    began.set()
+                    with lock: pass
+                use, first = app.task(bool), load.delay()
+                last = use.delay(use.delay(first))
+                first.future.add_done_callback(forget)
+                with lock:
+                    open(go, "w").close(); began.wait()
+                    last.id
+                print(type(last.get(propagate=False)).__name__)
+                """,
+                end + "\n",
+            )
+
     def test_a_callback_does_not_wait_for_a_call_that_the_node_has_refused(self):
         self.check(
             """

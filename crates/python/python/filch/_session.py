@@ -127,6 +127,10 @@ class Pending:
                 with contextlib.suppress(ValueError, IndexError):
                     _unread.remove(self)
 
+    def take_back(self) -> bool:
+        """Returns true to the first who acts on the news that it has come `back`: it may have been read ahead."""
+        return vars(self).setdefault("taker", mine := object()) is mine
+
     def end_unreadable(self, error: BaseException) -> None:
         """Ends it with the error that unpickling its result has raised."""
         self.is_unreadable = True
@@ -759,7 +763,7 @@ class Session:
 
     def drop(self, pending: Pending) -> bool:
         """Cancels a call that was not sent yet. Returns whether it was one."""
-        is_unsent = pending.ahead == "back" and threading.current_thread() is self.listener
+        is_unsent = pending.ahead == "back" and threading.current_thread() is self.listener and pending.take_back()
         if not is_unsent and not self.graph.drop(pending) and not self.calling.recall(pending.number):
             return False
         self._end(pending.number, "cancelled", None, "", "")
@@ -784,12 +788,15 @@ class Session:
             return
         try:
             self.ahead.extend(filter(None, [self.calling.news(_GATHER)]))
-            for number, what, _, job, task in itertools.chain(copy.copy(self.unheard), *self.ahead):
+            for line in itertools.chain(copy.copy(self.unheard), *self.ahead):
+                number, what, _, job, task = line
                 pending = self.calls.get(number)
                 if pending and not pending.job and what == "sent":
                     pending.task, pending.job = task, job
                 elif pending and what in ("back", "lost") and threading.current_thread() is self.listener:
-                    pending.ahead = what
+                    pending.ahead = "" if "taker" in vars(pending) and what == "back" else what
+                elif pending and what == "back" and pending.hurried:  # Else it would not be sent before the callback has ended.
+                    self._hear([line])
         finally:
             self.reading.release()
 
@@ -925,7 +932,7 @@ class Session:
             elif what == "back":
                 pending, (function, data, uses, hurried) = self.adopt(value), more
                 pending.ahead = ""
-                if number in calls:
+                if number in calls and pending.take_back():
                     pending.hurried |= hurried
                     self._hold(function, (number, pending.made, data, None, None), pending, [*map(self.adopt, uses)])
             elif what == "printed":
