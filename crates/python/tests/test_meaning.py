@@ -918,6 +918,23 @@ class Meaning(unittest.TestCase):
             "(0, 1) (0, 2) (0, 3)\n",
         )
 
+    def test_an_import_that_misses_what_the_program_has_set_is_explained(self):
+        self.check(
+            """
+            import filch, config
+            config.X = 3
+            import by_name, by_attribute, wrong
+            for module in by_name, by_attribute, wrong:
+                error = filch.Executor().submit(module.f).exception()
+                print(type(error).__name__, "has set in config between its imports" in str(error.__cause__))
+            """,
+            "ImportError True\nAttributeError True\nAttributeError False\n",
+            config="",
+            by_name="from config import X\ndef f(): pass",
+            by_attribute="import config\nY = config.X\ndef f(): pass",
+            wrong="import config\ndef f(): config.Z",
+        )
+
     def test_a_call_has_another_name_and_its_cancel_is_returned(self):
         self.check(
             """

@@ -623,6 +623,18 @@ def add_note(error: BaseException, text: str) -> None:
     error.__dict__["__notes__"] = [*(error.__dict__.get("__notes__") or ()), text]
 
 
+def lacking_at_import(error: BaseException) -> "str | None":
+    """Returns the module of the user in which the import of another one has missed a variable, although it has worked in the program."""
+    if type(error) is ImportError:
+        place = error.name
+    elif type(error) is AttributeError and type(error.obj) is types.ModuleType:
+        place = vars(error.obj).get("__name__")
+    else:
+        return None
+    again, (*_, (frame, _)) = sys.modules["filch_again"], traceback.walk_tb(error.__traceback__)
+    return place if place in again.done and frame.f_code.co_name == "<module>" and frame.f_globals.get("__name__") in again.past else None
+
+
 def hinted(error: BaseException) -> BaseException:
     """Adds what to do to an error that functions have only on workers."""
     sought.given.clear()
@@ -652,6 +664,8 @@ def hinted(error: BaseException) -> BaseException:
         )
     if isinstance(error, ImportError) and error.name == "__main__":
         add_note(error, "workers do not run your script, so a module cannot import from it: move that into a module")
+    if place := lacking_at_import(error):
+        add_note(error, f"workers import your modules anew, without what your program has set in {place} between its imports: give that a value in its file, and read it inside of the functions")
     if type(error).__name__ == "AppRegistryNotReady":
         add_note(error, "workers do not run manage.py: call `django.setup()` in the function, and import models there, after it")
     if isinstance(error, NameError) and getattr(error, "name", None) == "display":
