@@ -829,6 +829,30 @@ class Meaning(unittest.TestCase):
             with self.subTest(kept):
                 self.assertEqual((done.stdout, done.stderr), ("2 True\n", ""))
 
+    def test_a_task_has_its_module_if_it_looks_into_that(self):
+        module = """
+            from __future__ import annotations
+            import dataclasses, filch, importlib, logging, sys, typing
+            RATE = 1
+            def round(_): return RATE
+            @filch.Filch().task
+            def task():
+                {}
+                return {}, "tasks" in sys.modules
+        """
+        cases = [
+            ("", "getattr(sys.modules[__name__], 'round')(2)", True),
+            ("", "vars(sys.modules.get(__name__))['RATE']", True),
+            ("", "getattr(importlib.import_module(__name__), 'RATE')", True),
+            ("", "[eval(text) for text in ['round(2)']][0]", True),
+            ("@dataclasses.dataclass\n                class Row: a: int", "Row(7).a", True),
+            ("class Row(typing.NamedTuple): a: int", "logging.getLogger(__name__) and eval('a', {'a': Row(7).a})", False),
+        ]
+        for first, value, is_imported in cases:
+            with self.subTest(value):
+                change = "tasks.RATE = 7; " * ("Row" not in value)
+                self.check(f"import tasks; {change}print(*tasks.task.delay().get())", f"7 {is_imported}\n", tasks=module.format(first, value))
+
     def test_an_installed_package_calls_its_tasks_and_makes_some_later(self):
         files = {
             "site-packages/shop/__init__": "",

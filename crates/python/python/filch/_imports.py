@@ -418,6 +418,36 @@ def set_up_lines(module: types.ModuleType, names: Collection[str]) -> Iterator[s
             yield f"`{name}` in line {number} of `{module.__name__}`"
 
 
+@functools.lru_cache(maxsize=16)
+def _lines_with_look_up(text: bytes) -> frozenset[int]:
+    """Returns the lines in which code finds variables of its module without their names: by `sys.modules` or `import_module` with `__name__`, by
+    `eval` or `exec` without variables of their own, or by a decorator of a class with annotations that are texts, as `dataclass` does."""
+    try:
+        nodes = list(ast.walk(ast.parse(text)))
+    except (SyntaxError, ValueError, RecursionError):
+        return frozenset()
+    are_texts = any(type(one) is ast.alias and one.name == "annotations" for one in nodes)
+    apart, lines = {one.func for one in nodes if type(one) is ast.Call and len(one.args) + len(one.keywords) > 1}, set()
+    for node in nodes:
+        match node:
+            case ast.Subscript(owner, ast.Name("__name__")) | ast.Call(owner, [ast.Name("__name__"), *_]):
+                if ast.unparse(owner).endswith(("modules", "modules.get", "import_module")):
+                    lines.add(node.lineno)
+            case ast.Name("eval" | "exec") if node not in apart:
+                lines.add(node.lineno)
+            case ast.ClassDef(decorator_list=[_, *_]):
+                lines.update(one.lineno for one in node.body if type(one) is ast.AnnAssign and (are_texts or type(one.annotation) is ast.Constant))
+    return frozenset(lines)
+
+
+def is_looked_up(module: types.ModuleType, codes: Collection[types.CodeType]) -> bool:
+    """Whether a function of one of them has such a line. `codes`: its code and all inside of that."""
+    if not has(module.__name__) or all({"__name__", "eval", "exec"}.isdisjoint(code.co_names) for code in codes):  # The body of a class has the first.
+        return False
+    lines = _lines_with_look_up(_texts.get(os.path.realpath(module.__file__ or ""), b""))
+    return any(line in lines for code in codes for _, _, line in code.co_lines())
+
+
 def is_stuck(module: types.ModuleType, name: str) -> bool:
     """Whether the program has set a variable of one of them to something that cannot be pickled, and that is not of another module."""
     value = vars(module)[name]
