@@ -876,6 +876,32 @@ class Meaning(unittest.TestCase):
         with self.subTest("a task that is made after the import has the variables of its module"):
             self.check(head + "task = rates.register(tasks.app); rates.BASE = 10; print(task.delay().get())", "17\n", **files)
 
+    def test_an_installed_module_with_tasks_is_the_users_on_workers_too(self):
+        text = """
+            import os, sys; sys.path.append(os.path.join(sys.path[0], "site-packages"))
+            import filch, shop
+            os.environ["SHOP_" + "MODE"] = "test"
+            with filch.Executor(1) as pool:
+                for shop.RATES["eu"] in 1, 2, 3: print(pool.submit(shop.price).result())
+            shop.mode.delay().get()
+        """
+        shop = """
+            import filch, functools, os
+            app, RATES = filch.Filch(), {"eu": 1}
+            @functools.cache
+            def rate(): return RATES["eu"]
+            def setting(name): return os.getenv("SHOP_" + name)
+            @app.task
+            def price(): return rate()
+            @app.task
+            def mode(): return setting("MODE")
+        """
+        done = self.run_program(text, nodes.Node(self, "--slots", "1").socket, **{"site-packages/shop": shop})
+        with self.subTest("caches"):
+            self.assertEqual(done.stdout.split(), ["1", "2", "3"], done.stderr)
+        with self.subTest("environment"):
+            self.assertIn("has looked for $SHOP_MODE", done.stderr)
+
     def test_who_lacks_the_setup_of_django_is_told_so(self):
         done = self.run_program(
             """

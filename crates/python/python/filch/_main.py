@@ -29,6 +29,8 @@ programs: dict = {}
 arrived: "list | None" = None
 #: Key in the dictionaries, for their module, the versions of their variables, their process, and the objects that have arrived for the variables.
 STATE = "__filch__"
+#: On a worker: the directory of the user's modules, or the beginning of the name of their archive.
+MODULES = os.path.join(os.path.dirname(__file__), "modules")
 #: Types from Python 3.15 on; `None` before.
 LAZY_IMPORT, SENTINEL = getattr(types, "LazyImportType", None), getattr(builtins, "sentinel", None)
 
@@ -47,6 +49,14 @@ def space(program: str, name: str, attributes: dict) -> dict:
         vars(module).update(attributes, __spec__=Started(attributes.get("__package__") or "") if name == "__main__" else None)
         vars(module)[STATE] = module, {}, program, {}
     return vars(module)
+
+
+def is_users(name, file) -> bool:
+    """Whether a module on a worker is the user's: it has travelled, or the program counts it so, as it does an installed one with tasks."""
+    again = sys.modules.get("filch_again")
+    if again and (name in again.past or name in again.done):
+        return True
+    return str(file).startswith(MODULES) and str(name).partition(".")[0] not in ("filch", "cloudpickle")
 
 
 class Started:
@@ -482,8 +492,7 @@ def forget() -> None:
 
 def caches():
     """Yields the functions of the program that have a cache: those in its variables and classes, also below decorators and in short lists."""
-    place = os.path.join(os.path.dirname(__file__), "modules")
-    modules = [module for module in list(sys.modules.values()) if (getattr(module, "__file__", None) or "").startswith(place)]
+    modules = [module for name, module in list(sys.modules.items()) if (file := getattr(module, "__file__", None)) and is_users(name, file)]
     modules += [module for own in programs.values() for module in own.values()]
     names = {module.__name__ for module in modules}
     level, seen = [value for module in modules for value in list(vars(module).values())], set()
@@ -614,9 +623,9 @@ def state(one):
 
 def of_libraries() -> list:
     """Returns the generators of the module `random` that installed packages have in their variables."""
-    kind, own = getattr(sys.modules.get("random"), "Random", None), sys.modules["filch_worker"].sought.MODULES
+    kind = getattr(sys.modules.get("random"), "Random", None)
     modules = [vars(module) for module in list(sys.modules.values()) if type(module) is types.ModuleType]
-    installed = [variables for variables in modules if STATE not in variables and not str(variables.get("__file__")).startswith(own)]
+    installed = [variables for variables in modules if STATE not in variables and not is_users(variables.get("__name__"), variables.get("__file__"))]
     return [one for variables in installed for one in list(variables.values()) if type(one) is kind]
 
 

@@ -5,6 +5,8 @@ import contextlib
 import os
 import sys
 
+import filch_main
+
 worker = sys.modules["filch_worker"]
 #: Events of Python in which somebody looks for files.
 EVENTS = frozenset(["open", "os.listdir", "os.scandir", "glob.glob", "pathlib.Path.glob", "pathlib.Path.rglob", "sqlite3.connect"])
@@ -19,7 +21,7 @@ MOST = 64
 databases: set = set()
 _stat = os.stat
 #: The directory of the user's modules.
-MODULES = os.path.join(os.path.dirname(worker.__file__), "modules")
+MODULES = filch_main.MODULES
 #: The directory above it, and the one above those of the calls.
 HOME = os.path.dirname(MODULES)
 SLOT = os.path.dirname(os.path.dirname(HOME))
@@ -56,7 +58,7 @@ def variable(environment, name):
         frame = sys._getframe(1)
         while frame.f_back and frame.f_globals.get("__name__") in READING:
             frame = frame.f_back
-        if "__filch__" in frame.f_globals or frame.f_code.co_filename.startswith(MODULES) and frame.f_globals.get("__package__") != "filch":
+        if filch_main.STATE in frame.f_globals or filch_main.is_users(frame.f_globals.get("__name__"), frame.f_code.co_filename):
             unset.add(os.fsdecode(name))
         raise
 
