@@ -384,6 +384,47 @@ class ById(unittest.TestCase):
                     self.assertEqual(one.result(made.id).get(LIMIT)[0], 0)
                     self.assertIs(early[0].get(), values[1])
 
+    def test_each_future_that_was_taken_before_the_end_has_its_own_value(self):
+        made = app.task(zeros).delay(3, str(self.gate))
+        found = [app.result(made.id) for _ in range(2)]
+        read = futures.Future()
+        found[0].future.add_done_callback(lambda _: read.set_result(found[1].get()))
+        early = [result.future for result in found]
+        self.gate.touch()
+        early[0].result(LIMIT)[0] = 7
+        self.assertEqual((early[1].result(LIMIT)[0], made.get(LIMIT)[0]), (0, 0))
+        self.assertIs(read.result(LIMIT), early[1].result())
+        self.assertIs(found[0].future, early[0])
+        self.assertIs(found[0].get(), early[0].result())
+
+    def test_each_reader_gets_an_exception_of_its_own(self):
+        async def awaited(result):
+            return await result
+
+        def caught(read):
+            try:
+                read()
+            except (KeyError, ValueError) as error:
+                return error
+
+        class Unreadable:
+            def __reduce__(self):
+                return int, ("text",)
+
+        for one in app, nodes.Node(self, "--slots", "1").app():
+            for name, end in ("raised", lambda: {}["key"]), ("unreadable", Unreadable):
+                with self.subTest(name, private=one is app):
+                    self.gate.unlink(missing_ok=True)
+                    made = one.task(lambda gate, end: zeros(1, gate) and end()).delay(str(self.gate), end)
+                    waiting, early = one.result(made.id), [one.result(made.id).future for _ in range(2)]
+                    self.gate.touch()
+                    reads = [waiting.get, *(future.result for future in early), made.get, lambda: asyncio.run(awaited(one.result(made.id)))]
+                    errors = [*map(caught, [*reads, *(one.result(made.id).get for _ in range(2))])]
+                    self.assertEqual(len({*map(id, errors)}), 7)
+                    self.assertEqual(len({(type(error), str(error), str(error.__cause__)) for error in errors}), 1)
+                    self.assertIs(caught(waiting.get), errors[0])
+                    self.assertEqual(waiting.status, made.status)
+
     def test_callbacks_read_results_by_their_id(self):
         made = app.task(zeros).delay(100_000, str(self.gate))
         read = [futures.Future(), futures.Future()]

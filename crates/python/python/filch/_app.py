@@ -488,6 +488,8 @@ class AsyncResult(Generic[R]):
     _found: tuple[str, int] | None = None
     #: Whether it was found by its id, and others may have the same value.
     _shares = False
+    #: Its future, if the program has taken that of such a one before the end.
+    _early: _session.OwnFuture | None = None
     #: What `logs` has returned last for stdout and stderr, while the call was open.
     _printed: dict[bool, str] = {}
 
@@ -524,7 +526,7 @@ class AsyncResult(Generic[R]):
             call.refuse_in_child()
         if call is None or call.lost:
             call = self._call = self._app.session.follow(*self._place)
-            self._shares = True
+            self._shares, self._early = True, None
         if self._shares and call.future.done():
             call = self._call = self._app.session.as_returned(call)
             self._shares = False
@@ -539,6 +541,8 @@ class AsyncResult(Generic[R]):
     def future(self) -> Future:
         """The same as a `concurrent.futures.Future`."""
         future = self._awaited
+        if self._shares and self._call and not self._early:
+            future = self._early = _session.OwnFuture(self._app.session, self._call)
         self._note_seen()
         return future
 
@@ -546,7 +550,14 @@ class AsyncResult(Generic[R]):
     def _awaited(self) -> Future:
         """The future, for those who only wait for it: if it fails, that is still told at the end of the program."""
         _nested.refuse_to_wait()
-        return self._pending.future
+        future = self._pending.future
+        if self._early and future.done():  # The callback of another one may ask before its turn has come.
+            self._early.end()
+        return self._early or future
+
+    def _ended(self, future: Future) -> Future:
+        """Returns the future to read after a wait for this one, which others may share."""
+        return future if self._call and self._call.lost else self._awaited
 
     def _is_unreadable(self) -> bool:
         """Whether its error is that of this program, which must not be taken for the value of a call that has succeeded."""
@@ -658,8 +669,9 @@ class AsyncResult(Generic[R]):
         try:
             if not was_done:
                 _session.refuse_in_callback()
-            if self._shares and future.exception(timeout) is None:
-                future = self.future
+            if self._shares:
+                future.exception(timeout)
+                future = self._ended(future)
             error = None if propagate else future.exception(timeout)
             is_lost = isinstance(error, errors.NodeError) and not isinstance(error.__cause__, errors.RemoteTraceback)
             return future.result(timeout) if error is None or is_lost or self._is_unreadable() else error
@@ -761,7 +773,7 @@ class AsyncResult(Generic[R]):
         self._note_seen()
         if future.cancelled():
             raise asyncio.CancelledError
-        return (self.future if future.exception() is None else future).result()
+        return self._ended(future).result()
 
     def __repr__(self) -> str:
         call = self._call

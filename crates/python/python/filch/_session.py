@@ -8,6 +8,7 @@ import base64
 import collections
 import contextlib
 import copy
+import functools
 import importlib
 import itertools
 import json
@@ -101,6 +102,8 @@ class Pending:
     packed: bytes | str | None = None
     #: Whether the cluster says that it has failed. Other errors are this program's, which could not get or read the result.
     has_failed = False
+    #: Makes its exception anew then.
+    failure: Callable[[], BaseException] | None = None
     #: Whether it has succeeded, but this program cannot unpickle the result. Other calls can have it all the same.
     is_unreadable = False
     #: The call whose end this one shares, without having been sent.
@@ -243,6 +246,28 @@ class Call(Pending, Interruptible):
                 if self._read:  # Of two threads, the first one counts.
                     self._result, self._read = value, None
         return self._result
+
+
+class OwnFuture(Call):
+    """Ends with a call that several wait for, and then has what `Session.as_returned` gives."""
+
+    def __init__(self, session: Session, call: Pending):
+        self.source = session, call
+        # A future keeps its callbacks, and that of the call must not keep all values that were read.
+        waiting = [self]
+        call.future.add_done_callback(lambda _: waiting.pop().end())
+
+    def end(self) -> None:
+        """Takes the end of the call, once."""
+        if source := vars(self).pop("source", None):
+            self.reason = own = Session.as_returned(*source)
+            if own.future.cancelled():
+                _cancel(self)
+            elif (error := own.future.exception()) is not None:
+                self.set_exception(error)
+            else:
+                self._read = own.future.result
+                self.settle(None)
 
 
 def is_in_callback() -> bool:
@@ -706,18 +731,25 @@ class Session:
                 self.taken.setdefault((call.job, call.task), call)
 
     def as_returned(self, call: Pending) -> Pending:
-        """Returns a call that has ended with a value that nobody else has: who gets a result by its id and changes it, changes nobody else's."""
-        if call.future.cancelled() or call.future.exception() is not None or vars(call).pop("is_unseen", False):
+        """Returns a call that has ended with a value or an exception that nobody else has: who gets a result by its id and changes it, changes
+        nobody else's. To raise an exception changes it, for it keeps the frames."""
+        if call.lost or call.future.cancelled() or call.future.exception() is None and vars(call).pop("is_unseen", False):
             return call
-        packed = call.packed
-        if not packed and (not isinstance(call.kept, dict) or "base64" in call.kept):  # Nothing can change it.
+        packed, failure = call.packed, (call.reason or call).failure
+        if not packed and not failure and (not isinstance(call.kept, dict) or "base64" in call.kept):  # Nothing can change it.
             return call
         copy = Call()
         copy.job, copy.task, copy.made, copy.is_here = call.job, call.task, call.made, call.is_here
         copy.packed, copy.kept, copy.reason = packed, call.kept, call  # Its files last as long as it does.
-        if packed:
+        if failure:
+            copy.has_failed = call.has_failed
+            copy.set_exception(failure())
+        elif packed:
             copy._read = lambda: _worker.read(packed) if isinstance(packed, str) else _worker.unpack(packed)
-            copy.settle(None)
+            try:
+                copy.settle(copy._read() if call.is_unreadable else None)
+            except (Exception, SystemExit) as error:
+                copy.end_unreadable(error)
         else:
             self._leave(copy, call.kept)
         return copy
@@ -955,7 +987,7 @@ class Session:
                         pending.packed = value
                     pending.settle(result)
                 except (Exception, SystemExit) as error:
-                    pending.packed = value if len(value) <= _LONG else None
+                    pending.packed = value if len(value) <= _LONG or pending.is_shared else None
                     pending.end_unreadable(error)
                 if pending.then or pending.uses:
                     self._ended(pending)
@@ -1049,7 +1081,8 @@ def _complete(pending: Pending, what: str, value: bytes | None, text: str, stder
         else:
             pending.lost = what == "lost" and pending.job is not None
             pending.has_failed = what != "lost"
-            failure = _failures.failure(what, value, text, stderr, pending.made)
+            make = functools.partial(_failures.failure, what, value, text, stderr, pending.made)
+            failure, pending.failure = make(), make
             if pending.unread:  # Before anybody can look.
                 _unread.append(pending)
             future.set_exception(failure)
