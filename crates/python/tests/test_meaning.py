@@ -902,6 +902,19 @@ class Meaning(unittest.TestCase):
         with self.subTest("environment"):
             self.assertIn("has looked for $SHOP_MODE", done.stderr)
 
+    def test_a_coroutine_leaves_the_event_loop_of_its_worker_as_it_was(self):
+        self.check(
+            """
+            import asyncio, filch
+            def prepare(): asyncio.set_event_loop(asyncio.new_event_loop())
+            def plain(): return asyncio.get_event_loop().run_until_complete(asyncio.sleep(0, 1))
+            async def other(): return 2
+            with filch.Executor(1, initializer=prepare) as pool:
+                print([pool.submit(one).result() for one in (other, plain, other, plain)])
+            """,
+            "[2, 1, 2, 1]\n",
+        )
+
     def test_who_lacks_the_setup_of_django_is_told_so(self):
         done = self.run_program(
             """

@@ -1005,7 +1005,7 @@ def logged(description: tuple) -> tuple:
 
 
 def awaited(coroutine):
-    """Runs a coroutine with `asyncio.run`, and says what that cancels: a later call may wait for it."""
+    """Runs a coroutine as `asyncio.run` does, and says what that cancels: a later call may wait for it."""
     import asyncio
 
     async def whole():
@@ -1017,7 +1017,17 @@ def awaited(coroutine):
             tell(f"{name}() was cancelled when {coroutine.__qualname__}() returned: each call has an event loop of its own, as with asyncio.run")
         return value
 
-    return asyncio.run(whole())
+    # `asyncio.run` takes away the loop that plain functions get from `get_event_loop`.
+    if sys.version_info >= (3, 11):
+        with asyncio.Runner(loop_factory=asyncio.new_event_loop) as runner:
+            return runner.run(whole())
+    state = getattr(getattr(asyncio.get_event_loop_policy(), "_local", None), "__dict__", {})
+    before = dict(state)
+    try:
+        return asyncio.run(whole())
+    finally:
+        state.clear()
+        state.update(before)
 
 
 def pages() -> int:
