@@ -464,6 +464,16 @@ class ById(unittest.TestCase):
         with self.assertRaisesRegex(NoSuchJob, "^no such job"):
             app.result("0" * 64 + ":0").get(LIMIT)
 
+    def test_a_number_that_its_job_lacks_is_an_id_that_nobody_knows(self):
+        for one in app, nodes.Node(self, "--slots", "1").app():
+            echo = one.task(lambda value: value)
+            job = echo.delay(1).id.partition(":")[0]
+            asks = {"status": lambda r: r.status, "get": lambda r: r.get(LIMIT), "cancel": lambda r: r.cancel(), "logs": lambda r: r.logs()}
+            for name, ask in {**asks, "argument": lambda r: echo.delay(r).get(LIMIT)}.items():
+                with self.subTest(name, private=one is app), self.assertRaises(NoSuchJob):
+                    ask(one.result(f"{job}:99999"))
+            self.assertRaisesRegex(ValueError, "no id", one.result, f"{job}:{2**32}")
+
     def test_a_short_result_is_found_by_its_id_after_it_was_an_argument(self):
         first = app.task(lambda: time.sleep(0.3) or 42).delay()
         name = first.id

@@ -79,6 +79,9 @@ def gone(why: str) -> Failed:
 
 def unavailable(problem: dict) -> Failed:
     """Returns the error for a problem that the node has named."""
+    if problem.get("code") == "no_such_task":
+        why = "no such task: %s" % problem.get("detail")
+        return failed(ErrorByName("NoSuchJob", why), why)
     may_come = bool(problem.get("away")) or problem.get("code") == "unreachable"
     error = gone("the result of an earlier call %s: %s" % ("cannot be had" if may_come else "is gone", problem.get("detail")))
     error.may_come = may_come

@@ -12,7 +12,7 @@ class NodeError(FilchError):
 
 
 class NoSuchJob(NodeError):
-    """No node that answers knows the job of a call."""
+    """No node that answers knows the job of a call, or the job has no call of that number."""
 
 
 class TaskFailed(FilchError):
