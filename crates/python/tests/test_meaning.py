@@ -915,6 +915,27 @@ class Meaning(unittest.TestCase):
             "[2, 1, 2, 1]\n",
         )
 
+    def test_a_module_that_is_imported_for_what_it_registers_is_named(self):
+        files = {
+            "shop/__init__": "",
+            "shop/rules": "import functools\n@functools.singledispatch\ndef kind(_): return 'any'",
+            "shop/extra": "from .rules import kind\nkind.register(int, lambda _: 'int')",
+            "shop/pages": "",
+            "shop/views": "from . import rules\nROUTES = []",
+        }
+        tasks = """
+            import filch, shop.pages
+            from . import extra, rules, views
+            ROUTES = views.ROUTES
+            @filch.Filch().task
+            def kind():
+                {}
+                return rules.kind(1)
+        """
+        for line, printed, told in ("", "any\n", ["`import extra` in line 3"]), ("from . import extra", "int\n", []):
+            done = self.run_program("from shop import tasks; print(tasks.kind.delay().get())", **files, **{"shop/tasks": tasks.format(line)})
+            self.assertEqual((done.stdout, re.findall(r"`import.*line \d+", done.stderr)), (printed, told), done.stderr)
+
     def test_who_lacks_the_setup_of_django_is_told_so(self):
         done = self.run_program(
             """

@@ -419,6 +419,26 @@ def set_up_lines(module: types.ModuleType, names: Collection[str]) -> Iterator[s
 
 
 @functools.lru_cache(maxsize=16)
+def _unused_imports(text: bytes) -> list[ast.alias]:
+    """Returns what lines at the top of a module import, and no other line names."""
+    with contextlib.suppress(SyntaxError, ValueError, RecursionError):
+        tree = ast.parse(text)
+        tops = {one for line in tree.body if isinstance(line, (ast.Import, ast.ImportFrom)) for one in line.names}
+        named = {getattr(one, field, None) for one in ast.walk(tree) if one not in tops for field in ("id", "attr", "name", "module")}
+        words = {word for name in filter(None, named) for word in str(name).split(".")}
+        return sorted((one for one in tops if (one.asname or one.name.rpartition(".")[2]) not in words), key=lambda one: (one.lineno, one.name))
+    return []
+
+
+def imported_for_effect(module: types.ModuleType) -> Iterator[tuple[types.ModuleType, str]]:
+    """Yields those of them that one of them imports and does not use, each with that line."""
+    for one in _unused_imports(_texts.get(os.path.realpath(module.__file__ or ""), b"")):
+        other = vars(module).get(one.asname or one.name) if one.asname or "." not in one.name else sys.modules.get(one.name)
+        if type(other) is types.ModuleType and has(other.__name__):
+            yield other, f"`import {one.name}` in line {one.lineno} of `{module.__name__}`"
+
+
+@functools.lru_cache(maxsize=16)
 def _lines_with_look_up(text: bytes) -> frozenset[int]:
     """Returns the lines in which code finds variables of its module without their names: by `sys.modules` or `import_module` with `__name__`, by
     `eval` or `exec` without variables of their own, or by a decorator of a class with annotations that are texts, as `dataclass` does."""

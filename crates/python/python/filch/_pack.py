@@ -525,7 +525,7 @@ def function(call: Callable[..., Any], name: str, head: Callable[[_pickler.Uses]
     else:
         own["state"] = _state_of(call)
     uses.close(Inside(classes) if any(one is call for one in uses.by_task) else inside)
-    for line in uses.skipped():
+    for line in uses.skipped(below):
         _worker.tell(f"workers may run tasks without importing their module, and so without {line}: if a task needs that line, repeat it there")
     # With the classes of warnings that the program defines.
     return dumps({**(head if isinstance(head, dict) else head(uses)), **own}, "the settings of this program") + packed, uses

@@ -240,6 +240,11 @@ _sent_changes: set[tuple[str, str]] = set()
 _ENVIRONMENT = getattr(os.environ, "_data", os.environ)
 
 
+def _is_meant(place: str, imports: Collection[str]) -> bool:
+    """Whether one of some `Names.imports` may mean a module."""
+    return place in imports or "." + place.rpartition(".")[2] in imports
+
+
 class Uses:
     """Everything that a packed function uses, as it was then."""
 
@@ -324,16 +329,12 @@ class Uses:
 
     def _need_those_imported_later(self) -> None:
         """Does the same for those that an import inside of a function leads back to."""
-
-        def is_meant(place: str, names: Collection[str]) -> bool:
-            return place in names or "." + place.rpartition(".")[2] in names
-
         apart, names = [place for place, is_imported in self._is_imported.items() if not is_imported], set(self._imported_by_code)
         files = {one.__name__: file for one in (_imports.own() if apart and names else ()) if (file := vars(one).get("__file__"))}
-        while reached := [place for place in files if is_meant(place, names)]:
+        while reached := [place for place in files if _is_meant(place, names)]:
             names = names.union(*(_names.in_file(pathlib.Path(files.pop(place))).imports for place in reached))
         for place in apart:
-            if is_meant(place, names):
+            if _is_meant(place, names):
                 _imports.need(place)
 
     def every(self, names: Collection[str]) -> set[str]:
@@ -658,10 +659,17 @@ class Uses:
                         return f"{cls.__qualname__}.{name}"
         return None
 
-    def skipped(self) -> list[str]:
-        """Returns the lines that set up a library which the functions name, in modules that they travel without."""
+    def skipped(self, below: Iterable[str]) -> list[str]:
+        """Returns the lines that set up a library which the functions name, in modules that they travel without; and those that only import a module
+        which may register something with one that workers import. `below`: the submodules that they `reach`."""
         spaces = [(space, names) for space, names in self._spaces.values() if self._is_imported.get(space.place[1]) is False]
-        return [line for space, names in spaces for line in _imports.set_up_lines(space.module, names)]
+        lines = [line for space, names in spaces for line in _imports.set_up_lines(space.module, names)]
+        # A package is no sign: all of its modules import it.
+        used = {place for place in (*self.modules, *below) if _imports.has(place) and not hasattr(sys.modules.get(place), "__path__")}
+        for other, line in [one for space, _ in spaces if used for one in _imports.imported_for_effect(space.module)]:
+            imports = _names.in_file(pathlib.Path(other.__file__ or "")).imports
+            lines += [line] * (other.__name__ not in used and any(_is_meant(place, imports) for place in used))
+        return lines
 
     def sources(self) -> dict[str, str]:
         """Returns the text of the files where the functions are written."""
