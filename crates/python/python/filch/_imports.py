@@ -462,9 +462,9 @@ def _lines_with_look_up(text: bytes) -> frozenset[int]:
 
 def is_looked_up(module: types.ModuleType, codes: Collection[types.CodeType]) -> bool:
     """Whether a function of one of them has such a line. `codes`: its code and all inside of that."""
-    if not has(module.__name__) or all({"__name__", "eval", "exec"}.isdisjoint(code.co_names) for code in codes):  # The body of a class has the first.
+    if all({"__name__", "eval", "exec"}.isdisjoint(code.co_names) for code in codes):  # The body of a class has the first.
         return False
-    lines = _lines_with_look_up(_texts.get(os.path.realpath(module.__file__ or ""), b""))
+    lines = _lines_with_look_up(_texts.get(os.path.realpath(vars(module).get("__file__") or ""), b""))
     return any(line in lines for code in codes for _, _, line in code.co_lines())
 
 

@@ -967,7 +967,7 @@ class Pickler(cloudpickle.Pickler):
         variables = [name for name in named if name not in vars(builtins) and not isinstance(space.variables.get(name), types.ModuleType)]
         if self.uses.prepares and variables or "globals" in named or "__file__" in named:  # It is for the rest of its module, or may mean any of it.
             _imports.need(space.place[1])
-        if _imports.is_looked_up(space.module, (func.__code__, *_names.inner(func.__code__))):
+        if _imports.has(space.place[1]) and _imports.is_looked_up(space.module, (func.__code__, *_names.inner(func.__code__))):
             _imports.need(space.place[1])
             self.uses.note_owner(space.module)
         if "import_module" in func.__code__.co_names:
