@@ -72,7 +72,7 @@ fn finish<T: Send>(
 fn refused(e: &ClientError) -> PyErr {
     let hint = e.hint().map(|hint| format!("; {hint}")).unwrap_or_default();
     match e {
-        ClientError::Problem(p) if p.code == Code::NoSuchJob => {
+        ClientError::Problem(p) if matches!(p.code, Code::NoSuchJob | Code::NoSuchTask) => {
             NoSuchJob::new_err(format!("{e}{hint}"))
         }
         _ => NodeError::new_err(format!("{e}{hint}")),
@@ -362,7 +362,7 @@ impl Session {
             Some(row) if row.cause == Some(TaskCause::Cancelled) => Ok(TaskState::Cancelled.word()),
             Some(row) if row.state == TaskState::Waiting && row.tries > 0 => Ok("running"),
             Some(row) => Ok(row.state.word()),
-            None => Err(NodeError::new_err(format!("job {} has no task {task}", job.short()))),
+            None => Err(NoSuchJob::new_err(format!("job {} has no task {task}", job.short()))),
         }
     }
 

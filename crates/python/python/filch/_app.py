@@ -17,7 +17,7 @@ from concurrent.futures import CancelledError, Future
 from concurrent.futures import TimeoutError as FutureTimeout
 from typing import TYPE_CHECKING, Any, Generic, NamedTuple, ParamSpec, TypeVar, overload
 
-from . import _copies, _environment, _failures, _files, _habits, _imports, _main, _nested, _output, _pack, _pickler, _progress, _session, _surroundings, _wheels, _worker, errors
+from . import _copies, _environment, _files, _habits, _imports, _main, _nested, _output, _pack, _pickler, _progress, _session, _surroundings, _wheels, _worker, errors
 
 P = ParamSpec("P")
 R = TypeVar("R", covariant=True)
@@ -138,8 +138,6 @@ class Filch:
                 session.native.state(*place)
             except errors.NoSuchJob:
                 _output.tell("this process has a private node, which knows no calls of other processes, such as the other workers of a web server: start `filch up` before them")
-            except errors.NodeError as error:
-                raise _failures.of_node(str(error)) from None
         return AsyncResult(self, place=place)
 
     def as_completed(self, results: Iterable[AsyncResult[R]], timeout: float | None = None, *, progress: bool = False) -> Iterator[AsyncResult[R]]:
@@ -422,16 +420,6 @@ class Declared(NamedTuple):
         return quick.call, not self.session.over and (not keys or self.uses.same())
 
 
-def _about(request: Callable[..., T], *args: Any) -> T:
-    """Makes a request about a job and a task that the job may lack."""
-    try:
-        return request(*args)
-    except errors.NodeError as error:
-        if type(error) is errors.NodeError:
-            raise _failures.of_node(str(error)) from None
-        raise
-
-
 def _lacks_argument(future: Future) -> bool:
     """Whether a call has ended because its argument was cancelled. A `CancelledError` of the function itself is a failure."""
     error = future.exception()
@@ -621,7 +609,7 @@ class AsyncResult(Generic[R]):
     def _state(self) -> str:
         """Asks the node how the call stands."""
         try:
-            state = _about(self._app.session.native.state, *self._place)
+            state = self._app.session.native.state(*self._place)
         except errors.NoSuchJob:
             if self._found or not self._call or self._call.lost:
                 raise
@@ -759,7 +747,7 @@ class AsyncResult(Generic[R]):
     def _ask(self, request: Callable[..., T], *more: Any) -> T:
         """Makes a request about its job and task."""
         place = self._place
-        return _about(request, *place, *more) if self._found or not self._call else self._call.ask(request, *more)
+        return request(*place, *more) if self._found or not self._call else self._call.ask(request, *more)
 
     def __reduce__(self):
         luggage = _files.travelling.get()

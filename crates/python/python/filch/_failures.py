@@ -16,8 +16,6 @@ from . import _imports, _install, errors
 _STACK = "Stack (most recent call first):\n"
 #: The last line in the log of a task that has exceeded its limit of memory.
 _LIMIT = re.compile(r".*filch: the task took (.*) \(--mem\)")
-#: How the node and the native part say that an id names no call.
-_UNKNOWN = re.compile(r"no such (job|task)|job \w+ has no task")
 
 
 def failure(what: str, value: bytes | None, text: str, stderr: str, call: str) -> BaseException:
@@ -27,12 +25,7 @@ def failure(what: str, value: bytes | None, text: str, stderr: str, call: str) -
         return raised(error, *texts, text=text, call=call)
     if what in ("late", "crashed"):
         return _noted(_stopped(what, text, stderr), call and f"the call was {call}")
-    return of_node(text)
-
-
-def of_node(text: str) -> errors.NodeError:
-    """The exception for what the node says. It does not help to ask again for a task that a job lacks."""
-    return (errors.NoSuchJob if _UNKNOWN.match(text) else errors.NodeError)(text)
+    return (errors.NoSuchJob if text.startswith(("no such job", "no such task")) else errors.NodeError)(text)
 
 
 def _stopped(what: str, text: str, stderr: str) -> BaseException:
