@@ -853,6 +853,22 @@ class Meaning(unittest.TestCase):
                 change = "tasks.RATE = 7; " * ("Row" not in value)
                 self.check(f"import tasks; {change}print(*tasks.task.delay().get())", f"7 {is_imported}\n", tasks=module.format(first, value))
 
+    def test_a_variable_with_the_spec_of_a_library_travels(self):
+        conf = "import importlib.util, json\nHAS = dict(json=importlib.util.find_spec('json'), rate=1)\ndef rate(): return HAS['rate']"
+        self.check("import conf, filch; conf.HAS['rate'] = 2; print(filch.Executor().submit(conf.rate).result())", "2\n", conf=conf)
+
+    def test_an_inner_function_of_an_installed_program_has_its_present_variables(self):
+        tool = """
+            import filch
+            CONFIG = {}
+            def main():
+                def work(): return CONFIG["rate"]
+                with filch.Executor(1) as pool:
+                    for CONFIG["rate"] in 1, 2, 3: print(pool.submit(work).result())
+        """
+        text = "import os, sys; sys.path.append(os.path.join(sys.path[0], 'site-packages')); import tool; tool.main()"
+        self.check(text, "1\n2\n3\n", **{"site-packages/tool": tool})
+
     def test_an_installed_package_calls_its_tasks_and_makes_some_later(self):
         files = {
             "site-packages/shop/__init__": "",
@@ -875,6 +891,19 @@ class Meaning(unittest.TestCase):
             self.check(head + "print(tasks.app.result(tasks.app.task(lambda: helpers.notify(3)).delay().get()).get())", "3\n", **files)
         with self.subTest("a task that is made after the import has the variables of its module"):
             self.check(head + "task = rates.register(tasks.app); rates.BASE = 10; print(task.delay().get())", "17\n", **files)
+
+    def test_a_task_of_an_installed_factory_has_what_was_set_before(self):
+        shop = """
+            import filch, types
+            settings, CONFIG, RATE = types.SimpleNamespace(rate=1), dict(rate=1), int("1")
+            def listed(*values): return list(values)
+            def create(rate):
+                global RATE
+                settings.rate = CONFIG["rate"] = RATE = rate
+                return filch.Filch().task(lambda: listed(settings.rate, CONFIG["rate"], RATE))
+        """
+        text = "import os, sys; sys.path.append(os.path.join(sys.path[0], 'site-packages')); import shop; print(shop.create(7).delay().get())"
+        self.check(text, "[7, 7, 7]\n", **{"site-packages/shop": shop})
 
     def test_an_installed_module_with_tasks_is_the_users_on_workers_too(self):
         text = """
@@ -913,6 +942,17 @@ class Meaning(unittest.TestCase):
                 print([pool.submit(one).result() for one in (other, plain, other, plain)])
             """,
             "[2, 1, 2, 1]\n",
+        )
+
+    @unittest.skipIf(sys.version_info >= (3, 14), "policies are deprecated")
+    def test_the_policy_has_the_loop_of_a_coroutine(self):
+        self.check(
+            """
+            import asyncio, filch
+            async def same(): return asyncio.get_event_loop_policy().get_event_loop() is asyncio.get_running_loop()
+            print(filch.Executor().submit(same).result())
+            """,
+            "True\n",
         )
 
     def test_a_module_that_is_imported_for_what_it_registers_is_named(self):
@@ -964,6 +1004,21 @@ class Meaning(unittest.TestCase):
             def parse():
                 error = FormulaError("typo")
                 error.origin = Origin()
+                raise error
+            """,
+        )
+
+    def test_an_exception_keeps_its_class_if_its_text_needs_what_cannot_travel(self):
+        self.check(
+            "import api, filch; print(type(filch.Executor().submit(api.fetch).exception()).__name__)",
+            "ApiError\n",
+            api="""
+            import socket, types
+            class ApiError(Exception):
+                def __str__(self): return f"status {self.response.status}"
+            def fetch():
+                error = ApiError()
+                error.response = types.SimpleNamespace(status=503, socket=socket.socket())
                 raise error
             """,
         )

@@ -211,6 +211,8 @@ class Task(_habits.OfTasks, Generic[P, R]):
         for key, value in getattr(function, "__dict__", {}).items():
             if key != "__wrapped__" and key not in vars(Task):
                 vars(self)[key] = value
+        if "<" in str(getattr(function, "__qualname__", "")):
+            _imports.with_inner.add(str(getattr(function, "__module__", None)))
         self.app = app
         self.run = function
         self.name = name or getattr(function, "__qualname__", None) or type(function).__name__

@@ -80,12 +80,16 @@ _fingerprints: dict[tuple[str, str], tuple[Variable, bytes | None]] = {}
 needed: dict[str, bool] = {}
 #: Installed modules with tasks. They count as the user's, but for their files, which do not travel.
 with_tasks: set[str] = set()
+#: Modules with an inner function or a lambda that is called on workers. If they are installed, its variables are compared all the same.
+with_inner: set[str] = set()
 #: What their lazy imports stand for, such as `shop.config.RATE`, by the names of module and variable.
 _lazy: dict[str, dict[str, str]] = {}
 #: How often one was imported or reloaded.
 count = 0
 #: How often one was reloaded. It may have read other data then, though its text is the same.
 reloads = 0
+#: The installed ones that have made their first task after their import.
+_late: set[str] = set()
 
 
 def _begin_versions() -> None:
@@ -377,13 +381,27 @@ def note_task(function: Any) -> None:
     """Counts an installed module as the user's if it makes a task of its own function, at its import or of an inner one."""
     module = sys.modules.get(place := module_of(function))
     file = getattr(module, "__file__", None)
-    if not module or not file or is_own(file) or place in with_tasks or place.endswith("main__"):
+    if not module or not file or is_own(file) or place in with_tasks and place not in _late or place.endswith("main__"):
         return
-    running = {frame.f_code.co_name for frame, _ in traceback.walk_stack(sys._getframe()) if frame.f_globals is vars(module)}
+    codes = [frame.f_code for frame, _ in traceback.walk_stack(sys._getframe()) if frame.f_globals is vars(module)]
+    running = {code.co_name for code in codes}
     if "<module>" in running or running and "<locals>" in getattr(function, "__qualname__", ""):
         with_tasks.add(place)
         if "<module>" not in running and "filch_worker" not in sys.modules:  # Else that happens when its import ends.
-            _remember(module, is_new=False)
+            if place not in _late:
+                _late.add(place)
+                _remember(module, is_new=False)
+            _count_as_changed(place, codes)
+
+
+def _count_as_changed(place: str, codes: Iterable[types.CodeType]) -> None:
+    """Lets the data travel that some code names: nobody knows what the program has set in a module before it became one of them."""
+    for code in codes:
+        for name in _known.get(place, {}).keys() & code.co_names:
+            known = _known[place][name]
+            if not known.version and not was_code(place, name) and known.inside.can_travel():
+                _known[place][name] = known._replace(version=next(_versions))
+        _count_as_changed(place, [one for one in code.co_consts if isinstance(one, types.CodeType)])
 
 
 def need(place: str) -> None:
@@ -448,12 +466,13 @@ def _lines_with_look_up(text: bytes) -> frozenset[int]:
         return frozenset()
     are_texts = any(type(one) is ast.alias and one.name == "annotations" for one in nodes)
     apart, lines = {one.func for one in nodes if type(one) is ast.Call and len(one.args) + len(one.keywords) > 1}, set()
+    bound = {one.arg for one in nodes if type(one) is ast.arg} | {one.id for one in nodes if type(one) is ast.Name and type(one.ctx) is ast.Store}
     for node in nodes:
         match node:
             case ast.Subscript(owner, ast.Name("__name__")) | ast.Call(owner, [ast.Name("__name__"), *_]):
                 if ast.unparse(owner).endswith(("modules", "modules.get", "import_module")):
                     lines.add(node.lineno)
-            case ast.Name("eval" | "exec") if node not in apart:
+            case ast.Name("eval" | "exec" as name) if node not in apart and name not in bound:
                 lines.add(node.lineno)
             case ast.ClassDef(decorator_list=[_, *_]):
                 lines.update(one.lineno for one in node.body if type(one) is ast.AnnAssign and (are_texts or type(one.annotation) is ast.Constant))

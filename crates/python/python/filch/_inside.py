@@ -75,8 +75,12 @@ def is_loose(value: Any) -> bool:
 
 
 def is_spec(value: Any) -> bool:
-    """Whether it is the `__spec__` of an imported module: a sign that the value around it keeps all variables of that module."""
-    return type(value) is ModuleSpec and getattr(sys.modules.get(value.name), "__dict__", {}).get("__spec__") is value
+    """Whether it is the `__spec__` of a module of the user: a sign that the value around it keeps all variables of that module."""
+    if type(value) is not ModuleSpec:
+        return False
+    from . import _imports  # It imports this module.
+
+    return _imports.has(value.name) and getattr(sys.modules.get(value.name), "__dict__", {}).get("__spec__") is value
 
 
 def _attributes(owner: Any) -> dict[str, Any]:

@@ -174,7 +174,7 @@ class _Space:
         self.variables = variables
         file = self.variables.get("__file__")
         #: Whether it is the user's, who may change it at any time.
-        self.own = not file or module.__name__ == "__main__" or is_own(file) or module.__name__ in _imports.with_tasks
+        self.own = not file or module.__name__ == "__main__" or is_own(file) or module.__name__ in _imports.with_tasks | _imports.with_inner
         #: The variables as they were last, the names of those that workers may have, and of those that have gone along for a text.
         self.known, self.sent, self.by_text = _histories.setdefault(module.__name__, ({}, set(), set()))
         #: What `look` has returned last. A variable may be as it once was, and yet workers have changed their object of that version.
@@ -666,9 +666,10 @@ class Uses:
         lines = [line for space, names in spaces for line in _imports.set_up_lines(space.module, names)]
         # A package is no sign: all of its modules import it.
         used = {place for place in (*self.modules, *below) if _imports.has(place) and not hasattr(sys.modules.get(place), "__path__")}
-        for other, line in [one for space, _ in spaces if used for one in _imports.imported_for_effect(space.module)]:
+        for home, other, line in [(space.module.__name__, *one) for space, _ in spaces if used for one in _imports.imported_for_effect(space.module)]:
             imports = _names.in_file(pathlib.Path(other.__file__ or "")).imports
-            lines += [line] * (other.__name__ not in used and any(_is_meant(place, imports) for place in used))
+            # One that imports the module of the task registers there, as the pages of a web server do.
+            lines += [line] * (other.__name__ not in used and not _is_meant(home, imports) and any(_is_meant(place, imports) for place in used))
         return lines
 
     def sources(self) -> dict[str, str]:

@@ -78,7 +78,7 @@ lasting = None
 chosen = None
 #: Whether the function that runs has the option `memory`, and the least pages that this worker has had since it has collected garbage.
 is_limited, least_pages = False, 0
-#: Bytes of growth from which on it does so again. That takes milliseconds.
+#: Bytes of growth from which on it does so again. That takes milliseconds, or a tenth of a second for millions of objects.
 GROWTH = 1 << 23
 #: How calls that travel together are made: each with copies of its arguments; an exception ends all, so that they are retried.
 COPIES, RAISES = 1, 2
@@ -984,14 +984,16 @@ def described(error: BaseException, dumps, function, args=(), kwargs={}) -> tupl
         except Exception:
             return instead(value)
 
+    mute = None  # Its class counts for more than its text: `except` needs that.
     for form in (error, Remade(error), Remade(error, plain), Remade(error, lambda value: plain(value, lambda _: None))):
         try:
             copy = pickle.loads(packed := dumps(form))
             if has_text(copy) or not has_text(error):
                 return packed, texts
+            mute = mute or packed
         except Exception:
             pass
-    return None, texts
+    return mute, texts
 
 
 def logged(description: tuple) -> tuple:
@@ -1018,7 +1020,7 @@ def awaited(coroutine):
         return value
 
     # `asyncio.run` takes away the loop that plain functions get from `get_event_loop`.
-    if sys.version_info >= (3, 11):
+    if sys.version_info >= (3, 14):  # Before, libraries ask the policy for the loop that runs.
         with asyncio.Runner(loop_factory=asyncio.new_event_loop) as runner:
             return runner.run(whole())
     state = getattr(getattr(asyncio.get_event_loop_policy(), "_local", None), "__dict__", {})
