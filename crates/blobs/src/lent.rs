@@ -280,11 +280,19 @@ impl Inner {
         if let Some(why) = &state.failed {
             return Err(PutError::Sync(SyncError::Fatal(why.clone())));
         }
+        let note = self.layout.lent(id, lent.at, lent.len);
+        // An earlier file with these bytes was written to when there was no room for a copy.
+        if let Some(old) = state.lent.get(&id).filter(|old| !old.source.file.is_unchanged()) {
+            let take = old.take;
+            remove(&self.layout.lent(id, old.at, old.len))
+                .and_then(|()| std::os::unix::fs::symlink(&lent.source.path, &note))
+                .map_err(|e| self.put_error(&note, 0, e))?;
+            state.lent.insert(id, Lent { take, ..lent.clone() });
+        }
         if self.refresh(&mut state, id, lent.take) {
             return Ok(Some(id));
         }
         state.offer(id);
-        let note = self.layout.lent(id, lent.at, lent.len);
         let moved = make_dir(&self.layout.shard(id))
             .and_then(|()| std::fs::rename(&outboard.path, self.layout.outboard(id)))
             .and_then(|()| std::os::unix::fs::symlink(&lent.source.path, &note));
@@ -358,7 +366,9 @@ impl Inner {
         for note in std::fs::read_dir(self.layout.lent_dir())? {
             let note = note?.path();
             if let Some((id, at, len)) = parse(&note) {
-                if self.lend_again(&note, id, (at, len)).unwrap_or(false) {
+                let lend =
+                    |by_content| self.lend_again(&note, id, (at, len), by_content).unwrap_or(false);
+                if lend(false) {
                     continue;
                 }
                 let there = left.checked_sub(len).ok_or_else(|| io::Error::other("it is too long"));
@@ -366,6 +376,9 @@ impl Inner {
                     left = rest;
                     self.copy_lent(&note, id, (at, len))
                 });
+                if copied.as_ref().is_err_and(filch_disk::is_full) && lend(true) {
+                    continue;
+                }
                 if let Err(error) = copied {
                     let path = std::fs::read_link(&note).unwrap_or_default();
                     tracing::warn!(%error, blob = %id, path = %path.display(), "a file that a job needs was changed while no node ran");
@@ -377,20 +390,25 @@ impl Inner {
         Ok(())
     }
 
-    /// Reads a blob where an earlier process did, if nobody has written there since. Returns whether it does.
+    /// Reads a blob where an earlier process did, if nobody has written there since, or `by_content` if its bytes are the same.
+    /// Returns whether it does.
     fn lend_again(
         self: &Arc<Self>,
         note: &Path,
         id: BlobId,
         (at, len): (u64, u64),
+        by_content: bool,
     ) -> io::Result<bool> {
         let (file, then) = (open_regular(note)?, note.symlink_metadata()?);
         let meta = file.metadata()?;
         let unchanged = (meta.ctime(), meta.ctime_nsec()) < (then.mtime(), then.mtime_nsec());
-        if !unchanged || self.locate(id).is_some() {
+        if !unchanged && !by_content || self.locate(id).is_some() {
             return Ok(false);
         }
         let source = self.source(&file, &meta)?;
+        if by_content && hash_large(Span { file: &file, at, len, copy: None }, io::sink())? != id {
+            return Ok(false);
+        }
         let mut state = self.state();
         let stored = minute();
         state.lent.insert(id, Lent { source, at, len, take: Take::Lend });

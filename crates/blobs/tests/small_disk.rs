@@ -58,6 +58,30 @@ fn inside_lend_too_much() {
 }
 
 #[test]
+fn a_lent_file_that_is_written_anew_needs_no_room_to_stay_a_blob() {
+    on_a_small_disk("inside_lend_anew");
+}
+
+/// Found by real nodes under faults: the input of a submit was lost, though its file had the right bytes.
+#[test]
+fn inside_lend_anew() {
+    let Some(dir) = small_disk() else { return };
+    let (store, path, content) = (open(&dir), dir.join("input"), bytes(1, 7_000_000));
+    let write = || std::fs::write(&path, &content).expect("write");
+    write();
+    let lent = store.put_file(&path, Take::Lend).expect("lend");
+    store.retain(job(1), &[lent.id]).expect("retain");
+    store.sync(&[lent.id]).expect("sync");
+    write();
+    assert_eq!(store.put_file(&path, Take::Lend).expect("lend again"), lent);
+    assert!(store.lent(lent.id).is_some(), "the file is guarded again");
+    drop(store);
+    write();
+    let store = open(&dir);
+    assert!(!store.has_lost() && store.read(lent.id, lent.len).expect("read") == content);
+}
+
+#[test]
 fn it_fills_up_and_is_freed_again() {
     on_a_small_disk("inside_fill_and_free");
 }

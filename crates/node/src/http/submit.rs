@@ -267,6 +267,10 @@ async fn copies(
     let started = Instant::now();
     let quiet = Duration::from_millis(routes::HEARTBEAT_MS);
     let mut due = started + PACE;
+    // The ledger may say that inputs are here which an earlier process has lost. The core looks for them again then.
+    if matches!(first, SubmitLine::Submitted { known: true, .. }) && app.store.lacks()(job) {
+        app.inbox.push(Input::ClosureLost(job));
+    }
     let last = loop {
         tokio::select! {
             reply = call.next() => match reply {
