@@ -541,6 +541,30 @@ fn a_large_input_is_not_copied_and_stays_as_it_was() {
 }
 
 #[test]
+fn a_job_whose_input_was_lost_two_starts_ago_is_not_accepted() {
+    let idle = NodeOptions { slots: Some(0), ..NodeOptions::default() };
+    let mut c = Cluster::of(&[idle.clone(), idle]);
+    c.nodes[0].shell("seq 1400000 > large").run().ok();
+    c.nodes[1].signal(Signal::STOP);
+    let submit = c.filch(["submit", "--copies", "2", "wc -l large"]);
+    let mut submit = submit.env("FILCH_RECONNECT", "1h").start();
+    submit.until("its node has it", |_, err| err.contains("1 of 2 copies").then_some(()));
+    submit.signal(Signal::STOP);
+    c.nodes[0].kill();
+    std::fs::write(c.nodes[0].work().join("large"), "edited").unwrap();
+    c.nodes[0].restart();
+    c.nodes[0].kill();
+    c.nodes[0].restart();
+    let before = submit.err().len();
+    submit.signal(Signal::CONT);
+    let is_missed = |err: &str| err[before..].contains("0 of 2 copies");
+    submit.until("that copy does not count", |_, err| is_missed(err).then_some(()));
+    drop(submit);
+    c.nodes[1].kill();
+    c.down();
+}
+
+#[test]
 fn inputs_that_a_node_has_lost_before_the_job_was_accepted_are_given_again() {
     let idle = NodeOptions { slots: Some(0), ..NodeOptions::default() };
     let mut c = Cluster::of(&[idle, NodeOptions::default()]);
