@@ -458,12 +458,16 @@ fn a_copied_data_directory_is_noticed() {
 
 /// Damages the result that has printed `a result of its own`, in the ledger of a node that is down.
 fn damage_result(n: &Node) {
+    damage_rows(n, b"a result of its own\n");
+}
+
+/// Damages the rows with these bytes in the ledger of a node that is down.
+fn damage_rows(n: &Node, text: &[u8]) {
     let ledger = n.data().join("ledger.redb");
     let mut bytes = std::fs::read(&ledger).unwrap();
-    let text = b"a result of its own\n";
     let found: Vec<usize> =
         (0..bytes.len() - text.len()).filter(|at| bytes[*at..].starts_with(text)).collect();
-    assert!(!found.is_empty(), "short output is in the ledger");
+    assert!(!found.is_empty(), "it is in the ledger");
     found.iter().for_each(|at| bytes[*at] ^= 1);
     std::fs::write(&ledger, bytes).unwrap();
 }
@@ -486,6 +490,35 @@ fn a_result_that_only_an_absent_keeper_has_is_waited_for() {
     c.nodes[1].restart();
     fetch.wait().ok();
     assert!(c.nodes[0].work().join("again/out").is_file());
+    c.down();
+}
+
+#[test]
+fn a_final_result_stays_when_its_owner_has_lost_it_and_runs_the_task_again() {
+    let mut c = Cluster::of(&[
+        NodeOptions::default(),
+        NodeOptions { slots: Some(0), ..NodeOptions::default() },
+    ]);
+    let job = job_id(&c.nodes[0].shell("filch submit -- date +%N").run().ok());
+    let first = c.filch(["wait", &job]).run().ok().text();
+    let id = until("the other node has the pin", LONG, || {
+        let there = c.nodes[1].jobs()?;
+        check(there[0].counts.finals == 1, &there).map(|()| there[0].clone())
+    });
+    c.nodes[1].down();
+    c.nodes[0].down();
+    // Each fact of this node begins with the ids of job and author, which the manifest does not.
+    damage_rows(&c.nodes[0], &[id.job.0, id.owner.id.0].concat());
+    // The second start finds no damage any more.
+    c.nodes[0].restart();
+    c.nodes[0].down();
+    c.nodes[0].restart();
+    let mut wait = c.filch(["wait", &job]).start();
+    wait.until("it says why it waits", |_, err| err.contains("was damaged").then_some(()));
+    let early = c.filch(["logs", &job]).run().ok().tells(&["not final", "was damaged"]);
+    assert_ne!(early.text(), first);
+    c.nodes[1].restart();
+    assert_eq!(wait.wait().ok().text(), first);
     c.down();
 }
 
@@ -559,6 +592,8 @@ fn a_job_whose_input_was_lost_two_starts_ago_is_not_accepted() {
     submit.signal(Signal::CONT);
     let is_missed = |err: &str| err[before..].contains("0 of 2 copies");
     submit.until("that copy does not count", |_, err| is_missed(err).then_some(()));
+    let is_named = |err: &str| err[before..].contains("`large`");
+    submit.until("it names the file", |_, err| is_named(err).then_some(()));
     drop(submit);
     c.nodes[1].kill();
     c.down();

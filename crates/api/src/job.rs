@@ -180,6 +180,9 @@ pub enum SubmitLine {
         /// Estimated time until the copies are complete in milliseconds, if known.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         eta_ms: Option<u64>,
+        /// Which input no node that is there has any more, and what to do about it.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        lost_input: Option<String>,
     },
     /// The last line. The job is durable on enough nodes, and the client may disconnect.
     Accepted {
@@ -400,6 +403,13 @@ pub struct Delay {
     pub missing: Vec<MissingCopy>,
 }
 
+impl Delay {
+    /// Returns true if results wait for what other nodes know, and not for copies.
+    pub fn is_after_damage(&self) -> bool {
+        self.missing.iter().any(|m| m.why == Missing::NotCompared)
+    }
+}
+
 /// A node that should have a copy of a result but has none.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct MissingCopy {
@@ -419,6 +429,8 @@ pub enum Missing {
     Unreachable,
     /// The node has not answered yet.
     NoWord,
+    /// The owner's database was damaged, and this node may know of other final results. It is waited for up to a day.
+    NotCompared,
 }
 
 impl Missing {
@@ -428,6 +440,7 @@ impl Missing {
             Missing::DiskFull => "its disk is full",
             Missing::Unreachable => "it cannot be reached",
             Missing::NoWord => "it has not answered yet",
+            Missing::NotCompared => "it may know of other final results",
         }
     }
 }

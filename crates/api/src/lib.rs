@@ -47,6 +47,6 @@ pub use overview::{
     ActiveJobs, AttemptInfo, FailureGroup, FailureList, JobNow, Lane, NodeNow, Overview,
     TaskDetail, WebAnswer, WebRequest,
 };
-pub use problem::{Code, Problem};
+pub use problem::{Code, Problem, count};
 pub use result::{Data, OutputFile, ResultLine, Stream, TaskResult};
 pub use usage::Used;

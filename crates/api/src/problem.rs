@@ -207,6 +207,11 @@ impl Problem {
     }
 }
 
+/// Returns a text like `1 task` or `2 tasks`, for messages.
+pub fn count(n: u64, what: &str) -> String {
+    if n == 1 { format!("1 {what}") } else { format!("{n} {what}s") }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

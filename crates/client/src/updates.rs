@@ -142,7 +142,7 @@ impl Updates {
                             self.reopened = Some(Instant::now());
                             self.ready.extend(self.unsteady.is_none().then_some(Update::Back));
                         }
-                        Err(e) if self.may_pass(&e) && Instant::now() < until => {
+                        Err(e) if self.note_error(&e) && Instant::now() < until => {
                             self.source = Connection::Away { until, next: Instant::now() + RETRY };
                         }
                         Err(e) => self.end(e)?,
@@ -231,8 +231,8 @@ impl Updates {
         Ok(())
     }
 
-    /// Returns whether a later try may succeed. A node that has stayed, and hears from all members that they lack the job, knows that it is lost.
-    fn may_pass(&mut self, e: &ClientError) -> bool {
+    /// Notes an error, and returns whether a later try may succeed. A node that has stayed, and hears from all members that they lack the job, knows that it is lost.
+    fn note_error(&mut self, e: &ClientError) -> bool {
         match e {
             ClientError::Problem(p) if p.code == Code::NoSuchJob && p.away.is_empty() => {
                 self.was_cut_off || self.how.submit.is_some()
@@ -246,7 +246,7 @@ impl Updates {
 
     /// Handles the loss of the connection: with an error, or by waiting for the node.
     fn lost(&mut self, e: ClientError) -> Result<(), ClientError> {
-        if !self.client.is_patient() || !self.may_pass(&e) {
+        if !self.client.is_patient() || !self.note_error(&e) {
             return self.end(e);
         }
         let now = Instant::now();

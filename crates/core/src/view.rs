@@ -198,6 +198,9 @@ pub enum Missing {
     Unreachable,
     /// The replica lives and has said nothing.
     NoWord,
+    /// The owner has lost records, and has not compared its facts with this replica since. Results
+    /// become final without that after `Timing::absence`.
+    NotCompared,
 }
 
 /// The winning result of consecutive tasks.

@@ -2,10 +2,11 @@
 
 use filch_core::Input;
 use filch_core::io::ClientId;
-use filch_core::view::Missing;
+use filch_core::view::{Missing, Winner};
+use filch_types::ranges::Range;
 use filch_types::wire::JobState;
 
-use crate::common::{World, id, ok, spec};
+use crate::common::{World, config, id, ok, spec};
 
 /// A job of three nodes with two slots each, in the middle of which node 1, its owner and steward, stands still for a minute.
 fn slept() -> (World, filch_types::JobId) {
@@ -85,6 +86,47 @@ fn the_owner_says_whose_disk_keeps_results_from_becoming_final() {
     w.pass_ms(20_000);
     let view = w.node(1).job(job).unwrap();
     assert_eq!((view.counts.finals, view.delay), (2, None));
+}
+
+/// A finished job of three nodes. Its owner has lost all facts, is back alone, and has run the tasks again.
+fn run_again_after_damage() -> (World, filch_types::JobId, Vec<Winner>) {
+    let mut w = World::new(3, 1);
+    let job = w.submit(1, spec(6));
+    w.run_all(100_000);
+    w.pass_ms(10_000);
+    let first = w.node(1).winners(job, Range::new(0, 6), 6);
+    assert!(first.iter().all(|w| w.is_final));
+    (1..=3).for_each(|n| w.kill(n));
+    w.restart_damaged(1, 1);
+    w.pass_ms(20_000);
+    w.run_all(100_000);
+    w.pass_ms(120_000);
+    let counts = w.node(1).job(job).unwrap().counts;
+    assert_eq!((counts.succeeded, counts.finals), (6, 0));
+    (w, job, first)
+}
+
+/// S5: what was final before the damage stays so.
+#[test]
+fn an_owner_that_has_lost_records_makes_nothing_final_before_it_has_met_all_keepers() {
+    let (mut w, job, first) = run_again_after_damage();
+    let awaited = w.node(1).job(job).unwrap().delay.expect("it says why").missing;
+    assert_eq!(awaited, [(id(2), Missing::NotCompared), (id(3), Missing::NotCompared)]);
+    for n in [2, 3] {
+        w.restart(n, 1);
+        w.pass_ms(20_000);
+    }
+    for n in 1..=3 {
+        assert_eq!(w.node(n).winners(job, Range::new(0, 6), 6), first, "node {n}");
+    }
+    assert_eq!(w.node(1).job(job).unwrap().delay, None);
+}
+
+#[test]
+fn an_owner_that_has_lost_records_does_not_wait_for_ever() {
+    let (mut w, job, _) = run_again_after_damage();
+    w.pass(config(1, 1).timing.absence);
+    assert_eq!(w.node(1).job(job).unwrap().counts.finals, 6);
 }
 
 /// Else `filch retry` runs a task again whose success is on the other disk only.

@@ -27,6 +27,9 @@ pub const FORMAT: u32 = 1;
 /// The node removes the note after acting on it.
 pub const SALVAGED: &str = "salvaged";
 
+/// The note of a ledger that has lost facts, by a repair or one by one. Each loss makes it empty; what else it holds is the node's.
+pub const LOST_FACTS: &str = "lost-facts";
+
 /// The number of records in a replay.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ReplayStats {

@@ -6,7 +6,7 @@
 
 use std::future::{pending, poll_fn};
 use std::io;
-use std::net::{Ipv4Addr, SocketAddr};
+use std::net::{Ipv4Addr, SocketAddr, UdpSocket};
 use std::task::Poll;
 use std::time::{Duration, Instant};
 
@@ -117,7 +117,8 @@ async fn search(
     listening: &Listening,
     to: &mpsc::Sender<Found>,
 ) -> io::Result<()> {
-    check_port()?;
+    // The behaviour would only log that the port is taken, and stay deaf.
+    mdns_socket().map_err(|e| io::Error::other(format!("udp port {PORT}: {e}")))?;
     let config = mdns::Config { ttl: TTL, query_interval, enable_ipv6: false };
     let (mut mdns, since) = (mdns::tokio::Behaviour::new(config, own)?, Instant::now());
     for &(listener_id, ref addr) in listening {
@@ -146,8 +147,8 @@ async fn search(
     Ok(())
 }
 
-/// Fails if another program has the port of mDNS for itself. The behaviour would only log that, and stay deaf.
-fn check_port() -> io::Result<()> {
+/// Returns a socket on the port of mDNS, shared with other programs. Fails with `AddrInUse` if one has the port for itself.
+pub fn mdns_socket() -> io::Result<UdpSocket> {
     let socket = rustix::net::socket_with(
         AddressFamily::INET,
         SocketType::DGRAM,
@@ -156,8 +157,8 @@ fn check_port() -> io::Result<()> {
     )?;
     sockopt::set_socket_reuseaddr(&socket, true)?;
     sockopt::set_socket_reuseport(&socket, true)?;
-    rustix::net::bind(&socket, &SocketAddr::from((Ipv4Addr::UNSPECIFIED, PORT)))
-        .map_err(|e| io::Error::other(format!("udp port {PORT}: {e}")))
+    rustix::net::bind(&socket, &SocketAddr::from((Ipv4Addr::UNSPECIFIED, PORT)))?;
+    Ok(socket.into())
 }
 
 /// Returns whether this thread has used up its budget.

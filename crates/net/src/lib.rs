@@ -35,5 +35,6 @@ pub use certificates::{Certificate, Members, Refused, Rights, Standing};
 pub use config::{NetConfig, NetError, NetLimits};
 pub use counters::NetCounters;
 pub use handle::{Command, Net, NetEvent, OtherKey, Overflow, Unreached};
+pub use lan::mdns_socket;
 pub use start::start;
 pub use streams::{BlobStream, StreamError};

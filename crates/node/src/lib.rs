@@ -45,7 +45,7 @@ pub use filch_disk::ends_with_process;
 pub use filch_exec::{
     Divisible, DivisibleKind, FunctionCx, Functions, Kinds, Progress, Reduce, UNDECLARED,
 };
-pub use filch_net::{Admission, ConnectionSlot, Remote};
+pub use filch_net::{Admission, ConnectionSlot, Remote, mdns_socket};
 pub use process::fatal::EXIT as FATAL_EXIT;
 pub use process::huge_pages::spawner_main;
 pub use process::shutdown::Down;

@@ -43,7 +43,7 @@ fn text(e: &Explanation) -> String {
     let mut lines = vec![first];
     lines.extend(e.fault.as_ref().map(words::fault));
     lines.extend(e.excluded.iter().map(|u| format!("no tasks for now on {}", words::excluded(u))));
-    lines.extend(e.delay.as_ref().map(|d| format!("the job {}", words::delay(d))));
+    lines.extend(e.delay.as_ref().map(|d| format!("not final yet: {}", words::delay(d))));
     lines.join("\n")
 }
 

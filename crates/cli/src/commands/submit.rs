@@ -14,7 +14,7 @@ use crate::error::Error;
 use crate::follow::Progress;
 use crate::follow::capabilities;
 use crate::job_file;
-use crate::render::words;
+use crate::render::words::{self, tame};
 use crate::stdin;
 use crate::submit::{Pending, delivery_dir, is_dropped, submit};
 
@@ -130,13 +130,18 @@ pub(super) async fn copies_of(
     cx: &Context,
 ) -> Result<(JobId, Vec<NodeRef>), ClientError> {
     let mut progress = Progress::copying(cx);
+    let mut has_warned = false;
     loop {
         match pending.next().await {
             Ok(SubmitLine::Accepted { job, holders }) => {
                 progress.finish();
                 return Ok((job, holders));
             }
-            Ok(SubmitLine::Copies { have, want, missing_bytes, eta_ms, .. }) => {
+            Ok(SubmitLine::Copies { have, want, missing_bytes, eta_ms, lost_input, .. }) => {
+                if let Some(why) = lost_input.filter(|_| !has_warned) {
+                    progress.suspend(|| cx.warn(format_args!("filch: {}", tame(&why, 500))));
+                    has_warned = true;
+                }
                 progress.copies(have, want, missing_bytes, eta_ms);
                 progress.tell();
             }

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+pub(crate) use filch_api::count;
 use filch_api::{
     Awaited, Counts, Delay, ExcludedNode, JobState, NodeFault, NodeRef, Removed, Stranger, Twins,
     Unreached, WaitsFor,
@@ -35,6 +36,14 @@ pub(crate) fn copies(holders: &[NodeRef]) -> String {
 
 /// Returns a text like `each result needs 2 copies; none yet on b (its disk is full)`.
 pub(crate) fn delay(delay: &Delay) -> String {
+    if delay.is_after_damage() {
+        let names: Vec<_> =
+            delay.missing.iter().map(|m| tame(&node(&m.node), 30).to_string()).collect();
+        return format!(
+            "the database here was damaged, and other results may be final on {}; waiting for that up to a day (`timing.absence`)",
+            names.join(", ")
+        );
+    }
     let missing =
         delay.missing.iter().map(|m| format!("{} ({})", tame(&node(&m.node), 30), m.why.phrase()));
     format!(
@@ -290,11 +299,6 @@ pub(crate) fn nodes(gone: &[NodeRef], tasks: u64, back: &[NodeRef]) -> String {
     let left = (!gone.is_empty()).then(|| format!("{} gone: {whose} {run} elsewhere", who(gone)));
     let came = (!back.is_empty()).then(|| format!("{} back", who(back)));
     left.into_iter().chain(came).collect::<Vec<_>>().join("; ")
-}
-
-/// Returns a text like `1 task` or `2 tasks`.
-pub(crate) fn count(n: u64, what: &str) -> String {
-    if n == 1 { format!("1 {what}") } else { format!("{n} {what}s") }
 }
 
 /// Returns a duration, in seconds or, below ten seconds, in milliseconds.

@@ -62,6 +62,8 @@ pub(super) struct Cx {
     pub shared_limits: SharedLimits,
     /// Time at which this process began, or last went on after it stood still.
     pub back_since: Timestamp,
+    /// See `Node::restore_loss`.
+    pub forgot_until_ms: Option<u64>,
     /// Id of this node.
     pub me: NodeId,
     pub cfg: Config,
@@ -85,6 +87,7 @@ impl Cx {
             keys: keys.into(),
             now,
             back_since: now,
+            forgot_until_ms: None,
             phase: Phase::New,
             rng: ChaCha8Rng::from_seed(seed),
             effects: Effects::default(),

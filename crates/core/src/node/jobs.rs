@@ -107,7 +107,7 @@ impl Node {
         if job.manifest.owner == self.cx.me {
             // Its client may ask for it again.
             self.cx.registry.add_submitted(job.manifest.nonce, id);
-            job.earlier.may_come(self.cx.now);
+            job.expect_earlier_pins(&self.cx);
         }
         job.earlier.asks(from);
         job.replication.invite(from, self.cx.now);
@@ -241,6 +241,12 @@ impl Node {
             self.cx.commit(Vec::new(), vec![Record::Drop(id)], AfterCommit::Dropped(id));
         }
         self.cx.emit(Output::Release(id));
+    }
+
+    /// Tells the node that its ledger had lost facts by this time of its wall clock, in milliseconds since 1970; before any input. Results of
+    /// its jobs of before wait for the other replicas to become final, for up to `Timing::absence`.
+    pub fn restore_loss(&mut self, until_ms: u64) {
+        self.cx.forgot_until_ms = Some(until_ms);
     }
 
     /// Replays one record of the ledger; before any other input. Records that do not decode are ignored and counted.

@@ -172,6 +172,10 @@ impl Job {
         if self.manifest.owner != cx.me {
             return None;
         }
+        let unmet: Vec<_> = self.unmet_members(cx).map(|n| (n, Missing::NotCompared)).collect();
+        if !unmet.is_empty() && !self.pins.is_idle() {
+            return Some(Delay { copies: self.r() as u8, missing: unmet });
+        }
         let holders =
             self.pins.fewest(self.facts.fold(), &cx.me, self.r(), RESULT_BATCHES_LOOKED_AT)?;
         let unable = self.replication.unable();

@@ -347,10 +347,25 @@ impl World {
     }
 
     pub fn restart(&mut self, n: u8, slots: u16) {
-        let mut cfg = config(n, slots);
+        self.restart_with(n, config(n, slots));
+    }
+
+    /// Starts a node again whose ledger has lost all facts, and that knows it.
+    pub fn restart_damaged(&mut self, n: u8, slots: u16) {
+        self.rot(n, |_| true);
+        let disk = self.disks.get_mut(&id(n)).unwrap();
+        disk.retain(|record| matches!(record, Record::Manifest(..) | Record::Held(_)));
+        self.restart_with(n, Config { store: StoreId([n + 100; 16]), ..config(n, slots) });
+    }
+
+    fn restart_with(&mut self, n: u8, mut cfg: Config) {
         cfg.boot = 2 + self.now.0;
         cfg.unfinished = self.unfinished.remove(&id(n)).unwrap_or_default();
+        let is_damaged = cfg.store != config(n, 0).store;
         let mut node = Node::new(cfg, Box::new(Simulated(id(n))), [n; 32], self.now);
+        if is_damaged {
+            node.restore_loss(u64::MAX);
+        }
         for r in &self.disks[&id(n)] {
             node.restore(r.clone());
         }

@@ -17,7 +17,7 @@ use redb::{StorageBackend, WriteTransaction};
 
 use crate::{CommitError, FORMAT, Ledger, LedgerError, LedgerReader, OpenError, ReplayStats};
 use facts::{Changes, FactIndex};
-use tables::{BadRow, Tag, Writing, seal};
+use tables::{BadRow, Tag, Writing};
 
 /// Size of redb's page cache, for reads and unwritten pages together. It is small because an idle
 /// node must be small; the system's cache holds more.
@@ -198,6 +198,9 @@ impl Shared {
         if bad.is_empty() {
             return Ok(());
         }
+        if bad.iter().any(|row| row.tag == Tag::Fact) {
+            tables::put_note(txn, crate::LOST_FACTS, &[])?;
+        }
         let mut tables = Writing::open(txn, index)?;
         bad.iter().try_for_each(|row| tables.drop_row(row))
     }
@@ -268,12 +271,9 @@ impl Ledger for RedbLedger {
             self.shared.room(8192 + 2 * value.len() as u64, || Use::Results)?;
         }
         self.shared.write(|txn, _| {
-            let mut table = txn.open_table(tables::META)?;
             match value {
-                Some(value) => {
-                    drop(table.insert(key, seal(Tag::Meta, key.as_bytes(), &[value]).as_slice())?)
-                }
-                None => drop(table.remove(key)?),
+                Some(value) => tables::put_note(txn, key, value)?,
+                None => drop(txn.open_table(tables::META)?.remove(key)?),
             }
             Ok(Changes::default())
         })

@@ -14,9 +14,9 @@ use redb::{
     ReadableDatabase, ReadableTable, StorageBackend, TableDefinition,
 };
 
-use super::tables::{self, Tag, is_good, reading, seal};
+use super::tables::{self, Tag, is_good, put_note, reading};
 use super::{CACHE_BYTES, RedbLedger};
-use crate::{FORMAT, OpenError, SALVAGED};
+use crate::{FORMAT, LOST_FACTS, OpenError, SALVAGED};
 
 /// Bytes of rows per transaction.
 const BATCH: usize = 4 << 20;
@@ -136,10 +136,9 @@ impl Copy<'_> {
         self.table(old, tables::ROUNDS, Tag::Round)?;
         self.table(old, tables::TOMBSTONES, Tag::Tombstone)?;
         self.table(old, tables::META, Tag::Meta)?;
-        let note = seal(Tag::Meta, SALVAGED.as_bytes(), &[&[1]]);
         self.db.write(|txn| {
-            txn.open_table(tables::META)?.insert(SALVAGED, note.as_slice())?;
-            Ok(())
+            put_note(txn, SALVAGED, &[1])?;
+            put_note(txn, LOST_FACTS, &[])
         })
     }
 

@@ -56,6 +56,12 @@ pub(super) fn seal(tag: Tag, key: &[u8], payload: &[&[u8]]) -> Vec<u8> {
     row
 }
 
+/// Writes a row of `META`.
+pub(super) fn put_note(txn: &WriteTransaction, key: &str, value: &[u8]) -> Result<(), redb::Error> {
+    txn.open_table(META)?.insert(key, seal(Tag::Meta, key.as_bytes(), &[value]).as_slice())?;
+    Ok(())
+}
+
 /// Returns the payload of a row if its check is correct.
 pub(super) fn unseal<'a>(tag: Tag, key: &[u8], row: &'a [u8]) -> Option<&'a [u8]> {
     let (head, body) = row.split_at_checked(8)?;

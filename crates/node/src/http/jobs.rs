@@ -245,6 +245,7 @@ pub async fn delayed(app: &App, view: &JobView) -> Option<Delay> {
         view::Missing::DiskFull => Missing::DiskFull,
         view::Missing::Unreachable => Missing::Unreachable,
         view::Missing::NoWord => Missing::NoWord,
+        view::Missing::NotCompared => Missing::NotCompared,
     });
     let nodes = app.names.of(&nodes).await;
     let missing = nodes.into_iter().zip(why).map(|(node, why)| MissingCopy { node, why }).collect();

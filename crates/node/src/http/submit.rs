@@ -267,10 +267,6 @@ async fn copies(
     let started = Instant::now();
     let quiet = Duration::from_millis(routes::HEARTBEAT_MS);
     let mut due = started + PACE;
-    // The ledger may say that inputs are here which an earlier process has lost. The core looks for them again then.
-    if matches!(first, SubmitLine::Submitted { known: true, .. }) && app.store.lacks()(job) {
-        app.inbox.push(Input::ClosureLost(job));
-    }
     let last = loop {
         tokio::select! {
             reply = call.next() => match reply {
@@ -344,6 +340,7 @@ async fn progress(app: &App, job: JobId, started: Instant) -> SubmitLine {
             holders: Vec::new(),
             missing_bytes: 0,
             eta_ms: None,
+            lost_input: None,
         };
     };
     let total = view.manifest.as_ref().map_or(0, |m| m.spec.closure_bytes);
@@ -367,5 +364,6 @@ async fn progress(app: &App, job: JobId, started: Instant) -> SubmitLine {
         holders: app.names.of(&holders).await,
         missing_bytes: missing,
         eta_ms,
+        lost_input: super::fault::lost_input(app, &view).await,
     }
 }

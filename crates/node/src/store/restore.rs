@@ -7,10 +7,12 @@ use std::sync::Arc;
 use filch_blobs::{BlobStore, PutError};
 use filch_core::Node;
 use filch_core::view::Role;
-use filch_ledger::{CommitError, Ledger, RedbLedger, SALVAGED};
+use filch_ledger::{CommitError, LOST_FACTS, Ledger, RedbLedger, SALVAGED};
+use filch_types::jobs::Counts;
 use filch_types::record::Record;
 use filch_types::{BlobId, FactId, JobId, Manifest, SignedFact};
 
+use crate::clock::Clock;
 use crate::delivery;
 use crate::error::UpError;
 use crate::store::damage::{self, Lost};
@@ -23,6 +25,8 @@ const STORE: &str = "store";
 pub struct Restored {
     /// Jobs whose inputs are completely on this node, according to the ledger.
     pub held: Vec<JobId>,
+    /// Jobs with tasks that have no result yet.
+    pub active: HashSet<JobId>,
     /// Jobs that this node submitted.
     pub jobs: Vec<(JobId, Arc<Manifest>)>,
     /// Notes about deliveries.
@@ -54,6 +58,7 @@ pub fn settle_store(dir: &mut DataDir, ledger: &mut RedbLedger) -> Result<(), Up
     if empty && dir.boot > 1 {
         tracing::warn!("the ledger of this store is missing; this node continues as a new store");
         dir.renew_store()?;
+        note(ledger, LOST_FACTS, Some(&[]))?;
     }
     note(ledger, STORE, Some(&dir.store.0))
 }
@@ -94,15 +99,37 @@ pub fn restore(
     let lost = results.map(|r| r.lost(store)).unwrap_or_default();
     release_unknown(&node, store, &deleted);
     let me = node.id();
-    node.jobs()
-        .iter()
-        .filter_map(|j| j.manifest.as_ref()?.spec.versions())
-        .for_each(|v| store.is_next(v));
-    let jobs = node.jobs().into_iter().filter(|j| j.role == Role::Replica || j.owner == me);
-    let jobs =
+    let all = node.jobs();
+    let is_active = |c: &Counts| c.succeeded + c.failed + c.cancelled < c.total;
+    let active = all.iter().filter(|j| is_active(&j.counts)).map(|j| j.job).collect();
+    all.iter().filter_map(|j| j.manifest.as_ref()?.spec.versions()).for_each(|v| store.is_next(v));
+    let jobs = all.into_iter().filter(|j| j.role == Role::Replica || j.owner == me);
+    let jobs: Vec<_> =
         jobs.filter_map(|j| Some((j.job, j.manifest?))).filter(|(_, m)| m.owner == me).collect();
+    let newest = jobs.iter().map(|(_, m)| m.created_ms).max().unwrap_or(0);
+    if let Some(ms) = time_of_loss(ledger, stats.dropped > 0, newest)? {
+        node.restore_loss(ms);
+    }
     let notes = ledger.reader().metas(delivery::PREFIX)?;
-    Ok((node, Restored { held, jobs, notes, lost }))
+    Ok((node, Restored { held, active, jobs, notes, lost }))
+}
+
+/// Returns a time by which the ledger had last lost facts, if it ever has. A new loss gets its time here: now, or that of the newest job
+/// of this node if the clock is behind it, as after a loss of power.
+fn time_of_loss(
+    ledger: &mut RedbLedger,
+    is_new: bool,
+    newest_ms: u64,
+) -> Result<Option<u64>, UpError> {
+    match ledger.reader().meta(LOST_FACTS)?.map(<[u8; 8]>::try_from) {
+        None if !is_new => Ok(None),
+        Some(Ok(time)) if !is_new => Ok(Some(u64::from_le_bytes(time))),
+        _ => {
+            let time = Clock.wall_ms().max(newest_ms);
+            note(ledger, LOST_FACTS, Some(&time.to_le_bytes()))?;
+            Ok(Some(time))
+        }
+    }
 }
 
 /// Blobs of results, when some may be missing. If the index of the blob store was rebuilt, no job holds them any more.

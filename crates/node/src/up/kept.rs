@@ -108,15 +108,16 @@ impl Stores {
     }
 
     /// Tells the core what may be lost: if the index of the blobs was rebuilt, no job holds its blobs any more, and
-    /// some of them may be missing. Others were in files that somebody has changed or removed.
+    /// some of them may be missing. Others were in files that somebody has changed or removed. The ledger does not tell of losses, so
+    /// the inputs of jobs that have not ended are always looked for.
     pub fn tell_losses(&mut self, inbox: &Inbox) {
         let (rebuilt, lacks) = (self.store.rebuilt().is_some(), self.store.lacks());
-        if rebuilt || self.store.has_lost() {
-            let jobs = self.held.take(|job| rebuilt || lacks(job));
-            jobs.into_iter().for_each(|job| inbox.push(Input::ClosureLost(job)));
-            let lost = std::mem::take(&mut self.restored.lost);
-            lost.into_iter().for_each(|(job, lost)| inbox.push(Input::ResultsLost(job, lost)));
-        }
+        let (has_lost, active) = (self.store.has_lost(), std::mem::take(&mut self.restored.active));
+        let jobs =
+            self.held.take(|job| rebuilt || (has_lost || active.contains(&job)) && lacks(job));
+        jobs.into_iter().for_each(|job| inbox.push(Input::ClosureLost(job)));
+        let lost = std::mem::take(&mut self.restored.lost);
+        lost.into_iter().for_each(|(job, lost)| inbox.push(Input::ResultsLost(job, lost)));
     }
 }
 

@@ -3,7 +3,6 @@
 use std::net::{Ipv4Addr, SocketAddr};
 use std::time::Duration;
 
-use rustix::net::{AddressFamily, SocketType, sockopt};
 use tokio::net::UdpSocket;
 
 use super::Finding;
@@ -37,7 +36,9 @@ pub(super) async fn check() -> Finding {
 }
 
 async fn answered() -> std::io::Result<()> {
-    let socket = socket()?;
+    let socket = filch_node::mdns_socket()?;
+    socket.set_nonblocking(true)?;
+    let socket = UdpSocket::from_std(socket)?;
     socket.join_multicast_v4(GROUP, Ipv4Addr::UNSPECIFIED)?;
     socket.set_multicast_loop_v4(true)?;
     socket.send_to(QUESTION, SocketAddr::from((GROUP, PORT))).await?;
@@ -51,15 +52,4 @@ async fn answered() -> std::io::Result<()> {
             return Ok(());
         }
     }
-}
-
-/// Returns a socket on the port that the node uses, too.
-fn socket() -> std::io::Result<UdpSocket> {
-    let socket = rustix::net::socket(AddressFamily::INET, SocketType::DGRAM, None)?;
-    sockopt::set_socket_reuseaddr(&socket, true)?;
-    sockopt::set_socket_reuseport(&socket, true)?;
-    rustix::net::bind(&socket, &SocketAddr::from((Ipv4Addr::UNSPECIFIED, PORT)))?;
-    let socket = std::net::UdpSocket::from(socket);
-    socket.set_nonblocking(true)?;
-    UdpSocket::from_std(socket)
 }

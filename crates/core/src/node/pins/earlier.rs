@@ -6,6 +6,8 @@
 //! Facts that a member shows count even if they cannot be kept here, for want of the bytes that
 //! they name (P4): the member was heard all the same, and no other result is pinned of tasks that
 //! an earlier pin names, as long as the member that showed it is there.
+//!
+//! An owner that knows of its loss (`Node::restore_loss`) also waits for members that are away, for up to `Timing::absence`.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -30,6 +32,8 @@ pub(crate) struct Earlier {
     since: Option<Timestamp>,
     /// Members of R that are known to have no facts but those that are, or were shown, here.
     heard: BTreeSet<NodeId>,
+    /// Members of R that have not been heard at all since a known loss.
+    unmet: BTreeSet<NodeId>,
     shown: BTreeSet<FactId>,
     /// Nodes that asked this node to keep the job again.
     askers: BTreeSet<NodeId>,
@@ -38,14 +42,6 @@ pub(crate) struct Earlier {
 }
 
 impl Earlier {
-    /// Notes that earlier pins may come, and that no member has been heard yet.
-    pub fn may_come(&mut self, now: Timestamp) {
-        *self = Self { since: Some(now), ..Self::default() };
-    }
-    /// Does the same, unless earlier pins may come already.
-    pub fn may_come_still(&mut self, now: Timestamp) {
-        self.since.get_or_insert(now);
-    }
     /// Notes that this node keeps the job now.
     pub fn kept(&mut self, now: Timestamp) {
         self.since = self.since.map(|_| now);
@@ -64,6 +60,7 @@ impl Earlier {
         if self.since.is_some() {
             self.heard.insert(member);
         }
+        self.unmet.remove(&member);
     }
     /// Notes that a member is lost. If it was never heard, the others may have come by what it knew since they were.
     pub fn gone(&mut self, member: &NodeId) {
@@ -117,6 +114,30 @@ pub fn unpledged(word: &RangeMap<FactId>, runs: Vec<PinRun>) -> Vec<PinRun> {
 }
 
 impl Job {
+    /// Notes that this owner has a job of before, whose pins may be elsewhere.
+    pub fn expect_earlier_pins(&mut self, cx: &Cx) {
+        if self.earlier.since.is_some() {
+            return;
+        }
+        self.earlier.since = Some(cx.now);
+        if cx.forgot_until_ms.is_some_and(|ms| self.manifest.created_ms <= ms) {
+            let all = self.manifest.replicas.iter().chain(self.replication.replicas());
+            self.earlier.unmet = all.copied().filter(|r| *r != cx.me).collect();
+        }
+    }
+
+    /// Returns the members of R that may have pins which this owner knows it has lost, alive or not.
+    pub fn unmet_members<'a>(&'a self, cx: &'a Cx) -> impl Iterator<Item = NodeId> + 'a {
+        let waits = self.earlier.since.is_some_and(|t| cx.now.since(t) < cx.cfg.timing.absence);
+        let counts = move |r: &NodeId| {
+            waits
+                && self.replication.replicas().contains(r)
+                && !cx.removed.contains(r)
+                && !self.sync.lacks(r)
+        };
+        self.earlier.unmet.iter().copied().filter(counts)
+    }
+
     /// Returns live members of R, and others that keep the job, which may know more than this owner.
     fn unheard<'a>(&'a self, cx: &'a Cx) -> impl Iterator<Item = NodeId> + 'a {
         let heard = |r: &NodeId| self.earlier.heard.contains(r) || self.sync.lacks(r);
@@ -130,6 +151,7 @@ impl Job {
     pub fn earlier_pins_may_come(&self, cx: &Cx) -> bool {
         let early = |since| cx.now.since(since) < cx.patience();
         self.earlier.since.is_some_and(early) && self.unheard(cx).next().is_some()
+            || self.unmet_members(cx).next().is_some()
     }
 
     /// Results wait for it: whoever was not heard is asked directly, and again if the answer got lost.
@@ -168,8 +190,7 @@ mod tests {
 
     #[test]
     fn after_the_loss_of_a_member_that_was_not_heard_all_are_to_be_heard_again() {
-        let mut earlier = Earlier::default();
-        earlier.may_come(Timestamp(1));
+        let mut earlier = Earlier { since: Some(Timestamp(1)), ..Earlier::default() };
         earlier.heard(A);
         earlier.gone(&A);
         assert!(earlier.heard.contains(&A), "it had told everything");

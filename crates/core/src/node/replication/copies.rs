@@ -73,7 +73,7 @@ impl Job {
         self.state = self.folded_state();
         // Its disk does not tell whether it had been lost, and pins of before may be elsewhere still.
         if self.manifest.owner == me && self.replication.replicas.len() > 1 {
-            self.earlier.may_come(cx.now);
+            self.expect_earlier_pins(cx);
         }
         let outbox: Vec<_> = self.outbox.result_batches().copied().collect();
         for f in outbox {
@@ -149,7 +149,7 @@ impl Job {
             self.start_over(cx);
         }
         if self.manifest.owner == me && !self.replication.kept() {
-            self.earlier.may_come_still(now);
+            self.expect_earlier_pins(cx);
         }
         self.earlier.asks(from);
         self.replication.tell_held.insert(from);

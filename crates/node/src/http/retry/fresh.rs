@@ -4,13 +4,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use filch_api::count;
 use filch_api::{Code, IngestedFile, Problem};
 use filch_exec::{Checker, like_output, tree};
 use filch_types::items::DATA;
 use filch_types::manifest::{DATA_DIR, InFile};
 use filch_types::{BlobId, Manifest, Mode, text};
 
-use super::count;
 use super::repeat::InputVisitor;
 use crate::http::problem::{Fail, fail};
 use crate::tools::Tools;

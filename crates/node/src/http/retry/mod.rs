@@ -9,6 +9,7 @@ use std::sync::Arc;
 use axum::body::Body;
 use axum::extract::{Path, State};
 use axum::response::Response;
+use filch_api::count;
 use filch_api::{Code, JobState, RetryRequest, SeenDirectory, SubmitLine, SubmitRequest};
 use filch_core::view::{JobView, Role};
 use filch_types::jobs::{Kept, MAX_LISTED, Wanted};
@@ -518,9 +519,4 @@ impl Old {
         }
         Ok(SubmitRequest { nonce, spec, deliver_to, umask, read_ms, elsewhere, copies: None })
     }
-}
-
-/// Returns a number with its noun.
-pub(super) fn count(n: u64, noun: &str) -> String {
-    format!("{n} {noun}{}", if n == 1 { "" } else { "s" })
 }
