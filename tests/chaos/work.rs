@@ -155,7 +155,7 @@ fn fetch(dice: &mut Dice) -> Line {
     let mut line = Line::prints(
         format!(
             "job=$(filch submit -q --retries 50 -o 'own/{{}}' 'seq {{}} 3000 > {{out}}' ::: $(seq {tasks})) && filch wait $job &&
-            elsewhere fetch $job other"
+            echo {FETCHED} $job >&2 && elsewhere fetch $job other"
         ),
         "",
     );
@@ -177,6 +177,19 @@ const ELSEWHERE: &str = r#"elsewhere() {
     until FILCH_SOCKET=$OTHER filch "$@" >&2; do [ $? = 4 ] || return 1; sleep 0.2; done
 }
 "#;
+
+/// What a line says before the id of a job whose results it has got.
+const FETCHED: &str = "has-fetched";
+
+/// Returns true if a line has missed a job that it had fetched before, and that its last keeper has removed for a full disk.
+fn was_removed_after_fetch(user: &User, err: &str) -> bool {
+    let job = err.lines().find_map(|line| line.strip_prefix(FETCHED)?.trim().get(..10));
+    job.is_some_and(|job| {
+        let log = std::fs::read_to_string(user.data().join("../log")).unwrap_or_default();
+        err.contains("the job was deleted")
+            && log.contains(&format!("the disk is full, and no other node keeps it job={job}"))
+    })
+}
 
 /// What a line has left behind.
 pub struct Left {
@@ -216,7 +229,8 @@ fn run(user: &User, other: &User, dir: PathBuf, line: Line) -> Left {
         // A node may be killed again before it is up, for longer than the usual minute on a busy machine.
         let done = done.env("FILCH_RECONNECT", "4m").limit(3 * LONG).run();
         let full = |line: &str| line.starts_with("error: ") && line.contains("the disk is full: ");
-        let refused = done.code() != code && done.err.lines().any(full);
+        let refused = done.code() != code
+            && (done.err.lines().any(full) || was_removed_after_fetch(user, &done.err));
         check(!refused, &done).map(|()| done)
     });
     let what = dir.display();
