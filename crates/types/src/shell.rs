@@ -3,12 +3,14 @@
 
 mod paste;
 mod scan;
+mod twice;
 mod words;
 
 pub use paste::{PASTED, paste};
 pub use scan::{alternatives, is_line, joined, may_have_pipe, pieces, quote, variables};
 pub use words::{Word, all_words, words};
 
+use self::twice::Trap;
 use crate::paths;
 use crate::template::{Context, Part, Template, push_quoted};
 
@@ -76,6 +78,7 @@ fn fill(
             (reader.in_word, reader.has_words) = (true, true);
             for (n, word) in words.iter().enumerate() {
                 out.push_str(if n == 0 { "" } else { " " });
+                reader.read_once(word, &mut out);
                 put(&reader, word, &mut out);
             }
             continue;
@@ -163,6 +166,10 @@ struct Reader {
     is_joined: bool,
     /// True in a comment. It goes on behind a placeholder.
     in_comment: bool,
+    /// The command `trap` whose text has not ended.
+    trap: Option<Box<Trap>>,
+    /// Length of `inside` at a `>&` whose word has not ended, and whether that word has begun.
+    duplicates: Option<(usize, bool)>,
 }
 
 impl Reader {
@@ -187,6 +194,15 @@ impl Reader {
 
     /// Takes the next character; `rest` is the text behind it.
     fn read<'a>(&mut self, c: char, rest: &'a str) -> CharRole<'a> {
+        let may_be_program = !self.in_word && !self.has_words;
+        let role = self.role_of(c, rest);
+        self.follow_trap(c, rest, role, may_be_program);
+        self.follow_duplication(c, rest, role);
+        role
+    }
+
+    /// Takes a character for what it means when the line is first read.
+    fn role_of<'a>(&mut self, c: char, rest: &'a str) -> CharRole<'a> {
         self.in_comment &= c != '\n';
         if self.skip > 0 || self.in_comment {
             self.skip = self.skip.saturating_sub(1);
@@ -326,11 +342,12 @@ impl Reader {
 
     /// Takes the first character of a word, which may be `case` or `esac`.
     fn count_cases(&mut self, c: char, rest: &str) {
-        let Some(Inside::Commands { cases, .. }) = self.inside.last_mut() else { return };
-        match c {
-            'c' if rest.starts_with("ase ") && !self.has_words => *cases += 1,
-            'e' if name(rest).0 == "sac" => *cases = cases.saturating_sub(1),
-            _ => {}
+        if let Some(Inside::Commands { cases, .. }) = self.inside.last_mut() {
+            match c {
+                'c' if rest.starts_with("ase ") && !self.has_words => *cases += 1,
+                'e' if name(rest).0 == "sac" => *cases = cases.saturating_sub(1),
+                _ => {}
+            }
         }
         let leads =
             matches!((c, name(rest).0), ('d', "o") | ('t', "hen") | ('e', "lse") | ('{', ""));
@@ -372,6 +389,9 @@ impl Reader {
 
     /// Adds the variable that has this value.
     fn refer(&self, variable: &str, value: &str, out: &mut String) {
+        if let Some(text) = self.for_trap(|inner, text| inner.refer(variable, value, text)) {
+            return self.escape(&text, out);
+        }
         match self.inside.last() {
             // A shell computes what a variable has in a sum, which can run commands.
             Some(Inside::Sum { .. }) if !is_number(value) => out.push_str("\"not a number\""),
@@ -394,6 +414,12 @@ impl Reader {
 
     /// Adds a value as people would write it here.
     fn quote(&self, value: &str, out: &mut String) {
+        let text = self.for_trap(|inner, text| inner.quote(value, text));
+        self.escape(text.as_deref().unwrap_or(value), out);
+    }
+
+    /// Adds a text so that it is that text when the line has been read once.
+    fn escape(&self, value: &str, out: &mut String) {
         let begin = out.len();
         let escape = |out: &mut String, special: &str| {
             for c in value.chars() {
@@ -587,6 +613,45 @@ mod tests {
         assert_eq!(printed("echo $((2 * ({} + 1)))", &["3"]), "8\n");
         assert_eq!(printed("cat <<'E'\n$1 {}\nE\n", &["d/a.txt"]), "$1 d/a.txt\n");
         assert_eq!(printed("cat <<E\n{}\nE\n", &["a\nE\necho out"]), "a\nE\necho out\n");
+    }
+
+    #[test]
+    fn the_text_of_a_trap_has_a_value_as_one_word() {
+        for value in ["report 2.txt", "a'b\"c $HOME `id` \\ ;x*", "plain"] {
+            for line in [
+                "trap 'printf %s {}' EXIT",
+                r#"trap 'printf %s "{}"' EXIT"#,
+                r#"trap "printf %s {}" EXIT"#,
+                r#"trap -- "printf %s '{}'" EXIT"#,
+                r#"if true; then trap "printf $((1 - 1))${X}%s {} | cut -c2- | head -c -1" EXIT; fi"#,
+                r#"trap 'printf %s "$(printf %s {})"' EXIT"#,
+                "trap : EXIT; printf %s {}",
+                "printf %.0s%s trap {}",
+            ] {
+                for shell in ["sh", "bash"] {
+                    assert_eq!(printed_by(shell, line, &[value]), value, "{shell}: {line}");
+                    let shown = expanded(line, &[value]);
+                    assert_eq!(printed_by(shell, &shown, &[]), value, "{shell}: {shown}");
+                }
+            }
+        }
+    }
+
+    #[test]
+    fn bash_does_not_expand_a_value_behind_a_redirection_of_both_streams() {
+        for (line, value, want) in [
+            ("x >& {}.log", "$(id)", "x &> '$(id)'.log"),
+            ("x 1>&{}.log {}", "it's", r"x &>'it'\''s'.log 'it'\''s'"),
+            ("x1>& $(basename {})", "$a", "x1&> $(basename '$a')"),
+            ("x >&{}", "2", "x >&2"),
+            ("x 2>&{}", "$a", "x 2>&'$a'"),
+            ("x >&2 {}", "$a", "x >&2 '$a'"),
+            ("x >& log; y '>&' {}", "$a", "x >& log; y '>&' '$a'"),
+        ] {
+            assert_eq!(expanded(line, &[value]), want, "{line}");
+        }
+        let line = r#"cd "$(mktemp -d)" && echo hi >& {}.log; ls; cat {}.log; rm -r "$PWD""#;
+        assert_eq!(printed_by("bash", line, &["$(echo x)'s"]), "$(echo x)'s.log\nhi\n");
     }
 
     /// Wherever the reader loses track, a value is at worst the wrong text.
