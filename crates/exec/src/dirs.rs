@@ -150,7 +150,12 @@ impl Workspace {
 
     /// Returns whether the file system says that it is far from full. With a quota it says so, too.
     pub(crate) fn reports_room(&self) -> bool {
-        filch_disk::space(&self.root).is_some_and(|space| space.free >= NEARLY_FULL)
+        self.free() >= NEARLY_FULL
+    }
+
+    /// Returns the bytes that the file system says are free, or 0.
+    pub(crate) fn free(&self) -> u64 {
+        filch_disk::space(&self.root).map_or(0, |space| space.free)
     }
 
     fn make(&mut self, kind: char) -> io::Result<Fresh> {

@@ -298,7 +298,7 @@ impl CommandRunner {
             (None, Status::Exited(code)) => Some(Cause::Exit(code)),
             (None, Status::Signalled(signal)) => Some(Cause::Signal(signal)),
         };
-        let said = self.lacked_room(done);
+        let said = self.lacked_room(attempt, done);
         let matters = cause.is_some() || said.is_some() || !attempt.task.step.outputs.is_empty();
         // The probe is a write, which a task that has succeeded on a disk with room does not pay for.
         let may_be_full = cause.is_some() || said.is_some() || !attempt.workspace.reports_room();
@@ -329,19 +329,17 @@ impl CommandRunner {
     /// Returns true if a program in a pipe of the task is missing on this node.
     fn lacks_program(&self, attempt: &Attempt<'_>, paths: &Paths, done: &Done) -> bool {
         let Some(logs) = self.logs.as_ref().filter(|_| done.stderr.bytes > 0) else { return false };
-        let program = &attempt.task.step.program;
+        let step = &attempt.task.step;
         let fill = |text: &_| attempt.task.text(text, paths).unwrap_or_default();
-        pipe::is_in(program)
-            && logs
-                .err
-                .begin(done.stderr)
-                .is_ok_and(|text| pipe::lacks_program(program, &fill, &text))
+        pipe::is_in(&step.program)
+            && logs.err.begin(done.stderr).is_ok_and(|text| pipe::lacks_program(step, &fill, &text))
     }
 
     /// Returns what the task says of a disk that was full, if it does.
-    fn lacked_room(&self, done: &Done) -> Option<String> {
+    fn lacked_room(&self, attempt: &Attempt<'_>, done: &Done) -> Option<String> {
         let logs = self.logs.as_ref().filter(|_| done.stderr.bytes > 0)?;
-        room::lacked(&logs.err.end(done.stderr).ok()?)
+        let said = room::lacked(&logs.err.end(done.stderr).ok()?)?;
+        (!room::is_elsewhere(&said, done.used.written, attempt.workspace.free())).then_some(said)
     }
 
     /// Returns true if nobody asked for what the task changes, and that has to be told.

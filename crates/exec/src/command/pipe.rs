@@ -3,7 +3,7 @@
 
 use std::cell::LazyCell;
 
-use filch_types::manifest::Program;
+use filch_types::manifest::{Program, Step};
 use filch_types::shell::{self, Word};
 use filch_types::template::Template;
 
@@ -22,14 +22,20 @@ pub(super) fn is_in(program: &Program) -> bool {
 /// Returns true if stderr says that a program of the line could not be started, and the line has no alternative (`||`). The program is
 /// missing or may not be executed, or so is its interpreter. `fill` puts the task's values into a template.
 pub(super) fn lacks_program(
-    program: &Program,
+    step: &Step,
     fill: &dyn Fn(&Template) -> String,
     stderr: &[u8],
 ) -> bool {
-    let line = LazyCell::new(|| program.line());
+    let line = LazyCell::new(|| step.program.line());
     let (text, words) = (LazyCell::new(|| fill(&line)), LazyCell::new(|| shell::all_words(&line)));
-    // A program of the line may do without one that it starts itself. A variable may have any name in it.
-    let is_named = |path: &str| text.contains(last_part(path)) || text.contains('$');
+    // A program of the line may do without one that it starts itself.
+    let is_named = |path: &str| {
+        let has_name = |text: &str| text.contains(last_part(path));
+        let is_used = |name: &str| shell::variables(&text).any(|used| used == name);
+        has_name(&text)
+            || step.env.iter().any(|(name, value)| is_used(name) && has_name(&fill(value)))
+            || runs_variable(&line)
+    };
     let is_program = |path: &str| {
         let is_of_path = words.iter().all(|one| fill(&one.text) != path);
         let name = if is_of_path && path.starts_with('/') { last_part(path) } else { path };
@@ -52,6 +58,16 @@ pub(super) fn lacks_program(
     };
     let stderr = String::from_utf8_lossy(stderr);
     stderr.lines().filter_map(missing).any(|name| !has_alternative(&line, &words, &name))
+}
+
+/// Returns true if a variable stands in the place of a program, where it may have any name.
+fn runs_variable(line: &Template) -> bool {
+    let words = |line: &Template| shell::words(line, &|_| Some(Template::literal("$")));
+    let outer = words(line);
+    let inner = outer.iter().filter(|word| word.is_line).flat_map(|word| words(&word.text));
+    inner
+        .chain(outer.iter().cloned())
+        .any(|word| word.is_program && last_part(&word.text.to_string()).contains('$'))
 }
 
 fn last_part(path: &str) -> &str {

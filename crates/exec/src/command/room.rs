@@ -8,9 +8,20 @@ pub(super) const READ: u64 = 64 << 10;
 const ERRORS: [&str; 4] =
     ["No space left on device", "Disk quota exceeded", "echo: I/O error", "printf: I/O error"];
 
+/// Bytes that are free on a disk which a task cannot have filled, unless it wrote much.
+const AMPLE: u64 = 1 << 30;
+/// Number of tasks that are taken to fill a disk together.
+const TOGETHER: u64 = 16;
+
 /// Returns the last line that says so.
 pub(crate) fn lacked(stderr: &[u8]) -> Option<String> {
     let text = String::from_utf8_lossy(stderr);
     let line = text.lines().rev().find(|line| ERRORS.iter().any(|error| line.contains(error)))?;
     Some(line.trim().to_owned())
+}
+
+/// Returns true if a task has `said` that of another disk, such as a server's: far more is `free` here than it has `written`. Nothing
+/// tells that of a quota.
+pub(super) fn is_elsewhere(said: &str, written: u64, free: u64) -> bool {
+    said.contains(ERRORS[0]) && free > AMPLE.max(written.saturating_mul(TOGETHER))
 }

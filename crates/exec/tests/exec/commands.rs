@@ -138,6 +138,7 @@ fn missing_in_a_pipe() {
         ("hash no-such-program; echo a | sort", 0),
         // The line has another name than the one that is missing.
         ("echo NO-SUCH-PROGRAM | tr A-Z a-z | sh | sort", 0),
+        ("echo NO-SUCH-PROGRAM | tr A-Z a-z | sh | awk '{print $2}' > $TMPDIR/out", 0),
         ("cd /no/such/directory; . ./none; /bin/echo a | sort", 0),
         ("> no/log echo a; echo a | sort", 0),
         ("< no/input cat | sort", 0),
@@ -156,6 +157,9 @@ fn missing_in_a_pipe() {
     }
     let sh = command(&["nice", "sh", "-c", "no-such-program | sort"]);
     assert_eq!(cause(&w.one(&sh.job())), &Cause::Exit(127));
+    let mut named = command(&["sh", "-c", "eval \"$TOOL\" | sort"]);
+    named.env = vec![("TOOL".into(), Template::literal("no-such-program -x"))];
+    assert_eq!(cause(&w.one(&named.job())), &Cause::Exit(127));
 }
 
 fn not_executable() {
