@@ -302,3 +302,31 @@ fn a_fetch_into_another_directory_replaces_only_what_filch_has_written() {
     transcript(&c.nodes[0], &[(&line, "4\nold\nnew\nnewer\n")]);
     c.down();
 }
+
+#[test]
+fn patterns_take_hidden_names_and_directories_as_in_a_shell() {
+    let c = Cluster::start(1);
+    transcript(
+        &c.nodes[0],
+        &[
+            (
+                "echo mine | tee .env Makefile > a.txt; filch run 'cat *.*; ls -A'; filch run -i '*.*' -- ls -A",
+                "mine\na.txt\na.txt\n",
+            ),
+            (
+                "filch run -o '*.*' 'mkdir .ssh; echo other | tee .env .ssh/key > b.txt'; ls -A; cat .env",
+                ".env\nMakefile\na.txt\nb.txt\nmine\n",
+            ),
+            (
+                "filch run -o '*/' 'mkdir -p r/d; echo other | tee r/d/x r/.y > Makefile'; cat Makefile r/d/x r/.y",
+                "mine\nother\nother\n",
+            ),
+            ("filch run -i '*/' -- find -type f | LC_ALL=C sort", "./r/.y\n./r/d/x\n"),
+            (
+                "echo '>a' > s.fa; filch map grep -c '>' {} ::: s.fa 2>&1 | grep -c -e --here; cat s.fa",
+                "0\n>a\n",
+            ),
+        ],
+    );
+    c.down();
+}

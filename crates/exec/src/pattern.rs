@@ -4,18 +4,11 @@
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
-use filch_types::template::{Part, plain_pattern};
+use filch_types::template::{Part, is_hidden_from, plain_pattern};
 use filch_types::{Output, OutputKind, text};
-use glob::{MatchOptions, Pattern as Name};
+use glob::Pattern as Name;
 
 use crate::tree::{Pick, is_too_deep};
-
-/// As in a shell: `*` does not match a name that begins with a dot.
-const OPTIONS: MatchOptions = MatchOptions {
-    case_sensitive: true,
-    require_literal_separator: true,
-    require_literal_leading_dot: true,
-};
 
 /// Component of a pattern.
 enum Component {
@@ -114,7 +107,9 @@ fn look(parts: &[Component], names: &[&str]) -> Pick {
         for (at, part) in parts.iter().enumerate() {
             match part {
                 _ if !reached[at] => {}
-                Component::Name(part) => next[at + 1] |= part.matches_with(name, OPTIONS),
+                Component::Name(part) => {
+                    next[at + 1] |= !is_hidden_from(part.as_str(), name) && part.matches(name)
+                }
                 Component::Any if at + 1 == parts.len() => return Pick::Take,
                 Component::Any => {
                     reached[at + 1] = true;
@@ -151,6 +146,10 @@ mod tests {
             ("plots/*.png", "plots/a.txt", Pick::Skip),
             ("plots/*.png", "plots/d/a.png", Pick::Skip),
             ("*.png", ".a.png", Pick::Skip),
+            ("*.*", ".bashrc", Pick::Skip),
+            ("**/*.git", "d/.git", Pick::Skip),
+            ("[.]a", ".a", Pick::Skip),
+            (".*", ".a", Pick::Take),
             ("*", "d", Pick::Take),
             ("**/*.log", "a.log", Pick::Take),
             ("**/*.log", "d/e/a.log", Pick::Take),

@@ -182,7 +182,8 @@ impl<'a> Task<'a> {
     /// Returns the path of an output as a pattern. Characters in values have no special meaning.
     pub(crate) fn pattern(&self, output: &Output, paths: &Paths) -> String {
         let pattern = output.path.expand_pattern(&self.context(paths));
-        paths::normalise(&pattern).unwrap_or(pattern)
+        let inside = if pattern.ends_with('/') { "/**" } else { "" };
+        paths::normalise(&pattern).unwrap_or(pattern) + inside
     }
 
     fn context<'b>(&'b self, paths: &'b Paths) -> Context<'b> {

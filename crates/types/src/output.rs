@@ -61,7 +61,9 @@ impl Output {
         } else {
             OutputKind::Path
         };
-        Ok(Self { path: template, kind, optional })
+        // A pattern keeps its slash, with which it matches only directories.
+        let path = if kind == OutputKind::Pattern { Template::parse(path)? } else { template };
+        Ok(Self { path, kind, optional })
     }
 }
 
@@ -108,6 +110,7 @@ mod tests {
             ("?{}/{/.}/", "{}/{/.}", OutputKind::Directory, true),
             ("plots/*.png", "plots/*.png", OutputKind::Pattern, false),
             ("./?.txt", "./?.txt", OutputKind::Pattern, false),
+            ("run*/", "run*/", OutputKind::Pattern, false),
             ("", "", OutputKind::Path, false),
             ("+", "**", OutputKind::Changed, true),
             ("+a/b/", "a/b/**", OutputKind::Changed, true),

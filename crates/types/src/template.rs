@@ -459,6 +459,11 @@ pub fn is_wild(c: char) -> bool {
     matches!(c, '*' | '?' | '[')
 }
 
+/// Returns true if a name is hidden from one component of a pattern. As in a shell, only a dot at its beginning finds such a name: `*.*` does not.
+pub fn is_hidden_from(component: &str, name: &str) -> bool {
+    name.starts_with('.') && !component.starts_with('.')
+}
+
 /// Returns a pattern of a shell in the notation that the `glob` library knows: `[!0-9]` for `[^[:digit:]]`.
 pub fn plain_pattern(pattern: &str) -> String {
     const SPELLINGS: [(&str, &str); 8] = [

@@ -194,7 +194,8 @@ impl<'a> Printer<'a> {
         if r.unclaimed.is_empty() || self.claimed && self.lost_results {
             return Ok(());
         }
-        let is_alone = !self.claimed && self.cx.is_alone().await;
+        // With `--here`, a command that has failed would do the same to the real files.
+        let is_alone = !self.claimed && r.state != TaskState::Failed && self.cx.is_alone().await;
         if let Some(advice) = self.cx.advice.on_changes(&r.unclaimed, is_alone) {
             let values = self.values_of(r.task).await?;
             self.lost_results = r.unclaimed.iter().any(|u| is_result(u, &values));

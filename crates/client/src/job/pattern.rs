@@ -4,15 +4,9 @@
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, PoisonError};
 
-use filch_types::template::{is_wild, plain_pattern};
+use filch_types::template::{is_hidden_from, is_wild, plain_pattern};
 use filch_types::text;
-use glob::{MatchOptions, Pattern, PatternError};
-
-const OPTIONS: MatchOptions = MatchOptions {
-    case_sensitive: true,
-    require_literal_separator: true,
-    require_literal_leading_dot: true,
-};
+use glob::{Pattern, PatternError};
 
 /// Returns the files and directories that match a pattern, sorted by name within each directory.
 pub fn find(pattern: &str) -> Result<Vec<String>, PatternError> {
@@ -54,7 +48,7 @@ impl Listings {
         to.extend(any_depth.then(|| dir.to_owned()));
         let from = names.partition_point(|name| name.as_str() < begin);
         let names = names[from..].iter().take_while(|name| name.starts_with(begin));
-        for name in names.filter(|name| pattern.matches_with(name, OPTIONS)) {
+        for name in names.filter(|name| !is_hidden_from(part, name) && pattern.matches(name)) {
             let path = format!("{dir}{name}");
             if !any_depth {
                 to.push(path + "/");
@@ -104,6 +98,8 @@ mod tests {
         };
         assert_eq!(found("*.fq"), ["a.fq", "b.fq"]);
         assert_eq!(found(".*.fq"), ["._a.fq"]);
+        assert_eq!(found("*.*"), ["a.fq", "b.fq"]);
+        assert!(found("d/*.h").is_empty());
         assert_eq!(found("d/?.fq"), ["d/c.fq", &odd]);
         assert_eq!(found("*"), ["a.fq", "b.fq", "d"]);
         assert_eq!(found("**/*.fq"), ["a.fq", "b.fq", "d/c.fq", &odd, "d/e/x.fq"]);
