@@ -64,11 +64,16 @@ fn fill(
         return cx.values.join(" ");
     }
     let (mut reader, mut out) = (Reader::default(), String::new());
+    let mut open_name: Option<&str> = None;
     for part in &line.0 {
         let Part::Text(text) = part else {
             // A backslash in front of a placeholder has no meaning.
             if std::mem::take(&mut reader.escaped) {
                 out.pop();
+            }
+            // A value must not go on with the name of a variable.
+            if let Some(name) = open_name.take() {
+                out.replace_range(out.len() - name.len().., &format!("{{{name}}}"));
             }
             let (mut words, one) = (Vec::new(), Template(vec![part.clone()]));
             one.push_words(cx, &mut words);
@@ -83,7 +88,7 @@ fn fill(
             }
             continue;
         };
-        reader.read_all(text);
+        open_name = reader.read_all(text);
         out.push_str(text);
     }
     out
@@ -185,11 +190,16 @@ impl Reader {
         CharRole::Inner
     }
 
-    /// Takes the text between two placeholders.
-    fn read_all(&mut self, text: &str) {
+    /// Takes the text between two placeholders. Returns the variable with whose name it ends, as in `$NAME`.
+    fn read_all<'a>(&mut self, text: &'a str) -> Option<&'a str> {
+        let mut last = None;
         for (at, c) in text.char_indices() {
-            self.read(c, &text[at + c.len_utf8()..]);
+            let rest = &text[at + c.len_utf8()..];
+            if self.read(c, rest) == CharRole::Variable(rest) {
+                last = Some(rest);
+            }
         }
+        last
     }
 
     /// Takes the next character; `rest` is the text behind it.
@@ -586,6 +596,7 @@ mod tests {
             ("echo '{}' \"<{/}>\"", "it's", r#"echo 'it'\''s' "<it's>""#),
             (r"echo \' {} \{}", "x", r"echo \' x x"),
             ("{} -p ls; {}", "time", "\\time -p ls; \\time"),
+            (r#"echo $V{} "$V{}" '$V{}' \$V{}"#, "1", r#"echo ${V}1 "${V}1" '$V1' \$V1"#),
             ("", "ls | wc", "ls | wc"),
         ] {
             assert_eq!(expanded(line, &[value]), want, "{line}");
