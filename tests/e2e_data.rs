@@ -319,6 +319,8 @@ fn commands_wait_for_a_keeper_whose_jobs_their_node_has_seen() {
         let list = c.nodes[1].shell("filch data ls").run().text();
         check(!list.contains("1/1"), list)
     });
+    let listed = c.nodes[1].filch(["ls"]).run().ok().text();
+    assert!(!listed.contains("x@1"), "data are no job: {listed}");
     let near = c.nodes[1].shell("filch submit --copies 1 sleep 600").run().ok().text();
     let both = format!("{} {}", job.trim(), near.trim());
     let waiting = [("data", "get x"), ("cancel", &both)].map(|(command, rest)| {

@@ -37,6 +37,7 @@ fn summary(job: JobId, r: &[u8], seq: u64) -> Summary {
         seq,
         total: 5,
         grantable: 0,
+        is_data: false,
         ..common::summary(job, r, epoch)
     }
 }

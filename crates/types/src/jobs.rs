@@ -108,6 +108,10 @@ impl Wanted {
         Self { first, last, state, after, by_program: false, data: false, most }
     }
 
+    /// Returns whether named data are wanted, or other jobs. A search for one job finds it whatever it is.
+    pub fn takes(&self, is_data: bool) -> bool {
+        self.is_narrow() || is_data == self.data
+    }
     /// Returns whether all selected ids share a prefix: the question is about one job, not a list.
     pub fn is_narrow(&self) -> bool {
         self.first.0[..MIN_DIGITS / 2] == self.last.0[..MIN_DIGITS / 2]

@@ -310,6 +310,8 @@ pub struct Summary {
     pub name: String,
     /// Names the run of a program if the tasks are its calls.
     pub program: Option<u64>,
+    /// True if the job only keeps data under a name.
+    pub is_data: bool,
     /// R, the replicas, as far as the sender knows.
     pub replicas: Vec<NodeId>,
     /// The steward.

@@ -287,8 +287,10 @@ impl Node {
             s.program.is_some_and(|p| search.found.values().any(|k| k.summary.program == Some(p)))
         };
         let heard = heard.filter(|s| !search.wanted.by_program || !found(s));
+        let heard = heard.filter(|s| search.wanted.takes(s.is_data));
         let heard = heard.map(|s| ((s.created_ms, s.job), s.state, s.replicas.as_slice()));
         let read = self.jobs.range(ids).filter(|(_, j)| j.replication.role() != Role::Replica);
+        let read = read.filter(|(_, j)| search.wanted.takes(j.manifest.spec.data.is_some()));
         let read =
             read.map(|(id, j)| ((j.manifest.created_ms, *id), j.state, j.replication.replicas()));
         let (mut gone, mut unconfirmed) = (Vec::new(), Vec::new());
@@ -315,9 +317,7 @@ impl Node {
         let kept = self.jobs.range(wanted.first..=wanted.last).map(|(_, j)| j);
         let kept =
             kept.filter(|j| j.replication.role() == Role::Replica && !j.replication.in_name_only());
-        // A search for one job finds it whatever it is.
-        let kept =
-            kept.filter(|j| wanted.is_narrow() || j.manifest.spec.data.is_some() == wanted.data);
+        let kept = kept.filter(|j| wanted.takes(j.manifest.spec.data.is_some()));
         if wanted.by_program {
             return self.kept_by_program(kept.map(AsRef::as_ref), wanted);
         }

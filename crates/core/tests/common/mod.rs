@@ -95,6 +95,7 @@ pub fn summary(job: JobId, r: &[u8], epoch: Epoch) -> Summary {
         leased: 0,
         running: 0,
         grantable: 1,
+        is_data: false,
         excluded: vec![],
         state: JobState::Active,
         created_ms: 0,

@@ -193,6 +193,7 @@ pub fn summary(seq: u64) -> Summary {
         leased: 0,
         running: 0,
         grantable: 1,
+        is_data: false,
         excluded: vec![],
         state: JobState::Active,
         created_ms: 0,

@@ -48,6 +48,7 @@ impl Job {
             owner: self.manifest.owner,
             name,
             program: program(&self.manifest),
+            is_data: self.manifest.spec.data.is_some(),
             replicas: self.replication.replicas().to_vec(),
             steward: self.stewardship.steward_id,
             epoch: self.stewardship.epoch,

@@ -145,6 +145,7 @@ mod tests {
             leased: 0,
             running: 0,
             grantable: 0,
+            is_data: false,
             excluded: vec![],
             state: JobState::Active,
             created_ms: 0,
