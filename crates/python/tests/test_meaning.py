@@ -3318,6 +3318,23 @@ class Meaning(unittest.TestCase):
             "a ab abc abcd abcd be bef fg ",
         )
 
+    def test_an_initializer_prepares_the_variables_of_a_forked_process_too(self):
+        self.check(
+            """
+            import filch, functools, multiprocessing
+            factor = 1
+            def load(): global factor; factor = 100
+            def predict(x): return x * factor
+            def serve(): print(pool.submit(predict, 2).result(), pool.submit(functools.partial(predict, 3)).result(), flush=True)
+            pool = filch.Executor(initializer=load)
+            serve()
+            child = multiprocessing.get_context("fork").Process(target=serve)
+            child.start(); child.join()
+            serve()
+            """,
+            "200 300\n" * 3,
+        )
+
 
 if __name__ == "__main__":
     unittest.main()

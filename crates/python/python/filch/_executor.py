@@ -416,6 +416,9 @@ def _after_fork() -> None:
     for one in _alive():
         one._open, one._queue, one._pumping, one._running, one._lock = set(), collections.deque(), set(), set(), threading.RLock()
         one._fewer_open = threading.Condition(one._lock)
+        if one._initializer:  # It was packed to set the variables of the parent.
+            one._files = []
+            one._tasks.clear()
 
 
 def _alive() -> list[Executor]:
