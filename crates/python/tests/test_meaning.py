@@ -3335,6 +3335,44 @@ class Meaning(unittest.TestCase):
             "200 300\n" * 3,
         )
 
+    def test_an_executor_lets_go_of_the_data_of_earlier_closures(self):
+        self.check(
+            """
+            import filch, gc, weakref
+            class Table: pass
+            pool, tables = filch.Executor(), []
+            def handle():
+                table = Table()
+                table.data = bytes(17 << 20)
+                tables.append(weakref.ref(table))
+                pool.submit(lambda: len(table.data)).result()
+            for _ in range(5): handle()
+            gc.collect()
+            print([one() is None for one in tables[:2]])
+            """,
+            "[True, True]\n",
+        )
+
+    def test_large_closures_that_take_turns_are_sent_once_while_they_have_calls(self):
+        self.check(
+            """
+            import filch, os, time
+            filch._worker.OUTDATED, sent, go = 0, [], os.path.abspath(__file__ + ".go")
+            declare = filch.Task.declare
+            filch.Task.declare = lambda *args: sent.append(1) or declare(*args)
+            def make(n):
+                def get():
+                    while not os.path.exists(go): time.sleep(0.01)
+                    return n
+                return get
+            with filch.Executor() as pool:
+                calls = [pool.submit(one) for one in [*map(make, range(4))] * 3]
+                open(go, "w").close()
+            print(sum(one.result() for one in calls), len(sent))
+            """,
+            "18 4\n",
+        )
+
 
 if __name__ == "__main__":
     unittest.main()

@@ -277,7 +277,7 @@ class Task(_habits.OfTasks, Generic[P, R]):
                 known.session.lose_node()
             if result:
                 return result
-        app, name, session, _, uses, _, _, classes, _, _ = known
+        app, name, session, _, uses, _, _, classes, *_ = known
         call = _session.Call()
         call.unread = name
         luggage = None
@@ -386,7 +386,8 @@ class Task(_habits.OfTasks, Generic[P, R]):
             session.tell_of_packages()
         plain = not (uses.draws or self.app.detached or _nested.worker or session.is_of_pool)
         classes = tuple({id(one): one for one in (*uses.classes(), *given)}.values())
-        return Declared(self.app, self.name, session, handle, uses, data, plain, classes, max(1, sum(node.slots for node in nodes)), {})
+        size = sum(len(content) for place, content in files if place.startswith("call/"))
+        return Declared(self.app, self.name, session, handle, uses, data, plain, classes, max(1, sum(node.slots for node in nodes)), {}, size)
 
 
 @functools.lru_cache(maxsize=256)
@@ -412,6 +413,8 @@ class Declared(NamedTuple):
     slots: int
     #: The `classes` of other functions that are all among its own, by `id`.
     takes: dict[int, tuple[type, ...]]
+    #: Bytes of the function with its variables.
+    size: int
 
     def quick(self) -> tuple[Callable[..., Any], bool]:
         """Returns what makes calls with plain arguments as long as nothing changes, and whether nothing has changed until now."""

@@ -113,13 +113,14 @@ class Executor(futures.Executor):
         self._files: list[tuple[str, bytes]] = [("round", b"%d" % _round)] if _round and not initializer else []
         #: Those of the initializer, which it may share with other functions.
         self._cells: list[_pickler._Cell] = []
-        #: Tasks of the functions that it has called.
-        self._tasks: dict[tuple[Callable[..., Any], bool], Task] = {}
+        #: Tasks of the functions that it has called, as long as they are among the latest ones or have open calls.
+        self._tasks: weakref.WeakValueDictionary[tuple[Callable[..., Any], bool], Task] = weakref.WeakValueDictionary()
+        self._latest: list[Task] = []
         self._apply = Task(self._app, _main.apply, **{"name": "call", **options})
         self._options = {**options, **self._apply.chosen}
         self._apply.files, self._apply.prints = self._files, True
-        #: Futures whose callbacks have not run.
-        self._open: set[Future] = set()
+        #: Futures whose callbacks have not run, with their tasks.
+        self._open: dict[Future, Task] = {}
         self._queue: collections.deque[tuple[futures.Future, Callable[[], Any]]] = collections.deque()
         #: Futures that count against the limit.
         self._running: set[futures.Future] = set()
@@ -248,7 +249,7 @@ class Executor(futures.Executor):
 
     def _forget(self, future: Future) -> None:
         with self._lock:
-            self._open.discard(future)
+            self._open.pop(future, None)
             self._fewer_open.notify_all()
 
     def _find_limit(self) -> float:
@@ -307,8 +308,7 @@ class Executor(futures.Executor):
                 _worker.tell(f"{fn.name}() runs with the node and the packages of its executor, not those of its app: use Executor(app=…)")
             task = self._tasks[key] = Task(self._app, run, **{"name": _name(fn), **self._options_of(fn)})
             task.files, task.prints = self._files, True
-            if len(self._tasks) > _TASKS:
-                del self._tasks[next(iter(self._tasks))]
+            self._latest = [*_without_outdated(self._latest[1 - _TASKS :], task.name), task]
         return task
 
     def _send(self, task: Task, known: Declared, made: str, pack: Callable[[], list[Any]], has_more: bool = False) -> futures.Future:
@@ -328,7 +328,7 @@ class Executor(futures.Executor):
             with self._lock:
                 if self._closed or _session.exiting() or _is_ending and not getattr(_callbacks, "here", False):
                     raise RuntimeError("cannot schedule new futures after shutdown")
-                self._open.add(future)
+                self._open[future] = task
                 self._queue.append((future, send))
             self._pump()
         except BaseException:  # Nobody gets the future. If it has not left the queue, nothing else might end it.
@@ -414,7 +414,7 @@ def _interrupt() -> None:
 def _after_fork() -> None:
     """Leaves the open calls to the parent: nothing here would end them."""
     for one in _alive():
-        one._open, one._queue, one._pumping, one._running, one._lock = set(), collections.deque(), set(), set(), threading.RLock()
+        one._open, one._queue, one._pumping, one._running, one._lock = {}, collections.deque(), set(), set(), threading.RLock()
         one._fewer_open = threading.Condition(one._lock)
         if one._initializer:  # It was packed to set the variables of the parent.
             one._files = []
@@ -431,6 +431,14 @@ _session.before_interrupt.append(_interrupt)
 _session.before_handlers.append(_before_handlers)
 _session.before_exit.append(_at_exit)
 os.register_at_fork(after_in_child=_after_fork)
+
+
+def _without_outdated(tasks: list[Task], name: str) -> list[Task]:
+    """Leaves out the earlier functions of a name as far as they are large, as workers do: a loop may make one for each file, with its data."""
+    same = [task for task in tasks if task.name == name][-2::-1]
+    sizes = itertools.accumulate(task._known.size if task._known else 0 for task in same)
+    outdated = {task for task, size in zip(same, sizes) if size > _worker.OUTDATED}
+    return [task for task in tasks if task not in outdated]
 
 
 def _name(fn: Callable[..., Any]) -> str:
