@@ -3373,6 +3373,27 @@ class Meaning(unittest.TestCase):
             "18 4\n",
         )
 
+    def test_a_local_class_goes_with_its_data(self):
+        self.check(
+            """
+            import filch, gc, weakref
+            class Table: pass
+            pool, tables = filch.Executor(), []
+            run = filch.Filch().task(lambda job: job())
+            def handle(call):
+                table = Table()
+                tables.append(weakref.ref(table))
+                class Job:
+                    def __call__(self): return bool(table)
+                call(Job())
+            for call in lambda job: pool.submit(job).result(), lambda job: run.delay(job).get():
+                for _ in range(5): handle(call)
+                gc.collect()
+                print([one() is None for one in tables[-5:-2]])
+            """,
+            "[True, True, True]\n" * 2,
+        )
+
 
 if __name__ == "__main__":
     unittest.main()

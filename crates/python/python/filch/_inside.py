@@ -268,7 +268,7 @@ def _is_apart(value: Any) -> bool:
         return True
     if isinstance(value, io.IOBase):
         return kind not in (io.StringIO, io.BytesIO)
-    return _does_something(kind) or kind is types.BuiltinFunctionType and type(value.__self__) in _FIXED
+    return _does_something(weakref.ref(kind)) or kind is types.BuiltinFunctionType and type(value.__self__) in _FIXED
 
 
 #: Classes of Django and Werkzeug that get their content when somebody looks at them.
@@ -276,9 +276,9 @@ _LAZY = frozenset(["QuerySet", "RawQuerySet", "LazyObject", "Promise", "Connecti
 
 
 @functools.lru_cache(maxsize=4096)
-def _does_something(kind: type) -> bool:
+def _does_something(kind: weakref.ref) -> bool:
     """Whether to pickle values of this type does more than to read them: a query of Django asks the database, a proxy of Flask wants a request."""
-    bases = [(module_of(base).partition(".")[0], base.__name__) for base in kind.__mro__]
+    bases = [(module_of(base).partition(".")[0], base.__name__) for base in kind().__mro__]
     return any(package == "filch" or package in ("django", "werkzeug") and name in _LAZY for package, name in bases)
 
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 import functools
 import mmap
 import sys
+import weakref
 from typing import Any
 
 from . import _worker
@@ -23,13 +24,14 @@ class Refused(TypeError):
 
 
 @functools.lru_cache(maxsize=4096)
-def _bases(kind: type) -> frozenset[str]:
-    return frozenset(f"{base.__module__}.{base.__name__}" for base in kind.__mro__)
+def _bases(kind: weakref.ref) -> frozenset[str]:
+    """Returns the names of a class and its bases. The cache must not keep it: its methods may have large closures."""
+    return frozenset(f"{base.__module__}.{base.__name__}" for base in kind().__mro__)
 
 
 def _is_shared(value: Any) -> bool:
     """Whether a value is such an object."""
-    bases = _bases(type(value))
+    bases = _bases(weakref.ref(type(value)))
     if "_ctypes._CData" in bases:
         return "_wrapper" in getattr(value, "__dict__", ())  # Of `RawValue` and `RawArray`.
     return not _KINDS.isdisjoint(bases)
@@ -60,7 +62,7 @@ def refuse(value: Any) -> None:
 
 def is_temporary_file(value: Any) -> bool:
     """Whether a value is what `NamedTemporaryFile` returns."""
-    return "tempfile._TemporaryFileWrapper" in _bases(type(value))
+    return "tempfile._TemporaryFileWrapper" in _bases(weakref.ref(type(value)))
 
 
 def tell_of_variable(module: str, name: str, value: Any) -> None:
