@@ -3394,6 +3394,19 @@ class Meaning(unittest.TestCase):
             "[True, True, True]\n" * 2,
         )
 
+    def test_the_log_of_a_task_has_the_notes_of_its_worker(self):
+        done = self.run_program(
+            """
+            import filch
+            def write(): open("out.csv", "w").close()
+            filch.Executor().submit(write).result()
+            call = filch.Filch().task(write).delay()
+            call.get()
+            print(call.logs(stderr=True))
+            """
+        )
+        self.assertEqual([text.count("filch: write() has written 'out.csv'") for text in (done.stdout, done.stderr)], [1, 1], done.stderr)
+
 
 if __name__ == "__main__":
     unittest.main()

@@ -1205,9 +1205,16 @@ def look_around(directory: str, function, given, result: bytes) -> bool:
     return bool(notes)
 
 
-def noted() -> bytes:
-    """Returns the last notes as they stand before a result. Arrays behind them stay aligned."""
-    text = b"\0".join(notes.pop().encode(errors="replace") for _ in notes[:4])
+def noted(is_logged: bool) -> bytes:
+    """Returns the last notes as they stand before a result. Arrays behind them stay aligned. `is_logged`: they go into the log, too, for nobody may
+    take that result. The program of an `Executor` takes each, and prints the log."""
+    last = [notes.pop().encode(errors="replace") for _ in notes[:4]]
+    if is_logged:
+        try:
+            os.write(2, b"".join(b"filch: %s\n" % one for one in last))
+        except OSError:  # The function has closed it.
+            pass
+    text = b"\0".join(last)
     text += bytes(-(12 + len(text)) % 64)
     return NOTED + struct.pack("<I", len(text)) + text
 
@@ -1329,7 +1336,7 @@ def serve(tasks, answers, functions, main, memory) -> None:
                 functions.compare()
             if functions.options:
                 functions.compare_options()
-            said = noted() if look_around(task["dir"], function, given, parts[0]) else b""
+            said = noted(is_logged=has_key) if look_around(task["dir"], function, given, parts[0]) else b""
             if len(parts) > 1 or len(said) + len(parts[0]) > LONG:
                 # Only the program takes care of files in memory.
                 short = memory and not os.path.exists(task["call"] + "/nested") and share(parts, memory, "%s-%d" % (task["job"], task["task"]))
