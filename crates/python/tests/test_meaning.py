@@ -3407,6 +3407,17 @@ class Meaning(unittest.TestCase):
         )
         self.assertEqual([text.count("filch: write() has written 'out.csv'") for text in (done.stdout, done.stderr)], [1, 1], done.stderr)
 
+    def test_own_modules_are_files_on_workers(self):
+        self.check(
+            """
+            import filch, pathlib, plugins
+            def found(): return sorted(one.stem for one in pathlib.Path(plugins.__path__[0]).glob("*.py"))
+            print(*filch.Executor().submit(found).result())
+            """,
+            "__init__ one\n",
+            **{"plugins/__init__": "", "plugins/one": ""},
+        )
+
 
 if __name__ == "__main__":
     unittest.main()

@@ -355,11 +355,10 @@ class Task(_habits.OfTasks, Generic[P, R]):
         if _nested.worker:
             (files, uses), data = _nested.passed_on(self), None
         else:
-            archive, calling, words, data = _pack.modules()
+            archive, calling, words, data, unpack = _pack.modules()
             function, uses = _pack.function(self.run, self.name, _pack.head(private, options["env"], words), given)
             alone = all(node.name == session.native.name for node in nodes)
             wheels = None if alone else _wheels.job(session, self.app.packages, options["requirements"])
-            unpack = data is not None or "__file__" in words or ".__file__" in _surroundings.script()  # Paths into an archive lead nowhere.
             files = [
                 *_pack.worker(),
                 *self.files,

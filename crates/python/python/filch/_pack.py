@@ -430,8 +430,10 @@ class Modules(NamedTuple):
     calling: frozenset[str]
     #: All words in the sources.
     words: frozenset[str]
-    #: What it has besides sources. It must be unpacked then.
+    #: What it has besides sources.
     data: DataFiles | None
+    #: Whether there are any. It is unpacked then, for paths into an archive lead nowhere.
+    has_own: bool
 
 
 def modules() -> Modules:
@@ -456,7 +458,7 @@ def _modules(count: tuple[int, int], typed: float) -> Modules:
 
 def _archive(files: dict[str, pathlib.Path]) -> Modules:
     calling = {"delay", "apply_async", *(place.partition(".")[0] for place in _imports.with_tasks.copy())}
-    texts = [_imports.source(path).decode(errors="replace") for path in files.values() if path.suffix == ".py"]
+    has_own, texts = bool(files), [_imports.source(path).decode(errors="replace") for path in files.values() if path.suffix == ".py"]
     if any(".delay(" in text or ".apply_async(" in text for text in texts):
         calling |= {name.partition("/")[0].removesuffix(".py") for name in files}
     if any("metadata" in text for text in texts):
@@ -490,7 +492,7 @@ def _archive(files: dict[str, pathlib.Path]) -> Modules:
                 entry.external_attr = 0o700 << 16
             with contextlib.suppress(FileNotFoundError):  # Files come and go in a folder such as `tmp`.
                 archive.writestr(entry, _imports.source(path) if path.suffix in (".py", ".pyc") else _files.read(path))
-    return Modules(out.getvalue(), frozenset(calling), frozenset().union(*map(_words, texts)), data if data.stamps else None)
+    return Modules(out.getvalue(), frozenset(calling), frozenset().union(*map(_words, texts)), data if data.stamps else None, has_own)
 
 
 @functools.lru_cache(maxsize=MAX_FILES)
