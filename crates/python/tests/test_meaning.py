@@ -3418,6 +3418,24 @@ class Meaning(unittest.TestCase):
             **{"plugins/__init__": "", "plugins/one": ""},
         )
 
+    def test_a_prepared_class_that_is_defined_again_is_named(self):
+        done = self.run_program(
+            """
+            import abc, filch
+            class Model(abc.ABC): k = 1
+            class Other: k = 1
+            def load(): Model.k = 4 + Other.k
+            def get(): return Model.k, Other.k
+            pool = filch.Executor(1, initializer=load)
+            pool.submit(get).result()
+            class Other: k = 2
+            pool.submit(get).result()
+            class Model: k = 1
+            pool.submit(get).result()
+            """
+        )
+        self.assertEqual(re.findall(r"filch: .*?variable (\w+)|filch: ", done.stderr), ["Model"], done.stderr)
+
 
 if __name__ == "__main__":
     unittest.main()

@@ -106,7 +106,7 @@ def take(variables: dict, versions: dict, values: dict) -> None:
             # What was set here before the program sent it is newer, such as a model that an initializer has loaded.
             if name in known or name not in variables:
                 if (module, name) in given or (module, name) in made:
-                    tell_if_prepared(module, name)
+                    tell_if_prepared(module, name, values[name])
                 variables[name] = values[name]
             known[name], objects[name] = version, values[name]
         elif name in variables:
@@ -136,11 +136,16 @@ def digest(value) -> "int | None":
     return found.number
 
 
+def content(value):
+    """Returns what an initializer may change in a value: of a class the attributes, for its pickle would be only itself."""
+    return {key: one for key, one in vars(value).items() if not key.endswith(("_", "_abc_impl"))} if issubclass(type(value), type) else value
+
+
 def note_given() -> None:
     """Fills `given`."""
     for module in [module for modules in programs.values() for module in modules.values()]:
         variables = vars(module)
-        given.update({(module, name): (variables[name], digest(variables[name])) for name in variables[STATE][1].keys() & variables.keys()})
+        given.update({(module, name): (variables[name], digest(content(variables[name]))) for name in variables[STATE][1].keys() & variables.keys()})
 
 
 def note_made() -> None:
@@ -149,11 +154,13 @@ def note_made() -> None:
         made.update((module, name) for name in vars(module).keys() - vars(module)[STATE][1].keys())
 
 
-def tell_if_prepared(module: types.ModuleType, name: str) -> None:
+def tell_if_prepared(module: types.ModuleType, name: str, new) -> None:
     """Says that the program's value of a variable takes the place of what the initializer has made of it."""
+    if issubclass(type(new), type) and new is vars(module).get(name):  # `refill` has kept it.
+        return
     (value, before), now = given.pop((module, name), (object(), None)), vars(module).get(name)
     made.discard((module, name))
-    if now is not value or digest(now) != before:
+    if now is not value or digest(content(now)) != before:
         sys.modules["filch_worker"].notes.append(
             "this program has changed its variable %s, also if it has only filled a cache in it, so workers lose what the initializer has made of it. "
             "Let the initializer set a variable that the program does not use" % name
@@ -188,7 +195,7 @@ def tell_of_singletons() -> None:
     """Says which variables the initializer has changed that the next pickle may set back, because their `__new__` returns the object that is here."""
     text = "the initializer has changed %s. If that is a singleton, each function that names it sets it back: let the initializer set a plain variable"
     for (_, name), (value, before) in given.items():
-        if type(type(value).__new__) is types.FunctionType and digest(value) != before:
+        if type(type(value).__new__) is types.FunctionType and not issubclass(type(value), type) and digest(value) != before:
             sys.modules["filch_worker"].notes.append(text % name)
 
 
