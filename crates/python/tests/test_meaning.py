@@ -3436,6 +3436,13 @@ class Meaning(unittest.TestCase):
         )
         self.assertEqual(re.findall(r"filch: .*?variable (\w+)|filch: ", done.stderr), ["Model"], done.stderr)
 
+    def test_what_an_import_looks_for_in_vain_has_its_own_advice(self):
+        text = "import filch, os; os.chdir(os.path.dirname(__file__)); import conf; filch.Executor().submit(conf.get).result()"
+        conf = "import os\ndef get(): pass\ndef load_dotenv(): os.path.isfile('.env')\n"
+        self.assertEqual(self.run_program(text, conf=conf + "load_dotenv()", **{".env": ""}).stderr, "")
+        told = self.run_program(text, conf=conf + "os.path.isfile('conf.ini')", **{"conf.ini": ""}).stderr
+        self.assertIn("get() needs a module whose import has looked for 'conf.ini'", told)
+
 
 if __name__ == "__main__":
     unittest.main()

@@ -4,7 +4,9 @@
 import contextlib
 import os
 import sys
+import traceback
 
+import filch_again
 import filch_main
 
 worker = sys.modules["filch_worker"]
@@ -19,6 +21,8 @@ paths: list = []
 MOST = 64
 #: Those of them that SQLite has opened. It makes an empty file where there is none.
 databases: set = set()
+#: Those of them that the import of a module of the user has looked for.
+of_imports: list = []
 _stat = os.stat
 #: The directory of the user's modules.
 MODULES = filch_main.MODULES
@@ -76,6 +80,11 @@ def withheld() -> str:
 def add(path) -> None:
     """Notes a path that is looked for."""
     if len(paths) < MOST and not (type(path) is str and path.startswith(foreign)):
+        if filch_again.around:
+            # The program has done the same, and has these variables in its environment.
+            if any(frame.f_code.co_name == "load_dotenv" for frame, _ in traceback.walk_stack(sys._getframe())):
+                return
+            of_imports.append(path)
         paths.append(path)
 
 
@@ -198,10 +207,13 @@ def missed(directory: str = "") -> str:
             found = fitting(path, os.path.abspath(directory), worker.running[1]["near"], worker.running[1]["above"])
             if found and "__pycache__" not in path:
                 text = "has looked for %r, which is not there: functions run in a directory of their own. Pass filch.File(%r) to send it along; what they write there comes back only if they return it"
+                if path in map(os.fsdecode, of_imports):
+                    text = "needs a module whose import has looked for %r, which is not there: workers import it anew, elsewhere. Find it by the module's `__file__`, or read filch.File(%r) in the function"
                 text %= os.path.basename(path) if path in databases else path, found[0]
                 break
     paths.clear()
     databases.clear()
+    of_imports.clear()
     return text
 
 
