@@ -3443,6 +3443,26 @@ class Meaning(unittest.TestCase):
         told = self.run_program(text, conf=conf + "os.path.isfile('conf.ini')", **{"conf.ini": ""}).stderr
         self.assertIn("get() needs a module whose import has looked for 'conf.ini'", told)
 
+    def test_futures_of_an_open_call_go_unless_they_have_a_callback(self):
+        self.check(
+            """
+            import filch, gc, os, queue, time, weakref
+            app, go, ended = filch.Filch(), os.path.abspath(__file__ + ".go"), queue.Queue()
+            @app.task
+            def slow():
+                while not os.path.exists(go): time.sleep(0.01)
+                return [1]
+            id = slow.delay().id
+            dropped, kept = weakref.ref(app.result(id).future), app.result(id).future
+            app.result(id).future.add_done_callback(ended.put)
+            gc.collect()
+            print(dropped() is None)
+            open(go, "w").close()
+            print(kept.result(), ended.get().result())
+            """,
+            "True\n[1] [1]\n",
+        )
+
 
 if __name__ == "__main__":
     unittest.main()

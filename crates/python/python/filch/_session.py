@@ -253,9 +253,20 @@ class OwnFuture(Call):
 
     def __init__(self, session: Session, call: Pending):
         self.source = session, call
-        # A future keeps its callbacks, and that of the call must not keep all values that were read.
-        waiting = [self]
-        call.future.add_done_callback(lambda _: waiting.pop().end())
+        # A page may take a new one at each request, and drop it.
+        waiting = vars(call).setdefault("own_futures", first := weakref.WeakKeyDictionary())
+        waiting[self] = None
+        if waiting is first:
+            call.future.add_done_callback(lambda _: [one.end() for ref in waiting.keyrefs() if (one := ref())])
+        if call.future.done():
+            self.end()
+
+    def add_done_callback(self, fn: Callable[[Future], object]) -> None:
+        """With a callback it stays until the call ends, also if the program drops it."""
+        if source := vars(self).get("source"):
+            kept = [self]  # A future keeps its callbacks, and that of the call must not keep all values that were read.
+            source[1].future.add_done_callback(lambda _: kept.pop().end())
+        super().add_done_callback(fn)
 
     def end(self) -> None:
         """Takes the end of the call, once."""
