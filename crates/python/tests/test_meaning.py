@@ -3463,6 +3463,17 @@ class Meaning(unittest.TestCase):
             "True\n[1] [1]\n",
         )
 
+    def test_a_program_without_a_file_sends_the_variables_of_its_shell_lines(self):
+        text = """
+            import filch, functools, subprocess
+            pool = filch.Executor()
+            print(pool.submit(lambda: subprocess.getoutput("echo $SHOP_A")).result())
+            print(pool.submit(functools.partial(lambda: subprocess.getoutput("echo $SHOP_B"))).result())
+        """
+        env = dict(os.environ, FILCH_SOCKET=str(nodes.Node(self).socket), SHOP_A="1", SHOP_B="2")
+        done = subprocess.run([sys.executable, "-"], input=textwrap.dedent(text), capture_output=True, text=True, env=env, timeout=120)
+        self.assertEqual(done.stdout, "1\n2\n", done.stderr)
+
 
 if __name__ == "__main__":
     unittest.main()

@@ -113,7 +113,7 @@ def _with_code(value: Callable[[Any], Any], number: int, uses: _pickler.Uses) ->
 
 def _needs(uses: _pickler.Uses) -> tuple[dict, list, dict, dict]:
     """Returns what code needs that is no function of a task: variables of modules, the modules of its pickle, settings, variables of the environment."""
-    imported, texts = uses.imported(_names_in_unimported), [uses.texts, *map(_words, uses.sources().values())]
+    imported, texts = uses.imported(_names_in_unimported), [uses.texts, _surroundings.for_shells(*uses.texts), *map(_words, uses.sources().values())]
     return imported, [*uses.modules], uses.named_settings(), _surroundings.variables(name for name in os.environ if any(name in words for words in texts))
 
 
@@ -581,7 +581,7 @@ def head(private: bool, env: Mapping[str, str], words: frozenset[str]) -> Callab
     variables of their environment. `words`: those in the user's modules."""
 
     def head(uses: _pickler.Uses) -> dict:
-        named = None if private else uses.texts.union(words, _surroundings.for_shells(), *map(_words, uses.sources().values()))
+        named = None if private else uses.texts.union(words, _surroundings.for_shells(_surroundings.script(), *uses.texts), *map(_words, uses.sources().values()))
         environment, zone = _surroundings.environment(named)
         return {
             "argv": sys.argv, "environment": environment, "env": dict(env), "zone": zone,

@@ -57,9 +57,9 @@ def script() -> str:
     return "\n".join(main["_ih"]) if {"_ih", "get_ipython"} <= main.keys() else "".join(linecache.getlines(main.get("__file__") or ""))
 
 
-def for_shells() -> list[str]:
-    """Returns the names behind a `$` in the script, as in the argument `"echo $BUCKET"`. Its other words may name secrets that no function needs."""
-    return re.findall(r"\$\{?(\w+)", script())
+def for_shells(*texts: str) -> list[str]:
+    """Returns the names behind a `$` in some texts, as in `"echo $BUCKET"`. Their other words may name secrets that no function needs."""
+    return re.findall(r"\$\{?(\w+)", "\n".join(texts))
 
 
 def _set_by_script() -> set[str]:
