@@ -88,8 +88,6 @@ _lazy: dict[str, dict[str, str]] = {}
 count = 0
 #: How often one was reloaded. It may have read other data then, though its text is the same.
 reloads = 0
-#: The installed ones that have made their first task after their import.
-_late: set[str] = set()
 
 
 def _begin_versions() -> None:
@@ -381,15 +379,14 @@ def note_task(function: Any) -> None:
     """Counts an installed module as the user's if it makes a task of its own function, at its import or of an inner one."""
     module = sys.modules.get(place := module_of(function))
     file = getattr(module, "__file__", None)
-    if not module or not file or is_own(file) or place in with_tasks and place not in _late or place.endswith("main__"):
+    if not module or not file or is_own(file) or place in _ended or place.endswith("main__"):
         return
     codes = [frame.f_code for frame, _ in traceback.walk_stack(sys._getframe()) if frame.f_globals is vars(module)]
     running = {code.co_name for code in codes}
     if "<module>" in running or running and "<locals>" in getattr(function, "__qualname__", ""):
         with_tasks.add(place)
         if "<module>" not in running and "filch_worker" not in sys.modules:  # Else that happens when its import ends.
-            if place not in _late:
-                _late.add(place)
+            if not has(place):
                 _remember(module, is_new=False)
             _count_as_changed(place, codes)
 
