@@ -3474,6 +3474,16 @@ class Meaning(unittest.TestCase):
         done = subprocess.run([sys.executable, "-"], input=textwrap.dedent(text), capture_output=True, text=True, env=env, timeout=120)
         self.assertEqual(done.stdout, "1\n2\n", done.stderr)
 
+    def test_a_parameter_named_eval_hides_no_eval_of_another_function(self):
+        tasks = """
+            import filch
+            app, RATE = filch.Filch(), 7
+            def train(eval=True): return eval
+            @app.task
+            def task(text): return eval(text)
+        """
+        self.check("import tasks; print(tasks.task.delay('RATE').get())", "7\n", tasks=tasks)
+
 
 if __name__ == "__main__":
     unittest.main()

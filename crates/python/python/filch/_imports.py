@@ -458,18 +458,22 @@ def _lines_with_look_up(text: bytes) -> frozenset[int]:
     """Returns the lines in which code finds variables of its module without their names: by `sys.modules` or `import_module` with `__name__`, by
     `eval` or `exec` without variables of their own, or by a decorator of a class with annotations that are texts, as `dataclass` does."""
     try:
-        nodes = list(ast.walk(ast.parse(text)))
+        nodes = list(ast.walk(tree := ast.parse(text)))
     except (SyntaxError, ValueError, RecursionError):
         return frozenset()
     are_texts = any(type(one) is ast.alias and one.name == "annotations" for one in nodes)
     apart, lines = {one.func for one in nodes if type(one) is ast.Call and len(one.args) + len(one.keywords) > 1}, set()
-    bound = {one.arg for one in nodes if type(one) is ast.arg} | {one.id for one in nodes if type(one) is ast.Name and type(one.ctx) is ast.Store}
+    for top in tree.body:  # A variable may have such a name: in one function or class, or in the whole module.
+        inside = list(ast.walk(top))
+        bound = {one.arg for one in inside if type(one) is ast.arg} | {one.id for one in inside if type(one) is ast.Name and type(one.ctx) is ast.Store}
+        if bound := bound & {"eval", "exec"}:
+            apart.update(one for one in (inside if hasattr(top, "decorator_list") else nodes) if type(one) is ast.Name and one.id in bound)
     for node in nodes:
         match node:
             case ast.Subscript(owner, ast.Name("__name__")) | ast.Call(owner, [ast.Name("__name__"), *_]):
                 if ast.unparse(owner).endswith(("modules", "modules.get", "import_module")):
                     lines.add(node.lineno)
-            case ast.Name("eval" | "exec" as name) if node not in apart and name not in bound:
+            case ast.Name("eval" | "exec") if node not in apart:
                 lines.add(node.lineno)
             case ast.ClassDef(decorator_list=[_, *_]):
                 lines.update(one.lineno for one in node.body if type(one) is ast.AnnAssign and (are_texts or type(one.annotation) is ast.Constant))
