@@ -3484,6 +3484,19 @@ class Meaning(unittest.TestCase):
         """
         self.check("import tasks; print(tasks.task.delay('RATE').get())", "7\n", tasks=tasks)
 
+    def test_an_inner_function_of_an_installed_program_is_compared_also_after_a_partial(self):
+        tool = """
+            import filch, functools
+            CONFIG = {"rate": 0}
+            def main():
+                def work(): return CONFIG["rate"]
+                with filch.Executor(1) as pool:
+                    pool.submit(functools.partial(work)).result()
+                    for CONFIG["rate"] in 1, 2: print(pool.submit(work).result())
+        """
+        text = "import os, sys; sys.path.append(os.path.join(sys.path[0], 'site-packages')); import tool; tool.main()"
+        self.check(text, "1\n2\n", **{"site-packages/tool": tool})
+
 
 if __name__ == "__main__":
     unittest.main()

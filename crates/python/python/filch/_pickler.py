@@ -173,8 +173,7 @@ class _Space:
         self.module = module
         self.variables = variables
         file = self.variables.get("__file__")
-        #: Whether it is the user's, who may change it at any time.
-        self.own = not file or module.__name__ == "__main__" or is_own(file) or module.__name__ in _imports.with_tasks | _imports.with_inner
+        self._is_installed = file and module.__name__ != "__main__" and not is_own(file)
         #: The variables as they were last, the names of those that workers may have, and of those that have gone along for a text.
         self.known, self.sent, self.by_text = _histories.setdefault(module.__name__, ({}, set(), set()))
         #: What `look` has returned last. A variable may be as it once was, and yet workers have changed their object of that version.
@@ -183,6 +182,11 @@ class _Space:
         # A task that calls another one passes the variables of its program on as they have come: under its name, and in their versions.
         _, self.arrived, owner, _ = variables.get(_main.STATE) or (None, None, program(), None)
         self.place = owner, module.__name__, attributes
+
+    @property
+    def own(self) -> bool:
+        """Whether it is the user's, who may change it at any time. An installed one may come to count so."""
+        return not self._is_installed or self.place[1] in _imports.with_tasks or self.place[1] in _imports.with_inner
 
     def __reduce__(self) -> tuple:
         return _main.space, self.place
