@@ -10,7 +10,7 @@ pub use paste::{PASTED, paste};
 pub use scan::{alternatives, is_line, joined, may_have_pipe, pieces, quote, variables};
 pub use words::{Word, all_words, words};
 
-use self::twice::Trap;
+use self::twice::{BothStreams, Trap};
 use crate::paths;
 use crate::template::{Context, Part, Template, push_quoted};
 
@@ -64,7 +64,7 @@ fn fill(
         return cx.values.join(" ");
     }
     let (mut reader, mut out) = (Reader::default(), String::new());
-    let mut open_name: Option<&str> = None;
+    let (mut open_name, mut both) = (None::<&str>, BothStreams::default());
     for part in &line.0 {
         let Part::Text(text) = part else {
             // A backslash in front of a placeholder has no meaning.
@@ -83,14 +83,21 @@ fn fill(
             (reader.in_word, reader.has_words) = (true, true);
             for (n, word) in words.iter().enumerate() {
                 out.push_str(if n == 0 { "" } else { " " });
-                reader.read_once(word, &mut out);
+                both.before_value(word, &mut out);
                 put(&reader, word, &mut out);
             }
             continue;
         };
-        open_name = reader.read_all(text);
-        out.push_str(text);
+        open_name = None;
+        for (at, c) in text.char_indices() {
+            let rest = &text[at + c.len_utf8()..];
+            let role = reader.read(c, rest);
+            open_name = open_name.or((role == CharRole::Variable(rest)).then_some(rest));
+            both.before(c, rest, role, &reader, &mut out);
+            out.push(c);
+        }
     }
+    both.end(&mut out);
     out
 }
 
@@ -173,8 +180,6 @@ struct Reader {
     in_comment: bool,
     /// The command `trap` whose text has not ended.
     trap: Option<Box<Trap>>,
-    /// Length of `inside` at a `>&` whose word has not ended, and whether that word has begun.
-    duplicates: Option<(usize, bool)>,
 }
 
 impl Reader {
@@ -190,16 +195,11 @@ impl Reader {
         CharRole::Inner
     }
 
-    /// Takes the text between two placeholders. Returns the variable with whose name it ends, as in `$NAME`.
-    fn read_all<'a>(&mut self, text: &'a str) -> Option<&'a str> {
-        let mut last = None;
+    /// Takes the text between two placeholders.
+    fn read_all(&mut self, text: &str) {
         for (at, c) in text.char_indices() {
-            let rest = &text[at + c.len_utf8()..];
-            if self.read(c, rest) == CharRole::Variable(rest) {
-                last = Some(rest);
-            }
+            self.read(c, &text[at + c.len_utf8()..]);
         }
-        last
     }
 
     /// Takes the next character; `rest` is the text behind it.
@@ -207,7 +207,6 @@ impl Reader {
         let may_be_program = !self.in_word && !self.has_words;
         let role = self.role_of(c, rest);
         self.follow_trap(c, rest, role, may_be_program);
-        self.follow_duplication(c, rest, role);
         role
     }
 
@@ -361,7 +360,8 @@ impl Reader {
         }
         let leads =
             matches!((c, name(rest).0), ('d', "o") | ('t', "hen") | ('e', "lse") | ('{', ""));
-        self.has_words |= !leads;
+        // A group also begins behind words: `function f {`.
+        self.has_words = (self.has_words || !leads) && !(c == '{' && rest.starts_with([' ', '\n']));
     }
 
     /// Takes a dollar: a variable, a command, or a sum.
@@ -636,6 +636,7 @@ mod tests {
                 r#"trap -- "printf %s '{}'" EXIT"#,
                 r#"if true; then trap "printf $((1 - 1))${X}%s {} | cut -c2- | head -c -1" EXIT; fi"#,
                 r#"trap 'printf %s "$(printf %s {})"' EXIT"#,
+                r#"trap "printf %.0s%s can\'t {}" EXIT"#,
                 "trap : EXIT; printf %s {}",
                 "printf %.0s%s trap {}",
             ] {
@@ -649,11 +650,18 @@ mod tests {
     }
 
     #[test]
+    fn a_trap_is_found_in_a_function_of_bash() {
+        assert_eq!(printed_by("bash", "function f { trap 'echo {}' EXIT; }; f", &["a;b"]), "a;b\n");
+    }
+
+    #[test]
     fn bash_does_not_expand_a_value_behind_a_redirection_of_both_streams() {
         for (line, value, want) in [
-            ("x >& {}.log", "$(id)", "x &> '$(id)'.log"),
-            ("x 1>&{}.log {}", "it's", r"x &>'it'\''s'.log 'it'\''s'"),
-            ("x1>& $(basename {})", "$a", "x1&> $(basename '$a')"),
+            ("x >& {}.log", "$(id)", "x > '$(id)'.log 2>&1"),
+            ("x 1>&{}.log {}", "it's", r"x 1>'it'\''s'.log 2>&1 'it'\''s'"),
+            ("x1>& $(basename {})", "$a", "x1> $(basename '$a') 2>&1"),
+            ("(a;>&$(b 2>&1){})", "$a", "(a;>$(b 2>&1)'$a' 2>&1)"),
+            ("cat <<E >&{}\nx\nE", "$a", "cat <<E >'$a' 2>&1\nx\nE"),
             ("x >&{}", "2", "x >&2"),
             ("x 2>&{}", "$a", "x 2>&'$a'"),
             ("x >&2 {}", "$a", "x >&2 '$a'"),

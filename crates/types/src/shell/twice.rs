@@ -23,6 +23,7 @@ impl Reader {
     ) {
         let depth = self.inside.len();
         let is_in_text = self.for_trap(|_, _| {}).is_some();
+        let is_in_double = is_in_text && self.inside.last() == Some(&Inside::Double);
         let Some(trap) = &mut self.trap else {
             if may_be_program && c == 't' && role == (CharRole::Text { quoted: false }) {
                 let trap = |before| Box::new(Trap { depth, before, inner: Reader::default() });
@@ -36,6 +37,12 @@ impl Reader {
         }
         match role {
             _ if depth < trap.depth || depth == trap.depth && ends_word(role) => self.trap = None,
+            // In double quotes, a backslash stays in front of most characters.
+            CharRole::Syntax
+                if c == '\\' && is_in_double && !rest.starts_with(['$', '`', '"', '\\', '\n']) =>
+            {
+                trap.inner.role_of(c, rest);
+            }
             CharRole::Syntax | CharRole::Skipped => {}
             _ if !is_in_text => {}
             CharRole::Text { .. } => drop(trap.inner.role_of(c, rest)),
@@ -54,36 +61,69 @@ impl Reader {
             text
         })
     }
+}
 
-    /// Notes where the word behind a `>&` begins and ends.
-    pub(super) fn follow_duplication(&mut self, c: char, rest: &str, role: CharRole<'_>) {
-        let here = self.inside.len();
-        self.duplicates = match self.duplicates {
-            _ if role == CharRole::Output => rest.starts_with('&').then_some((here, false)),
-            Some((depth, false)) if c == '&' || role == CharRole::Space => Some((depth, false)),
-            Some((depth, _)) if here > depth || here == depth && !ends_word(role) => {
-                Some((depth, true))
+/// Turns `>& WORD` into `> WORD 2>&1` if bash would find more than text in a value of that word. Both mean the same for a file.
+#[derive(Default)]
+pub(super) struct BothStreams(Option<Target>);
+
+/// The word behind a `>&`.
+struct Target {
+    /// Length of `Reader::inside` at the `>&`.
+    depth: usize,
+    /// Position of the `&` in the line, until it is removed.
+    and: Option<usize>,
+    has_begun: bool,
+}
+
+impl BothStreams {
+    /// Takes a character that the reader has read, before it is added to the line.
+    pub(super) fn before(
+        &mut self,
+        c: char,
+        rest: &str,
+        role: CharRole<'_>,
+        reader: &Reader,
+        line: &mut String,
+    ) {
+        let begins_here = c == '\n' && matches!(reader.inside.last(), Some(Inside::Here { .. }));
+        let depth = reader.inside.len() - usize::from(begins_here);
+        match &mut self.0 {
+            Some(word) if !word.has_begun && (c == '&' || role == CharRole::Space) => {}
+            Some(word) if depth > word.depth || depth == word.depth && !ends_word(role) => {
+                word.has_begun = true;
             }
-            _ => None,
-        };
+            _ => {
+                self.end(line);
+                if role == CharRole::Output && rest.starts_with('&') && is_of_stdout(line) {
+                    self.0 = Some(Target { depth, and: Some(line.len() + 1), has_begun: false });
+                }
+            }
+        }
     }
 
-    /// Turns a `>&` at the end of `line` into `&>` if bash would find more than text in the value that follows. Both mean the same for a file.
-    pub(super) fn read_once(&mut self, value: &str, line: &mut String) {
-        let Some((_, has_begun)) = &mut self.duplicates else { return };
-        *has_begun = true;
-        if value.chars().all(|c| c.is_alphanumeric() || "_-./".contains(c)) {
-            return;
-        }
-        self.duplicates = None;
-        let Some((before, _)) = line.rsplit_once(">&") else { return };
-        let word = before.rsplit([' ', '\t', '\n', ';', '|', '&', '(']).next().unwrap_or_default();
-        let is_stream = !word.is_empty() && word.bytes().all(|byte| byte.is_ascii_digit());
-        // Other streams than the first one cannot go to a file in this way.
-        if !is_stream || word == "1" {
-            line.replace_range(before.len() - usize::from(is_stream)..before.len() + 2, "&>");
+    /// Takes a value, before it is added to the line.
+    pub(super) fn before_value(&mut self, value: &str, line: &mut String) {
+        let Some(word) = &mut self.0 else { return };
+        word.has_begun = true;
+        let is_plain = value.chars().all(|c| c.is_alphanumeric() || "_-./".contains(c));
+        if let Some(at) = word.and.take_if(|at| !is_plain && line.get(*at..=*at) == Some("&")) {
+            line.remove(at);
         }
     }
+
+    /// Ends the word.
+    pub(super) fn end(&mut self, line: &mut String) {
+        if self.0.take().is_some_and(|word| word.and.is_none()) {
+            line.push_str(" 2>&1");
+        }
+    }
+}
+
+/// Returns true if a `>` behind this line is that of stdout. Other streams cannot go to a file by `>&`.
+fn is_of_stdout(line: &str) -> bool {
+    let word = line.rsplit([' ', '\t', '\n', ';', '|', '&', '(']).next().unwrap_or_default();
+    word.is_empty() || word == "1" || !word.bytes().all(|byte| byte.is_ascii_digit())
 }
 
 fn ends_word(role: CharRole<'_>) -> bool {
