@@ -1200,14 +1200,14 @@ fn others_take_the_tasks_of_a_node_whose_disk_blocks_writes() {
 }
 
 #[test]
-fn a_task_that_tells_of_another_full_disk_runs_once_and_keeps_its_output() {
-    let test = "a_task_that_tells_of_another_full_disk_runs_once_and_keeps_its_output";
+fn a_task_that_tells_of_another_full_disk_keeps_its_exit_code_and_its_output() {
+    let test = "a_task_that_tells_of_another_full_disk_keeps_its_exit_code_and_its_output";
     let Some(c) = with_disk(test, 2048) else { return };
     let n = &c.nodes[0];
     let task =
         "'echo >> '$PWD'/runs; echo report; echo server: No space left on device >&2; exit 11'";
     let done = n.shell(&format!("filch run {task}")).run().expect(11);
     assert_eq!(done.text(), "report\n");
-    assert_eq!(std::fs::read_to_string(n.work().join("runs")).unwrap(), "\n");
+    assert_eq!(std::fs::read_to_string(n.work().join("runs")).unwrap(), "\n\n\n");
     c.down();
 }

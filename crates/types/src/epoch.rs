@@ -52,6 +52,11 @@ impl Epoch {
         (round << NAME_BITS | self.0 & ((1 << NAME_BITS) - 1)) << GRANT_BITS | grants
     }
 
+    /// Returns how often the steward of an attempt had granted its task, with that attempt.
+    pub fn grants_of(attempt: u64) -> u64 {
+        attempt & ((1 << GRANT_BITS) - 1)
+    }
+
     /// Returns the epoch in which an attempt was granted.
     pub fn of_attempt(attempt: u64) -> Self {
         Epoch(attempt >> GRANT_BITS)

@@ -339,7 +339,8 @@ impl CommandRunner {
     fn lacked_room(&self, attempt: &Attempt<'_>, done: &Done) -> Option<String> {
         let logs = self.logs.as_ref().filter(|_| done.stderr.bytes > 0)?;
         let said = room::lacked(&logs.err.end(done.stderr).ok()?)?;
-        (!room::is_elsewhere(&said, done.used.written, attempt.workspace.free())).then_some(said)
+        (!room::is_elsewhere(&said, attempt.attempt, done.used.written, attempt.workspace.free()))
+            .then_some(said)
     }
 
     /// Returns true if nobody asked for what the task changes, and that has to be told.

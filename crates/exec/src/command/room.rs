@@ -1,5 +1,7 @@
 //! Tasks that failed because a disk was full. There may be room again when they end, so that only they know.
 
+use filch_types::Epoch;
+
 /// Number of bytes at the end of stderr that are looked through.
 pub(super) const READ: u64 = 64 << 10;
 
@@ -12,6 +14,8 @@ const ERRORS: [&str; 4] =
 const AMPLE: u64 = 1 << 30;
 /// Number of tasks that are taken to fill a disk together.
 const TOGETHER: u64 = 16;
+/// Number of attempts in which a task is believed in any case. After so many faults it goes to a node with more room, if there is one.
+const BELIEVED: u64 = 2;
 
 /// Returns the last line that says so.
 pub(crate) fn lacked(stderr: &[u8]) -> Option<String> {
@@ -20,8 +24,10 @@ pub(crate) fn lacked(stderr: &[u8]) -> Option<String> {
     Some(line.trim().to_owned())
 }
 
-/// Returns true if a task has `said` that of another disk, such as a server's: far more is `free` here than it has `written`. Nothing
-/// tells that of a quota.
-pub(super) fn is_elsewhere(said: &str, written: u64, free: u64) -> bool {
-    said.contains(ERRORS[0]) && free > AMPLE.max(written.saturating_mul(TOGETHER))
+/// Returns true if a task has probably `said` that of another disk, such as a server's: it says so again and again, though far more is `free`
+/// here than it has `written`. Nothing tells that of a quota.
+pub(super) fn is_elsewhere(said: &str, attempt: u64, written: u64, free: u64) -> bool {
+    said.contains(ERRORS[0])
+        && Epoch::grants_of(attempt) > BELIEVED
+        && free > AMPLE.max(written.saturating_mul(TOGETHER))
 }
