@@ -321,6 +321,12 @@ fn patterns_take_hidden_names_and_directories_as_in_a_shell() {
                 "filch run -o '*/' 'mkdir -p r/d; echo other | tee r/d/x r/.y > Makefile'; cat Makefile r/d/x r/.y",
                 "mine\nother\nother\n",
             ),
+            ("filch run -o 'e*/' 'mkdir -m 700 empty'; stat -c %a empty", "700\n"),
+            (
+                r#"mkdir -p run_9; echo old > run_9/x; printf '[step.a]\nrun="mkdir run_1; echo new > run_1/x"\noutput="run_*/"\n[step.b]\nneeds="a"\nrun="cat run_*/x"' > j.toml
+                filch wait $(filch submit j.toml); rm -r run_*"#,
+                "new\n",
+            ),
             ("filch run -i '*/' -- find -type f | LC_ALL=C sort", "./r/.y\n./r/d/x\n"),
             (
                 "echo '>a' > s.fa; filch map grep -c '>' {} ::: s.fa 2>&1 | grep -c -e --here; cat s.fa",

@@ -115,6 +115,17 @@ impl Declared {
             || self.of_failure(path).is_some_and(|inner| inner == Path::new("") || self.has(inner))
     }
 
+    /// Returns whether the task may leave something else than a directory at this path.
+    fn has_file(&self, path: &Path) -> bool {
+        match self.changes {
+            Some(_) => self.has(path),
+            None => {
+                self.paths.iter().any(|output| path.starts_with(output))
+                    || self.patterns.iter().any(|pattern| pattern.has_file(path))
+            }
+        }
+    }
+
     /// Returns the path that a file had in the directory of a failed task, if this is its place below [`FAILED`].
     fn of_failure<'p>(&self, path: &'p Path) -> Option<&'p Path> {
         let mut parts = path.strip_prefix(self.here.join(FAILED)).ok()?.components();
@@ -243,8 +254,9 @@ impl Declared {
         let leads = |to| tree::leads_to(&path, to).is_some_and(|to| self.has_freely(&to));
         match node {
             Node::Removed => self.has_removal(&path),
-            Node::Link(to) => self.has_freely(&path) && leads(to),
-            Node::Directory | Node::File(..) => self.has(&path),
+            Node::Link(to) => self.has_freely(&path) && self.has_file(&path) && leads(to),
+            Node::Directory => self.has(&path),
+            Node::File(..) => self.has_file(&path),
         }
     }
 
@@ -260,7 +272,7 @@ impl Declared {
             let path = text::to_path(&file.path);
             hidden.add_file(self, &path);
             let stray =
-                if self.has(&path) { hidden.new_one(host) } else { Some(path.into_owned()) };
+                if self.has_file(&path) { hidden.new_one(host) } else { Some(path.into_owned()) };
             return Ok(stray.as_deref().map(undeclared));
         };
         let dir = text::to_path(if dir == "." { "" } else { dir });

@@ -122,9 +122,15 @@ fn collect(
             OutputKind::Pattern => {
                 let pattern = Pattern::new(&task.pattern(wanted, paths), path);
                 let is_of_data = path.starts_with(DATA_DIR);
-                let pick = &|path: &Path| match path.starts_with(DATA_DIR) && !is_of_data {
-                    true => Pick::Skip,
-                    false => pattern.pick(path),
+                let dir = collector.dir;
+                let is_dir =
+                    |path| dir.join(path).symlink_metadata().is_ok_and(|meta| meta.is_dir());
+                let pick = &|path: &Path| match pattern.pick(path) {
+                    _ if path.starts_with(DATA_DIR) && !is_of_data => Pick::Skip,
+                    Pick::Take if pattern.only_directories && !is_dir(path.to_owned()) => {
+                        Pick::Skip
+                    }
+                    pick => pick,
                 };
                 let may_lead = &|to: &Path| pattern.has(to);
                 collector.selected(Selection { pick, may_lead, ..Selection::ALL })?

@@ -1,5 +1,5 @@
 //! Patterns for outputs: `*`, `?` and `[a-z]` match within a name, as in a shell, and `**` matches
-//! any number of directories.
+//! any number of directories. With a `/` at its end, a pattern takes only directories.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -22,17 +22,25 @@ pub(crate) struct Pattern {
     parts: Vec<Component>,
     /// Path that matches literally, for a file whose name contains wildcards.
     literal: String,
+    /// True if only directories match, and no links to them. The caller looks at that: paths do not tell.
+    pub(crate) only_directories: bool,
 }
 
 impl Pattern {
     /// Parses a pattern. An invalid one matches only a file with exactly this name.
     pub(crate) fn new(pattern: &str, literal: &str) -> Self {
+        let (only_directories, mut pattern) =
+            (pattern.ends_with('/'), pattern.trim_end_matches('/'));
+        if only_directories && pattern.rsplit('/').next() == Some("**") {
+            // The directories at the top bring all others.
+            pattern = &pattern[..pattern.len() - 1];
+        }
         let part = |text: &str| match text {
             "**" => Ok(Component::Any),
             _ => Name::new(&plain_pattern(text)).map(Component::Name),
         };
         let parts = pattern.split('/').map(part).collect::<Result<_, _>>().unwrap_or_default();
-        Self { parts, literal: literal.to_owned() }
+        Self { parts, literal: literal.to_owned(), only_directories }
     }
 
     /// Returns whether a path is skipped, entered or taken.
@@ -55,6 +63,12 @@ impl Pattern {
         let is_looked_at = |above: &&Path| !above.as_os_str().is_empty() && !is_too_deep(above);
         let mut all = path.ancestors().filter(is_looked_at);
         all.any(|above| self.pick(above) == Pick::Take)
+    }
+
+    /// Returns the same for a path that is no directory.
+    pub(crate) fn has_file(&self, path: &Path) -> bool {
+        let taken = if self.only_directories { path.parent() } else { Some(path) };
+        taken.is_some_and(|path| self.has(path))
     }
 }
 
@@ -88,9 +102,11 @@ fn find(pattern: &Pattern, dir: &Path) -> Vec<PathBuf> {
     while let Some(inner) = open.pop() {
         for entry in dir.join(&inner).read_dir().into_iter().flatten().flatten() {
             let path = inner.join(entry.file_name());
+            let is_dir = || entry.file_type().is_ok_and(|kind| kind.is_dir());
             match pattern.pick(&path) {
+                Pick::Take if pattern.only_directories && !is_dir() => {}
                 Pick::Take => found.push(dir.join(path)),
-                Pick::Enter if entry.file_type().is_ok_and(|kind| kind.is_dir()) => open.push(path),
+                Pick::Enter if is_dir() => open.push(path),
                 _ => {}
             }
         }
@@ -136,6 +152,15 @@ mod tests {
         let (pattern, deep) = (Pattern::new(&("**/".repeat(30) + "x"), ""), "d/".repeat(60));
         assert_eq!(pattern.pick(Path::new(&format!("{deep}y"))), Pick::Enter);
         assert_eq!(pattern.pick(Path::new(&format!("{deep}x"))), Pick::Take);
+    }
+
+    #[test]
+    fn with_a_slash_files_count_only_in_directories() {
+        for text in ["*/", "**/"] {
+            let (pattern, at) = (Pattern::new(text, ""), Path::new);
+            assert!(pattern.has(at("d")) && pattern.has_file(at("d/.x")), "{text}");
+            assert!(!pattern.has_file(at("Makefile")) && !pattern.has(at(".git")), "{text}");
+        }
     }
 
     #[test]

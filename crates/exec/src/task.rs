@@ -182,8 +182,8 @@ impl<'a> Task<'a> {
     /// Returns the path of an output as a pattern. Characters in values have no special meaning.
     pub(crate) fn pattern(&self, output: &Output, paths: &Paths) -> String {
         let pattern = output.path.expand_pattern(&self.context(paths));
-        let inside = if pattern.ends_with('/') { "/**" } else { "" };
-        paths::normalise(&pattern).unwrap_or(pattern) + inside
+        let end = if pattern.ends_with('/') { "/" } else { "" };
+        paths::normalise(&pattern).unwrap_or(pattern) + end
     }
 
     fn context<'b>(&'b self, paths: &'b Paths) -> Context<'b> {

@@ -74,7 +74,7 @@ impl OutputForm {
         };
         let pattern =
             path.0.iter().map(text).collect::<String>().replace("**/", "*").replace("**", "*");
-        let pattern = Pattern::new(pattern.trim_start_matches("./")).ok();
+        let pattern = Pattern::new(pattern.trim_start_matches("./").trim_end_matches('/')).ok();
         Self { step, kind: *kind, pattern, dirs: HashSet::new(), last: None }
     }
 
