@@ -27,7 +27,7 @@ pub const FORMAT: u32 = 1;
 /// The node removes the note after acting on it.
 pub const SALVAGED: &str = "salvaged";
 
-/// The note of a ledger that has lost facts, by a repair or one by one. Each loss makes it empty; what else it holds is the node's.
+/// The note of a ledger that has lost facts, by a repair or one by one. The node removes it when other nodes have made up for that.
 pub const LOST_FACTS: &str = "lost-facts";
 
 /// The number of records in a replay.

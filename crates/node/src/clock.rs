@@ -22,7 +22,7 @@ impl Clock {
     pub fn until(self, at: Timestamp) -> Duration {
         Duration::from_micros(at.since(self.now()).0)
     }
-    /// Returns the milliseconds since 1970 of the wall clock. It may be wrong, and may be set back.
+    /// Returns the milliseconds since 1970 of the wall clock. For display only.
     pub fn wall_ms(self) -> u64 {
         let since =
             std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH).unwrap_or_default();

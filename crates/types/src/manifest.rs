@@ -643,7 +643,7 @@ pub struct Manifest {
     pub owner: NodeId,
     /// The client's nonce, which makes a repeated submit the same job.
     pub nonce: Nonce,
-    /// Time of the submit by the owner's wall clock, milliseconds since 1970. Never compared with another clock.
+    /// Time of the submit by the owner's wall clock, milliseconds since 1970. For display only.
     pub created_ms: u64,
     /// Number of copies of an accepted job.
     pub k: u8,

@@ -40,7 +40,7 @@ pub(crate) fn delay(delay: &Delay) -> String {
         let names: Vec<_> =
             delay.missing.iter().map(|m| tame(&node(&m.node), 30).to_string()).collect();
         return format!(
-            "the database here was damaged, and other results may be final on {}; waiting for that up to a day (`timing.absence`)",
+            "the database here was damaged, and other results may be final on {}; waiting for that up to a day (`timing.absence`), or until `filch remove` puts it out",
             names.join(", ")
         );
     }

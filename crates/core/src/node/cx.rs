@@ -63,7 +63,7 @@ pub(super) struct Cx {
     /// Time at which this process began, or last went on after it stood still.
     pub back_since: Timestamp,
     /// See `Node::restore_loss`.
-    pub forgot_until_ms: Option<u64>,
+    pub has_lost_facts: bool,
     /// Id of this node.
     pub me: NodeId,
     pub cfg: Config,
@@ -87,7 +87,7 @@ impl Cx {
             keys: keys.into(),
             now,
             back_since: now,
-            forgot_until_ms: None,
+            has_lost_facts: false,
             phase: Phase::New,
             rng: ChaCha8Rng::from_seed(seed),
             effects: Effects::default(),

@@ -243,12 +243,6 @@ impl Node {
         self.cx.emit(Output::Release(id));
     }
 
-    /// Tells the node that its ledger had lost facts by this time of its wall clock, in milliseconds since 1970; before any input. Results of
-    /// its jobs of before wait for the other replicas to become final, for up to `Timing::absence`.
-    pub fn restore_loss(&mut self, until_ms: u64) {
-        self.cx.forgot_until_ms = Some(until_ms);
-    }
-
     /// Replays one record of the ledger; before any other input. Records that do not decode are ignored and counted.
     pub fn restore(&mut self, record: Record) {
         match record {

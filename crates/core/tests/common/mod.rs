@@ -365,7 +365,7 @@ impl World {
         let is_damaged = cfg.store != config(n, 0).store;
         let mut node = Node::new(cfg, Box::new(Simulated(id(n))), [n; 32], self.now);
         if is_damaged {
-            node.restore_loss(u64::MAX);
+            node.restore_loss();
         }
         for r in &self.disks[&id(n)] {
             node.restore(r.clone());

@@ -3,6 +3,7 @@
 
 use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
+use std::time::Duration;
 
 use filch_blobs::{BlobStore, PutError};
 use filch_core::Node;
@@ -12,14 +13,16 @@ use filch_types::jobs::Counts;
 use filch_types::record::Record;
 use filch_types::{BlobId, FactId, JobId, Manifest, SignedFact};
 
-use crate::clock::Clock;
 use crate::delivery;
 use crate::error::UpError;
 use crate::store::damage::{self, Lost};
 use crate::store::data_dir::DataDir;
+use crate::tools::Tools;
 
 /// Key of the note with the id of the store that the ledger belongs to.
 const STORE: &str = "store";
+/// Time between two looks at the jobs after a loss.
+const LOOK: Duration = Duration::from_secs(5);
 
 /// Content of the ledger at the start that other parts need.
 pub struct Restored {
@@ -33,6 +36,8 @@ pub struct Restored {
     pub notes: Vec<(String, Vec<u8>)>,
     /// Results whose blobs are missing.
     pub lost: Vec<(JobId, Lost)>,
+    /// True if the ledger has lost facts, and the node may not have met the other keepers since.
+    pub has_lost_facts: bool,
 }
 
 /// Gives the store a new id if it has lost its ledger or rows of it. Other nodes then do not count
@@ -104,30 +109,22 @@ pub fn restore(
     let active = all.iter().filter(|j| is_active(&j.counts)).map(|j| j.job).collect();
     all.iter().filter_map(|j| j.manifest.as_ref()?.spec.versions()).for_each(|v| store.is_next(v));
     let jobs = all.into_iter().filter(|j| j.role == Role::Replica || j.owner == me);
-    let jobs: Vec<_> =
+    let jobs =
         jobs.filter_map(|j| Some((j.job, j.manifest?))).filter(|(_, m)| m.owner == me).collect();
-    let newest = jobs.iter().map(|(_, m)| m.created_ms).max().unwrap_or(0);
-    if let Some(ms) = time_of_loss(ledger, stats.dropped > 0, newest)? {
-        node.restore_loss(ms);
+    let has_lost_facts = stats.dropped > 0 || ledger.reader().meta(LOST_FACTS)?.is_some();
+    if has_lost_facts {
+        note(ledger, LOST_FACTS, Some(&[]))?;
+        node.restore_loss();
     }
     let notes = ledger.reader().metas(delivery::PREFIX)?;
-    Ok((node, Restored { held, active, jobs, notes, lost }))
+    Ok((node, Restored { held, active, jobs, notes, lost, has_lost_facts }))
 }
 
-/// Returns a time by which the ledger had last lost facts, if it ever has. A new loss gets its time here: now, or that of the newest job
-/// of this node if the clock is behind it, as after a loss of power.
-fn time_of_loss(
-    ledger: &mut RedbLedger,
-    is_new: bool,
-    newest_ms: u64,
-) -> Result<Option<u64>, UpError> {
-    match ledger.reader().meta(LOST_FACTS)?.map(<[u8; 8]>::try_from) {
-        None if !is_new => Ok(None),
-        Some(Ok(time)) if !is_new => Ok(Some(u64::from_le_bytes(time))),
-        _ => {
-            let time = Clock.wall_ms().max(newest_ms);
-            note(ledger, LOST_FACTS, Some(&time.to_le_bytes()))?;
-            Ok(Some(time))
+/// Removes the note of a loss before this start once no job waits for a keeper because of it, so that the next start is an ordinary one.
+pub async fn forget_loss(tools: Arc<Tools>) {
+    while tokio::time::timeout(LOOK, tools.ending.cancelled()).await.is_err() {
+        if matches!(tools.driver.read(Node::may_have_lost_pins).await, Ok(false)) {
+            return tools.disk.note(LOST_FACTS, None);
         }
     }
 }

@@ -150,7 +150,7 @@ impl RunningNode {
         listen(down.clone()).map_err(UpError::thread)?;
         let core = start_core(node, &kept, &tools, &deliveries, &keeper, drained.clone())?;
         deliveries.resume(take(&mut kept.restored.notes), take(&mut kept.restored.jobs));
-        start_upkeep(&config, &tools)?;
+        start_upkeep(&config, &kept, &tools)?;
         fatal::vital_task(missing.clone().watch(tools.clone()));
         let owner = Owner::default();
         owner.restore(&tools, paused);
@@ -236,7 +236,10 @@ fn start_keeper(
 }
 
 /// Starts the scrub and the sweep, which check and clean the store while the node runs.
-fn start_upkeep(config: &Config, tools: &Arc<Tools>) -> Result<(), UpError> {
+fn start_upkeep(config: &Config, kept: &Stores, tools: &Arc<Tools>) -> Result<(), UpError> {
+    if kept.restored.has_lost_facts {
+        tokio::spawn(crate::store::restore::forget_loss(tools.clone()));
+    }
     if let Some(period) = config.scrub {
         let note = tools.reader.meta(scrub::KEY)?;
         fatal::vital_task(Scrub { tools: tools.clone(), period }.run(note));

@@ -136,6 +136,7 @@ impl Job {
         if self.earlier_pins_may_come(cx) {
             return cx.timers.ensure(Timer::Lonely(id), now + Span(lonely.0 / 4 + 1));
         }
+        self.earlier.all_were_met();
         let (enough, short) = self.copies_to_pin(cx);
         let word = self.final_elsewhere(cx);
         self.pins.short_since = if short { self.pins.short_since.or(Some(now)) } else { None };

@@ -14,11 +14,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use filch_types::fact::PinRun;
 use filch_types::ranges::RangeMap;
 use filch_types::time::Span;
+use filch_types::wire::JobState;
 use filch_types::{FactId, NodeId, Timestamp};
 
-use crate::node::RequestKind;
 use crate::node::cx::Cx;
 use crate::node::job::Job;
+use crate::node::{Node, RequestKind};
 
 /// Number of askers that are asked in return: R has no more members.
 const MAX_ASKERS: usize = filch_types::limits::MAX_REPLICAS;
@@ -32,8 +33,8 @@ pub(crate) struct Earlier {
     since: Option<Timestamp>,
     /// Members of R that are known to have no facts but those that are, or were shown, here.
     heard: BTreeSet<NodeId>,
-    /// Members of R that have not been heard at all since a known loss.
-    unmet: BTreeSet<NodeId>,
+    /// After a known loss, the members that were heard at any time since; until all were.
+    met: Option<BTreeSet<NodeId>>,
     shown: BTreeSet<FactId>,
     /// Nodes that asked this node to keep the job again.
     askers: BTreeSet<NodeId>,
@@ -60,7 +61,13 @@ impl Earlier {
         if self.since.is_some() {
             self.heard.insert(member);
         }
-        self.unmet.remove(&member);
+        if let Some(met) = &mut self.met {
+            met.insert(member);
+        }
+    }
+    /// Notes that no member is waited for any more: one that joins later has its pins from those that were heard.
+    pub fn all_were_met(&mut self) {
+        self.met = None;
     }
     /// Notes that a member is lost. If it was never heard, the others may have come by what it knew since they were.
     pub fn gone(&mut self, member: &NodeId) {
@@ -120,10 +127,7 @@ impl Job {
             return;
         }
         self.earlier.since = Some(cx.now);
-        if cx.forgot_until_ms.is_some_and(|ms| self.manifest.created_ms <= ms) {
-            let all = self.manifest.replicas.iter().chain(self.replication.replicas());
-            self.earlier.unmet = all.copied().filter(|r| *r != cx.me).collect();
-        }
+        self.earlier.met = cx.has_lost_facts.then(BTreeSet::new);
     }
 
     /// Returns the members of R that may have pins which this owner knows it has lost, alive or not.
@@ -131,11 +135,12 @@ impl Job {
         let waits = self.earlier.since.is_some_and(|t| cx.now.since(t) < cx.cfg.timing.absence);
         let counts = move |r: &NodeId| {
             waits
-                && self.replication.replicas().contains(r)
+                && self.earlier.met.as_ref().is_some_and(|met| !met.contains(r))
+                && *r != cx.me
                 && !cx.removed.contains(r)
                 && !self.sync.lacks(r)
         };
-        self.earlier.unmet.iter().copied().filter(counts)
+        self.replication.replicas().iter().copied().filter(counts)
     }
 
     /// Returns live members of R, and others that keep the job, which may know more than this owner.
@@ -171,6 +176,20 @@ impl Job {
     pub fn final_elsewhere(&self, cx: &Cx) -> RangeMap<FactId> {
         let recent = |at| cx.now.since(at) < cx.patience();
         self.earlier.word(|member, at| recent(at) || cx.alive(*member))
+    }
+}
+
+impl Node {
+    /// Tells the node that its ledger has lost facts; before any input. Results of the jobs that it had submitted then wait for the other
+    /// replicas to become final, for up to `Timing::absence`.
+    pub fn restore_loss(&mut self) {
+        self.cx.has_lost_facts = true;
+    }
+
+    /// Returns whether a job whose results are not all final waits for a replica because of that loss.
+    pub fn may_have_lost_pins(&self) -> bool {
+        let is_open = |job: &Job| job.state == JobState::Active || !job.pins.is_idle();
+        self.jobs.values().any(|job| is_open(job) && job.unmet_members(&self.cx).next().is_some())
     }
 }
 
