@@ -3373,6 +3373,23 @@ class Meaning(unittest.TestCase):
             "18 4\n",
         )
 
+    def test_large_closures_that_take_turns_are_sent_at_most_twice(self):
+        self.check(
+            """
+            import filch, gc
+            filch._worker.OUTDATED, sent = 0, []
+            declare = filch.Task.declare
+            filch.Task.declare = lambda *args: sent.append(1) or declare(*args)
+            def make(n): return lambda: n
+            with filch.Executor() as pool:
+                for one in [*map(make, range(4))] * 4:
+                    pool.submit(one).result()
+                    gc.collect()
+            print(len(sent) <= 8)
+            """,
+            "True\n",
+        )
+
     def test_a_local_class_goes_with_its_data(self):
         self.check(
             """

@@ -113,9 +113,12 @@ class Executor(futures.Executor):
         self._files: list[tuple[str, bytes]] = [("round", b"%d" % _round)] if _round and not initializer else []
         #: Those of the initializer, which it may share with other functions.
         self._cells: list[_pickler._Cell] = []
-        #: Tasks of the functions that it has called, as long as they are among the latest ones or have open calls.
+        #: Tasks of the functions that it has called, as long as they are among the latest ones, have come back, or have open calls.
         self._tasks: weakref.WeakValueDictionary[tuple[Callable[..., Any], bool], Task] = weakref.WeakValueDictionary()
         self._latest: list[Task] = []
+        #: Functions that have had a task. The second one stays: they take turns with others, and would be packed for each call.
+        self._seen: weakref.WeakSet[Callable[..., Any]] = weakref.WeakSet()
+        self._come_back: collections.deque[Task] = collections.deque(maxlen=_TASKS)
         self._apply = Task(self._app, _main.apply, **{"name": "call", **options})
         self._options = {**options, **self._apply.chosen}
         self._apply.files, self._apply.prints = self._files, True
@@ -309,6 +312,10 @@ class Executor(futures.Executor):
             task = self._tasks[key] = Task(self._app, run, **{"name": _name(fn), **self._options_of(fn)})
             task.files, task.prints = self._files, True
             self._latest = [*_without_outdated(self._latest[1 - _TASKS :], task.name), task]
+            if fn in self._seen:
+                self._come_back.append(task)
+            elif type(fn).__weakrefoffset__:
+                self._seen.add(fn)
         return task
 
     def _send(self, task: Task, known: Declared, made: str, pack: Callable[[], list[Any]], has_more: bool = False) -> futures.Future:
