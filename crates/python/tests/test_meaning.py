@@ -3411,6 +3411,19 @@ class Meaning(unittest.TestCase):
             "[True, True, True]\n" * 2,
         )
 
+    def test_results_with_classes_of_one_name_leave_nothing_behind(self):
+        self.check(
+            """
+            import filch, a, b
+            app = filch.Filch()
+            first, second = app.task(lambda model: model.k), app.task(lambda k: k)
+            print(sum(second.delay(first.delay(one.Model())).get() for one in [a, b] * 5), len(second.known().takes))
+            """,
+            "15 2\n",
+            a="class Model: k = 1",
+            b="class Model: k = 2",
+        )
+
     def test_the_log_of_a_task_has_the_notes_of_its_worker(self):
         done = self.run_program(
             """

@@ -391,14 +391,14 @@ class Task(_habits.OfTasks, Generic[P, R]):
 
 def _one_of_equal(classes: tuple[type, ...]) -> tuple[type, ...]:
     """Returns the same tuple for the same classes, which `Declared.takes` knows by its `id`."""
-    latest = _latest_classes(*(one.__qualname__ for one in classes))
+    latest = _latest_classes(*((one.__module__, one.__qualname__) for one in classes))
     if (found := latest[0]) != classes:
         found = latest[0] = classes
     return found
 
 
 @functools.lru_cache(maxsize=256)
-def _latest_classes(*names: str) -> list[tuple[type, ...]]:
+def _latest_classes(*names: tuple[str, str]) -> list[tuple[type, ...]]:
     """Has the last classes with these names. Earlier ones must not stay: a function may define one at each call, with its data."""
     return [()]
 
