@@ -3,15 +3,16 @@
 use std::fs;
 use std::path::Path;
 
-use filch_exec::{Checker, HostError, tree};
+use filch_exec::{Batch, Checker, HostError, tree};
 use filch_types::items::Item;
 use filch_types::manifest::InFile;
+use filch_types::ranges::Range;
 use filch_types::result::OutFile;
 use filch_types::{
     BlobId, BlobRef, Cause, Content, Manifest, Mode, Outcome, ResultRun, TaskOutput,
 };
 
-use crate::world::{With, World, command, eventually, shell};
+use crate::world::{With, World, batch, command, eventually, shell};
 
 tests![
     a_program_that_found_a_disk_full_has_not_failed,
@@ -352,14 +353,16 @@ fn tampered_logs_harm_nobody_else() {
 
 /// The disk of the task's directory has room when the program ends.
 fn a_program_that_found_a_disk_full_has_not_failed() {
-    let mut w = World::new();
+    let (w, all) = (World::new(), Range::new(0, 1));
     for (script, fault) in [
         ("yes before | head -n 100000 >&2; echo x > /dev/full", true),
         ("cat /proc/version > /dev/full", true),
         ("echo x > /dev/full; true", false),
         ("echo full >&2; exit 1", false),
     ] {
-        let out = w.one(&shell(script).job());
+        // Later attempts are not believed on a disk with much room.
+        w.exec.start(Batch { attempt: 2, ..batch(1, &shell(script).job(), all) });
+        let out = w.gather(&[(1, all)]).remove(&1).unwrap().remove(0).unwrap();
         let found = matches!(&out, Outcome::Failed(Cause::Fault(why), _) if why.contains("a disk was full"));
         assert_eq!(found, fault, "{script}: {out:?}");
     }

@@ -52,7 +52,7 @@ timing!(
     repair,
     /// Results become final with fewer copies when the other nodes have been gone for this long.
     lonely_pin,
-    /// Tasks whose program or directory is missing on all nodes that are there wait this long for one that is away. So do failures on a node that was away and has met no other keeper since, and many in a row on one whose fellow keepers have all fallen silent.
+    /// Tasks whose program or directory is missing on all nodes that are there wait this long for one that is away. So do failures on a node that was away and has met no other keeper since, and many in a row on one whose fellow keepers have all fallen silent. After damage to its database, a node waits this long for the keepers of its jobs before it makes results final.
     absence,
     /// A submit whose copies make no progress for this time ends with an error. Its job runs all the same. A node whose disk takes no write for this time leaves its tasks to others.
     submit,
