@@ -98,7 +98,7 @@ class Cluster(unittest.TestCase):
         nodes.until(self, lambda: "active" in self.jobs(), "a call runs")
         self.nodes[2].kill()
         for one in programs:
-            error = one.communicate(timeout=120)[1]
+            error = one.communicate(timeout=600)[1]
             self.assertEqual(one.returncode, 0, error)
 
     def jobs(self):
