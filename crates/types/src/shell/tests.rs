@@ -1,0 +1,188 @@
+//! Tests of lines with values, most of them against real shells.
+
+use super::*;
+
+fn expanded(line: &str, values: &[&str]) -> String {
+    let values: Vec<String> = values.iter().map(|v| (*v).to_owned()).collect();
+    let cx = Context { values: &values, ..Context::default() };
+    expand(&Template::parse(line).unwrap(), &cx)
+}
+
+#[allow(clippy::disallowed_types, clippy::disallowed_methods, reason = "a real shell must agree")]
+fn printed_by(shell: &str, line: &str, values: &[&str]) -> String {
+    let values: Vec<String> = values.iter().map(|v| (*v).to_owned()).collect();
+    let cx = Context { values: &values, ..Context::default() };
+    let (line, variables) = runnable(&Template::parse(line).unwrap(), &cx);
+    let mut sh = std::process::Command::new(shell);
+    let out = sh.args(["-c", &line]).envs(variables).output().unwrap();
+    String::from_utf8(out.stdout).unwrap()
+}
+
+fn printed(line: &str, values: &[&str]) -> String {
+    printed_by("sh", line, values)
+}
+
+#[test]
+fn bash_does_what_the_line_that_is_shown_does() {
+    for (line, value, want) in [
+        ("echo run{1..{}}", "3", "run1 run2 run3"),
+        ("echo {{{}..e} {x,{}}", "d", "d e x d"),
+        ("echo {1..{}}", "$(echo 2)", "{1..$(echo 2)}"),
+        ("{ echo {}; }", "3", "3"),
+        (r"echo $'{}\tdone'", r"a\t'b", "a\\t'b\tdone"),
+        (r"echo $'it\'s' {}", "a  b", "it's a  b"),
+        (r#"echo "$'" {}"#, "a  b", "$' a  b"),
+        ("cat <<E\n$(basename {}) `basename {}` '{}'\nE", "d/a b", "a b a b 'd/a b'"),
+        (
+            "cat <<E\n$(basename '{}') \\$( \\` $((1 + 1))\nE\necho {}",
+            "d/a  b",
+            "a  b $( ` 2\nd/a  b",
+        ),
+    ] {
+        let shown = expanded(line, &[value]);
+        assert_eq!(printed_by("bash", line, &[value]).trim_end(), want, "{line}");
+        if !shown.contains('{') {
+            assert_eq!(printed_by("bash", &shown, &[]).trim_end(), want, "{shown}");
+        }
+    }
+}
+
+#[test]
+fn values_are_quoted_where_they_stand() {
+    for (line, value, want) in [
+        ("gzip -c {} > {}.gz", "a.log", "gzip -c a.log > a.log.gz"),
+        ("gzip -c {} > {}.gz", "a b", "gzip -c 'a b' > 'a b'.gz"),
+        ("echo '{}' \"<{/}>\"", "it's", r#"echo 'it'\''s' "<it's>""#),
+        (r"echo \' {} \{}", "x", r"echo \' x x"),
+        ("{} -p ls; {}", "time", "\\time -p ls; \\time"),
+        (r#"echo $V{} "$V{}" '$V{}' \$V{}"#, "1", r#"echo ${V}1 "${V}1" '$V1' \$V1"#),
+        ("", "ls | wc", "ls | wc"),
+    ] {
+        assert_eq!(expanded(line, &[value]), want, "{line}");
+    }
+}
+
+#[test]
+fn a_real_shell_agrees() {
+    let value = "a'b\"c $HOME `id` \\ \n;x*";
+    let want = [value; 3].join(".");
+    for line in [
+        r#"printf '%s.%s.%s' {} "{}" '{}'"#,
+        r#"f() { printf "$1%s.%s" {} "{}."; }; set -- x; f '' y; printf %s {}"#,
+        r#"printf %s "$(case a in b) ;; a) printf %s. {};; esac; printf %s. {})"{}"#,
+        r#"printf %s "$(for x in 1; do case a in (b) ;; a) printf %s. {};; esac; done){}."{}"#,
+        r#"printf %s "$(: $(:) case a; true case b){}.{}."{}"#,
+        "# print {}, don't sort\nprintf %s {}.{}.{}",
+        ": a \\\n# it's {}\nprintf %s {}.{}.{}",
+        r#": $(:)#{} ''#{}; printf %s "{}.{}.{}""#,
+        "cat <<E | head -c -1; printf %s {}\n{}.{}.\nE\n",
+        r#"printf '%s.%s.%s' "`printf %s {}`" "$(printf %s {})" `printf %s "{}" > /dev/null`{}"#,
+    ] {
+        assert_eq!(printed(line, &[value]), want, "{}", expanded(line, &[value]));
+    }
+    assert_eq!(printed("echo $((2 * ({} + 1)))", &["3"]), "8\n");
+    assert_eq!(printed("cat <<'E'\n$1 {}\nE\n", &["d/a.txt"]), "$1 d/a.txt\n");
+    assert_eq!(printed("cat <<E\n{}\nE\n", &["a\nE\necho out"]), "a\nE\necho out\n");
+}
+
+#[test]
+fn the_text_of_a_trap_has_a_value_as_one_word() {
+    for value in ["report 2.txt", "a'b\"c $HOME `id` \\ ;x*", "plain"] {
+        for line in [
+            "trap 'printf %s {}' EXIT",
+            r#"trap 'printf %s "{}"' EXIT"#,
+            r#"trap "printf %s {}" EXIT"#,
+            r#"trap -- "printf %s '{}'" EXIT"#,
+            r#"if true; then trap "printf $((1 - 1))${X}%s {} | cut -c2- | head -c -1" EXIT; fi"#,
+            r#"trap 'printf %s "$(printf %s {})"' EXIT"#,
+            r#"trap "printf %.0s%s can\'t {}" EXIT"#,
+            "trap : EXIT; printf %s {}",
+            "printf %.0s%s trap {}",
+        ] {
+            for shell in ["sh", "bash"] {
+                assert_eq!(printed_by(shell, line, &[value]), value, "{shell}: {line}");
+                let shown = expanded(line, &[value]);
+                assert_eq!(printed_by(shell, &shown, &[]), value, "{shell}: {shown}");
+            }
+        }
+    }
+}
+
+#[test]
+fn a_trap_is_found_in_a_function_of_bash() {
+    assert_eq!(printed_by("bash", "function f { trap 'echo {}' EXIT; }; f", &["a;b"]), "a;b\n");
+}
+
+#[test]
+fn bash_does_not_expand_a_value_behind_a_redirection_of_both_streams() {
+    for (line, value, want) in [
+        ("x >& {}.log", "$(id)", "x > '$(id)'.log 2>&1"),
+        ("x 1>&{}.log {}", "it's", r"x 1>'it'\''s'.log 2>&1 'it'\''s'"),
+        ("x1>& $(basename {})", "$a", "x1> $(basename '$a') 2>&1"),
+        ("(a;>&$(b 2>&1){})", "$a", "(a;>$(b 2>&1)'$a' 2>&1)"),
+        ("cat <<E >&{}\nx\nE", "$a", "cat <<E >'$a' 2>&1\nx\nE"),
+        ("x >&{}", "2", "x >&2"),
+        ("x 2>&{}", "$a", "x 2>&'$a'"),
+        ("x >&2 {}", "$a", "x >&2 '$a'"),
+        ("x >& log; y '>&' {}", "$a", "x >& log; y '>&' '$a'"),
+    ] {
+        assert_eq!(expanded(line, &[value]), want, "{line}");
+    }
+    let line = r#"cd "$(mktemp -d)" && echo hi >& {}.log; ls; cat {}.log; rm -r "$PWD""#;
+    assert_eq!(printed_by("bash", line, &["$(echo x)'s"]), "$(echo x)'s.log\nhi\n");
+}
+
+/// Wherever the reader loses track, a value is at worst the wrong text.
+#[test]
+fn no_value_is_a_command() {
+    let values = [
+        "$(echo RAN)",
+        "`echo RAN`",
+        "1)); echo RAN #",
+        "\necho RAN\n",
+        "x[$(echo RAN)]",
+        "'; echo RAN; '",
+    ];
+    for line in [
+        "echo \"`basename \\\"{}\\\"`\"",
+        "echo $(( {} + 1 ))",
+        "echo \"$(case a in a) echo {};; esac)\"",
+        "cat <<'THE END'\n{}\nTHE END\necho {}",
+        "cat <<A; cat <<'B'\n{}\nA\n{}\nB\n",
+        "cat <<E\n$(( {} )) $(echo {}) `echo {}`\nE\n",
+        "echo $'\\'{}' {1..{}}",
+        "x=$((1 << 2))\necho {}",
+        "echo 1 # {} isn't it\necho {}",
+        "echo ${x%'}'} {} \"${x:-\"a } b\"}\" {}",
+        "echo `echo \\`echo {}\\`` \\{}",
+    ] {
+        for value in values {
+            let out = printed(line, &[value]) + &printed_by("bash", line, &[value]);
+            let out = out.replace(value, "").replace(value.trim(), "");
+            assert!(!out.lines().any(|line| line.trim() == "RAN"), "{line} {value}: {out}");
+        }
+    }
+}
+
+#[test]
+fn no_value_is_a_command_among_very_many() {
+    let numbers = Vec::from_iter((0..=VARIABLES).map(|n| n.to_string()));
+    for (line, last) in
+        [("cat <<E\n$(: {})\nE", "x\nE\necho RAN\n"), (r": $'a\' {}", "; echo RAN #")]
+    {
+        let values = Vec::from_iter(numbers.iter().map(String::as_str).chain([last]));
+        for shell in ["sh", "bash"] {
+            assert!(!printed_by(shell, line, &values).contains("RAN"), "{shell}: {line}");
+        }
+    }
+    let shown = expanded("cat <<E\n$(: {})\nE", &["x\nE\necho RAN\n"]);
+    assert!(!printed_by("bash", &shown, &[]).contains("RAN"), "{shown}");
+    assert_eq!(printed_by("bash", "V=v; echo {a,$V{}}", &["3"]), "a v3\n");
+}
+
+#[test]
+fn several_values_are_several_words() {
+    assert_eq!(printed("printf '<%s>' {}", &["a b", "it's"]), "<a b><it's>");
+    assert_eq!(printed("printf '<%s>' {1} {3} \"{2}\"", &["a b", "c"]), "<a b><c>");
+    assert_eq!(printed("printf '<%s>' \"{}\" '{}'", &["a b", "c", "d"]), "<a b c d><a b c d>");
+}
