@@ -170,10 +170,12 @@ struct Reader {
     is_unsure: bool,
     /// True behind an unquoted `{` of this word, until it is closed.
     in_braces: bool,
-    /// True behind the first word of a command.
+    /// True behind the program of a command.
     has_program: bool,
     /// True where no keyword can stand: behind other words of an inner command than `do` and the like.
     has_words: bool,
+    /// True in a word that the program of its command follows, such as `if` or `LC_ALL=C`.
+    in_prefix: bool,
     /// True directly behind quotes or an inner command, where no comment begins.
     is_joined: bool,
     /// True in a comment. It goes on behind a placeholder.
@@ -291,6 +293,12 @@ impl Reader {
             }
             _ => true,
         };
+        if matches!(role, CharRole::Space | CharRole::Output | CharRole::End | CharRole::Inner)
+            && std::mem::take(&mut self.in_prefix)
+            && role == CharRole::Space
+        {
+            (self.has_program, self.has_words) = (false, false);
+        }
         self.is_joined = role == CharRole::Syntax || role == CharRole::Inner && !self.begins;
         self.in_word = match role {
             CharRole::Space | CharRole::Output | CharRole::End | CharRole::Inner => false,
@@ -340,7 +348,7 @@ impl Reader {
             }
             _ => {
                 if begins_word {
-                    self.count_cases(c, rest);
+                    self.begin_word(c, rest);
                 }
                 self.in_braces = c == '{' || self.in_braces && c != '}';
                 return CharRole::Text { quoted: false };
@@ -349,8 +357,8 @@ impl Reader {
         CharRole::Syntax
     }
 
-    /// Takes the first character of a word, which may be `case` or `esac`.
-    fn count_cases(&mut self, c: char, rest: &str) {
+    /// Takes the first character of a word, which may belong to the language of the shell.
+    fn begin_word(&mut self, c: char, rest: &str) {
         if let Some(Inside::Commands { cases, .. }) = self.inside.last_mut() {
             match c {
                 'c' if rest.starts_with("ase ") && !self.has_words => *cases += 1,
@@ -358,10 +366,10 @@ impl Reader {
                 _ => {}
             }
         }
-        let leads =
-            matches!((c, name(rest).0), ('d', "o") | ('t', "hen") | ('e', "lse") | ('{', ""));
         // A group also begins behind words: `function f {`.
-        self.has_words = (self.has_words || !leads) && !(c == '{' && rest.starts_with([' ', '\n']));
+        let is_group = c == '{' && rest.starts_with([' ', '\t', '\n']);
+        self.in_prefix = !self.has_words && (is_group || is_prefix(c, rest));
+        self.has_words = !is_group;
     }
 
     /// Takes a dollar: a variable, a command, or a sum.
@@ -399,7 +407,16 @@ impl Reader {
 
     /// Adds the variable that has this value.
     fn refer(&self, variable: &str, value: &str, out: &mut String) {
-        if let Some(text) = self.for_trap(|inner, text| inner.refer(variable, value, text)) {
+        // A shell counts from `{1..9}` before it looks at variables.
+        let is_bound = is_bound(value) && begins_bound(out);
+        let again = |inner: &Reader, text: &mut String| {
+            if inner.in_braces && is_bound {
+                text.push_str(value);
+            } else {
+                inner.refer(variable, value, text);
+            }
+        };
+        if let Some(text) = self.for_trap(again) {
             return self.escape(&text, out);
         }
         match self.inside.last() {
@@ -414,8 +431,7 @@ impl Reader {
             }
             Some(Inside::Single) => out.extend(["'\"", variable, "\"'"]),
             Some(Inside::Escaping) => out.extend(["'\"", variable, "\"$'"]),
-            // A shell counts from `{1..9}` before it looks at variables.
-            _ if self.in_braces && is_bound(value) && begins_bound(out) => out.push_str(value),
+            _ if self.in_braces && is_bound => out.push_str(value),
             Some(Inside::Commands { .. } | Inside::Backquotes) | None => {
                 out.extend(["\"", variable, "\""]);
             }
@@ -478,6 +494,15 @@ impl Reader {
 /// Cuts a text behind the name of a variable at its beginning.
 fn name(text: &str) -> (&str, &str) {
     text.split_at(text.find(|c: char| !c.is_ascii_alphanumeric() && c != '_').unwrap_or(text.len()))
+}
+
+/// Returns true if the word that begins with this character and this rest stands in front of a program.
+fn is_prefix(first: char, rest: &str) -> bool {
+    const PREFIXES: &str = "! builtin command do elif else exec if then time until while";
+    let (more, after) = name(rest);
+    let is_word = |word: &str| word.strip_prefix(first) == Some(more);
+    (first.is_ascii_alphabetic() || first == '_') && after.starts_with('=')
+        || after.starts_with([' ', '\t']) && PREFIXES.split(' ').any(is_word)
 }
 
 /// Returns true for a value that means nothing to a shell, and is no part of the line that ends a here-document.

@@ -153,7 +153,9 @@ impl Plan {
 
     /// Returns an output file that is here already and to which the command appends, though its task does not get it.
     pub fn begins_anew(&self) -> Option<String> {
-        shell::all_words(&self.step.program.line()).iter().find(|word| word.is_appended)?;
+        shell::all_words(&self.step.program.line(), &|_| None)
+            .iter()
+            .find(|word| word.is_appended)?;
         let to = PathBuf::from(&*text::to_path(&self.target()));
         let is_here = |_: &Output, path: &str| {
             to.join(text::to_path(path)).metadata().is_ok_and(|is| is.is_file() && is.len() > 0)
@@ -162,7 +164,7 @@ impl Plan {
             let places = Vec::from_iter(task.inputs.iter().map(|(_, at)| at.trim_end_matches('/')));
             let is_it = |word: &Template| word.is_text(path) || word.is_text(&format!("./{path}"));
             // `a > log; b >> log` begins anew anywhere.
-            let words = shell::all_words(&Template::literal(&task.line));
+            let words = shell::all_words(&Template::literal(&task.line), &|_| None);
             let first = words.iter().find(|w| (w.is_written || w.is_appended) && is_it(&w.text));
             !is_covered(path, &places) && first.is_some_and(|word| word.is_appended)
         })

@@ -27,7 +27,8 @@ pub(super) fn lacks_program(
     stderr: &[u8],
 ) -> bool {
     let line = LazyCell::new(|| step.program.line());
-    let (text, words) = (LazyCell::new(|| fill(&line)), LazyCell::new(|| shell::all_words(&line)));
+    let (text, words) =
+        (LazyCell::new(|| fill(&line)), LazyCell::new(|| shell::all_words(&line, &|_| None)));
     // A program of the line may do without one that it starts itself.
     let is_named = |path: &str| {
         let has_name = |text: &str| text.contains(last_part(path));
@@ -62,12 +63,8 @@ pub(super) fn lacks_program(
 
 /// Returns true if a variable stands in the place of a program, where it may have any name.
 fn runs_variable(line: &Template) -> bool {
-    let words = |line: &Template| shell::words(line, &|_| Some(Template::literal("$")));
-    let outer = words(line);
-    let inner = outer.iter().filter(|word| word.is_line).flat_map(|word| words(&word.text));
-    inner
-        .chain(outer.iter().cloned())
-        .any(|word| word.is_program && last_part(&word.text.to_string()).contains('$'))
+    let words = shell::all_words(line, &|_| Some(Template::literal("$")));
+    words.iter().any(|word| word.is_program && last_part(&word.text.to_string()).contains('$'))
 }
 
 fn last_part(path: &str) -> &str {

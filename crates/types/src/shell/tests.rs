@@ -29,6 +29,7 @@ fn bash_does_what_the_line_that_is_shown_does() {
         ("echo {{{}..e} {x,{}}", "d", "d e x d"),
         ("echo {1..{}}", "$(echo 2)", "{1..$(echo 2)}"),
         ("{ echo {}; }", "3", "3"),
+        ("trap 'echo {1..{}}' EXIT", "3", "1 2 3"),
         (r"echo $'{}\tdone'", r"a\t'b", "a\\t'b\tdone"),
         (r"echo $'it\'s' {}", "a  b", "it's a  b"),
         (r#"echo "$'" {}"#, "a  b", "$' a  b"),
@@ -96,6 +97,10 @@ fn the_text_of_a_trap_has_a_value_as_one_word() {
             r#"if true; then trap "printf $((1 - 1))${X}%s {} | cut -c2- | head -c -1" EXIT; fi"#,
             r#"trap 'printf %s "$(printf %s {})"' EXIT"#,
             r#"trap "printf %.0s%s can\'t {}" EXIT"#,
+            "if trap 'printf %s {}' EXIT; then :; fi",
+            r#"X="a b" Y=$X command trap 'printf %s {}' EXIT"#,
+            "! trap 'printf %s {}' EXIT",
+            "printf %.0s%.0s%s if trap {}",
             "trap : EXIT; printf %s {}",
             "printf %.0s%s trap {}",
         ] {
@@ -105,6 +110,22 @@ fn the_text_of_a_trap_has_a_value_as_one_word() {
                 assert_eq!(printed_by(shell, &shown, &[]), value, "{shell}: {shown}");
             }
         }
+    }
+}
+
+#[test]
+fn a_file_is_a_program_also_behind_keywords_and_variables() {
+    let file = Template::literal("s.sh");
+    for (line, want) in [
+        ("X=1 Y='a b' {} {}", "X=1 Y='a b' ./s.sh s.sh"),
+        ("if {}; then {}; else time {}; fi", "if ./s.sh; then ./s.sh; else time ./s.sh; fi"),
+        ("while ! {}; do { exec {}; }; done", "while ! ./s.sh; do { exec ./s.sh; }; done"),
+        ("X={} echo if {} Y=1 {}", "X=s.sh echo if s.sh Y=1 s.sh"),
+        ("echo $(X=1) do {}; iffy {}; if-x {}", "echo $(X=1) do s.sh; iffy s.sh; if-x s.sh"),
+        ("for x in {}; do command -v {}; done", "for x in s.sh; do command -v s.sh; done"),
+    ] {
+        let pasted = paste(&Template::parse(line).unwrap(), |_| Some(&file), 1, &mut Vec::new());
+        assert_eq!(pasted.unwrap(), Template::literal(want), "{line}");
     }
 }
 

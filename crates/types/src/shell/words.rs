@@ -88,9 +88,9 @@ pub fn words(line: &Template, variable: &dyn Fn(&str) -> Option<Template>) -> Ve
     words.found
 }
 
-/// Returns the words of a line behind `-c`, and then those of the line itself. Words with variables are left out.
-pub fn all_words(line: &Template) -> Vec<Word> {
-    let words = |line: &Template| words(line, &|_| None);
+/// Returns the words of a line behind `-c`, and then those of the line itself. `variable` is as for [`words`].
+pub fn all_words(line: &Template, variable: &dyn Fn(&str) -> Option<Template>) -> Vec<Word> {
+    let words = |line: &Template| words(line, variable);
     let outer = words(line);
     let inner = outer.iter().filter(|word| word.is_line).flat_map(|word| words(&word.text));
     inner.chain(outer.iter().cloned()).collect()
