@@ -125,6 +125,19 @@ fn an_owner_that_has_lost_records_makes_nothing_final_before_it_has_met_all_keep
     assert!(!w.node(1).may_have_lost_pins());
 }
 
+/// Else the next start would be an ordinary one, before the jobs have come back.
+#[test]
+fn a_loss_is_not_over_before_another_node_was_met() {
+    let mut w = World::new(2, 1);
+    (1..=2).for_each(|n| w.kill(n));
+    w.restart_damaged(1, 1);
+    w.pass_ms(120_000);
+    assert!(w.node(1).may_have_lost_pins());
+    w.restart(2, 1);
+    w.pass_ms(5_000);
+    assert!(!w.node(1).may_have_lost_pins());
+}
+
 #[test]
 fn an_owner_that_has_lost_records_does_not_wait_for_ever() {
     let (mut w, job, _) = run_again_after_damage();

@@ -122,10 +122,14 @@ pub fn restore(
 
 /// Removes the note of a loss before this start once no job waits for a keeper because of it, so that the next start is an ordinary one.
 pub async fn forget_loss(tools: Arc<Tools>) {
+    // A keeper that has just come has the time of one look to bring back its jobs.
+    let mut was_settled = false;
     while tokio::time::timeout(LOOK, tools.ending.cancelled()).await.is_err() {
-        if matches!(tools.driver.read(Node::may_have_lost_pins).await, Ok(false)) {
+        let is_settled = matches!(tools.driver.read(Node::may_have_lost_pins).await, Ok(false));
+        if is_settled && was_settled {
             return tools.disk.note(LOST_FACTS, None);
         }
+        was_settled = is_settled;
     }
 }
 

@@ -33,8 +33,8 @@ pub(crate) struct Earlier {
     since: Option<Timestamp>,
     /// Members of R that are known to have no facts but those that are, or were shown, here.
     heard: BTreeSet<NodeId>,
-    /// After a known loss, the members that were heard at any time since; until all were.
-    met: Option<BTreeSet<NodeId>>,
+    /// The members that were heard at any time since a known loss; `None` without one, and once all were.
+    heard_since_loss: Option<BTreeSet<NodeId>>,
     shown: BTreeSet<FactId>,
     /// Nodes that asked this node to keep the job again.
     askers: BTreeSet<NodeId>,
@@ -61,13 +61,13 @@ impl Earlier {
         if self.since.is_some() {
             self.heard.insert(member);
         }
-        if let Some(met) = &mut self.met {
-            met.insert(member);
+        if let Some(heard) = &mut self.heard_since_loss {
+            heard.insert(member);
         }
     }
     /// Notes that no member is waited for any more: one that joins later has its pins from those that were heard.
     pub fn all_were_met(&mut self) {
-        self.met = None;
+        self.heard_since_loss = None;
     }
     /// Notes that a member is lost. If it was never heard, the others may have come by what it knew since they were.
     pub fn gone(&mut self, member: &NodeId) {
@@ -127,7 +127,7 @@ impl Job {
             return;
         }
         self.earlier.since = Some(cx.now);
-        self.earlier.met = cx.has_lost_facts.then(BTreeSet::new);
+        self.earlier.heard_since_loss = cx.has_lost_facts.then(BTreeSet::new);
     }
 
     /// Returns the members of R that may have pins which this owner knows it has lost, alive or not.
@@ -135,7 +135,7 @@ impl Job {
         let waits = self.earlier.since.is_some_and(|t| cx.now.since(t) < cx.cfg.timing.absence);
         let counts = move |r: &NodeId| {
             waits
-                && self.earlier.met.as_ref().is_some_and(|met| !met.contains(r))
+                && self.earlier.heard_since_loss.as_ref().is_some_and(|heard| !heard.contains(r))
                 && *r != cx.me
                 && !cx.removed.contains(r)
                 && !self.sync.lacks(r)
@@ -186,10 +186,12 @@ impl Node {
         self.cx.has_lost_facts = true;
     }
 
-    /// Returns whether a job whose results are not all final waits for a replica because of that loss.
+    /// Returns whether a job whose results are not all final waits for a replica because of that loss, or no node is there that could
+    /// bring back a lost job.
     pub fn may_have_lost_pins(&self) -> bool {
         let is_open = |job: &Job| job.state == JobState::Active || !job.pins.is_idle();
-        self.jobs.values().any(|job| is_open(job) && job.unmet_members(&self.cx).next().is_some())
+        let waits = |job: &Job| is_open(job) && job.unmet_members(&self.cx).next().is_some();
+        self.cx.peers.iter().all(|(_, peer)| !peer.alive()) || self.jobs.values().any(|j| waits(j))
     }
 }
 
