@@ -129,7 +129,7 @@ impl Planner {
                         values.split_inclusive(|byte| self.reading.delimiter == [*byte]);
                     *header =
                         lines.next().filter(|_| self.reading.header).unwrap_or_default().into();
-                    self.reading.stdin = Some(Bytes::from(values));
+                    self.reading.set_portion(Bytes::from(values));
                     Vec::new()
                 }
             };

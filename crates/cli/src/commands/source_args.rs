@@ -131,7 +131,7 @@ impl SourceArgs {
             skip_empty: self.no_run_if_empty,
             link: self.link,
             shuffle: self.shuf,
-            stdin: None,
+            ..Reading::default()
         }
     }
 

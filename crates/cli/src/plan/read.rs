@@ -30,6 +30,8 @@ pub(crate) struct Reading {
     pub(crate) shuffle: bool,
     /// The present portion of stdin, if that is read in portions.
     pub(crate) stdin: Option<Bytes>,
+    /// Number of values of stdin in front of that portion. A header is in each portion, and does not count.
+    pub(crate) earlier: u64,
 }
 
 impl Default for Reading {
@@ -43,6 +45,7 @@ impl Default for Reading {
             link: false,
             shuffle: false,
             stdin: None,
+            earlier: 0,
         }
     }
 }
@@ -54,6 +57,14 @@ impl Reading {
         let is_first = sources.first()?.kind == Kind::Lines("-".into());
         let [end] = *self.delimiter else { return None };
         (is_first && is_alone && !self.shuffle).then_some(end)
+    }
+
+    /// Goes on with the next portion of stdin.
+    pub(crate) fn set_portion(&mut self, portion: Bytes) {
+        if let Some(last) = self.stdin.replace(portion) {
+            let values = last.split_inclusive(|byte| self.delimiter == [*byte]).count() as u64;
+            self.earlier += values.saturating_sub(u64::from(self.header));
+        }
     }
 
     /// Returns whether a value is left out.
@@ -126,15 +137,14 @@ pub(super) fn lines(
     how: &Reading,
     take: &mut dyn FnMut(&str) -> Result<(), PlanError>,
 ) -> Result<(), PlanError> {
-    let from: Box<dyn Read> = match &how.stdin {
-        Some(portion) if path == Path::new("-") => Box::new(&portion[..]),
-        _ => open(path)?,
+    let (from, mut number): (Box<dyn Read>, u64) = match &how.stdin {
+        Some(portion) if path == Path::new("-") => (Box::new(&portion[..]), how.earlier),
+        _ => (open(path)?, 0),
     };
     let mut reader = BufReader::with_capacity(64 * 1024, from);
     let end = how.delimiter.as_slice();
     let last = end.last().copied().unwrap_or(b'\n');
     let mut line = Vec::new();
-    let mut number = 0u64;
     let fail = |line, why| PlanError::Line { path: path.to_owned(), line, why };
     loop {
         line.clear();
@@ -211,6 +221,18 @@ pub(crate) fn boundary(text: &str) -> Result<Vec<u8>, String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn lines_of_a_slow_input_are_counted_from_its_beginning() {
+        for (header, portions) in
+            [(false, ["1\n", "2\n3\n", "4\n\0\n"]), (true, ["h\n", "h\n2\n3\n", "h\n4\n\0\n"])]
+        {
+            let mut how = Reading { header, ..Reading::default() };
+            portions.into_iter().for_each(|portion| how.set_portion(portion.into()));
+            let error = lines(Path::new("-"), &how, &mut |_| Ok(())).unwrap_err().to_string();
+            assert!(error.starts_with("-:5: "), "{error}");
+        }
+    }
 
     fn read(bytes: &[u8], how: &Reading) -> Result<Vec<String>, String> {
         let file = tempfile::NamedTempFile::new().unwrap();
