@@ -54,3 +54,14 @@ fn a_worker_sleeps() {
 fn the_submitter_sleeps() {
     silence(0);
 }
+
+#[test]
+fn a_command_says_that_its_node_is_stopped() {
+    let c = Cluster::start(1);
+    c.nodes[0].signal(Signal::STOP);
+    let mut ls = c.filch(["ls"]).start();
+    ls.until("the reason", |_, err| err.contains("`kill -CONT ").then_some(()));
+    c.nodes[0].signal(Signal::CONT);
+    ls.wait().ok();
+    c.down();
+}

@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use filch_api::paths::Surroundings;
-use filch_client::ClientError;
+use filch_client::{Client, ClientError};
 
 use crate::args::Global;
 use crate::error::Error;
@@ -13,6 +13,8 @@ use crate::error::Error;
 const PATIENCE: Duration = Duration::from_secs(3);
 /// Time between two checks.
 const LOOK: Duration = Duration::from_millis(10);
+/// Time after which a command looks whether its node is stopped.
+const MOMENT: Duration = Duration::from_secs(2);
 
 /// Returns the paths of the node from the command line, the environment and the user's
 /// configuration file.
@@ -26,6 +28,16 @@ pub(crate) fn wait(places: &Surroundings) {
     let until = Instant::now() + PATIENCE;
     while !socket.exists() && holder(&dir).is_some() && Instant::now() < until {
         std::thread::sleep(LOOK);
+    }
+}
+
+/// Warns if the node behind a socket is stopped when the command has taken a moment: a request would wait for a minute without a word.
+pub(crate) async fn warn_if_stopped(socket: PathBuf) {
+    tokio::time::sleep(MOMENT).await;
+    if let Some(pid) = Client::new(socket).process().await.filter(|pid| state(*pid) == Some('T')) {
+        crate::context::say(format_args!(
+            "the node is stopped, as by Ctrl-Z, and does not answer; `kill -CONT {pid}` lets it go on"
+        ));
     }
 }
 
@@ -80,6 +92,12 @@ pub(crate) fn locked_by(dir: &Path) -> Option<u32> {
     // A named pipe would never open.
     let lock = Some(dir.join("lock")).filter(|lock| lock.is_file())?;
     std::fs::read_to_string(lock).ok()?.split_whitespace().next()?.parse().ok()
+}
+
+/// Returns the letter for the state of a process, as `ps` shows it.
+pub(crate) fn state(pid: u32) -> Option<char> {
+    let stat = std::fs::read_to_string(format!("/proc/{pid}/stat")).ok()?;
+    stat.rsplit_once(") ")?.1.chars().next()
 }
 
 /// Returns the nodes on this machine whose open files this user may see, with their data

@@ -124,6 +124,7 @@ fn dispatch(mut cli: Cli) -> Result<u8, Error> {
 
 async fn talk(command: Command, mut cx: Context, global: &Global) -> Result<u8, Error> {
     let cx = &mut cx;
+    tokio::spawn(find_node::warn_if_stopped(cx.client.socket().to_owned()));
     if command.waits() {
         cx.be_patient();
     }

@@ -34,6 +34,7 @@ pub(super) fn up(config: &Config, global: &Global) -> Result<u8, Error> {
     let client = Client::new(&config.socket);
     let runtime =
         tokio::runtime::Builder::new_current_thread().enable_io().enable_time().build()?;
+    runtime.spawn(crate::find_node::warn_if_stopped(config.socket.clone()));
     if let Ok(node) = runtime.block_on(client.node()) {
         return Err(Error::usage(
             format!(

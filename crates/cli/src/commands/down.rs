@@ -9,6 +9,7 @@ use tokio::time::{Instant, sleep};
 
 use crate::context::Context;
 use crate::error::Error;
+use crate::find_node;
 use crate::render::words;
 
 /// Time that the node may take to end after the grace period.
@@ -86,17 +87,10 @@ async fn kept_here_only(cx: &Context) -> String {
 }
 
 fn alive(pid: u32) -> bool {
-    let pid = i32::try_from(pid).ok().and_then(rustix::process::Pid::from_raw);
+    let process = i32::try_from(pid).ok().and_then(rustix::process::Pid::from_raw);
     // A process that we must not signal exists, too. A zombie has ended.
-    pid.is_some_and(|pid| rustix::process::test_kill_process(pid) != Err(rustix::io::Errno::SRCH))
-        && !zombie(pid)
-}
-
-fn zombie(pid: Option<rustix::process::Pid>) -> bool {
-    let stat = pid.and_then(|pid| {
-        std::fs::read_to_string(format!("/proc/{}/stat", pid.as_raw_nonzero())).ok()
-    });
-    stat.is_some_and(|stat| stat.rsplit_once(") ").is_some_and(|(_, rest)| rest.starts_with('Z')))
+    process.is_some_and(|it| rustix::process::test_kill_process(it) != Err(rustix::io::Errno::SRCH))
+        && find_node::state(pid) != Some('Z')
 }
 
 /// Returns true if the node has ended. `seen` says that this process sees the one of the node under the
