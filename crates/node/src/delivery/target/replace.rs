@@ -98,7 +98,7 @@ impl Target {
 
     /// Returns the task of this job that has written what is in this place.
     pub(super) fn maker(&self, place: &TargetFile) -> Option<u32> {
-        let stamp = self.shared.stamps.get(&place.stat().ok()?)?;
+        let stamp = self.shared.stamps.get(&place.stat().ok().filter(|s| self.is_of_a_job(s))?)?;
         stamp.task.filter(|_| self.is_of_this_job(stamp))
     }
 
@@ -157,12 +157,17 @@ impl Target {
     /// Returns true if no job has written the file, and this one has said nothing of it or is a guest here.
     fn is_foreign(&self, stat: &Stat) -> bool {
         let has_no_claim = matches!(self.expected, Expected::Addition) || self.is_guest;
-        has_no_claim && self.shared.stamps.last(stat).is_none()
+        has_no_claim && !self.is_of_a_job(stat)
+    }
+
+    /// Returns true if a job has written the file. None makes hard links, and a stamp does not tell under which name a job has met it.
+    fn is_of_a_job(&self, stat: &Stat) -> bool {
+        stat.st_nlink <= 1 && self.shared.stamps.get(stat).is_some()
     }
 
     /// Returns true if the file is write-protected, and no job has made it so.
     fn is_protected(&self, stat: &Stat) -> bool {
-        stat.st_mode & 0o222 == 0 && self.shared.stamps.get(stat).is_none()
+        stat.st_mode & 0o222 == 0 && !self.is_of_a_job(stat)
     }
 
     /// Returns true if this job has written the file, and nobody has changed it since.
@@ -195,7 +200,7 @@ impl Target {
         let all = WalkDir::new(dir).min_depth(1).into_iter().flatten().take(MAX_LOOKED_AT);
         all.filter(|entry| !entry.file_type().is_dir() && !is_temporary(entry.path()))
             .filter_map(|entry| rustix::fs::lstat(entry.path()).ok())
-            .any(|stat| self.shared.stamps.get(&stat).is_none())
+            .any(|stat| !self.is_of_a_job(&stat))
     }
 
     /// Returns the reason why what is in this place must not be replaced, by a file with this `mode` or else by a link.

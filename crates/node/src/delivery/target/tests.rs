@@ -58,6 +58,20 @@ fn files_appear_whole_with_parents_and_mode() {
 }
 
 #[test]
+fn a_file_that_is_right_already_gives_no_claim_to_its_other_names() {
+    let (_tmp, out, _, store) = setup();
+    std::fs::write(out.join("a"), "a").unwrap();
+    std::fs::hard_link(out.join("a"), out.join("backup")).unwrap();
+    let to = Destination { dir: out.clone(), read_ms: Clock.wall_ms(), ..usual() };
+    let mut target = Target::open(&to, store, Shared::default()).unwrap();
+    assert_eq!(target.write(&inline("a", b"a"), None).unwrap(), Written::Same);
+    target.expected = replace::Expected::Addition;
+    let refusal = target.write(&inline("backup", b"evil"), None).unwrap_err().to_string();
+    assert!(refusal.contains("neither got nor named"), "{refusal}");
+    assert_eq!(std::fs::read(out.join("backup")).unwrap(), b"a");
+}
+
+#[test]
 fn nobody_gets_more_rights_than_task_and_person_gave() {
     let (_tmp, out, _, store) = setup();
     let blob = store.put_bytes(&[7; 100_000]).unwrap();
