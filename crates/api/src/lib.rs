@@ -15,6 +15,7 @@ pub mod explain;
 pub mod files;
 pub mod job;
 pub mod node;
+pub mod obstacle;
 pub mod openapi;
 pub mod overview;
 pub mod paths;
@@ -34,15 +35,15 @@ pub use files::{
     StoredBlob,
 };
 pub use job::{
-    Awaited, CallsRequest, Counts, Delay, Delivery, DownAnswer, DownRequest, ExcludedNode,
-    FetchLine, FetchRequest, JobDetail, JobList, JobSummary, Missing, MissingCopy, NodeFault,
-    Prunable, PruneList, Removed, RetryRequest, RevokeAnswer, Role, Spared, SubmitLine,
-    SubmitRequest, TaskPage, TaskRow, TaskState, Wanter,
+    CallsRequest, Counts, Delivery, DownAnswer, DownRequest, FetchLine, FetchRequest, JobDetail,
+    JobList, JobSummary, Prunable, PruneList, Removed, RetryRequest, RevokeAnswer, Role, Spared,
+    SubmitLine, SubmitRequest, TaskPage, TaskRow, TaskState, Wanter,
 };
 pub use node::{
     Disk, ExcludedFrom, ForgetRequest, Forgotten, Member, MemberList, MemberState, NodeInfo,
     NodeRef, PauseAnswer, PauseRequest, Stranger, Twins, Unreached,
 };
+pub use obstacle::{Awaited, Delay, ExcludedNode, Missing, MissingCopy, NodeFault};
 pub use overview::{
     ActiveJobs, AttemptInfo, FailureGroup, FailureList, JobNow, Lane, NodeNow, Overview,
     TaskDetail, WebAnswer, WebRequest,

@@ -179,13 +179,16 @@ impl From<&Kept> for JobView {
     }
 }
 
-/// Wait of finished results for copies, before they are final (P6).
+/// Wait of finished results for other nodes, before they are final (P6).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Delay {
     /// Number of copies that a final result has (r), unless too few replicas can be reached.
     pub copies: u8,
     /// Members of R whose copy is missing, and why as far as that is known.
     pub missing: Vec<(NodeId, Missing)>,
+    /// Members of R with which an owner that has lost records has not compared its facts since. Results
+    /// become final without that after `Timing::absence`.
+    pub uncompared: Vec<NodeId>,
 }
 
 /// Reason why a replica has no copy of a result.
@@ -198,9 +201,6 @@ pub enum Missing {
     Unreachable,
     /// The replica lives and has said nothing.
     NoWord,
-    /// The owner has lost records, and has not compared its facts with this replica since. Results
-    /// become final without that after `Timing::absence`.
-    NotCompared,
 }
 
 /// The winning result of consecutive tasks.

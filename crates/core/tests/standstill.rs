@@ -110,9 +110,9 @@ fn run_again_after_damage() -> (World, filch_types::JobId, Vec<Winner>) {
 #[test]
 fn an_owner_that_has_lost_records_makes_nothing_final_before_it_has_met_all_keepers() {
     let (mut w, job, first) = run_again_after_damage();
-    let mut awaited = w.node(1).job(job).unwrap().delay.expect("it says why").missing;
+    let mut awaited = w.node(1).job(job).unwrap().delay.expect("it says why").uncompared;
     awaited.sort();
-    assert_eq!(awaited, [(id(2), Missing::NotCompared), (id(3), Missing::NotCompared)]);
+    assert_eq!(awaited, [id(2), id(3)]);
     for n in [2, 3] {
         assert!(w.node(1).may_have_lost_pins());
         w.restart(n, 1);

@@ -168,7 +168,8 @@ async fn warn_not_final(cx: &Context, job: JobId) {
         cx.warn(format_args!(
             "{results} not final: {owner}, where the job was submitted, has no room; until it has, a task that runs again may replace {them}"
         ));
-    } else if let Some(delay) = job.delay.as_ref().filter(|d| open > 0 && d.is_after_damage()) {
+    } else if let Some(delay) = job.delay.as_ref().filter(|d| open > 0 && !d.uncompared.is_empty())
+    {
         cx.warn(format_args!("{results} not final: {}", words::delay(delay)));
     } else if open > 0 && there.is_none() {
         let members = cx.client.members().await;

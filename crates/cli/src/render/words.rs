@@ -36,9 +36,9 @@ pub(crate) fn copies(holders: &[NodeRef]) -> String {
 
 /// Returns a text like `each result needs 2 copies; none yet on b (its disk is full)`.
 pub(crate) fn delay(delay: &Delay) -> String {
-    if delay.is_after_damage() {
+    if !delay.uncompared.is_empty() {
         let names: Vec<_> =
-            delay.missing.iter().map(|m| tame(&node(&m.node), 30).to_string()).collect();
+            delay.uncompared.iter().map(|n| tame(&node(n), 30).to_string()).collect();
         return format!(
             "the database here was damaged, and other results may be final on {}; waiting for that up to a day (`timing.absence`), or until `filch remove` puts it out",
             names.join(", ")
@@ -429,7 +429,7 @@ mod tests {
         );
         let missing =
             vec![filch_api::MissingCopy { node: n("b"), why: filch_api::Missing::DiskFull }];
-        let text = delay(&Delay { copies: 2, missing });
+        let text = delay(&Delay { copies: 2, missing, uncompared: Vec::new() });
         assert_eq!(text, "each result needs 2 copies; none yet on b (its disk is full)");
         let why = "python: command not found on this node".to_owned();
         let lacks = ExcludedNode { node: n("attic"), why, again_ms: Some(11_200) };

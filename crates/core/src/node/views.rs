@@ -172,9 +172,9 @@ impl Job {
         if self.manifest.owner != cx.me {
             return None;
         }
-        let unmet: Vec<_> = self.unmet_members(cx).map(|n| (n, Missing::NotCompared)).collect();
-        if !unmet.is_empty() && !self.pins.is_idle() {
-            return Some(Delay { copies: self.r() as u8, missing: unmet });
+        let (copies, uncompared) = (self.r() as u8, Vec::from_iter(self.unmet_members(cx)));
+        if !uncompared.is_empty() && !self.pins.is_idle() {
+            return Some(Delay { copies, missing: Vec::new(), uncompared });
         }
         let holders =
             self.pins.fewest(self.facts.fold(), &cx.me, self.r(), RESULT_BATCHES_LOOKED_AT)?;
@@ -196,7 +196,7 @@ impl Job {
             .collect();
         let known = missing.iter().any(|(_, why)| *why == Missing::DiskFull);
         let late = cx.now.since(self.pins.last_copy()) >= cx.cfg.timing.resend;
-        (known || late).then_some(Delay { copies: self.r() as u8, missing })
+        (known || late).then_some(Delay { copies, missing, uncompared: Vec::new() })
     }
 }
 

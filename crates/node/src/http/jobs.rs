@@ -237,7 +237,7 @@ fn is_complete(app: &App, view: &JobView) -> bool {
         && app.deliveries.idle(view.job)
 }
 
-/// Returns the nodes, with their names, whose copies complete results still wait for.
+/// Returns the nodes, with their names, for which complete results still wait.
 pub async fn delayed(app: &App, view: &JobView) -> Option<Delay> {
     let delay = view.delay.as_ref()?;
     let nodes: Vec<NodeId> = delay.missing.iter().map(|(n, _)| *n).collect();
@@ -245,11 +245,10 @@ pub async fn delayed(app: &App, view: &JobView) -> Option<Delay> {
         view::Missing::DiskFull => Missing::DiskFull,
         view::Missing::Unreachable => Missing::Unreachable,
         view::Missing::NoWord => Missing::NoWord,
-        view::Missing::NotCompared => Missing::NotCompared,
     });
     let nodes = app.names.of(&nodes).await;
     let missing = nodes.into_iter().zip(why).map(|(node, why)| MissingCopy { node, why }).collect();
-    Some(Delay { copies: delay.copies, missing })
+    Some(Delay { copies: delay.copies, missing, uncompared: app.names.of(&delay.uncompared).await })
 }
 
 #[derive(Deserialize)]
