@@ -34,6 +34,22 @@ fn l4_a_made_up_r_does_not_keep_a_cancel_from_those_who_have_the_job() {
     assert!(out.iter().any(asks), "{out:?}");
 }
 
+/// Nobody could steal them from there, and its own heartbeats kept them leased.
+#[test]
+fn a_gift_of_tasks_that_a_node_may_not_run_holds_up_no_job() {
+    for (kind, hops) in [(LeaseKind::Speculative, 0), (LeaseKind::Normal, u8::MAX)] {
+        let (mut w, mut spec) = (World::new(3, 1), spec(3));
+        spec.steps[0].nodes.on = vec!["gpu".into()];
+        let job = w.submit(1, spec);
+        w.pass_ms(1000);
+        let runs = vec![LeaseRun { lo: 0, count: 3, attempt: u64::MAX, hops, kind }];
+        let gift = Message::Gift { job, epoch: Epoch::FIRST, runs, parts: Vec::new() };
+        w.input(id(1), Input::Message(id(3), gift));
+        w.pass_ms(20_000);
+        assert_eq!(w.node(1).leases(job).map(|all| all.held.len()), Some(0), "{kind:?}");
+    }
+}
+
 /// Found by a seed of `hostile`: each call looked for the inputs again, and asked everybody whether the job was deleted.
 #[test]
 fn s10_who_calls_again_and_again_causes_no_more_looks_for_inputs_that_nobody_has() {

@@ -46,6 +46,12 @@ impl Cx {
         }
         self.peers.hello(&node).is_some_and(|h| suits(&h.capabilities, &h.has))
     }
+
+    /// Returns the tasks of the steps that do not suit a node.
+    pub fn unsuited(&self, node: NodeId, spec: &JobSpec) -> RangeSet {
+        let steps = spec.steps.iter().enumerate().filter(|(_, step)| !self.suits(node, step));
+        steps.map(|(n, _)| spec.step_range(n)).collect()
+    }
 }
 
 impl Job {
@@ -56,9 +62,7 @@ impl Job {
         let (mut kept, on_trial) = steward.map_or_else(Default::default, |s| {
             s.exclusions.kept_from(to, spec, cx.now, |step| self.others_could(s, to, step, cx))
         });
-        for (n, _) in spec.steps.iter().enumerate().filter(|(_, g)| !cx.suits(to, g)) {
-            kept.insert(spec.step_range(n));
-        }
+        cx.unsuited(to, spec).iter().for_each(|r| kept.insert(r));
         self.faulted_kept_from(to, cx).into_iter().for_each(|r| kept.insert(r));
         (kept, on_trial)
     }

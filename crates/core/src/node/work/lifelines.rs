@@ -190,7 +190,7 @@ impl Job {
             .filter(|r| r.count > 0 && r.range().hi <= total)
         {
             if self.divide.is_new_gift(u64::from(run.lo), run.attempt, run.hops) {
-                added += self.work.enqueue(run, cx);
+                added += self.work.enqueue(run, &self.manifest.spec, cx);
             }
         }
         self.work.lines.left = 0;

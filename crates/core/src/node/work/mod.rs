@@ -21,7 +21,7 @@ use std::collections::{BTreeSet, VecDeque};
 use filch_types::ranges::{Range, RangeMap, RangeSet};
 use filch_types::time::Span;
 use filch_types::wire::{Given, LeaseRun};
-use filch_types::{Epoch, Manifest, NodeId, ResultRun, Timestamp};
+use filch_types::{Epoch, JobSpec, Manifest, NodeId, ResultRun, Timestamp};
 
 use crate::io::LaunchId;
 use crate::node::cx::Cx;
@@ -193,9 +193,11 @@ impl Work {
         removed
     }
     /// Queues those tasks of a grant or gift that are new here. Returns how many the queue gained.
-    fn enqueue(&mut self, run: &LeaseRun, cx: &mut Cx) -> u64 {
+    /// Those that this node may not run would stay here for ever; as it does not list them, they go back to their steward.
+    fn enqueue(&mut self, run: &LeaseRun, spec: &JobSpec, cx: &mut Cx) -> u64 {
         let (tag, before) = (Tag::of(run), self.queue.len());
-        for r in self.takes(run.range(), run.attempt) {
+        let unsuited = cx.unsuited(cx.me, spec);
+        for r in self.takes(run.range(), run.attempt).into_iter().flat_map(|r| unsuited.gaps(r)) {
             self.queue.insert(r, tag);
         }
         let added = self.queue.len() - before;

@@ -274,7 +274,7 @@ impl Job {
         self.work.renew(sent, lease);
         let total = self.facts.fold().total();
         for run in runs.iter().take(limits::MAX_GRANT_RUNS).filter(|r| r.range().hi <= total) {
-            self.work.enqueue(run, cx);
+            self.work.enqueue(run, &self.manifest.spec, cx);
         }
         cx.agenda.add(self.id);
         let (steward, now) = (self.stewardship.steward_id(), cx.now);
