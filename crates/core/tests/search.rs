@@ -104,6 +104,18 @@ fn all_calls_of_a_program_are_one_entry_of_a_list() {
 }
 
 #[test]
+fn a_job_whose_keepers_were_all_removed_is_in_no_list() {
+    let (mut w, job, other) = ended();
+    find(&mut w, other, Wanted::one(job));
+    let keepers = w.accepted(job).unwrap();
+    (1..=5).filter(|n| keepers.contains(&id(*n))).for_each(|n| w.kill(n));
+    assert_eq!(find(&mut w, other, Wanted::list(None, None, 10)).unconfirmed, [job]);
+    w.input(id(other), Input::PutOut { all: keepers.clone(), removed: keepers });
+    assert_eq!(find(&mut w, other, Wanted::list(None, None, 10)).unconfirmed, []);
+    assert_eq!(find(&mut w, other, Wanted::one(job)).unconfirmed, [job]);
+}
+
+#[test]
 fn a_deleted_job_is_found_nowhere_and_what_was_heard_of_it_goes() {
     let (mut w, job, other) = ended();
     find(&mut w, other, Wanted::one(job));

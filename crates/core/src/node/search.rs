@@ -299,9 +299,12 @@ impl Node {
             if !wanted || search.found.contains_key(&id) {
                 continue;
             }
+            // Who asks for this very job is told that its keepers are out; in a list it would stay for ever.
+            let is_out = !search.wanted.is_narrow()
+                && members.iter().all(|m| search.heard.contains(m) || self.cx.removed.contains(m));
             if search.deleted.contains(&id) || members.iter().all(|m| search.heard.contains(m)) {
                 gone.push(id);
-            } else if unconfirmed.len() < MAX_LISTED {
+            } else if !is_out && unconfirmed.len() < MAX_LISTED {
                 unconfirmed.push(id);
             }
         }
