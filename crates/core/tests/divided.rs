@@ -434,3 +434,22 @@ fn a_failed_part_fails_the_attempt_at_the_whole() {
     a.commit_all(&out);
     assert_eq!((a.state(), a.node.job(a.job).unwrap().counts.failed), (JobState::Failed, 1));
 }
+
+/// S5. A second attempt at a part counts something else if the function draws random numbers, and a member may lie.
+#[test]
+fn a_late_result_of_a_part_does_not_change_a_final_tally() {
+    let (mut a, _) = Owner::new(0, &[2]);
+    a.grants_whole(2);
+    let part = a.child(ROOT, 9, 0, 7);
+    a.result(2, ROOT, 9, 10, vec![Child { content: content(7), holder: id(2) }]);
+    let mut out = a.result(2, part, 9, 5, vec![]);
+    for _ in ["sum", "pin"] {
+        assert_eq!(a.node.job(a.job).unwrap().counts.finals, 0);
+        out = a.commit_all(&out);
+    }
+    assert_eq!((a.tally(), a.node.job(a.job).unwrap().counts.finals), (Some(vec![15]), 1));
+    for (task, attempt) in [(part, 1), (part, 0), (ROOT, 1), (ROOT, 0)] {
+        a.result(2, task, attempt, 1000, vec![]);
+        assert_eq!(a.tally(), Some(vec![15]), "{task:?} at attempt {attempt}");
+    }
+}

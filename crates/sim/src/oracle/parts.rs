@@ -1,5 +1,5 @@
 //! S6 for divided tasks: every result of a part came from an execution of exactly that part, at
-//! that attempt, by its author. The tally of a complete tree equals what a single node would have
+//! that attempt, by its author, or is the owner's sum. The tally of a complete tree equals what a single node would have
 //! counted, whatever was split, lost and run again. Guards that a child counts only if the winning
 //! result of its parent names it, and that the two sides of a split have no work in common and lose
 //! none.
@@ -8,7 +8,7 @@ use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 
 use filch_functions::{Kinds, Progress};
-use filch_types::part::{PartOutcome, PartResult};
+use filch_types::part::{PartOutcome, PartResult, TaskRef};
 use filch_types::record::Record;
 use filch_types::template::Context;
 use filch_types::{Fact, FactBody, JobId};
@@ -28,6 +28,16 @@ impl Parts {
         let Some(author) = world.host_of(&fact.by) else {
             return Err(format!("{:?} is not a member", fact.by));
         };
+        if let (0, TaskRef::Index(index), PartOutcome::Ended { tally, .. }) =
+            (r.attempt, r.task, &r.outcome)
+        {
+            let is_owners = world.info(fact.job).is_some_and(|job| job.manifest.owner == fact.by);
+            let is_right =
+                is_owners && self.want(world, fact.job, index).is_none_or(|w| w == *tally);
+            return is_right
+                .then_some(())
+                .ok_or(format!("n{author} has the sum {tally:?} for #{index}"));
+        }
         let runs = world.history.of_part(fact.job, r.task);
         if !runs
             .iter()

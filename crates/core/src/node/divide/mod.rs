@@ -31,7 +31,7 @@ use results::Results;
 
 pub(crate) use running::Division;
 pub(crate) use splits::{Receiver, Split, Splits};
-pub(crate) use tree::{Grown, Tree};
+pub(crate) use tree::{Grown, SUM, Tree};
 
 /// Holder of a part that nobody holds: a node that drains leaves the rest of its parts to whomever the steward finds.
 pub(crate) const NOBODY: NodeId = NodeId([0; 32]);

@@ -427,7 +427,6 @@ impl Job {
         let (owner, is_steward) = (self.manifest.owner == me, self.stewardship.is_steward());
         if owner {
             for p in result_batches {
-                self.parts_here(p);
                 self.copy_known(p, me, store, cx);
             }
             self.divided_done_before(cx);

@@ -183,7 +183,6 @@ impl Job {
         }
         if owner == me {
             for p in &news.result_batches {
-                self.parts_here(*p);
                 self.copy_known(*p, me, store, cx);
             }
             news.grown

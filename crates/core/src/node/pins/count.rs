@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use filch_types::fact::FactBody;
 use filch_types::ranges::Range;
 use filch_types::time::Span;
-use filch_types::{FactId, NodeId, StoreId};
+use filch_types::{FactId, NodeId, StoreId, limits};
 
 use crate::node::cx::Cx;
 use crate::node::job::Job;
@@ -15,13 +15,8 @@ use crate::node::{FactOrigin, Timer};
 impl Job {
     /// Counts a store that is known to hold a result batch (P6).
     pub fn copy_known(&mut self, result_batch: FactId, who: NodeId, store: StoreId, cx: &mut Cx) {
-        if self.facts.fold().result_batch(&result_batch).is_some_and(|info| info.divided) {
-            return self.copy_of_under_replicated(result_batch, who, store, cx);
-        }
         let open = match self.facts.fold().result_batch(&result_batch) {
-            Some(info) => {
-                info.runs.iter().any(|(r, _)| !self.facts.fold().pins().gaps(*r).is_empty())
-            }
+            Some(_) => self.facts.fold().unpinned(&result_batch).next().is_some(),
             // Pins and the like are acked, too.
             None if self.facts.fold().has(&result_batch) => false,
             // Heard from another replica before the result batch itself arrived.
@@ -39,45 +34,17 @@ impl Job {
                 self.pins.pinnable.insert(result_batch);
             }
             cx.timers.ensure(Timer::Lonely(self.id), cx.now + cx.cfg.timing.lonely_pin);
+        } else {
+            self.pins.copies.remove(&result_batch);
         }
     }
 
-    /// Handles the arrival of a fact about divided tasks. Copies that were heard of before it are
-    /// counted with those of its kind from now on.
-    pub fn parts_here(&mut self, fact: FactId) {
-        if self.facts.fold().result_batch(&fact).is_none_or(|info| !info.divided) {
-            return;
-        }
-        self.pins.pinnable.remove(&fact);
-        let holders = self.pins.copies.remove(&fact).unwrap_or_default();
-        self.pins.under_replicated.insert(fact, holders);
-    }
-
-    fn copy_of_under_replicated(&mut self, fact: FactId, who: NodeId, store: StoreId, cx: &mut Cx) {
-        let enough = self.r();
-        let Some(holders) = self.pins.under_replicated.get_mut(&fact) else { return };
-        if holders.insert(who, store).is_none() {
-            self.pins.last_copy = cx.now;
-        }
-        if holders.len() >= enough {
-            self.pins.under_replicated.remove(&fact);
-        }
-        if !self.pins.pinnable.is_empty() {
+    /// Handles a divided task that is complete here. If it has parts, what is pinned is their sum.
+    pub fn divided_done(&mut self, index: u32, cx: &mut Cx) {
+        if self.facts.fold().needs_sum(index) {
+            self.pins.unsummed.insert(index);
             cx.timers.ensure(Timer::Lonely(self.id), cx.now + cx.cfg.timing.lonely_pin);
         }
-    }
-
-    /// Handles a divided task that is complete here. It may be pinned once all facts that it rests
-    /// on have enough copies.
-    pub fn divided_done(&mut self, index: u32, cx: &mut Cx) {
-        let won = self.facts.fold().winners(Range::new(index, index + 1));
-        let Some((_, best, false)) = won.first().copied() else { return };
-        let mut rest = self.facts.fold().tree_facts(index);
-        rest.retain(|fact| self.pins.under_replicated.contains_key(fact));
-        // A fact may have the whole of several.
-        self.pins.rests_on.entry(best.result_batch).or_default().extend(rest);
-        self.pins.pinnable.insert(best.result_batch);
-        cx.timers.ensure(Timer::Lonely(self.id), cx.now + cx.cfg.timing.lonely_pin);
     }
 
     /// Repeats `divided_done` after a restart for all tasks that were complete before.
@@ -86,15 +53,23 @@ impl Job {
             return;
         }
         let all = Range::new(0, self.facts.fold().total());
-        let done: Vec<u32> =
-            self.facts.fold().done().overlapping(all).flat_map(|r| r.lo..r.hi).collect();
-        for index in done {
-            if self.facts.fold().tree().divisible(index)
-                && self.facts.fold().pins().get(index).is_none()
-            {
-                self.divided_done(index, cx);
-            }
+        for index in self.facts.fold().pins().gaps(all).into_iter().flat_map(|r| r.lo..r.hi) {
+            self.divided_done(index, cx);
         }
+    }
+
+    /// Writes the sums that are missing, as many as one fact takes. Returns whether there are any.
+    fn sum_up(&mut self, cx: &mut Cx) -> bool {
+        let fold = self.facts.fold();
+        self.pins.unsummed.retain(|index| fold.needs_sum(*index));
+        let sums = self.pins.unsummed.iter().filter_map(|index| fold.tree().sum(*index));
+        let sums = Vec::from_iter(sums.take(limits::MAX_PART_RESULTS));
+        if sums.is_empty() {
+            return false;
+        }
+        self.pins.in_flight = true;
+        self.make_fact(FactBody::Parts(sums), FactOrigin::Pin, cx);
+        true
     }
 
     /// Notes that a replica holds these facts, or all that are held here if `facts` is `None`.
@@ -110,13 +85,6 @@ impl Job {
                 self.pins.copies.entry(*result_batch).or_default().insert(who, store);
             }
         }
-        let enough = self.r();
-        self.pins.under_replicated.retain(|fact, holders| {
-            if facts.is_none_or(|f| f.contains(fact)) {
-                holders.insert(who, store);
-            }
-            holders.len() < enough
-        });
         self.try_pin(cx);
     }
 
@@ -128,7 +96,7 @@ impl Job {
         let pinning = self.pins.in_flight || self.facts.missing().pins_come();
         if self.manifest.owner != me
             || !self.replication.kept()
-            || self.pins.pinnable.is_empty()
+            || !self.pins.has_results()
             || pinning
         {
             return;
@@ -137,11 +105,14 @@ impl Job {
             return cx.timers.ensure(Timer::Lonely(id), now + Span(lonely.0 / 4 + 1));
         }
         self.earlier.all_were_met();
+        if self.sum_up(cx) {
+            return;
+        }
         let (enough, short) = self.copies_to_pin(cx);
         let word = self.final_elsewhere(cx);
         self.pins.short_since = if short { self.pins.short_since.or(Some(now)) } else { None };
-        let (facts, full) = ((self.facts.fold(), self.facts.missing()), self.r());
-        let mut runs = self.pins.choose(facts, me, (enough, full), &word);
+        let facts = (self.facts.fold(), self.facts.missing());
+        let mut runs = self.pins.choose(facts, me, enough, &word);
         if short && !self.pins.pinnable.is_empty() {
             cx.timers.ensure(Timer::Lonely(id), now + Span(lonely.0 / 4 + 1));
         }
@@ -175,7 +146,7 @@ impl Job {
     pub fn on_lonely_timer(&mut self, cx: &mut Cx) {
         self.hear_the_others(cx);
         self.try_pin(cx);
-        if !self.pins.pinnable.is_empty() && self.manifest.owner == cx.me {
+        if self.pins.has_results() && self.manifest.owner == cx.me {
             cx.timers
                 .ensure(Timer::Lonely(self.id), cx.now + Span(cx.cfg.timing.lonely_pin.0 / 4 + 1));
         }

@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use earlier::unpledged;
 use filch_types::fact::PinRun;
-use filch_types::ranges::{Range, RangeMap};
+use filch_types::ranges::RangeMap;
 use filch_types::{FactId, NodeId, StoreId, Timestamp, limits};
 
 use crate::node::facts::{Fold, MissingBlobs};
@@ -27,12 +27,10 @@ pub(crate) struct Pins {
     copies: BTreeMap<FactId, Holders>,
     /// Result batches here of which something may be pinned.
     pinnable: BTreeSet<FactId>,
-    /// A pin is on its way to the disk.
+    /// A pin, or a sum, is on its way to the disk.
     in_flight: bool,
-    /// Facts about divided tasks that fewer than r stores are known to hold.
-    under_replicated: BTreeMap<FactId, Holders>,
-    /// Facts with the whole of a divided task, and which of those that it rests on are under-replicated.
-    rests_on: BTreeMap<FactId, BTreeSet<FactId>>,
+    /// Divided tasks that are complete, and whose parts have not been added up.
+    unsummed: BTreeSet<u32>,
     /// When a copy of an unpinned result batch was last heard of.
     last_copy: Timestamp,
     /// Since when fewer than r replicas are alive.
@@ -48,7 +46,11 @@ fn drop_old(holders: &mut Holders, p: NodeId, store: StoreId) {
 impl Pins {
     /// Returns whether there is nothing to count or to pin.
     pub fn is_idle(&self) -> bool {
-        self.pinnable.is_empty() && self.copies.is_empty()
+        !self.has_results() && self.copies.is_empty()
+    }
+    /// Returns whether results are here that may become final.
+    fn has_results(&self) -> bool {
+        !self.pinnable.is_empty() || !self.unsummed.is_empty()
     }
     /// Notes that the pin on its way to the disk arrived there, or never will.
     pub fn ended(&mut self) {
@@ -56,25 +58,20 @@ impl Pins {
     }
     /// Notes that a node has lost a result batch.
     pub fn lost_by(&mut self, result_batch: &FactId, p: &NodeId) {
-        for all in [&mut self.copies, &mut self.under_replicated] {
-            if let Some(holders) = all.get_mut(result_batch) {
-                holders.remove(p);
-            }
+        if let Some(holders) = self.copies.get_mut(result_batch) {
+            holders.remove(p);
         }
     }
     /// Forgets what a node held in an earlier store.
     pub fn store_changed(&mut self, p: NodeId, store: StoreId) {
-        let all = self.copies.values_mut().chain(self.under_replicated.values_mut());
-        all.for_each(|holders| drop_old(holders, p, store));
+        self.copies.values_mut().for_each(|holders| drop_old(holders, p, store));
     }
-    /// Forgets facts that are gone. What rests on what is to be said anew.
+    /// Forgets facts that are gone.
     pub fn forget(&mut self, facts: &BTreeSet<FactId>) {
         for f in facts {
             self.copies.remove(f);
             self.pinnable.remove(f);
-            self.under_replicated.remove(f);
         }
-        self.rests_on.clear();
     }
     /// Returns when a copy of an unpinned result batch was last heard of.
     pub fn last_copy(&self) -> Timestamp {
@@ -93,26 +90,12 @@ impl Pins {
         &mut self,
         (fold, missing): (&Fold, &MissingBlobs),
         me: NodeId,
-        (enough, full): (usize, usize),
+        enough: usize,
         word: &RangeMap<FactId>,
     ) -> Vec<PinRun> {
         let (mut runs, mut settled) = (Vec::new(), Vec::new());
         for result_batch in &self.pinnable {
             if missing.is_shaky(result_batch) {
-                continue;
-            }
-            if let Some(rest) = self.rests_on.get_mut(result_batch) {
-                if rests_on_few(rest, &self.under_replicated) && enough >= full {
-                    continue;
-                }
-                let pins = fold.pinnable(result_batch);
-                if pins.is_empty() {
-                    settled.push(*result_batch);
-                }
-                let pins = unpledged(word, pins);
-                if runs.len() + pins.len() <= limits::MAX_PIN_RUNS {
-                    runs.extend(pins);
-                }
                 continue;
             }
             let Some(holders) = self.copies.get(result_batch) else {
@@ -129,11 +112,8 @@ impl Pins {
                 }
                 break;
             }
-            let is_pinned = |r: &Range| fold.pins().gaps(*r).is_empty();
-            if pins.is_empty()
-                && fold
-                    .result_batch(result_batch)
-                    .is_some_and(|i| i.runs.iter().all(|(r, _)| is_pinned(r)))
+            if fold.result_batch(result_batch).is_some()
+                && fold.unpinned(result_batch).next().is_none()
             {
                 settled.push(*result_batch);
             }
@@ -143,34 +123,14 @@ impl Pins {
         for p in settled {
             self.pinnable.remove(&p);
             self.copies.remove(&p);
-            self.rests_on.remove(&p);
         }
         runs
     }
 }
 
-/// Returns whether a divided task still rests on a fact with too few copies.
-fn rests_on_few(rest: &mut BTreeSet<FactId>, few: &BTreeMap<FactId, Holders>) -> bool {
-    while rest.first().is_some_and(|fact| !few.contains_key(fact)) {
-        rest.pop_first();
-    }
-    !rest.is_empty()
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn a_divided_task_rests_on_facts_until_they_have_enough_copies() {
-        let [a, b] = [1, 2].map(|n| FactId([n; 32]));
-        let mut few = BTreeMap::from([(b, Holders::new())]);
-        let mut rest = BTreeSet::from([a, b]);
-        assert!(rests_on_few(&mut rest, &few));
-        assert_eq!(rest, BTreeSet::from([b]), "the other one has enough");
-        few.clear();
-        assert!(!rests_on_few(&mut rest, &few));
-    }
 
     #[test]
     fn copies_in_an_earlier_store_do_not_count() {

@@ -97,7 +97,6 @@ impl Job {
         cx.agenda.add(self.id);
         if owner == me {
             for p in result_batches {
-                self.parts_here(p);
                 self.copy_known(p, me, store, cx);
             }
             self.divided_done_before(cx);

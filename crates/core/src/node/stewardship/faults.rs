@@ -82,7 +82,7 @@ impl FaultedTasks {
     }
     /// Notes a fault of `node`, which the fold has counted.
     pub fn note(&mut self, tasks: Range, node: NodeId, why: &str, fold: &Fold, now: Timestamp) {
-        for (task, count) in fold.faults_in(tasks) {
+        for (task, count) in fold.faults_in(tasks).take(MAX_TASKS) {
             if self.0.len() < MAX_TASKS || self.0.contains_key(&task) {
                 let tried = self.0.entry(task).or_default();
                 *tried.nodes.entry(node).or_default() += 1;

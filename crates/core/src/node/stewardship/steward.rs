@@ -127,7 +127,7 @@ impl Steward {
     }
 
     /// Ends all leases of `w`, which executed some tasks when it was last heard. Returns the number of its tasks, and the attempts that were
-    /// lost while they ran.
+    /// lost while they ran, as many as fit into one fact: a worker may say that it runs millions.
     fn take_back(&mut self, w: NodeId, ran: &RangeSet, fold: &Fold) -> (u64, Vec<(u32, u64)>) {
         let (held, speculative) = (self.leased.held_by(w), self.speculation.of(w));
         self.leased.set_running(w, 0);
@@ -135,7 +135,8 @@ impl Steward {
         let mut lost = Vec::new();
         let mut lose = |r: Range, attempt: u64| {
             let open = ran.overlapping(r).flat_map(|ran| fold.done().gaps(ran));
-            lost.extend(open.flat_map(|r| r.lo..r.hi).map(|task| (task, attempt)));
+            let room = limits::MAX_LOST - lost.len();
+            lost.extend(open.flat_map(|r| r.lo..r.hi).take(room).map(|task| (task, attempt)));
         };
         for (r, attempt) in speculative {
             self.speculation.drop(r);
@@ -395,8 +396,8 @@ impl Job {
             queued: all as u32 - executing.min(all as u32),
             executing,
         });
-        for chunk in lost.chunks(4096) {
-            self.make_fact(FactBody::Lost(chunk.to_vec()), FactOrigin::Here, cx);
+        if !lost.is_empty() {
+            self.make_fact(FactBody::Lost(lost), FactOrigin::Here, cx);
         }
         cx.timers.set(Timer::Announce(id), cx.now);
     }
@@ -486,6 +487,17 @@ mod tests {
         assert_eq!(s.take_back(w, &ran, &fold), (4, vec![(1, 7)]));
         assert_eq!((s.pool.len(), s.leased.len()), (10, 0));
         assert_eq!(s.take_back(w, &ran, &fold), (0, vec![]), "nothing is left");
+    }
+
+    #[test]
+    fn a_worker_that_says_it_runs_millions_of_tasks_costs_one_fact() {
+        let (fold, w, all) =
+            (Fold::new(&spec(5_000_000)), NodeId([1; 32]), Range::new(0, 5_000_000));
+        let mut s = steward(&fold);
+        s.pool.remove(all);
+        s.leased.insert(all, w, Tag { attempt: 7, hops: 0, kind: LeaseKind::Normal });
+        let (tasks, lost) = s.take_back(w, &RangeSet::from_range(all), &fold);
+        assert_eq!((tasks, lost.len()), (5_000_000, limits::MAX_LOST));
     }
 
     #[test]

@@ -5,6 +5,9 @@
 //! is; a task is when one of its results is. Complete results win over those that are not, then the lesser (attempt, fact,
 //! place in it). So completeness only ever grows, whatever order facts come in.
 //!
+//! A late result of a part can still win, and a pin names only a root. So before the owner pins a task that has parts, it adds them
+//! up to one more result of the root, the *sum*. That has no children, and wins by its attempt.
+//!
 //! All nodes agree on the parts that count. They need not agree on the parts that are worth running
 //! (`live`, `open`): that is soft state, of use to a steward only. The first result of a task that
 //! arrives is followed. Others are not, unless they are completed by those who run their parts anyway.
@@ -22,6 +25,9 @@ use filch_types::{Cause, Content, FactId, JobId, JobSpec, NodeId, PartId};
 
 use crate::node::facts::Best;
 
+/// Attempt of a sum. No execution has it.
+pub(crate) const SUM: u64 = 0;
+
 /// Orders the results of one task: attempt, fact, place in the fact.
 type ResultOrder = (u64, FactId, u16);
 
@@ -30,6 +36,7 @@ type ResultOrder = (u64, FactId, u16);
 struct Res {
     key: ResultOrder,
     tally: Vec<u64>,
+    wall_us: u64,
     children: Vec<PartId>,
     /// Children that are not complete.
     missing: usize,
@@ -227,7 +234,10 @@ impl Tree {
         let e = self.entries.entry(result.task).or_default();
         let was = e.winner().map(|r| r.key);
         let at = e.results.partition_point(|r| r.key < key);
-        e.results.insert(at, Res { key, tally: tally.clone(), children: ids, missing });
+        e.results.insert(
+            at,
+            Res { key, tally: tally.clone(), wall_us: result.wall_us, children: ids, missing },
+        );
         if let Some(origin) = &mut e.origin {
             origin.content = None;
         }
@@ -384,15 +394,25 @@ impl Tree {
         self.entries.entry(TaskRef::Part(part)).or_default().lost.insert(attempt);
     }
 
-    /// Returns the results that a complete index is made of: their facts, and what they counted.
-    /// With `pin`, the root's result is the one in that fact.
-    fn winners(&self, index: u32, pin: Option<FactId>) -> Option<Vec<(FactId, &[u64])>> {
+    /// Returns the result of an index in this fact that has no parts.
+    fn undivided(&self, index: u32, fact: FactId) -> Option<&Res> {
+        let results = &self.entries.get(&TaskRef::Index(index))?.results;
+        results.iter().find(|r| r.key.1 == fact && r.children.is_empty())
+    }
+    /// Returns whether this fact says all of an index, so that a pin of it leaves nothing open.
+    pub fn is_all_in(&self, index: u32, fact: FactId) -> bool {
+        self.undivided(index, fact).is_some()
+    }
+    /// Returns the results that a complete index is made of. With `pin`, the root's result is the one in that fact.
+    fn winners(&self, index: u32, pin: Option<FactId>) -> Option<Vec<&Res>> {
         let e = self.entries.get(&TaskRef::Index(index))?;
-        let pinned = pin.and_then(|p| e.results.iter().find(|r| r.missing == 0 && r.key.1 == p));
+        // Owners of earlier versions have pinned roots with children.
+        let complete = |p| e.results.iter().find(|r| r.missing == 0 && r.key.1 == p);
+        let pinned = pin.and_then(|p| self.undivided(index, p).or_else(|| complete(p)));
         let mut out = Vec::new();
         let mut todo = vec![pinned.or(e.winner())?];
         while let Some(r) = todo.pop() {
-            out.push((r.key.1, r.tally.as_slice()));
+            out.push(r);
             for c in &r.children {
                 todo.push(self.entries.get(&TaskRef::Part(*c))?.winner()?);
             }
@@ -403,16 +423,24 @@ impl Tree {
     pub fn tally(&self, index: u32, pin: Option<FactId>) -> Option<Vec<u64>> {
         let reduce = self.reduce(index)?;
         let mut sum: Vec<u64> = reduce.iter().map(|r| r.identity()).collect();
-        for (_, tally) in self.winners(index, pin)? {
-            for ((s, r), t) in sum.iter_mut().zip(reduce).zip(tally) {
+        for result in self.winners(index, pin)? {
+            for ((s, r), t) in sum.iter_mut().zip(reduce).zip(&result.tally) {
                 *s = r.join(*s, *t);
             }
         }
         Some(sum)
     }
-    /// Returns the facts that a complete index rests on.
-    pub fn facts(&self, index: u32, pin: Option<FactId>) -> BTreeSet<FactId> {
-        self.winners(index, pin).into_iter().flatten().map(|(fact, _)| fact).collect()
+    /// Returns whether an index is complete by a result that has parts.
+    pub fn needs_sum(&self, index: u32) -> bool {
+        let winner = self.entries.get(&TaskRef::Index(index)).and_then(Entry::winner);
+        winner.is_some_and(|r| !r.children.is_empty())
+    }
+    /// Returns the sum of a complete index, with the time of all its parts.
+    pub fn sum(&self, index: u32) -> Option<PartResult> {
+        let wall_us =
+            self.winners(index, None)?.iter().fold(0, |sum, r| r.wall_us.saturating_add(sum));
+        let outcome = PartOutcome::Ended { tally: self.tally(index, None)?, children: Vec::new() };
+        Some(PartResult { task: TaskRef::Index(index), attempt: SUM, wall_us, outcome })
     }
     /// Feeds everything that all nodes agree on to a hash.
     pub fn hash(&self, mut word: impl FnMut(&[u8])) {

@@ -124,7 +124,7 @@ proptest! {
             order.iter().for_each(|n| { add(&mut t, *n as u8, &results[*n]); });
             let mut words = Vec::new();
             t.hash(|w| words.extend_from_slice(w));
-            (words, t.tally(0, None), t.facts(0, None), t.rooted().is_empty(), t.open().is_empty())
+            (words, t.tally(0, None), t.sum(0), t.rooted().is_empty(), t.open().is_empty())
         };
         let order: Vec<usize> = (0..results.len()).collect();
         let mut other = order.clone();

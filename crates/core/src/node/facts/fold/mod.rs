@@ -4,10 +4,10 @@
 //! failures the last attempt wins, because that is the one after which nothing was tried any more.
 
 mod awaited;
-mod faults;
 mod read;
 #[cfg(test)]
 mod tests;
+mod tries;
 
 use std::cmp::Ordering;
 use std::collections::{BTreeMap, BTreeSet};
@@ -19,10 +19,10 @@ use filch_types::ranges::{Range, RangeMap, RangeSet};
 use filch_types::result::{Cause, Outcome, ResultRun};
 use filch_types::{FactId, JobSpec, NodeId, Usage, limits};
 
-use crate::node::divide::{Grown, Tree};
+use crate::node::divide::{Grown, SUM, Tree};
 use crate::node::facts::fact_set::FactSet;
 use awaited::Awaited;
-use faults::Faults;
+use tries::Tries;
 
 /// A result as far as the fold needs it. The order is the order of winning.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -79,8 +79,10 @@ pub(crate) struct Fold {
     proven: BTreeSet<(usize, NodeId)>,
     result_batches: BTreeMap<FactId, ResultBatchInfo>,
     best: RangeMap<Best>,
-    failures: BTreeMap<u32, BTreeSet<u64>>,
-    faults: Faults,
+    /// Attempts that have failed by the task's own doing, if it may be retried.
+    failures: Tries,
+    /// Attempts that came to nothing by a fault of their node: it could not run the task, or not keep what it left.
+    faults: Tries,
     pins: RangeMap<FactId>,
     lost: BTreeMap<u32, BTreeSet<u64>>,
     cancelled: bool,
@@ -135,8 +137,8 @@ impl Fold {
             ids: FactSet::default(),
             result_batches: BTreeMap::new(),
             best: RangeMap::default(),
-            failures: BTreeMap::new(),
-            faults: Faults::default(),
+            failures: Tries::default(),
+            faults: Tries::default(),
             pins: RangeMap::default(),
             lost: BTreeMap::new(),
             cancelled: false,
@@ -305,7 +307,12 @@ impl Fold {
     ) {
         let mut whole: BTreeMap<u32, Best> = BTreeMap::new();
         for (place, r) in results.iter().enumerate() {
-            self.used.add(&Usage::time(r.wall_us));
+            if r.attempt != SUM {
+                self.used.add(&Usage::time(r.wall_us));
+            } else if !r.children().is_empty() {
+                // No sum could be sure to win against it.
+                continue;
+            }
             let mut ended = false;
             if let TaskRef::Index(i) = r.task {
                 if i >= self.total || !self.tree.divisible(i) {
@@ -357,32 +364,35 @@ impl Fold {
                 change.ready = true;
                 self.fail_divided(r, run.attempt, change);
             }
-            Outcome::Failed(Cause::Fault(_), _) => {
-                for i in r.lo..r.hi {
-                    let most = limits::FAULT_BUDGET + usize::from(self.retries_of(i));
-                    if self.faults.count(i, run.attempt, new.result_batch) >= most {
-                        self.done.insert(Range::new(i, i + 1));
-                        change.ready = true;
-                    }
-                }
-                self.fail_divided(r, run.attempt, change);
-            }
             Outcome::Failed(..) => {
-                for i in r.lo..r.hi {
-                    let retries = self.retries_of(i);
-                    let final_now = retries == 0 || {
-                        let tries = self.failures.entry(i).or_default();
-                        tries.insert(run.attempt);
-                        tries.len() > usize::from(retries)
-                    };
-                    if final_now {
-                        self.done.insert(Range::new(i, i + 1));
-                        change.ready = true;
-                    }
+                for ended in self.count_failure(r, new) {
+                    self.done.insert(ended);
+                    change.ready = true;
                 }
                 self.fail_divided(r, run.attempt, change);
             }
         }
+    }
+
+    /// Counts a failed attempt at the tasks in `r`. Returns those that get no further one.
+    fn count_failure(&mut self, r: Range, failure: Best) -> Vec<Range> {
+        let (tries, allowed) = match failure.fault {
+            true => (&mut self.faults, limits::FAULT_BUDGET),
+            false => (&mut self.failures, 1),
+        };
+        let mut ended = Vec::new();
+        for (step, retries) in &self.retries {
+            let (tasks, most) = (step.intersect(r), allowed + usize::from(*retries));
+            if tasks.is_empty() {
+                continue;
+            } else if most == 1 {
+                ended.push(tasks);
+                continue;
+            }
+            tries.add(tasks, failure.attempt, failure.result_batch);
+            ended.extend(tries.counts(tasks).filter(|(_, n)| *n >= most).map(|(tasks, _)| tasks));
+        }
+        ended
     }
 
     fn fail_divided(&mut self, r: Range, attempt: u64, change: &mut Change) {

@@ -100,8 +100,7 @@ impl Fold {
     }
     /// Tasks in `r` of which this very attempt failed.
     pub fn failed_at(&self, r: Range, attempt: u64) -> Vec<Range> {
-        let hit = self.failures.range(r.lo..r.hi).filter(|(_, tries)| tries.contains(&attempt));
-        hit.map(|(i, _)| Range::new(*i, *i + 1)).chain(self.faults.at(r, attempt)).collect()
+        self.failures.at(r, attempt).chain(self.faults.at(r, attempt)).collect()
     }
     /// A task that is still to be done and came to nothing before, by a fault of its node.
     pub fn faulted(&self) -> Option<Faulted> {
@@ -109,16 +108,16 @@ impl Fold {
     }
     /// Returns the tasks in `r` that came to nothing by faults of their nodes, and how often.
     pub fn faults_in(&self, r: Range) -> impl Iterator<Item = (u32, usize)> + '_ {
-        self.faults.of(r).map(|(task, attempts)| (task, attempts.count()))
+        self.faults.counts(r).flat_map(|(r, count)| (r.lo..r.hi).map(move |task| (task, count)))
     }
     /// Returns the attempts at tasks in `r` that failed or were lost during execution.
     pub fn tried(&self, r: Range) -> BTreeMap<u32, BTreeSet<u64>> {
         let mut tried: BTreeMap<u32, BTreeSet<u64>> = BTreeMap::new();
-        for (i, attempts) in self.failures.range(r.lo..r.hi).chain(self.lost.range(r.lo..r.hi)) {
+        for (i, attempts) in self.lost.range(r.lo..r.hi) {
             tried.entry(*i).or_default().extend(attempts);
         }
-        for (i, attempts) in self.faults.of(r) {
-            tried.entry(i).or_default().extend(attempts);
+        for (tasks, attempt) in self.failures.of(r).chain(self.faults.of(r)) {
+            (tasks.lo..tasks.hi).for_each(|i| _ = tried.entry(i).or_default().insert(attempt));
         }
         tried
     }
@@ -166,9 +165,9 @@ impl Fold {
     pub fn tally(&self, i: u32) -> Option<Vec<u64>> {
         self.tree.tally(i, self.pins.get(i).copied())
     }
-    /// The facts that the end of a divided task rests on.
-    pub fn tree_facts(&self, i: u32) -> BTreeSet<FactId> {
-        self.tree.facts(i, self.pins.get(i).copied())
+    /// Returns whether a divided task is complete, has parts, and is not final.
+    pub fn needs_sum(&self, i: u32) -> bool {
+        self.tree.needs_sum(i) && self.pins.get(i).is_none()
     }
     /// Whether a part was lost so often that it must not run again (P14).
     pub fn part_over_budget(&self, part: PartId) -> bool {
@@ -219,24 +218,23 @@ impl Fold {
         }
         out
     }
+    /// Returns the tasks without a pin for which a result batch could be pinned, if it wins.
+    pub fn unpinned<'a>(&'a self, result_batch: &'a FactId) -> impl Iterator<Item = Range> + 'a {
+        self.result_batches.get(result_batch).into_iter().flat_map(move |info| {
+            let is_all = move |r: &Range| !info.divided || self.tree.is_all_in(r.lo, *result_batch);
+            info.runs.iter().map(|(r, _)| *r).filter(is_all).flat_map(|r| self.pins.gaps(r))
+        })
+    }
     /// Parts of a result batch that may be pinned now: done, not pinned, and won by this result batch.
     pub fn pinnable(&self, result_batch: &FactId) -> Vec<PinRun> {
         let mut out = Vec::new();
-        let Some(info) = self.result_batches.get(result_batch) else { return out };
-        for (range, _) in &info.runs {
-            for gap in self.pins.gaps(*range) {
-                for done in self.done.overlapping(gap) {
-                    for (r, best) in self.best.overlapping(done) {
-                        if best.result_batch == *result_batch {
-                            out.push(PinRun {
-                                lo: r.lo,
-                                count: r.len(),
-                                result_batch: *result_batch,
-                            });
-                        }
-                    }
-                }
-            }
+        for done in self.unpinned(result_batch).flat_map(|open| self.done.overlapping(open)) {
+            let won = self.best.overlapping(done).filter(|(_, b)| b.result_batch == *result_batch);
+            out.extend(won.map(|(r, _)| PinRun {
+                lo: r.lo,
+                count: r.len(),
+                result_batch: *result_batch,
+            }));
         }
         out
     }
