@@ -73,7 +73,7 @@ fn paths_in_documents_exist() {
     let link = Regex::new(r"\]\(([^)#: ]+)(?:#[^)]*)?\)").unwrap();
     let path = Regex::new(r"`((?:[\w.-]+/)+[\w.-]*)`").unwrap();
     let mut dead = Vec::new();
-    let others = ["ARCHITECTURE.md", "BENCHMARKS.md", "CONTRIBUTING.md"];
+    let others = ["ARCHITECTURE.md", "BENCHMARKS.md", "CONTRIBUTING.md", "crates/core/README.md"];
     for document in DOCUMENTS.iter().copied().chain(others) {
         let text = fs::read_to_string(root().join(document)).expect(document);
         let here = root().join(document).parent().expect("a folder").to_owned();
