@@ -540,7 +540,7 @@ class Mistakes(unittest.TestCase):
         with self.assertRaises(FileNotFoundError) as caught:
             app.task(lambda: open("photo.jpg")).delay().get(timeout=60)
         trace = str(caught.exception.__cause__)
-        self.assertNotIn("filch_worker.py", trace, "only the function's own lines")
+        self.assertNotIn("_worker.py", trace, "only the function's own lines")
         if sys.version_info >= (3, 11):
             self.assertIn('to read "photo.jpg", pass it as a filch.File', trace)
 

@@ -2671,6 +2671,28 @@ class Meaning(unittest.TestCase):
             done = self.run_program(text % "conf.trace,", **files, **{"shop/conf.py": conf})
             self.assertEqual((done.stdout, done.stderr), ("[True]\n", ""))
 
+    def test_workers_get_the_bytecode_of_filch_unless_it_is_old(self):
+        text = """
+            import compileall, filch, pathlib, shutil, subprocess, sys
+            def loaded():
+                from filch import errors
+                return [one.__file__.rpartition(".")[2] for one in (sys.modules["filch_worker"], sys.modules["filch_again"], errors)], hasattr(errors, "NEW")
+            if sys.argv[1:]:
+                sys.exit(print(filch.Executor().submit(loaded).result()))
+            import sysconfig, tempfile, venv
+            with tempfile.TemporaryDirectory() as top:
+                venv.create(top)
+                packages = pathlib.Path(sysconfig.get_path("purelib", "venv" if "venv" in sysconfig.get_scheme_names() else "posix_prefix", {"base": top}))
+                for module in filch, sys.modules["cloudpickle"]:
+                    shutil.copytree(module.__path__[0], packages / module.__name__)
+                compileall.compile_dir(packages, quiet=1)
+                subprocess.run([top + "/bin/python", "-B", __file__, "first"])
+                with open(packages / "filch/errors.py", "a") as file: file.write("NEW = 1")
+                (packages / "filch/_again.py").write_text((packages / "filch/_again.py").read_text() + "NEW = 1")
+                subprocess.run([top + "/bin/python", "-B", __file__, "second"])
+        """
+        self.check(text, "(['pyc', 'pyc', 'pyc'], False)\n(['pyc', 'py', 'py'], True)\n")
+
     def test_advice_names_no_path_of_a_worker(self):
         self.check(
             """

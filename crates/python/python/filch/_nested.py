@@ -18,8 +18,8 @@ if TYPE_CHECKING:
     from ._session import Call, Session
 
 _CLIENT, _TASKS = "client.so", "tasks"
-#: Files that the node gives to every worker.
-_WORKER = (*(f"{name}.py" for name in _pack.WORKER), "modules.zip")
+#: Files that the node gives to every worker. Each module is there in one of two forms.
+_WORKER = (*(name + suffix for name in _pack.WORKER for suffix in (".py", ".pyc")), "modules.zip")
 _ONLY_NAMED = "a task can call tasks that it names, as in `f.delay(1)`; not a method, a `partial`, a function under joblib or a process that it starts with spawn or forkserver. Let the program do everything else with its app"
 
 
@@ -108,6 +108,6 @@ def passed_on(task: Task) -> tuple[list[tuple[str, bytes]], _pickler.Uses]:
     if function is None:  # It is of a module that this worker has imported.
         function, uses = _pack.function(task.run, task.name, head)
     uses.brought_by, uses.draws = place, True  # Only the program knows whether it does.
-    files = [(name, (home / name).read_bytes()) for name in _WORKER]
+    files = [(name, (home / name).read_bytes()) for name in _WORKER if (home / name).exists()]
     files += [("setup.json", json.dumps(setup).encode()), ("call/function", function), ("call/nested", json.dumps(task.options["env"]).encode())]
     return files + [(f"call/{name}", (here / name).read_bytes()) for name in (_CLIENT, _TASKS)], uses

@@ -13,6 +13,7 @@ import os
 import pathlib
 import pickle
 import re
+import struct
 import sys
 import threading
 import time
@@ -464,12 +465,10 @@ def _archive(files: dict[str, pathlib.Path]) -> Modules:
     if any("metadata" in text for text in texts):
         files.update(_environment.metadata_of([path for path in files.values() if path.suffix == ".py"]))
     # Own modules may say `from filch import Filch` at their top.
-    package = pathlib.Path(__file__).parent
-    files.update({f"{package.name}/{path.name}": path for path in package.glob("*.py")})
-    # Every worker imports cloudpickle, which starts it 15 ms sooner if it is compiled. Workers have the same version of Python.
-    for path in pathlib.Path(cloudpickle.__file__).parent.glob("*.py"):
-        compiled = pathlib.Path(importlib.util.cache_from_source(path))
-        files["cloudpickle/" + (path.name + "c" if compiled.exists() else path.name)] = compiled if compiled.exists() else path
+    for package in pathlib.Path(__file__).parent, pathlib.Path(cloudpickle.__file__).parent:
+        for source in package.glob("*.py"):
+            path = _compiled(source)
+            files[f"{package.name}/{source.stem}{path.suffix}"] = path
     total = sum(map(_size, files.values()))
     if len(files) > MAX_FILES or total > MAX_BYTES:
         shares = collections.Counter[str]()
@@ -493,6 +492,18 @@ def _archive(files: dict[str, pathlib.Path]) -> Modules:
             with contextlib.suppress(FileNotFoundError):  # Files come and go in a folder such as `tmp`.
                 archive.writestr(entry, _imports.source(path) if path.suffix in (".py", ".pyc") else _files.read(path))
     return Modules(out.getvalue(), frozenset(calling), frozenset().union(*map(_words, texts)), data if data.stamps else None, has_own)
+
+
+def _compiled(source: pathlib.Path) -> pathlib.Path:
+    """Returns the file with the bytecode of a module if that is up to date, else its source. Workers have the same version of Python, and to compile
+    filch would be most of their start. It is not compiled here, for all processes of a program must send the same bytes."""
+    path, found = pathlib.Path(importlib.util.cache_from_source(str(source))), source.stat()
+    with contextlib.suppress(OSError), open(path, "rb") as file:
+        head = file.read(16)  # PEP 552
+        stamp = struct.pack("<II", int(found.st_mtime) & 0xFFFFFFFF, found.st_size)
+        if head[:4] == importlib.util.MAGIC_NUMBER and (head[8:] == stamp or head[8:] == importlib.util.source_hash(source.read_bytes())):
+            return path
+    return source
 
 
 @functools.lru_cache(maxsize=MAX_FILES)
@@ -717,9 +728,9 @@ def initializer(first: Callable[..., Any], args: tuple) -> bytes:
 
 @functools.lru_cache(maxsize=1)
 def worker() -> list[tuple[str, bytes]]:
-    """The sources of the worker."""
-    here = pathlib.Path(__file__)
-    return [(f"{name}.py", here.with_name(f"{name.removeprefix('filch')}.py").read_bytes()) for name in WORKER]
+    """The modules of the worker."""
+    paths = {name: _compiled(pathlib.Path(__file__).with_name(f"{name.removeprefix('filch')}.py")) for name in WORKER}
+    return [(name + path.suffix, path.read_bytes()) for name, path in paths.items()]
 
 
 def _tell_of_filters(logger: logging.Logger) -> None:

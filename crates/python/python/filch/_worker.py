@@ -965,7 +965,7 @@ def has_text(error: BaseException) -> bool:
 def described(error: BaseException, dumps, function, args=(), kwargs={}) -> tuple:
     """Returns the pickle of an exception, which the program may be unable to read, or `None`, and three texts: its traceback, the call, and the name of this node."""
     trace = error.__traceback__
-    while trace and trace.tb_next and trace.tb_frame.f_code.co_filename == __file__:
+    while trace and trace.tb_next and trace.tb_frame.f_globals is globals():
         trace = trace.tb_next  # The caller wants to see the function, not the worker.
     try:
         text = "".join(traceback.format_exception(type(error), error, trace))
