@@ -46,7 +46,7 @@ class Node:
         until(self.test, self.answers, f"{self.name} answers; its log: {self.log.read_text()}")
 
     def answers(self):
-        return subprocess.run([program(), "nodes", "--socket", self.socket], capture_output=True).returncode == 0
+        return self.socket.exists() and subprocess.run([program(), "nodes", "--socket", self.socket], capture_output=True).returncode == 0
 
     def kill(self):
         self.process.kill()
