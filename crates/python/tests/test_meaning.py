@@ -2671,6 +2671,20 @@ class Meaning(unittest.TestCase):
             done = self.run_program(text % "conf.trace,", **files, **{"shop/conf.py": conf})
             self.assertEqual((done.stdout, done.stderr), ("[True]\n", ""))
 
+    def test_many_imports_and_files_do_not_hide_one_that_is_missed(self):
+        text = """
+            import filch, os, pathlib, shop.last
+            os.chdir(pathlib.Path(__file__).parent)
+            def look():
+                for n in range(100): pathlib.Path(shop.__file__).with_name(f"m{n}.py").read_text()
+                return shop.last.m99.__name__, os.path.exists("rates.csv")
+            print(filch.Executor().submit(look).result())
+        """
+        files = {f"shop/m{n}.py": "" for n in range(100)} | {"shop/last.py": "from . import " + ", ".join(f"m{n}" for n in range(100))}
+        done = self.run_program(text, **files, **{"shop/__init__.py": "", "rates.csv": "1"})
+        self.assertEqual(done.stdout, "('shop.m99', False)\n", done.stderr)
+        self.assertIn("look() has looked for 'rates.csv'", done.stderr)
+
     def test_workers_get_the_bytecode_of_filch_unless_it_is_old(self):
         text = """
             import compileall, filch, pathlib, shutil, subprocess, sys

@@ -5,6 +5,7 @@ import contextlib
 import os
 import sys
 import traceback
+from stat import S_ISREG
 
 import filch_again
 import filch_main
@@ -16,7 +17,7 @@ EVENTS = frozenset(["open", "os.listdir", "os.scandir", "glob.glob", "pathlib.Pa
 LISTING = frozenset(["glob", "pathlib", "pathlib._local", "pathlib._abc", "importlib._bootstrap_external"])
 #: Modules that read variables of the environment for others.
 READING = frozenset(["os", "collections", "collections.abc", "_collections_abc", "posixpath", "string"])
-#: Paths that were looked for since the last call, the first ones.
+#: Paths that were looked for since the last call, the first ones. Files that are there, and bytecode, take no place.
 paths: list = []
 MOST = 64
 #: Those of them that SQLite has opened. It makes an empty file where there is none.
@@ -79,7 +80,7 @@ def withheld() -> str:
 
 def add(path) -> None:
     """Notes a path that is looked for."""
-    if len(paths) < MOST and not (type(path) is str and path.startswith(foreign)):
+    if len(paths) < MOST and not (type(path) is str and (path.startswith(foreign) or "__pycache__" in path)):
         if filch_again.around:
             # The program has done the same, and has these variables in its environment.
             if any(frame.f_code.co_name == "load_dotenv" for frame, _ in traceback.walk_stack(sys._getframe())):
@@ -117,7 +118,7 @@ def wanted(event: str, args: tuple, frame):
         databases.add(path := os.path.abspath(os.fsdecode(args[0]).removeprefix("file:").partition("?")[0] or ":memory:"))
         return path
     if event == "open":
-        return path
+        return None if is_file(path) else path
     if event.startswith("os."):
         path = "." if path is None else path
         if isinstance(path, int) or caller in LISTING and frame.f_code.co_name != "iterdir":
@@ -125,6 +126,14 @@ def wanted(event: str, args: tuple, frame):
         # Or the function lists what it has made.
         return None if os.path.abspath(os.fsdecode(path)) == os.getcwd() and worker.written(".") else path
     return os.path.join(path, "**/" * event.endswith("rglob") + args[1]) if event.startswith("pathlib") else path
+
+
+def is_file(path) -> bool:
+    """Whether there is such a file. That of `os.path` would note it."""
+    try:
+        return S_ISREG(_stat(path).st_mode)
+    except OSError:
+        return False
 
 
 def is_lost(path: str) -> bool:
