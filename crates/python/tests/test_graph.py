@@ -24,7 +24,7 @@ from concurrent import futures
 from unittest import mock
 
 import nodes
-from filch import Executor, File, Filch, NodeError, NoSuchJob, TaskTimeout, _pack, _worker, as_completed
+from filch import Executor, File, Filch, NodeError, NoSuchJob, TaskFailed, TaskTimeout, _pack, _worker, as_completed
 
 app = Filch()
 LIMIT = 60
@@ -453,6 +453,16 @@ class ById(unittest.TestCase):
     def test_a_call_whose_argument_took_too_long_says_so(self):
         second = add.delay(app.task(timeout=1)(zeros).delay(1, str(self.gate)))
         self.assertRaises(TaskTimeout, app.result(second.id).get, LIMIT)
+
+    def test_a_call_whose_argument_has_crashed_says_so(self):
+        def crash(gate):
+            zeros(1, gate)
+            os.kill(os.getpid(), 9)
+
+        second = add.delay(app.task(crash).delay(str(self.gate)))
+        self.assertTrue(second.id)
+        self.gate.touch()
+        self.assertRaisesRegex(TaskFailed, "has failed: signal 9", second.get, LIMIT)
 
     def test_a_bar_keeps_the_time_limit(self):
         waits = app.task(zeros).delay(1, str(self.gate))

@@ -118,7 +118,8 @@ def get(number: int):
         from concurrent.futures import CancelledError
 
         why = ending(result)
-        error = CancelledError(why) if is_cancelled(result) else ErrorByName("TaskTimeout", why) if result.get("cause") == "timed_out" else None
+        kind = "TaskTimeout" if result.get("cause") == "timed_out" else "TaskFailed"
+        error = CancelledError(why) if is_cancelled(result) else ErrorByName(kind, why)
         if isinstance(packed, str):
             with open(packed, "rb") as file:
                 packed = file.read()
@@ -141,7 +142,7 @@ def ending(result: dict) -> str:
     if is_cancelled(result):
         return worker.ARGUMENT_CANCELLED
     cause = result.get("cause", "it crashed")
-    cause = " ".join("%s %s" % part for part in cause.items()).removeprefix("function ") if isinstance(cause, dict) else cause
+    cause = " ".join("%s %s" % part for part in cause.items()).removeprefix("function ") if isinstance(cause, dict) else cause.replace("_", " ")
     return cause if cause.startswith("a call whose") else "a call whose result this one needs has failed: " + cause.removesuffix(worker.MISSING)
 
 
