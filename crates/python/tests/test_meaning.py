@@ -2707,6 +2707,19 @@ class Meaning(unittest.TestCase):
         """
         self.check(text, "(['pyc', 'pyc', 'pyc'], False)\n(['pyc', 'py', 'py'], True)\n")
 
+    def test_a_module_brings_the_files_that_it_names_behind_a_directory(self):
+        tables = """
+            import os
+            HERE = os.path.dirname(__file__)
+            PATHS = HERE + "/a.csv", f"{HERE}/b.csv", os.path.join(HERE, "./c.csv"), "%s/sql/d.sql" % HERE, "/e.csv", "https://example.org/e.csv"
+            def beside(): return sorted({*os.listdir(HERE)} - {"filch", "cloudpickle", "tables.py", "__pycache__"})
+        """
+        self.check(
+            "import filch, tables\nprint(filch.Executor().submit(tables.beside).result())",
+            "['a.csv', 'b.csv', 'c.csv', 'sql']\n",
+            tables=tables, **dict.fromkeys(["a.csv", "b.csv", "c.csv", "sql/d.sql", "e.csv"], "1"),
+        )
+
     def test_advice_names_no_path_of_a_worker(self):
         self.check(
             """
