@@ -4,6 +4,7 @@ import contextlib
 import io
 import os
 import pathlib
+import shutil
 import socket
 import subprocess
 import sys
@@ -68,6 +69,19 @@ class Environment(unittest.TestCase):
         found = _environment.packages("same")
         self.assertIn(f"cloudpickle=={cloudpickle.__version__}", found.exact)
         self.assertFalse({line.partition("==")[0] for line in found.exact} & {"pip", "setuptools", "filch"})
+
+    def test_a_new_app_has_what_was_installed_meanwhile(self):
+        (packages := self.dir / "site-packages").mkdir()
+        with mock.patch.object(sys, "path", [*sys.path, str(packages)]):
+            for version in 1, 2:
+                (info := packages / f"filchtest-{version}.dist-info").mkdir()
+                (info / "METADATA").write_text(f"Name: filchtest\nVersion: {version}\n")
+                (info / "INSTALLER").write_text("pip")
+                os.utime(packages, (version, version))
+                self.assertIn(f"filchtest=={version}", Filch(environment="same").packages.exact)
+                self.assertEqual(_environment.versions(("filchtest",)), [f"filchtest=={version}"])
+                shutil.rmtree(info)
+        self.assertNotIn("filchtest==2", Filch(environment="same").packages.exact)
 
     def test_files_name_packages_too(self):
         file = self.dir / "requirements.txt"

@@ -36,7 +36,10 @@ class Packages(NamedTuple):
 
 def packages(environment: str | os.PathLike[str] | None) -> Packages:
     """Returns what a file asks for, or for "same" what is installed here. A worker that imports the module of an app has them already, but not the file."""
-    if environment is None or "filch_worker" in sys.modules:
+    if "filch_worker" in sys.modules:
+        return Packages()
+    _forget(tuple(_changed(place) for place in sys.path if str(place).endswith("-packages")))
+    if environment is None:
         return Packages()
     if environment == "same":
         return Packages(exact=_installed())
@@ -51,6 +54,20 @@ def packages(environment: str | os.PathLike[str] | None) -> Packages:
         text = path.read_text()
     found = tuple(line for line in _lines(text, path, ()) if plain(line) != "filch" and not _LOCAL.fullmatch(line))
     return Packages(exact=found) if path.name == "uv.lock" else Packages(wanted=found)
+
+
+def _changed(directory: str) -> int | None:
+    try:
+        return os.stat(directory).st_mtime_ns
+    except OSError:
+        return None
+
+
+@functools.lru_cache(maxsize=1)
+def _forget(times: tuple[int | None, ...]) -> None:
+    """Forgets what is installed if the directories of packages have other times than before, as after `%pip install` in a notebook."""
+    _installed.cache_clear()
+    versions.cache_clear()
 
 
 def _lines(text: str, path: pathlib.Path, outer: tuple[pathlib.Path, ...]) -> Iterator[str]:

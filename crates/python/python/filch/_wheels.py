@@ -31,7 +31,7 @@ _ADDED = ("RECORD", "INSTALLER", "REQUESTED", "direct_url.json")
 
 def job(session: Session, packages: _environment.Packages, requirements: tuple[str, ...]) -> str | None:
     """Returns the job that keeps wheels of what is asked for, as far as it is installed here. `None` if there are none."""
-    key = packages, requirements
+    key = packages, requirements, *_environment.versions((*packages.wanted, *requirements))
     if key not in session.wheels:
         names = set(map(plain, packages.exact)).union(*map(_imports.needs, (*packages.wanted, *requirements)))
         names -= {plain(line) for line in packages.exact if COMMIT.fullmatch(line) and not is_there(line)}
