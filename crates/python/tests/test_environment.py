@@ -92,8 +92,12 @@ class Environment(unittest.TestCase):
         self.assertEqual(_environment.packages(file).wanted, ("numpy", "six==1 --hash=sha256:ab"))
         file.write_text("-e .\n.[dev]\n-e ../lib\nfilch>=0.1\nfilch @ file:///a.whl\nfilch-more\n-e git+https://example.org/a\n")
         self.assertEqual(_environment.packages(file).wanted, ("filch-more", "-e git+https://example.org/a"))
-        file.write_text("-c base.txt\n")
-        self.assertRaisesRegex(ValueError, "nodes lack", _environment.packages, file)
+        for line in "-c base.txt", "./a-1-py3-none-any.whl", "vendor/a", "a-1-py3-none-any.whl":
+            file.write_text(line)
+            self.assertRaisesRegex(ValueError, "nodes lack", _environment.packages, file)
+        for encoding in "utf-8-sig", "utf-16":
+            file.write_text("six \\\n  >=1\n/opt/a.whl\n", encoding, newline="\r\n")
+            self.assertEqual(_environment.packages(file).wanted, ("six >=1", "/opt/a.whl"))
         if sys.version_info >= (3, 11):
             project = self.dir / "pyproject.toml"
             project.write_text('[project]\nname = "a"\ndependencies = ["polars"]\n')

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import codecs
 import contextlib
 import functools
 import json
@@ -23,6 +24,8 @@ from ._install import plain
 _TOOLS = ("pip", "setuptools", "wheel", "uv", "filch")
 #: Lines for pip that name a directory of the user, whose modules travel.
 _LOCAL = re.compile(r"(-e|--editable)[ =]?(file:.*|[^:]*)|\.(\[.*\])?")
+#: Lines with another relative path, unless they have a condition.
+_RELATIVE = re.compile(r"(\.|\w[\w.-]*/)[^;]*|\w[\w.-]*\.whl")
 
 
 class Packages(NamedTuple):
@@ -51,8 +54,10 @@ def packages(environment: str | os.PathLike[str] | None) -> Packages:
     elif path.name == "pyproject.toml":
         text = "\n".join(_declared(path))
     else:
-        text = path.read_text()
+        text = _text(path)
     found = tuple(line for line in _lines(text, path, ()) if plain(line) != "filch" and not _LOCAL.fullmatch(line))
+    for line in filter(_RELATIVE.fullmatch, found):
+        raise ValueError(f"{path}: `{line}` names a path that nodes lack: write the name of that package, or a path that is the same on all machines")
     return Packages(exact=found) if path.name == "uv.lock" else Packages(wanted=found)
 
 
@@ -70,6 +75,12 @@ def _forget(times: tuple[int | None, ...]) -> None:
     versions.cache_clear()
 
 
+def _text(path: pathlib.Path) -> str:
+    """Reads a file for pip. One from Windows may begin with a mark of its encoding."""
+    is_wide = path.read_bytes().startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE))
+    return path.read_text("utf-16" if is_wide else "utf-8-sig", "replace")
+
+
 def _lines(text: str, path: pathlib.Path, outer: tuple[pathlib.Path, ...]) -> Iterator[str]:
     """Yields the lines of a file for pip, and those of the files that it includes, which nodes lack. `outer` are those that include it."""
     for line in re.sub(r"(?m)(^|\s)#.*", "", text).replace("\\\n", " ").splitlines():
@@ -80,7 +91,7 @@ def _lines(text: str, path: pathlib.Path, outer: tuple[pathlib.Path, ...]) -> It
         elif named[1] in ("-c", "--constraint"):
             raise ValueError(f"{path}: `{line}` names a file that nodes lack: write the versions beside the packages, as `pip-compile` does")
         elif (inner := (path.parent / named[2]).resolve()) not in outer:
-            yield from _lines(inner.read_text(), inner, (*outer, inner))
+            yield from _lines(_text(inner), inner, (*outer, inner))
 
 
 @functools.lru_cache(maxsize=1)
