@@ -2720,6 +2720,22 @@ class Meaning(unittest.TestCase):
             tables=tables, **dict.fromkeys(["a.csv", "b.csv", "c.csv", "sql/d.sql", "e.csv"], "1"),
         )
 
+    def test_another_version_is_named_for_a_function_that_travels_with_its_calls(self):
+        text = """
+            import cloudpickle, filch, functools
+            cloudpickle.__version__ = "0.1"
+            def has(n): return bool(cloudpickle)
+            class Table:
+                def has(self, n): return has(n)
+            app = filch.Filch()
+            with filch.Executor(1) as pool: print(%s)
+        """
+        for call in "*pool.map(functools.partial(has), [1])", "pool.submit(Table().has, 1).result()", "app.task(lambda f: f(1)).delay(has).get()":
+            with self.subTest(call):
+                done = self.run_program(text % call)
+                self.assertEqual(done.stdout, "True\n", done.stderr)
+                self.assertRegex(done.stderr, r"^filch: \S+ has cloudpickle \S+, this program 0.1: .*\n$")
+
     def test_advice_names_no_path_of_a_worker(self):
         self.check(
             """

@@ -544,8 +544,8 @@ of_arguments: dict = {}
 def before_arguments(packed: bytes) -> None:
     """Gives the worker what the code in the arguments of a call needs. Some of it runs while they are unpickled, as `__setstate__` does."""
     global of_arguments
-    of_arguments, modules, settings, environment = pickle.loads(packed)
-    sys.modules["filch_worker"].functions.add(settings, environment)
+    of_arguments, modules, settings, environment, versions = pickle.loads(packed)
+    sys.modules["filch_worker"].functions.add(settings, environment, versions)
     restore_changed(of_arguments, modules)
 
 

@@ -101,7 +101,7 @@ class Number:
         self.number, self.uses = number, uses
 
     def __reduce__(self) -> tuple:
-        self.needs = _needs(self.uses)
+        self.needs = *_needs(self.uses), self.uses.versions(only_plain=True)
         return _main.numbered, (self.number, self.uses.seeds())
 
 

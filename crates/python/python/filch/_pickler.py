@@ -621,9 +621,11 @@ class Uses:
             return self.every(vars(module))
         return self.names & vars(module).keys()
 
-    def versions(self) -> dict[str, str]:
-        """Returns the versions of the imported packages that the functions may use."""
-        found = {name: getattr(sys.modules.get(name), "__version__", None) for name in self.words if name.partition(".")[0] not in sys.stdlib_module_names}
+    def versions(self, only_plain: bool = False) -> dict[str, str]:
+        """Returns the versions of the imported packages that the functions may use. `only_plain`: not those that a package looks up, which is too
+        slow for each call."""
+        modules = {name: sys.modules.get(name) for name in self.words if name in sys.modules and name.partition(".")[0] not in sys.stdlib_module_names}
+        found = {name: getattr(one, "__version__", None) for name, one in modules.items() if not only_plain or "__version__" in getattr(one, "__dict__", ())}
         return {name: version for name, version in sorted(found.items()) if isinstance(version, str)}
 
     def seeds(self) -> dict[str, int]:

@@ -414,6 +414,8 @@ class Functions:
         self.levels = set()
         #: Versions of the caller's packages that are to be compared after the next call.
         self.versions = {}
+        #: Those that were compared, with their names.
+        self.compared = set()
         #: Options that the caller has set in libraries. They are compared after the first call that has the library.
         self.options = {}
         first = os.path.join(home, "initializer")
@@ -496,11 +498,12 @@ class Functions:
         finally:
             lasting = None
 
-    def add(self, settings: dict, environment: dict) -> None:
+    def add(self, settings: dict, environment: dict, versions: dict) -> None:
         """Adds what code in the arguments of a call needs to the surroundings of its function."""
         self.set_environment(running[1], environment)
         self.set({**running[1]["settings"], **settings})
         self.has_added = True
+        self.versions = {**self.versions, **dict(versions.items() - self.compared)}
 
     def compare(self) -> None:
         """Notes which packages that a function has used have another version here."""
@@ -509,6 +512,7 @@ class Functions:
                 found = sys.modules[name].__version__
             except Exception:  # Some look it up in files that have not travelled.
                 continue
+            self.compared.add((name, version))
             if found != version:
                 text = "%s has %s %s, this program %s: `Filch(environment=\"same\")` brings your versions along"
                 notes.append(text % (os.environ.get("FILCH_NODE"), name, found, version))
