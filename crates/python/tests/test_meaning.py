@@ -2736,6 +2736,21 @@ class Meaning(unittest.TestCase):
                 self.assertEqual(done.stdout, "True\n", done.stderr)
                 self.assertRegex(done.stderr, r"^filch: \S+ has cloudpickle \S+, this program 0.1: .*\n$")
 
+    def test_a_module_that_warns_of_its_version_can_be_used_if_warnings_are_errors(self):
+        text = """
+            import filch, old, warnings
+            warnings.simplefilter("error")
+            print(filch.Executor().submit(lambda: old.RATE).result())
+        """
+        old = """
+            import warnings
+            RATE = 2
+            def __getattr__(name):
+                if name != "__version__": raise AttributeError(name)
+                warnings.warn("ask importlib.metadata", DeprecationWarning)
+        """
+        self.check(text, "2\n", old=old)
+
     def test_advice_names_no_path_of_a_worker(self):
         self.check(
             """

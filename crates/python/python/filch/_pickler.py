@@ -624,8 +624,10 @@ class Uses:
     def versions(self, only_plain: bool = False) -> dict[str, str]:
         """Returns the versions of the imported packages that the functions may use. `only_plain`: not those that a package looks up, which is too
         slow for each call."""
-        modules = {name: sys.modules.get(name) for name in self.words if name in sys.modules and name.partition(".")[0] not in sys.stdlib_module_names}
-        found = {name: getattr(one, "__version__", None) for name, one in modules.items() if not only_plain or "__version__" in getattr(one, "__dict__", ())}
+        found = {}
+        for name in [name for name in self.words if name in sys.modules and name.partition(".")[0] not in sys.stdlib_module_names]:
+            with contextlib.suppress(Exception):  # Some warn of this name, and the program may have made warnings errors.
+                found[name] = vars(sys.modules[name])["__version__"] if only_plain else sys.modules[name].__version__
         return {name: version for name, version in sorted(found.items()) if isinstance(version, str)}
 
     def seeds(self) -> dict[str, int]:
