@@ -1948,6 +1948,21 @@ class Meaning(unittest.TestCase):
             settings="import os\nrate = None\ndef read(): return rate, os.getpid()",
         )
 
+    def test_a_process_hears_that_its_worker_has_imported_a_module_for_another_one(self):
+        text = """
+            import multiprocessing, os, sys
+            def serve(rate, env):
+                os.environ["SHOP_RATE"] = rate
+                import filch, settings
+                with filch.Executor(env=env) as pool: print(pool.submit(settings.read).result(), file=sys.stderr)
+            for args in ("1", {}), ("1", {}), ("2", {}), ("2", {"RELEASE": "2"}):
+                process = multiprocessing.get_context("fork").Process(target=serve, args=args)
+                process.start(), process.join()
+        """
+        settings = "import os\nRATE = os.environ['SHOP_RATE']\ndef read(): return RATE"
+        done = self.run_program(text, nodes.Node(self, "--slots", "1").socket, settings=settings)
+        self.assertRegex(done.stderr, r"^1\n1\nfilch: workers have another value than this program for settings.RATE: .*\n1\n2\n$")
+
     def test_each_initializer_has_workers_of_its_own(self):
         self.check(
             """

@@ -218,6 +218,8 @@ named: set = set()
 early: dict = {}
 #: The fingerprints of unchanged ones whose module was not here when a function named them, by module and name.
 uncompared: dict = {}
+#: All fingerprints that have come for one. Each process of the program may have imported its module at another time.
+fingerprints: dict = {}
 #: The number that came last for an unchanged one, and the generators of random numbers in it.
 searched: dict = {}
 
@@ -265,9 +267,13 @@ def tell_of_others(variables: list) -> None:
 
 def as_imported(place: str, name: str, about: "bytes | int | None") -> bool:
     """Gives a variable the value of the import. `about`: the fingerprint of that of the program, or a number for the generators in it. Returns
-    false, once, if it is known to differ from that of the program."""
+    false, once for each fingerprint, if it is known to differ from that of the program."""
     is_first, module = (place, name) not in named, sys.modules.get(place)
     replace(place, name, 0, None)
+    if type(about) is bytes:
+        known = fingerprints.setdefault((place, name), {about})
+        is_first |= about not in known
+        known.add(about)
     if module is None and type(about) is bytes:
         uncompared.setdefault(place, {})[name] = about
     if not about or module is None or name not in vars(module):
