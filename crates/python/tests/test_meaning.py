@@ -1287,6 +1287,14 @@ class Meaning(unittest.TestCase):
         )
         self.assertEqual({*re.findall(r"ValueError: not saved: (\w+)", done.stderr)}, {"late", "awaited", "listed"}, done.stderr)
 
+    def test_options_may_be_numbers_of_numpy(self):
+        text = """
+            import filch, numpy
+            one = numpy.int64(1)
+            print(filch.Filch().task(abs, cpus=one, memory=one << 28, retries=one).delay(-4).get())
+        """
+        self.check(text, "4\n")
+
     def test_options_count_however_they_are_written(self):
         self.check(
             """

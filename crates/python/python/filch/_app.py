@@ -182,7 +182,7 @@ def _checked(
             raise TypeError(f"env[{name!r}] is {value!r}: variables are texts")
         if "{%}" in value:
             _worker.tell(f"env[{name!r}] keeps its {{%}}, which only commands replace: use gpus=1, or read os.environ['FILCH_SLOT'] in the function")
-    if not isinstance(retries, int) or not 0 <= retries <= _MAX_RETRIES:
+    if not hasattr(retries, "__index__") or not 0 <= retries <= _MAX_RETRIES:
         raise ValueError(f"retries={retries!r}: expected a number from 0 to {_MAX_RETRIES}")
     if copies is not None and (not isinstance(copies, int) or not 1 <= copies <= _MAX_COPIES):
         raise ValueError(f"copies={copies!r}: expected a number from 1 to {_MAX_COPIES}")
@@ -191,7 +191,7 @@ def _checked(
     if isinstance(needs.get("on"), Collection) and len(needs["on"]) == 0:
         raise ValueError(f"on={needs['on']!r} names no machine; None means any")
     return dict(
-        retries=retries, timeout=None if timeout is None else float(timeout), priority=int(priority), copies=copies,
+        retries=int(retries), timeout=None if timeout is None else float(timeout), priority=int(priority), copies=copies,
         requirements=(requirements,) if isinstance(requirements, str) else tuple(requirements), env=env, **needs,
     )
 
@@ -451,10 +451,10 @@ def _needs(options: Mapping[str, Any]) -> Iterator[tuple[str, str]]:
             continue
         if isinstance(value, Mapping):
             value = [f"{key}={n}" for key, n in value.items()]
-        elif isinstance(value, (str, int, float)):
+        elif isinstance(value, (str, int, float)) or hasattr(value, "__index__") and not isinstance(value, Iterable):
             value = [value]
         for one in value:
-            yield name, f"{one}B" if name == "memory" and isinstance(one, int) else str(one)
+            yield name, f"{one}B" if name == "memory" and hasattr(one, "__index__") else str(one)
 
 
 def _flags() -> list[str]:
