@@ -108,7 +108,7 @@ pub struct TaskResult {
     pub number: u32,
     /// State of the task: `succeeded`, `failed` or `cancelled`.
     pub state: TaskState,
-    /// Number of the attempt, as in `FILCH_ATTEMPT`.
+    /// Number of the attempt, as in `FILCH_ATTEMPT`. For the sum of a task that was divided it is 0.
     #[serde(default)]
     pub attempt: u64,
     /// Reason of the failure.

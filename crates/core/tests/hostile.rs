@@ -4,13 +4,15 @@ use filch_core::io::{ClientId, Reply};
 use filch_core::{Input, Output};
 use filch_types::jobs::{Kept, Wanted};
 use filch_types::manifest::NamedData;
+use filch_types::part::TaskRef;
 use filch_types::wire::{
-    JobBeatAck, JobState, LeaseKind, LeaseRun, Message, Refusal, Request, Response, Summary,
+    GivenPart, JobBeatAck, JobState, LeaseKind, LeaseRun, Message, Refusal, Request, Response,
+    Summary,
 };
-use filch_types::{Epoch, JobId, JobSpec, SignedManifest, StoreId, codec};
+use filch_types::{Content, Epoch, JobId, JobSpec, SignedManifest, StoreId, codec};
 
 use crate::common::alone::Alone;
-use crate::common::{World, id, kept_by, spec, summary};
+use crate::common::{World, config, divisible, id, kept_by, spec, summary};
 
 /// A job of node 1 with an input, kept by it and by node 4.
 fn with_input() -> SignedManifest {
@@ -47,6 +49,30 @@ fn a_gift_of_tasks_that_a_node_may_not_run_holds_up_no_job() {
         w.input(id(1), Input::Message(id(3), gift));
         w.pass_ms(20_000);
         assert_eq!(w.node(1).leases(job).map(|all| all.held.len()), Some(0), "{kind:?}");
+    }
+}
+
+#[test]
+fn a_node_holds_no_part_that_it_may_not_run() {
+    for (on, queued) in [(vec![], 1), (vec!["gpu".to_owned()], 0)] {
+        let (mut a, mut spec) = (Alone::with(1, config(1, 1)), divisible());
+        a.peer(2);
+        spec.steps[0].nodes.on = on;
+        let (job, out) = a.submits(spec, 1);
+        a.commit_all(&out);
+        let (parent, content) = (TaskRef::Index(0), Content::Inline(vec![7]));
+        let part = GivenPart {
+            root: 0,
+            parent,
+            parent_attempt: 9,
+            number: 0,
+            attempt: u64::MAX,
+            hops: u8::MAX,
+            content,
+        };
+        let gift = Message::Gift { job, epoch: Epoch::FIRST, runs: Vec::new(), parts: vec![part] };
+        a.give(Input::Message(id(2), gift));
+        assert!(a.node.table_sizes().contains(&("parts", queued)), "{queued}");
     }
 }
 

@@ -254,6 +254,13 @@ impl Reader {
                 CharRole::Syntax
             }
             (Some(Inside::Single), _) => CharRole::Text { quoted: true },
+            // A line that goes on between two words.
+            (Some(Inside::Commands { .. }) | None, '\\')
+                if rest.starts_with('\n') && begins_word && !self.is_joined =>
+            {
+                self.skip = 1;
+                CharRole::Space
+            }
             (_, '\\') => {
                 self.escaped = true;
                 CharRole::Syntax

@@ -198,6 +198,7 @@ impl Node {
 
     pub(super) fn on_beat(&mut self, from: NodeId, token: Token, mut beat: Beat) {
         self.cx.peers.hear_beat(&from, &mut beat);
+        self.cx.take_back_full(from);
         let mut jobs = Vec::new();
         for jb in beat.jobs.into_iter().take(limits::MAX_BEAT_JOBS) {
             jobs.push(match self.jobs.get_mut(&jb.job) {

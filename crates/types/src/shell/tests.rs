@@ -100,6 +100,7 @@ fn the_text_of_a_trap_has_a_value_as_one_word() {
             "if trap 'printf %s {}' EXIT; then :; fi",
             r#"X="a b" Y=$X command trap 'printf %s {}' EXIT"#,
             "! trap 'printf %s {}' EXIT",
+            "true && \\\n  trap 'printf %s {}' EXIT",
             "printf %.0s%.0s%s if trap {}",
             "trap : EXIT; printf %s {}",
             "printf %.0s%s trap {}",

@@ -84,13 +84,14 @@ impl Job {
         }
     }
 
-    /// Takes parts that somebody gave. Those beyond the limit are left: their steward finds that nobody has them.
-    pub fn take_parts(&mut self, from: NodeId, parts: Vec<GivenPart>) {
+    /// Takes parts that somebody gave. Those beyond the limit, or not for this node, are left: their steward finds that nobody has them.
+    pub fn take_parts(&mut self, from: NodeId, parts: Vec<GivenPart>, cx: &Cx) {
         let (fold, tree) = (self.facts.fold(), self.facts.fold().tree());
+        let unsuited = self.work.unsuited(&self.manifest.spec, cx);
         for given in parts.into_iter().take(limits::MAX_GRANT_PARTS) {
             let id = given.id(self.id);
             let runs = given.root < fold.total() && tree.divisible(given.root);
-            let wanted = runs && !tree.has_result(id);
+            let wanted = runs && !unsuited.contains(given.root) && !tree.has_result(id);
             self.divide.parts.add(Waiting { id, given, from }, wanted);
         }
     }

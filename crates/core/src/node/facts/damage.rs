@@ -450,9 +450,10 @@ impl Job {
 /// Returns whether something that the fact says is final: it is pinned; of parts of divided tasks that is known of the whole job only.
 fn is_final(job: &Job, fact: &FactId) -> bool {
     let Some(info) = job.facts.fold.result_batch(fact) else { return false };
-    if info.divided {
-        let all = Range::new(0, job.facts.fold.total());
-        return job.facts.fold.pins().gaps(all).is_empty();
-    }
-    info.runs.iter().any(|(r, _)| job.facts.fold.pins().overlapping(*r).any(|(_, p)| p == fact))
+    let all = Range::new(0, job.facts.fold.total());
+    info.divided && job.facts.fold.pins().gaps(all).is_empty()
+        || info
+            .runs
+            .iter()
+            .any(|(r, _)| job.facts.fold.pins().overlapping(*r).any(|(_, p)| p == fact))
 }

@@ -77,7 +77,7 @@ impl Cx {
     fn send_beat(&mut self, p: NodeId, beat: Beat) {
         if let Some(peer) = self.peers.all.get_mut(&p) {
             peer.beat_in_flight = true;
-            peer.told = Some(self.now);
+            (peer.told, peer.told_full) = (Some(self.now), beat.full);
             let since = *peer.unanswered_since.get_or_insert(self.now);
             self.timers.ensure(Timer::Silence(p), since + self.cfg.timing.dead_after);
         }
@@ -93,6 +93,13 @@ impl Cx {
         let late = self.peers.all.iter().filter(|(_, p)| p.connected && p.told.is_none_or(old));
         let late: Vec<NodeId> = late.map(|(id, _)| *id).take(TELL_LOAD_TO).collect();
         late.into_iter().for_each(|p| self.probe_now(p));
+    }
+
+    /// Tells a peer that the disk here has room again, if it has last heard the opposite: an answer to its probe does not say so.
+    pub fn take_back_full(&mut self, p: NodeId) {
+        if !self.disk_is_full() && self.peers.all.get(&p).is_some_and(|peer| peer.told_full) {
+            self.probe_now(p);
+        }
     }
 
     /// Asks a peer whether it is there, before its next probe is due.

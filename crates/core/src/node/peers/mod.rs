@@ -54,6 +54,8 @@ pub(crate) struct Peer {
     renewed: Option<Timestamp>,
     /// Time of the last heartbeat to the peer.
     told: Option<Timestamp>,
+    /// That heartbeat said that the disk here is full.
+    told_full: bool,
 }
 
 impl Peer {

@@ -199,7 +199,7 @@ impl Job {
         // Nothing starts beyond the lease that this node last had (P8); its steward renews it when it hears what is here.
         let lapsed = cx.now >= self.work.lease_until;
         cx.counters.stolen += added + parts.len() as u64;
-        self.take_parts(from, parts);
+        self.take_parts(from, parts, cx);
         cx.agenda.add(id);
         let steward = self.stewardship.steward_id();
         cx.timers.sooner(Timer::Beat(steward), cx.now + cx.cfg.timing.beat);

@@ -26,6 +26,7 @@ use filch_types::{Epoch, JobSpec, Manifest, NodeId, ResultRun, Timestamp};
 use crate::io::LaunchId;
 use crate::node::cx::Cx;
 use crate::node::job::{Tag, lease_run};
+use crate::node::stewardship::is_able;
 use crate::node::stewardship::needs;
 pub(crate) use launch::{BEGUN, Begin, KeptRoom, SLOT_DEPTH};
 use lifelines::Lifelines;
@@ -192,11 +193,18 @@ impl Work {
         cx.slots.dequeue(removed);
         removed
     }
+    /// Returns the tasks of the job that this node may not run.
+    pub fn unsuited(&self, spec: &JobSpec, cx: &Cx) -> RangeSet {
+        match is_able(&cx.cfg.capabilities, &self.needs) {
+            true => cx.unsuited(cx.me, spec),
+            false => RangeSet::from_range(Range::new(0, spec.total())),
+        }
+    }
     /// Queues those tasks of a grant or gift that are new here. Returns how many the queue gained.
     /// Those that this node may not run would stay here for ever; as it does not list them, they go back to their steward.
     fn enqueue(&mut self, run: &LeaseRun, spec: &JobSpec, cx: &mut Cx) -> u64 {
         let (tag, before) = (Tag::of(run), self.queue.len());
-        let unsuited = cx.unsuited(cx.me, spec);
+        let unsuited = self.unsuited(spec, cx);
         for r in self.takes(run.range(), run.attempt).into_iter().flat_map(|r| unsuited.gaps(r)) {
             self.queue.insert(r, tag);
         }

@@ -158,7 +158,7 @@ impl Job {
         if let Some((epoch, grant, parts)) = self.grant_parts(cx.me, want, cx) {
             let me = cx.me;
             self.take_grant(cx.now, epoch, Some(grant), Vec::new(), cx);
-            return self.take_parts(me, parts);
+            return self.take_parts(me, parts, cx);
         }
         let (granted, victims) = self.grant_or_speculate(cx.me, want, cx.slots.idle(), cx);
         if let Some((epoch, grant, runs)) = granted {
@@ -314,7 +314,7 @@ impl Job {
             Response::Grant { epoch, grant, runs, parts, .. } => {
                 self.learn_steward(from, epoch, cx);
                 self.take_grant(sent, epoch, Some(grant), runs, cx);
-                self.take_parts(from, parts);
+                self.take_parts(from, parts, cx);
             }
             Response::Nothing { steward, victims, state } => {
                 let (me, lease) = (cx.me, cx.cfg.timing.lease_worker);

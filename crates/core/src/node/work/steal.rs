@@ -101,7 +101,7 @@ impl Job {
                 let runs = self.return_declined(from, runs, cx);
                 let ranges = !runs.is_empty();
                 self.take_grant(sent, epoch, None, runs, cx);
-                self.take_parts(from, parts);
+                self.take_parts(from, parts, cx);
                 if ranges {
                     self.report(cx);
                 }

@@ -116,8 +116,8 @@ pub(crate) struct Tree {
     open: BTreeSet<PartId>,
     /// Indices that need not be begun (again): a result of theirs is followed.
     rooted: RangeSet,
-    /// Attempts at indices that failed, themselves or a part of theirs.
-    void: BTreeSet<(u32, u64)>,
+    /// By attempt: the indices at which it failed, itself or by a part.
+    void: BTreeMap<u64, RangeSet>,
 }
 
 impl Tree {
@@ -134,6 +134,10 @@ impl Tree {
     /// Returns whether the task with this index is divisible.
     pub fn divisible(&self, index: u32) -> bool {
         self.reduce(index).is_some()
+    }
+    /// Returns whether any of these tasks is divisible.
+    pub fn has_divisible(&self, tasks: Range) -> bool {
+        self.steps.iter().any(|(step, _)| !step.intersect(tasks).is_empty())
     }
     fn reduce(&self, index: u32) -> Option<&[Reduce]> {
         self.steps
@@ -241,8 +245,7 @@ impl Tree {
         if let Some(origin) = &mut e.origin {
             origin.content = None;
         }
-        let void =
-            matches!(result.task, TaskRef::Index(i) if self.void.contains(&(i, result.attempt)));
+        let void = matches!(result.task, TaskRef::Index(i) if self.is_void(i, result.attempt));
         if was.is_none() && missing > 0 && !void {
             self.follow(result.task, key, ended, out);
         }
@@ -367,10 +370,26 @@ impl Tree {
         }
     }
 
-    /// Handles a failed attempt at an index, whether it failed itself or by a part: its parts are
-    /// not worth running. `ended` says that those of other attempts are not, either.
-    pub fn fail(&mut self, index: u32, attempt: u64, ended: bool, out: &mut Grown) {
-        self.void.insert((index, attempt));
+    fn is_void(&self, index: u32, attempt: u64) -> bool {
+        self.void.get(&attempt).is_some_and(|indices| indices.contains(index))
+    }
+
+    /// Handles a failed attempt at some indices, whether it failed itself or by a part: its parts are
+    /// not worth running. Of indices that are `done`, those of other attempts are not, either.
+    pub fn fail(&mut self, indices: Range, attempt: u64, done: &RangeSet, out: &mut Grown) {
+        if !self.has_divisible(indices) {
+            return;
+        }
+        self.void.entry(attempt).or_default().insert(indices);
+        let known = self.entries.range(TaskRef::Index(indices.lo)..TaskRef::Index(indices.hi));
+        for task in Vec::from_iter(known.map(|(task, _)| *task)) {
+            if let TaskRef::Index(index) = task {
+                self.fail_one(index, attempt, done.contains(index), out);
+            }
+        }
+    }
+
+    fn fail_one(&mut self, index: u32, attempt: u64, ended: bool, out: &mut Grown) {
         let task = TaskRef::Index(index);
         let Some(e) = self.entries.get_mut(&task) else { return };
         if e.winner().is_some() || (!ended && e.current.is_none_or(|key| key.0 != attempt)) {
@@ -381,9 +400,10 @@ impl Tree {
         if ended {
             return;
         }
-        let other = self.entries.get(&task).and_then(|e| {
-            e.results.iter().find(|r| !self.void.contains(&(index, r.key.0))).map(|r| r.key)
-        });
+        let other = self
+            .entries
+            .get(&task)
+            .and_then(|e| e.results.iter().find(|r| !self.is_void(index, r.key.0)).map(|r| r.key));
         if let Some(key) = other {
             self.follow(task, key, false, out);
         }
@@ -435,10 +455,9 @@ impl Tree {
         let winner = self.entries.get(&TaskRef::Index(index)).and_then(Entry::winner);
         winner.is_some_and(|r| !r.children.is_empty())
     }
-    /// Returns the sum of a complete index, with the time of all its parts.
+    /// Returns the sum of a complete index, with the time of its root.
     pub fn sum(&self, index: u32) -> Option<PartResult> {
-        let wall_us =
-            self.winners(index, None)?.iter().fold(0, |sum, r| r.wall_us.saturating_add(sum));
+        let wall_us = self.entries.get(&TaskRef::Index(index))?.winner()?.wall_us;
         let outcome = PartOutcome::Ended { tally: self.tally(index, None)?, children: Vec::new() };
         Some(PartResult { task: TaskRef::Index(index), attempt: SUM, wall_us, outcome })
     }
@@ -457,9 +476,9 @@ impl Tree {
             e.failed.keys().for_each(|(attempt, _)| word(&attempt.to_le_bytes()));
             e.lost.iter().for_each(|attempt| word(&attempt.to_le_bytes()));
         }
-        for (i, attempt) in &self.void {
-            word(&i.to_le_bytes());
+        for (attempt, indices) in &self.void {
             word(&attempt.to_le_bytes());
+            indices.iter().flat_map(|r| [r.lo, r.hi]).for_each(|end| word(&end.to_le_bytes()));
         }
     }
 }

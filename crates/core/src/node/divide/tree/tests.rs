@@ -33,6 +33,14 @@ pub(crate) fn add(tree: &mut Tree, fact: u8, r: &PartResult) -> Grown {
 pub(crate) const ROOT: TaskRef = TaskRef::Index(0);
 
 #[test]
+fn a_failure_of_millions_of_tasks_is_one_range() {
+    let (mut t, all) = (Tree::new(&spec(5_000_000)), Range::new(0, 5_000_000));
+    t.fail(all, 1, &RangeSet::default(), &mut Grown::default());
+    assert_eq!((t.void[&1].run_count(), t.entries.len()), (1, 0));
+    assert!(add(&mut t, 1, &ended(ROOT, 1, 10, &[7])).opened.is_empty(), "that attempt has failed");
+}
+
+#[test]
 fn complete_when_every_named_child_is() {
     let mut t = Tree::new(&spec(1));
     let (a, b) = (id(ROOT, 1, 0, 7), id(ROOT, 1, 1, 8));
@@ -96,7 +104,7 @@ fn a_failed_attempt_is_begun_again() {
     assert_eq!(add(&mut t, 2, &failed).failed, [a]);
     assert_eq!(t.root(a), Some((0, 1)));
     let mut out = Grown::default();
-    t.fail(0, 1, false, &mut out);
+    t.fail(Range::new(0, 1), 1, &RangeSet::default(), &mut out);
     assert_eq!(out.closed, [a]);
     assert!(t.rooted().is_empty() && t.is_dead(a));
     let grown = add(&mut t, 3, &ended(ROOT, 2, 10, &[9]));

@@ -182,7 +182,7 @@ impl Fold {
                 for run in runs {
                     // Divided tasks succeed by their parts.
                     if run.range().hi > self.total
-                        || (run.outcome.is_success() && self.tree.divisible(run.lo))
+                        || (run.outcome.is_success() && self.tree.has_divisible(run.range()))
                     {
                         continue;
                     }
@@ -362,14 +362,14 @@ impl Fold {
             Outcome::Failed(Cause::NodeLost | Cause::Cancelled, _) => {
                 self.done.insert(r);
                 change.ready = true;
-                self.fail_divided(r, run.attempt, change);
+                self.tree.fail(r, run.attempt, &self.done, &mut change.grown);
             }
             Outcome::Failed(..) => {
                 for ended in self.count_failure(r, new) {
                     self.done.insert(ended);
                     change.ready = true;
                 }
-                self.fail_divided(r, run.attempt, change);
+                self.tree.fail(r, run.attempt, &self.done, &mut change.grown);
             }
         }
     }
@@ -393,17 +393,6 @@ impl Fold {
             ended.extend(tries.counts(tasks).filter(|(_, n)| *n >= most).map(|(tasks, _)| tasks));
         }
         ended
-    }
-
-    fn fail_divided(&mut self, r: Range, attempt: u64, change: &mut Change) {
-        if !self.tree.any() {
-            return;
-        }
-        for i in r.lo..r.hi {
-            if self.tree.divisible(i) {
-                self.tree.fail(i, attempt, self.done.contains(i), &mut change.grown);
-            }
-        }
     }
 
     /// Readiness of the task graph. Only called when a job has edges: the rest never waits.
