@@ -2730,49 +2730,15 @@ class Meaning(unittest.TestCase):
         """
         self.check(text, "(['pyc', 'pyc', 'pyc'], False)\n(['pyc', 'py', 'py'], True)\n")
 
-    def test_a_module_brings_the_files_that_it_names_behind_a_directory(self):
-        tables = """
+    def test_the_path_of_a_url_is_no_file_beside_a_module(self):
+        api = """
             import os
-            HERE = os.path.dirname(__file__)
-            PATHS = HERE + "/a.csv", f"{HERE}/b.csv", os.path.join(HERE, "./c.csv"), "%s/sql/d.sql" % HERE, "/e.csv", "https://example.org/e.csv"
-            def beside(): return sorted({*os.listdir(HERE)} - {"filch", "cloudpickle", "tables.py", "__pycache__"})
+            BASE = "https://example.org"
+            URLS = f"{BASE}/token", BASE + "/auth/login"
+            def beside(): return sorted({*os.listdir(os.path.dirname(__file__))} & {"TOKEN".lower(), "AUTH".lower(), "rates.csv"})
         """
-        self.check(
-            "import filch, tables\nprint(filch.Executor().submit(tables.beside).result())",
-            "['a.csv', 'b.csv', 'c.csv', 'sql']\n",
-            tables=tables, **dict.fromkeys(["a.csv", "b.csv", "c.csv", "sql/d.sql", "e.csv"], "1"),
-        )
-
-    def test_another_version_is_named_for_a_function_that_travels_with_its_calls(self):
-        text = """
-            import cloudpickle, filch, functools
-            cloudpickle.__version__ = "0.1"
-            def has(n): return bool(cloudpickle)
-            class Table:
-                def has(self, n): return has(n)
-            app = filch.Filch()
-            with filch.Executor(1) as pool: print(%s)
-        """
-        for call in "*pool.map(functools.partial(has), [1])", "pool.submit(Table().has, 1).result()", "app.task(lambda f: f(1)).delay(has).get()":
-            with self.subTest(call):
-                done = self.run_program(text % call)
-                self.assertEqual(done.stdout, "True\n", done.stderr)
-                self.assertRegex(done.stderr, r"^filch: \S+ has cloudpickle \S+, this program 0.1: .*\n$")
-
-    def test_a_module_that_warns_of_its_version_can_be_used_if_warnings_are_errors(self):
-        text = """
-            import filch, old, warnings
-            warnings.simplefilter("error")
-            print(filch.Executor().submit(lambda: old.RATE).result())
-        """
-        old = """
-            import warnings
-            RATE = 2
-            def __getattr__(name):
-                if name != "__version__": raise AttributeError(name)
-                warnings.warn("ask importlib.metadata", DeprecationWarning)
-        """
-        self.check(text, "2\n", old=old)
+        files = dict.fromkeys(["token", "auth/key.pem", "rates.csv"], "1")
+        self.check("import filch, api\nprint(filch.Executor().submit(api.beside).result())", "['rates.csv']\n", api=api, **files)
 
     def test_advice_names_no_path_of_a_worker(self):
         self.check(

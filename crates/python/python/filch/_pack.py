@@ -41,8 +41,6 @@ MAX_DATA = 16 * 1024 * 1024
 _MAX_LINKED = 250
 #: Ends of the names of new files that are no news: code, and what SQLite keeps beside an open database.
 _NO_DATA = (".py", ".pyc", "-wal", "-shm", "-journal")
-#: The first name in a text of code, also behind `./`, or behind a directory that is put in, as by `f"{here}/a"`, `"%s/a"` and `here + "/a"`.
-_FILE_NAME = re.compile(r"""(?:["'](?:\./)?|(?:\}|%s|\+\s*f?["'])/)(\w[^"'/\n]*)[/"']""")
 #: A file of a fixed date, so that equal modules are equal bytes: a worker is then used again.
 DATE = (1980, 1, 1, 0, 0, 0)
 #: The modules of a worker, by their names there.
@@ -350,7 +348,7 @@ def _within_limits(directory: pathlib.Path, all_links: bool) -> list[pathlib.Pat
 def _named(module: pathlib.Path, changed: int) -> list[pathlib.Path]:
     """Returns the files beside a module that its text names, such as `"data.csv"`, or `"templates/page.html"`. `changed` is the module's time."""
     found = []
-    texts = _FILE_NAME.findall(module.read_text(errors="replace"))
+    texts = re.findall(r"""["'](\w[^"'/\n]*)[/"']""", module.read_text(errors="replace"))
     for name in sorted({*texts}.intersection(os.listdir(module.parent))):
         place = module.with_name(name)
         if place.is_dir() and not place.joinpath("__init__.py").exists():
