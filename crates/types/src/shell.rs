@@ -176,7 +176,9 @@ struct Reader {
     has_words: bool,
     /// True in a word that the program of its command follows, such as `if` or `LC_ALL=C`.
     in_prefix: bool,
-    /// True directly behind quotes or an inner command, where no comment begins.
+    /// `has_program` and `in_prefix` of the commands that go on behind the inner ones.
+    outer: Vec<(bool, bool)>,
+    /// True directly behind quotes, where no comment begins.
     is_joined: bool,
     /// True in a comment. It goes on behind a placeholder.
     in_comment: bool,
@@ -287,32 +289,34 @@ impl Reader {
 
     /// Notes where in its command the reader is behind a character.
     fn advance(&mut self, role: CharRole<'_>) {
-        self.has_program = match role {
-            CharRole::End | CharRole::Inner => false,
-            CharRole::Space | CharRole::Output => self.has_program || self.in_word,
-            _ => self.has_program,
-        };
-        self.has_words = match role {
-            CharRole::End => false,
-            CharRole::Inner => !self.begins,
-            CharRole::Space | CharRole::Skipped | CharRole::Text { quoted: false } => {
-                self.has_words
+        match role {
+            CharRole::Inner if self.begins => {
+                self.outer.push((self.has_program, self.in_prefix));
+                self.begin_command();
             }
-            _ => true,
-        };
-        if matches!(role, CharRole::Space | CharRole::Output | CharRole::End | CharRole::Inner)
-            && std::mem::take(&mut self.in_prefix)
-            && role == CharRole::Space
-        {
-            (self.has_program, self.has_words) = (false, false);
+            CharRole::Inner => {
+                (self.has_program, self.in_prefix) = self.outer.pop().unwrap_or_default();
+                (self.in_word, self.has_words) = (true, true);
+            }
+            CharRole::End => self.begin_command(),
+            CharRole::Space if self.in_prefix => self.begin_command(),
+            CharRole::Space | CharRole::Output => {
+                self.has_program |= self.in_word;
+                self.has_words |= role == CharRole::Output;
+                (self.in_word, self.in_prefix) = (false, false);
+            }
+            CharRole::Syntax => self.has_words = true,
+            CharRole::Skipped | CharRole::Text { quoted: false } => self.in_word = true,
+            _ => (self.in_word, self.has_words) = (true, true),
         }
-        self.is_joined = role == CharRole::Syntax || role == CharRole::Inner && !self.begins;
-        self.in_word = match role {
-            CharRole::Space | CharRole::Output | CharRole::End | CharRole::Inner => false,
-            CharRole::Syntax => self.in_word,
-            _ => true,
-        };
+        self.is_joined = role == CharRole::Syntax;
         self.in_braces &= self.in_word;
+    }
+
+    /// Notes that the next word may be a program.
+    fn begin_command(&mut self) {
+        (self.has_program, self.has_words) = (false, false);
+        (self.in_word, self.in_prefix) = (false, false);
     }
 
     /// Takes an unquoted character of a command.
@@ -325,6 +329,9 @@ impl Reader {
                 return CharRole::Home;
             }
             ' ' | '\t' => return CharRole::Space,
+            '<' | '>' if rest.starts_with('(') => {
+                return self.enter(Inside::Commands { open: 1, cases: 0 }, 1);
+            }
             '>' => return CharRole::Output,
             '#' if begins_word && !self.is_joined => {
                 self.in_comment = true;
@@ -508,7 +515,7 @@ fn is_prefix(first: char, rest: &str) -> bool {
     const PREFIXES: &str = "! builtin command do elif else exec if then time until while";
     let (more, after) = name(rest);
     let is_word = |word: &str| word.strip_prefix(first) == Some(more);
-    (first.is_ascii_alphabetic() || first == '_') && after.starts_with('=')
+    (first.is_ascii_alphabetic() || first == '_') && after.trim_start_matches('+').starts_with('=')
         || after.starts_with([' ', '\t']) && PREFIXES.split(' ').any(is_word)
 }
 

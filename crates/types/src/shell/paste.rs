@@ -65,8 +65,7 @@ fn is_at_program(reader: &Reader, before: &Template) -> bool {
     let is_pattern =
         before.contains("case") && [";;", " in"].iter().any(|end| before_patterns.ends_with(end));
     let is_in_here = matches!(reader.inside.last(), Some(Inside::Here { .. }));
-    let follows_command = reader.has_words && before.ends_with([')', '`']);
-    !(reader.in_word || reader.has_program || is_in_here || follows_command || is_pattern)
+    !(reader.in_word || reader.has_program || is_in_here || is_pattern)
 }
 
 /// Returns true if a path is one word that means nothing to a shell. A number does, as in `cat 1>out`.

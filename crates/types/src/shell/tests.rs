@@ -100,6 +100,8 @@ fn the_text_of_a_trap_has_a_value_as_one_word() {
             "if trap 'printf %s {}' EXIT; then :; fi",
             r#"X="a b" Y=$X command trap 'printf %s {}' EXIT"#,
             "! trap 'printf %s {}' EXIT",
+            r#"X=$(echo a b) Y="`echo c`"d trap 'printf %s {}' EXIT"#,
+            "$(echo printf) %.0s%s trap {}",
             "true && \\\n  trap 'printf %s {}' EXIT",
             "printf %.0s%.0s%s if trap {}",
             "trap : EXIT; printf %s {}",
@@ -123,11 +125,25 @@ fn a_file_is_a_program_also_behind_keywords_and_variables() {
         ("while ! {}; do { exec {}; }; done", "while ! ./s.sh; do { exec ./s.sh; }; done"),
         ("X={} echo if {} Y=1 {}", "X=s.sh echo if s.sh Y=1 s.sh"),
         ("echo $(X=1) do {}; iffy {}; if-x {}", "echo $(X=1) do s.sh; iffy s.sh; if-x s.sh"),
+        ("X=$(cat {}) Y+=`{}` {} {}", "X=$(cat s.sh) Y+=`./s.sh` ./s.sh s.sh"),
+        (
+            "awk -f <({} a) n=1 {} | tee >({}) {}",
+            "awk -f <(./s.sh a) n=1 s.sh | tee >(./s.sh) s.sh",
+        ),
+        ("$(which cat) {} $(pwd){}", "$(which cat) s.sh $(pwd)s.sh"),
         ("for x in {}; do command -v {}; done", "for x in s.sh; do command -v s.sh; done"),
     ] {
         let pasted = paste(&Template::parse(line).unwrap(), |_| Some(&file), 1, &mut Vec::new());
         assert_eq!(pasted.unwrap(), Template::literal(want), "{line}");
     }
+}
+
+#[test]
+fn a_command_goes_on_behind_an_inner_one() {
+    for line in ["echo $(x) {}", "diff <(x) {}", "echo `x`{}"] {
+        assert_eq!(expanded(line, &["a=1"]), line.replace("{}", "a=1"));
+    }
+    assert_eq!(expanded("X=$(x) {}", &["a=1"]), r"X=$(x) \a=1");
 }
 
 #[test]
