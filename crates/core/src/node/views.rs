@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use filch_types::jobs::Kept;
-use filch_types::ranges::{Range, RangeSet};
+use filch_types::ranges::{Range, RangeMap, RangeSet};
 use filch_types::wire::{JobState, LeaseRun, Summary};
 use filch_types::{FactId, JobId, Load, NodeId, Nonce, Resources, StoreId, Usage};
 
@@ -418,7 +418,7 @@ impl Node {
 
     /// Returns the attempts at tasks in `range` that failed or were lost, also of tasks that succeeded
     /// later.
-    pub fn tried(&self, id: JobId, range: Range) -> BTreeMap<u32, BTreeSet<u64>> {
+    pub fn tried(&self, id: JobId, range: Range) -> RangeMap<BTreeSet<u64>> {
         self.jobs.get(&id).map(|j| j.facts.fold().tried(range)).unwrap_or_default()
     }
 

@@ -1,7 +1,7 @@
 //! `GET /v1/jobs/{id}/tasks`: the state of every task, with neighbouring tasks in the same state in
 //! one row.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use axum::Json;
 use axum::extract::{Path, State};
@@ -9,7 +9,7 @@ use filch_api::{TaskPage, TaskRow, TaskState, Used, routes};
 use filch_core::view::{Leases, Winner};
 use filch_types::activity::Activity;
 use filch_types::look::Question;
-use filch_types::ranges::{Range, RangeSet};
+use filch_types::ranges::{Range, RangeMap, RangeSet};
 use filch_types::{JobId, Manifest, NodeId, Outcome, Usage};
 use futures::future::OptionFuture;
 use serde::Deserialize;
@@ -111,18 +111,18 @@ impl Now {
 }
 
 /// Attempts that failed or were lost, by task.
-type Tried = BTreeMap<u32, BTreeSet<u64>>;
+type Tried = RangeMap<BTreeSet<u64>>;
 
 /// Splits tasks by number of tries. Returns, for each part, which try `attempt` was and how many there
 /// were.
 fn by_tries(tasks: Range, attempt: u64, tried: &Tried) -> Vec<(Range, u32, u32)> {
     let (mut out, mut at) = (Vec::new(), tasks.lo);
-    for (i, attempts) in tried.range(tasks.lo..tasks.hi) {
-        out.extend((*i > at).then(|| (Range::new(at, *i), 1, 1)));
+    for (same, attempts) in tried.overlapping(tasks) {
+        out.extend((same.lo > at).then(|| (Range::new(at, same.lo), 1, 1)));
         let before = attempts.range(..attempt).count() as u32;
         let all = attempts.len() as u32 + u32::from(!attempts.contains(&attempt));
-        out.push((Range::new(*i, *i + 1), before + 1, all));
-        at = *i + 1;
+        out.push((same, before + 1, all));
+        at = same.hi;
     }
     out.extend((tasks.hi > at).then(|| (Range::new(at, tasks.hi), 1, 1)));
     out

@@ -1,13 +1,13 @@
 //! Read access to the fold.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use filch_types::fact::PinRun;
 use filch_types::limits;
 use filch_types::ranges::{Range, RangeMap, RangeSet};
 use filch_types::{FactId, NodeId, PartId, Usage};
 
-use super::{Awaited, Best, Fold, ResultBatchInfo};
+use super::{Awaited, Best, Fold, ResultBatchInfo, tries};
 use crate::node::divide::Tree;
 use crate::node::facts::fact_set::FactSet;
 use crate::view::Faulted;
@@ -111,15 +111,11 @@ impl Fold {
         self.faults.counts(r).flat_map(|(r, count)| (r.lo..r.hi).map(move |task| (task, count)))
     }
     /// Returns the attempts at tasks in `r` that failed or were lost during execution.
-    pub fn tried(&self, r: Range) -> BTreeMap<u32, BTreeSet<u64>> {
-        let mut tried: BTreeMap<u32, BTreeSet<u64>> = BTreeMap::new();
-        for (i, attempts) in self.lost.range(r.lo..r.hi) {
-            tried.entry(*i).or_default().extend(attempts);
-        }
-        for (tasks, attempt) in self.failures.of(r).chain(self.faults.of(r)) {
-            (tasks.lo..tasks.hi).for_each(|i| _ = tried.entry(i).or_default().insert(attempt));
-        }
-        tried
+    pub fn tried(&self, r: Range) -> RangeMap<BTreeSet<u64>> {
+        let lost = self.lost.range(r.lo..r.hi);
+        let lost = lost
+            .flat_map(|(i, attempts)| attempts.iter().map(move |a| (Range::new(*i, i + 1), *a)));
+        tries::by_task(&Vec::from_iter(lost.chain(self.failures.of(r)).chain(self.faults.of(r))))
     }
     /// Returns all results of a task, with the result batches that they came in, and the attempts at it that
     /// were lost.

@@ -1,6 +1,6 @@
 //! Attempts that have failed, by ranges of tasks. The size follows that of their results, not the number of tasks that one names.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use filch_types::FactId;
 use filch_types::ranges::{Range, RangeMap, RangeSet};
@@ -66,6 +66,23 @@ impl Tries {
     }
 }
 
+/// Returns the attempts at each task, given the tasks of each attempt.
+pub(super) fn by_task(attempts: &[(Range, u64)]) -> RangeMap<BTreeSet<u64>> {
+    let edges = attempts.iter().flat_map(|(tasks, _)| [tasks.lo, tasks.hi]);
+    let mut from = BTreeMap::from_iter(edges.map(|edge| (edge, BTreeSet::new())));
+    for (tasks, attempt) in attempts {
+        from.range_mut(tasks.lo..tasks.hi).for_each(|(_, all)| _ = all.insert(*attempt));
+    }
+    let (mut tried, mut hi) = (RangeMap::default(), 0);
+    for (lo, all) in from.into_iter().rev() {
+        if !all.is_empty() {
+            tried.insert(Range::new(lo, hi), all);
+        }
+        hi = lo;
+    }
+    tried
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -81,5 +98,14 @@ mod tests {
         assert_eq!(Vec::from_iter(tries.at(Range::new(6, 9), 2)), [Range::new(6, 7)]);
         let open = tries.open(&RangeSet::from_range(Range::new(6, all.hi))).unwrap();
         assert_eq!((open.task, open.tries, open.attempt), (5, 3, 3));
+    }
+
+    #[test]
+    fn attempts_are_listed_by_ranges_of_tasks() {
+        let (r, end) = (Range::new, 10_000_000);
+        let tried = by_task(&[(r(2, 7), 1), (r(5, 9), 2), (r(6, 7), 2), (r(20, end), 1)]);
+        let tried = tried.iter().map(|(r, all)| (r.lo, r.hi, Vec::from_iter(all.iter().copied())));
+        let want = [(2, 5, vec![1]), (5, 7, vec![1, 2]), (7, 9, vec![2]), (20, end, vec![1])];
+        assert_eq!(Vec::from_iter(tried), want);
     }
 }
