@@ -90,9 +90,9 @@ class Environment(unittest.TestCase):
         (self.dir / "base.txt").write_text("six==1 \\\n    --hash=sha256:ab\n    # via a\n-r base.txt\n")
         file.write_text("numpy\n-r base.txt\n")
         self.assertEqual(_environment.packages(file).wanted, ("numpy", "six==1 --hash=sha256:ab"))
-        file.write_text("-e .\n.[dev]\n-e ../lib\nfilch>=0.1\nfilch @ file:///a.whl\nfilch-more\n-e git+https://example.org/a\n")
+        file.write_text("-e .\n.[dev]\n./\n-e ../lib\nfilch>=0.1\nfilch @ file:///a.whl\nfilch-more\n-e git+https://example.org/a\n")
         self.assertEqual(_environment.packages(file).wanted, ("filch-more", "-e git+https://example.org/a"))
-        for line in "-c base.txt", "./a-1-py3-none-any.whl", "vendor/a", "a-1-py3-none-any.whl":
+        for line in "-c base.txt", "./a-1-py3-none-any.whl", "vendor/a", "a-1+cpu-py3-none-any.whl", "a-1.tar.gz", "a @ file:vendor/a.whl":
             file.write_text(line)
             self.assertRaisesRegex(ValueError, "nodes lack", _environment.packages, file)
         for encoding in "utf-8-sig", "utf-16":

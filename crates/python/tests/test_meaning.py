@@ -1291,7 +1291,7 @@ class Meaning(unittest.TestCase):
         text = """
             import filch, numpy
             one = numpy.int64(1)
-            print(filch.Filch().task(abs, cpus=one, memory=one << 28, retries=one).delay(-4).get())
+            print(filch.Filch().task(abs, cpus=one, memory=one << 28, retries=one, copies=one).delay(-4).get())
         """
         self.check(text, "4\n")
 
@@ -2700,6 +2700,7 @@ class Meaning(unittest.TestCase):
             os.chdir(pathlib.Path(__file__).parent)
             def look():
                 for n in range(100): pathlib.Path(shop.__file__).with_name(f"m{n}.py").read_text()
+                for n in range(100): os.path.exists("stop")
                 return shop.last.m99.__name__, os.path.exists("rates.csv")
             print(filch.Executor().submit(look).result())
         """
@@ -2710,10 +2711,12 @@ class Meaning(unittest.TestCase):
 
     def test_workers_get_the_bytecode_of_filch_unless_it_is_old(self):
         text = """
-            import compileall, filch, pathlib, shutil, subprocess, sys
+            import compileall, filch, inspect, pathlib, shutil, subprocess, sys
             def loaded():
                 from filch import errors
-                return [one.__file__.rpartition(".")[2] for one in (sys.modules["filch_worker"], sys.modules["filch_again"], errors)], hasattr(errors, "NEW")
+                assert inspect.getmodule(inspect.stack()[1][0]).__name__ == "filch_worker"
+                sent = [pathlib.Path(sys.modules[name].__cached__) for name in ("filch_worker", "filch_again")]
+                return [path.exists() and path.read_bytes()[4] == 1 for path in sent], errors.__file__[-3:], hasattr(errors, "NEW")
             if sys.argv[1:]:
                 sys.exit(print(filch.Executor().submit(loaded).result()))
             import sysconfig, tempfile, venv
@@ -2728,16 +2731,16 @@ class Meaning(unittest.TestCase):
                 (packages / "filch/_again.py").write_text((packages / "filch/_again.py").read_text() + "NEW = 1")
                 subprocess.run([top + "/bin/python", "-B", __file__, "second"])
         """
-        self.check(text, "(['pyc', 'pyc', 'pyc'], False)\n(['pyc', 'py', 'py'], True)\n")
+        self.check(text, "([True, True], 'pyc', False)\n([True, False], '.py', True)\n")
 
     def test_the_path_of_a_url_is_no_file_beside_a_module(self):
         api = """
             import os
             BASE = "https://example.org"
-            URLS = f"{BASE}/token", BASE + "/auth/login"
-            def beside(): return sorted({*os.listdir(os.path.dirname(__file__))} & {"TOKEN".lower(), "AUTH".lower(), "rates.csv"})
+            URLS = f"{BASE}/keys", BASE + "/auth/login"
+            def beside(): return sorted({*os.listdir(os.path.dirname(__file__))} & {"KEYS".lower(), "AUTH".lower(), "rates.csv"})
         """
-        files = dict.fromkeys(["token", "auth/key.pem", "rates.csv"], "1")
+        files = dict.fromkeys(["keys/a.pem", "auth/key.pem", "rates.csv"], "1")
         self.check("import filch, api\nprint(filch.Executor().submit(api.beside).result())", "['rates.csv']\n", api=api, **files)
 
     def test_advice_names_no_path_of_a_worker(self):

@@ -184,14 +184,14 @@ def _checked(
             _worker.tell(f"env[{name!r}] keeps its {{%}}, which only commands replace: use gpus=1, or read os.environ['FILCH_SLOT'] in the function")
     if not hasattr(retries, "__index__") or not 0 <= retries <= _MAX_RETRIES:
         raise ValueError(f"retries={retries!r}: expected a number from 0 to {_MAX_RETRIES}")
-    if copies is not None and (not isinstance(copies, int) or not 1 <= copies <= _MAX_COPIES):
+    if copies is not None and (not hasattr(copies, "__index__") or not 1 <= copies <= _MAX_COPIES):
         raise ValueError(f"copies={copies!r}: expected a number from 1 to {_MAX_COPIES}")
     if timeout is not None and not float(timeout) > 0:
         raise ValueError(f"timeout={timeout!r}: expected seconds above 0, or None")
     if isinstance(needs.get("on"), Collection) and len(needs["on"]) == 0:
         raise ValueError(f"on={needs['on']!r} names no machine; None means any")
     return dict(
-        retries=int(retries), timeout=None if timeout is None else float(timeout), priority=int(priority), copies=copies,
+        retries=int(retries), timeout=None if timeout is None else float(timeout), priority=int(priority), copies=copies and int(copies),
         requirements=(requirements,) if isinstance(requirements, str) else tuple(requirements), env=env, **needs,
     )
 

@@ -23,9 +23,9 @@ from ._install import plain
 #: Packages that each Python has for itself, and this one, which travels.
 _TOOLS = ("pip", "setuptools", "wheel", "uv", "filch")
 #: Lines for pip that name a directory of the user, whose modules travel.
-_LOCAL = re.compile(r"(-e|--editable)[ =]?(file:.*|[^:]*)|\.(\[.*\])?")
+_LOCAL = re.compile(r"(-e|--editable)[ =]?(file:.*|[^:]*)|\./?(\[.*\])?")
 #: Lines with another relative path, unless they have a condition.
-_RELATIVE = re.compile(r"(\.|\w[\w.-]*/)[^;]*|\w[\w.-]*\.whl")
+_RELATIVE = re.compile(r"(\.|\w[\w.-]*/)[^;]*|\w[\w.+-]*\.(whl|tar\.gz|zip)|[^@]*@\s*file:[^/;][^;]*")
 
 
 class Packages(NamedTuple):

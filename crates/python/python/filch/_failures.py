@@ -14,8 +14,6 @@ from . import _imports, _install, errors
 
 #: With this line `faulthandler` begins.
 _STACK = "Stack (most recent call first):\n"
-#: The file of the worker. Its bytecode has the name from the program's machine.
-_WORKER = re.compile(r'filch[_/]_?worker\.py"')
 #: The last line in the log of a task that has exceeded its limit of memory.
 _LIMIT = re.compile(r".*filch: the task took (.*) \(--mem\)")
 
@@ -42,7 +40,7 @@ def _stopped(what: str, text: str, stderr: str) -> BaseException:
     else:
         why = "no node could install the packages" if _install.CANNOT in said else _crash(text)
         error = errors.TaskFailed(f"{why}: {last}" if last else why)
-    frames = list(itertools.takewhile(lambda line: line.startswith("  ") and not _WORKER.search(line), stack.splitlines()))
+    frames = list(itertools.takewhile(lambda line: line.startswith("  ") and "filch_worker.py" not in line, stack.splitlines()))
     return _noted(error, "\n".join(frames and ["it was here, most recent call first:", *frames]))
 
 

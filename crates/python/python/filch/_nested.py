@@ -18,8 +18,8 @@ if TYPE_CHECKING:
     from ._session import Call, Session
 
 _CLIENT, _TASKS = "client.so", "tasks"
-#: Files that the node gives to every worker. Each module is there in one of two forms.
-_WORKER = (*(name + suffix for name in _pack.WORKER for suffix in (".py", ".pyc")), "modules.zip")
+#: Files that the node gives to every worker. Bytecode may be missing.
+_WORKER = (*(file for name in _pack.WORKER for file in (f"{name}.py", _pack.cached(name))), "modules.zip")
 _ONLY_NAMED = "a task can call tasks that it names, as in `f.delay(1)`; not a method, a `partial`, a function under joblib or a process that it starts with spawn or forkserver. Let the program do everything else with its app"
 
 
@@ -109,5 +109,6 @@ def passed_on(task: Task) -> tuple[list[tuple[str, bytes]], _pickler.Uses]:
         function, uses = _pack.function(task.run, task.name, head)
     uses.brought_by, uses.draws = place, True  # Only the program knows whether it does.
     files = [(name, (home / name).read_bytes()) for name in _WORKER if (home / name).exists()]
+    files = [(name, data) for name, data in files if not name.endswith(".pyc") or data.startswith(_pack.UNCHECKED)]  # Not what was compiled here.
     files += [("setup.json", json.dumps(setup).encode()), ("call/function", function), ("call/nested", json.dumps(task.options["env"]).encode())]
     return files + [(f"call/{name}", (here / name).read_bytes()) for name in (_CLIENT, _TASKS)], uses

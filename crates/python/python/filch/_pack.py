@@ -43,6 +43,8 @@ _MAX_LINKED = 250
 _NO_DATA = (".py", ".pyc", "-wal", "-shm", "-journal")
 #: A file of a fixed date, so that equal modules are equal bytes: a worker is then used again.
 DATE = (1980, 1, 1, 0, 0, 0)
+#: The beginning of bytecode that Python does not compare with its source (PEP 552).
+UNCHECKED = importlib.util.MAGIC_NUMBER + struct.pack("<I8x", 1)
 #: The modules of a worker, by their names there.
 WORKER = ("filch_worker", "filch_main", "filch_results", "filch_sought", "filch_install", "filch_spawned", "filch_again", "filch_classes")
 
@@ -728,9 +730,19 @@ def initializer(first: Callable[..., Any], args: tuple) -> bytes:
 
 @functools.lru_cache(maxsize=1)
 def worker() -> list[tuple[str, bytes]]:
-    """The modules of the worker."""
-    paths = {name: _compiled(pathlib.Path(__file__).with_name(f"{name.removeprefix('filch')}.py")) for name in WORKER}
-    return [(name + path.suffix, path.read_bytes()) for name, path in paths.items()]
+    """The modules of the worker, with their bytecode. Only beside its source does Python give that the path which it has there."""
+    files = []
+    for name in WORKER:
+        source = pathlib.Path(__file__).with_name(f"{name.removeprefix('filch')}.py")
+        files.append((f"{name}.py", source.read_bytes()))
+        if (path := _compiled(source)) != source:
+            files.append((cached(name), UNCHECKED + path.read_bytes()[len(UNCHECKED) :]))
+    return files
+
+
+def cached(module: str) -> str:
+    """Returns the path at which a worker looks for the bytecode of a module."""
+    return "__pycache__/" + os.path.basename(importlib.util.cache_from_source(f"{module}.py"))
 
 
 def _tell_of_filters(logger: logging.Logger) -> None:

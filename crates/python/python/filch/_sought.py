@@ -86,7 +86,8 @@ def add(path) -> None:
             if any(frame.f_code.co_name == "load_dotenv" for frame, _ in traceback.walk_stack(sys._getframe())):
                 return
             of_imports.append(path)
-        paths.append(path)
+        if path not in paths:
+            paths.append(path)
 
 
 def hear(event: str, args: tuple) -> None:
