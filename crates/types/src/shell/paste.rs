@@ -25,8 +25,8 @@ pub fn paste<'p>(
             continue;
         }
         let is_program = is_at_program(&reader, &out);
-        (reader.in_word, reader.has_words) = (true, true);
-        let is_escaped = std::mem::take(&mut reader.escaped);
+        let is_escaped = reader.escaped;
+        reader.pass_value();
         let Some(path) = path_of(part) else {
             out.push(part.clone());
             continue;
@@ -65,7 +65,7 @@ fn is_at_program(reader: &Reader, before: &Template) -> bool {
     let is_pattern =
         before.contains("case") && [";;", " in"].iter().any(|end| before_patterns.ends_with(end));
     let is_in_here = matches!(reader.inside.last(), Some(Inside::Here { .. }));
-    !(reader.in_word || reader.has_program || is_in_here || is_pattern)
+    reader.is_at_program() && !is_in_here && !is_pattern
 }
 
 /// Returns true if a path is one word that means nothing to a shell. A number does, as in `cat 1>out`.

@@ -100,6 +100,15 @@ fn the_text_of_a_trap_has_a_value_as_one_word() {
             "if trap 'printf %s {}' EXIT; then :; fi",
             r#"X="a b" Y=$X command trap 'printf %s {}' EXIT"#,
             "! trap 'printf %s {}' EXIT",
+            "2>/dev/null <&0 trap 'printf %s {}' EXIT",
+            "trap 2>&1 </dev/null 'printf %s {}' EXIT",
+            "command -p trap 'printf %s {}' EXIT",
+            r"\trap 'printf %s {}' EXIT",
+            r#"t"ra"p '--' 'printf %s {}' EXIT"#,
+            "trap \\\n 'printf %s {}' EXIT",
+            "tr\\\nap \"printf %s \\\n{}\" EXIT",
+            r#"trap 'trap "printf %s {}" EXIT' USR1; kill -USR1 $$"#,
+            ">&1 printf %.0s%s trap {}",
             r#"X=$(echo a b) Y="`echo c`"d trap 'printf %s {}' EXIT"#,
             "$(echo printf) %.0s%s trap {}",
             "true && \\\n  trap 'printf %s {}' EXIT",
@@ -147,8 +156,9 @@ fn a_command_goes_on_behind_an_inner_one() {
 }
 
 #[test]
-fn a_trap_is_found_in_a_function_of_bash() {
+fn a_trap_is_found_behind_keywords_of_bash() {
     assert_eq!(printed_by("bash", "function f { trap 'echo {}' EXIT; }; f", &["a;b"]), "a;b\n");
+    assert_eq!(printed_by("bash", "time -p trap 'echo {}' EXIT", &["a;b"]), "a;b\n");
 }
 
 #[test]

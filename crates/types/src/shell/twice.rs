@@ -2,64 +2,45 @@
 
 use super::{CharRole, Inside, Reader};
 
-/// The command `trap`, up to the end of its text.
-pub(super) struct Trap {
-    /// Length of `Reader::inside` at the command.
-    depth: usize,
-    /// Number of characters that are left before the text.
-    before: usize,
-    /// Reader of the text, as the shell will read it when the signal comes.
-    inner: Reader,
-}
-
 impl Reader {
-    /// Notes where a `trap` begins and ends, and passes on the characters of its text.
-    pub(super) fn follow_trap(
-        &mut self,
-        c: char,
-        rest: &str,
-        role: CharRole<'_>,
-        may_be_program: bool,
-    ) {
-        let depth = self.inside.len();
-        let is_in_text = self.for_trap(|_, _| {}).is_some();
-        let is_in_double = is_in_text && self.inside.last() == Some(&Inside::Double);
-        let Some(trap) = &mut self.trap else {
-            if may_be_program && c == 't' && role == (CharRole::Text { quoted: false }) {
-                let trap = |before| Box::new(Trap { depth, before, inner: Reader::default() });
-                self.trap = before_text(rest).map(trap);
-            }
-            return;
-        };
-        if trap.before > 0 {
-            trap.before -= 1;
+    /// Passes a character on to the second reading, if it is in the text of a `trap`.
+    pub(super) fn follow_trap(&mut self, c: char, rest: &str, role: CharRole<'_>) {
+        if ends_word(role) {
+            self.trap = None;
             return;
         }
+        let is_in_double = self.inside.last() == Some(&Inside::Double);
+        let Some(trap) = self.trap_reader() else { return };
         match role {
-            _ if depth < trap.depth || depth == trap.depth && ends_word(role) => self.trap = None,
             // In double quotes, a backslash stays in front of most characters.
             CharRole::Syntax
-                if c == '\\' && is_in_double && !rest.starts_with(['$', '`', '"', '\\', '\n']) =>
+                if c == '\\' && is_in_double && !rest.starts_with(['$', '`', '"', '\\']) =>
             {
-                trap.inner.role_of(c, rest);
+                trap.read(c, rest);
             }
             CharRole::Syntax | CharRole::Skipped => {}
-            _ if !is_in_text => {}
-            CharRole::Text { .. } => drop(trap.inner.role_of(c, rest)),
+            CharRole::Text { .. } => drop(trap.read(c, rest)),
             // What the line puts there is taken for a plain word.
-            _ => drop(trap.inner.role_of('x', "")),
+            _ => trap.pass_value(),
         }
+    }
+
+    /// Returns the reader for the second reading, if this one is in the text of a `trap`.
+    pub(super) fn trap_reader(&mut self) -> Option<&mut Reader> {
+        self.is_in_trap().then(|| &mut **self.trap.get_or_insert_default())
     }
 
     /// Returns what `write` writes for the second reading, if the reader is in the text of a `trap`.
     pub(super) fn for_trap(&self, write: impl FnOnce(&Reader, &mut String)) -> Option<String> {
-        let trap = self.trap.as_ref().filter(|trap| trap.before == 0)?;
-        let within = self.inside.get(trap.depth..)?;
-        matches!(within, [] | [Inside::Single | Inside::Double | Inside::Escaping]).then(|| {
+        self.is_in_trap().then(|| {
             let mut text = String::new();
-            write(&trap.inner, &mut text);
+            write(self.trap.as_deref().unwrap_or(&Reader::default()), &mut text);
             text
         })
+    }
+
+    fn is_in_trap(&self) -> bool {
+        self.command.takes_trap_text() && !matches!(self.inside.last(), Some(Inside::Sum { .. }))
     }
 }
 
@@ -128,12 +109,4 @@ fn is_of_stdout(line: &str) -> bool {
 
 fn ends_word(role: CharRole<'_>) -> bool {
     matches!(role, CharRole::Space | CharRole::Output | CharRole::End)
-}
-
-/// Returns the number of characters between the first letter of `trap` and its text, if `rest` is behind that letter.
-fn before_text(rest: &str) -> Option<usize> {
-    const BLANKS: [char; 2] = [' ', '\t'];
-    let words = rest.strip_prefix("rap")?.strip_prefix(BLANKS)?.trim_start_matches(BLANKS);
-    let text = words.strip_prefix("-- ").unwrap_or(words).trim_start_matches(BLANKS);
-    Some(rest.len() - text.len())
 }

@@ -1,5 +1,6 @@
 //! Finds the words of a line of shell, some of which name files.
 
+use super::command::WordKind;
 use super::{CharRole, Reader, pieces};
 use crate::template::{Part, Template, is_wild};
 
@@ -44,7 +45,7 @@ pub fn words(line: &Template, variable: &dyn Fn(&str) -> Option<Template>) -> Ve
     let (mut reader, mut words) = (Reader::default(), Words::default());
     for part in &line.0 {
         let Part::Text(text) = part else {
-            (reader.escaped, reader.in_word, reader.has_words) = (false, true, true);
+            reader.pass_value();
             words.part(part);
             continue;
         };
@@ -52,39 +53,22 @@ pub fn words(line: &Template, variable: &dyn Fn(&str) -> Option<Template>) -> Ve
             let rest = &text[at + c.len_utf8()..];
             match reader.read(c, rest) {
                 CharRole::Text { quoted } => words.letter(c, quoted),
-                CharRole::Syntax => words.open.begun = true,
-                CharRole::Space => {
-                    words.end();
-                    words.goes_on |= c == '<';
-                    words.reads |= c == '<';
-                }
-                CharRole::Output => {
-                    words.end();
-                    words.goes_on = true;
-                    // Who appends needs what is there, as does `<>`.
-                    words.appends = rest.starts_with('>') || text[..at].ends_with(['>', '<']);
-                    words.writes = !words.appends;
-                }
-                CharRole::End => {
-                    words.end_command();
-                    words.goes_on = c == ')';
-                }
+                CharRole::Space | CharRole::Output | CharRole::End => words.end(reader.ended),
                 CharRole::Unknown => words.open.is_unknown = true,
                 CharRole::Inner => {
-                    words.open.is_unknown |= reader.begins;
-                    words.end_command();
-                    (words.open.is_unknown, words.goes_on) = (!reader.begins, !reader.begins);
+                    words.end(reader.ended);
+                    words.open.is_unknown = !reader.begins;
                 }
-                CharRole::Home => (words.open.begun, words.open.in_home) = (true, true),
+                CharRole::Home => words.open.in_home = true,
                 CharRole::Variable(name) => match variable(name) {
                     Some(value) => value.0.iter().for_each(|part| words.part(part)),
                     None => words.open.is_unknown = true,
                 },
-                CharRole::Skipped => {}
+                CharRole::Syntax | CharRole::Skipped => {}
             }
         }
     }
-    words.end_command();
+    words.end(reader.command.end_word());
     words.found
 }
 
@@ -102,7 +86,6 @@ struct OpenWord {
     text: Vec<Part>,
     /// The same with quoted wildcards in brackets.
     pattern: Vec<Part>,
-    begun: bool,
     is_wild: bool,
     has_braces: bool,
     is_unknown: bool,
@@ -114,18 +97,6 @@ struct OpenWord {
 struct Words {
     open: OpenWord,
     found: Vec<Word>,
-    /// Number of words that the present command has so far, and true if it begins with `for`, `case` or `select`.
-    count: usize,
-    takes_in: bool,
-    /// True if the present command has its program, behind words such as `NAME=VALUE`.
-    has_program: bool,
-    /// True if the next word is written to.
-    writes: bool,
-    appends: bool,
-    /// True if the next word is read from.
-    reads: bool,
-    /// True behind a redirection or an inner command, where the first word is no keyword.
-    goes_on: bool,
 }
 
 fn push(to: &mut Vec<Part>, c: char) {
@@ -151,13 +122,11 @@ impl Words {
         if let Part::Text(text) = part {
             return text.chars().for_each(|c| self.letter(c, true));
         }
-        self.open.begun = true;
         self.open.text.push(part.clone());
         self.open.pattern.push(part.clone());
     }
 
     fn letter(&mut self, c: char, quoted: bool) {
-        self.open.begun = true;
         self.open.has_braces |= c == '{' && !quoted;
         push(&mut self.open.text, c);
         if is_wild(c) && quoted {
@@ -168,49 +137,24 @@ impl Words {
         }
     }
 
-    fn end(&mut self) {
-        let OpenWord { text, pattern, begun, is_wild, has_braces, is_unknown, in_home } =
+    /// Ends the open word, which was of this kind. Without one, it is the part of a word in front of an inner command.
+    fn end(&mut self, kind: Option<WordKind>) {
+        let OpenWord { text, pattern, is_wild, has_braces, is_unknown, in_home } =
             std::mem::take(&mut self.open);
-        if !begun {
+        let Some(kind) = kind.filter(|kind| *kind != WordKind::Language) else { return };
+        if is_unknown || text.is_empty() {
             return;
         }
-        self.count += 1;
-        let is_written = std::mem::take(&mut self.writes);
-        let is_appended = std::mem::take(&mut self.appends);
-        let text = Template(if is_wild { pattern } else { text });
-        if self.count == 1 {
-            self.takes_in = ["for", "case", "select"].iter().any(|word| text.is_text(word));
-        }
-        // `for x in` is the language of the shell.
-        let is_keyword = self.count == 1 && !self.goes_on && is_keyword(&text);
-        let is_language = is_keyword || self.takes_in && self.count == 3 && text.is_text("in");
-        if is_keyword && !self.takes_in {
-            // A command follows.
-            self.count = 0;
-            return;
-        }
-        let sets = matches!(text.0.first(), Some(Part::Text(text)) if text.contains('='));
-        let is_redirected = std::mem::take(&mut self.reads) || is_written || is_appended;
-        let is_program = !sets && !is_redirected && !std::mem::replace(&mut self.has_program, true);
-        if !is_unknown && !is_language && !text.0.is_empty() {
-            let is_line = self.found.last().is_some_and(|last| last.text.is_text("-c"));
-            self.found.push(Word {
-                text,
-                is_pattern: is_wild,
-                has_braces,
-                in_home,
-                is_written,
-                is_appended,
-                is_program,
-                is_line,
-            });
-        }
-    }
-
-    fn end_command(&mut self) {
-        self.end();
-        (self.count, self.has_program) = (0, false);
-        (self.reads, self.writes, self.appends) = (false, false, false);
+        self.found.push(Word {
+            text: Template(if is_wild { pattern } else { text }),
+            is_pattern: is_wild,
+            has_braces,
+            in_home,
+            is_written: kind == WordKind::Written,
+            is_appended: kind == WordKind::Appended,
+            is_program: kind == WordKind::Program,
+            is_line: self.found.last().is_some_and(|last| last.text.is_text("-c")),
+        });
     }
 }
 
@@ -235,16 +179,25 @@ mod tests {
 
     #[test]
     fn programs_of_a_line() {
-        let all = words(&Template::literal("LC_ALL=C sort 'a|b' | uniq -c; ./x & (wc)"), &|_| None);
-        let programs = all.iter().filter(|word| word.is_program).map(|word| word.text.to_string());
-        assert_eq!(programs.collect::<Vec<_>>(), ["sort", "uniq", "./x", "wc"]);
+        for (line, want) in [
+            ("LC_ALL=C sort 'a|b' | uniq -c; ./x & (wc)", "sort uniq ./x wc"),
+            ("a $(b) c <(d) e; $(f) g; X=$(h) i", "a b d f h i"),
+            ("2>&1 <in a >&2 b | { time -p c; } | command -p d; command -v e", "a c d"),
+            ("for x in a; do b; done; function f { c; }; 'if' d", "b c if"),
+        ] {
+            let all = words(&Template::literal(line), &|_| None);
+            let programs = all.iter().filter(|word| word.is_program);
+            assert_eq!(Vec::from_iter(programs.map(|word| word.text.to_string())).join(" "), want);
+        }
     }
 
     #[test]
     fn words_without_their_quotes() {
         for (line, want) in [
             ("grep -h host{} logs/*.log | wc -l", "grep -h host{} *:logs/*.log wc -l"),
-            ("cp {} kept/; x < in >> out/{/}.n 2>&1", "cp {} kept/ x in out/{}.n 2 1"),
+            ("cp {} kept/; x < in >> out/{/}.n 2>&1", "cp {} kept/ x in out/{}.n"),
+            ("x 2>e 3 >&- >&log >|new 4<&0; time -p y; { z; }", "x >e 3 >log >new y z"),
+            ("x > $NOT_SET in", "x in"),
             ("ls 'ab' \"c*\" d\\* 'e*'*", "ls ab c* d* *:e[*]*"),
             ("echo \"$(cat x/*.y)\" `ls z`; w", "echo cat *:x/*.y ls z w"),
             (
