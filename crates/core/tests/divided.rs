@@ -448,6 +448,7 @@ fn a_late_result_of_a_part_does_not_change_a_final_tally() {
         out = a.commit_all(&out);
     }
     assert_eq!((a.tally(), a.node.job(a.job).unwrap().counts.finals), (Some(vec![15]), 1));
+    assert_eq!(Vec::from_iter(a.node.attempts(a.job, 0).into_keys()), [9], "a sum is no attempt");
     for (task, attempt) in [(part, 1), (part, 0), (ROOT, 1), (ROOT, 0)] {
         a.result(2, task, attempt, 1000, vec![]);
         assert_eq!(a.tally(), Some(vec![15]), "{task:?} at attempt {attempt}");

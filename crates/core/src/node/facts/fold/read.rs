@@ -7,7 +7,7 @@ use filch_types::limits;
 use filch_types::ranges::{Range, RangeMap, RangeSet};
 use filch_types::{FactId, NodeId, PartId, Usage};
 
-use super::{Awaited, Best, Fold, ResultBatchInfo, tries};
+use super::{Awaited, Best, Fold, ResultBatchInfo, SUM, tries};
 use crate::node::divide::Tree;
 use crate::node::facts::fact_set::FactSet;
 use crate::view::Faulted;
@@ -121,7 +121,9 @@ impl Fold {
     /// were lost.
     pub fn attempts(&self, i: u32) -> (Vec<Best>, Vec<u64>) {
         let runs = self.result_batches.values().flat_map(|p| &p.runs);
-        let results = runs.filter(|(r, _)| (r.lo..r.hi).contains(&i)).map(|(_, best)| *best);
+        let is_sum = |best: &Best| best.attempt == SUM && self.tree.divisible(i);
+        let results = runs.filter(|(r, best)| (r.lo..r.hi).contains(&i) && !is_sum(best));
+        let results = results.map(|(_, best)| *best);
         (results.collect(), self.lost.get(&i).into_iter().flatten().copied().collect())
     }
     /// Returns the tasks that failed for good.
