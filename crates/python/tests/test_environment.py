@@ -83,6 +83,26 @@ class Environment(unittest.TestCase):
                 shutil.rmtree(info)
         self.assertNotIn("filchtest==2", Filch(environment="same").packages.exact)
 
+    def test_a_server_that_reloads_after_an_update_gets_workers_with_the_new_packages(self):
+        server = """
+            import os, pathlib, sys
+            packages = pathlib.Path(sys.argv[2])
+            for version in 1, 1, 2:
+                (packages / "filchtest.py").write_text("VERSION = " + "0 + " * version + str(version))
+                (packages / f"filchtest-{version}.dist-info").mkdir(exist_ok=True)
+                if not os.fork():
+                    import filch
+                    sys.path.append(str(packages))
+                    def look(): return __import__("filchtest").VERSION, os.getpid()
+                    print(*filch.Filch(socket=sys.argv[1]).task(look).delay().get())
+                    sys.exit()
+                os.wait()
+        """
+        (packages := self.dir / "lib" / "site-packages").mkdir(parents=True)
+        line = [sys.executable, "-c", textwrap.dedent(server), nodes.Node(self, "--slots", "1").socket, packages]
+        first, second, updated = subprocess.run(line, stdout=subprocess.PIPE, text=True, timeout=LIMIT).stdout.splitlines()
+        self.assertEqual((first[0], second, updated[0]), ("1", first, "2"))
+
     def test_files_name_packages_too(self):
         file = self.dir / "requirements.txt"
         file.write_text("# tools\n\nnumpy>=2  # arrays\n--index-url https://example.org/simple\n")

@@ -14,6 +14,7 @@ import site
 import subprocess
 import sys
 import sysconfig
+import zlib
 from collections.abc import Iterator
 from typing import Any, NamedTuple
 
@@ -73,6 +74,13 @@ def _forget(times: tuple[int | None, ...]) -> None:
     """Forgets what is installed if the directories of packages have other times than before, as after `%pip install` in a notebook."""
     _installed.cache_clear()
     versions.cache_clear()
+
+
+@functools.lru_cache(maxsize=1)
+def first_installed() -> int:
+    """Returns a checksum of what was installed at the first call of this process. Processes that a server forks after an update of packages differ in it."""
+    found = [info.name for place in sys.path if str(place).endswith("-packages") for info in pathlib.Path(place).glob("*.dist-info")]
+    return zlib.crc32(os.fsencode(" ".join(sorted(found))))
 
 
 def _text(path: pathlib.Path) -> str:

@@ -522,7 +522,7 @@ def setup(packages: _environment.Packages, requirements: Iterable[str], wheels: 
     lines = tuple(sorted({*packages.wanted, *requirements}))
     known = {"packages": packages.exact, "wanted": packages.wanted, "requirements": lines, "versions": _environment.versions(lines), "here": _environment.here()}
     known.update(python=sys.executable or "", prefix=os.path.realpath(sys.prefix), libraries=_surroundings.at_start("LD_LIBRARY_PATH"))
-    return json.dumps({**known, "wheels": wheels, "unpack": unpack, "log": level, "memory": memory, "run": _surroundings.run()}).encode()
+    return json.dumps({**known, "wheels": wheels, "unpack": unpack, "log": level, "memory": memory, "run": [_surroundings.run(), _environment.first_installed()]}).encode()
 
 
 def function(call: Callable[..., Any], name: str, head: Callable[[_pickler.Uses], dict] | dict, classes: tuple[type, ...] = ()) -> tuple[bytes, _pickler.Uses]:
