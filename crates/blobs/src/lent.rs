@@ -45,7 +45,7 @@ pub(crate) struct Source {
 
 /// A part of a file outside the store that is a blob at the moment.
 #[derive(Clone, Debug)]
-pub struct Lent {
+pub(crate) struct Lent {
     source: Arc<Source>,
     pub at: u64,
     pub len: u64,
@@ -55,17 +55,6 @@ pub struct Lent {
 impl Lent {
     pub(crate) fn file(&self) -> &File {
         self.source.file.file()
-    }
-
-    /// Returns a path that leads to the file as long as this value exists, even if it was removed.
-    pub fn path(&self) -> PathBuf {
-        format!("/proc/{}/fd/{}", std::process::id(), self.source.file.file().as_raw_fd()).into()
-    }
-
-    /// Returns true if these bytes are still the blob `id`. Reads them if somebody may have written.
-    pub fn is_intact(&self, id: BlobId) -> bool {
-        self.source.file.is_unchanged()
-            || hash_large(self.span(None), io::sink()).is_ok_and(|now| now == id)
     }
 
     fn span<'a>(&'a self, copy: Option<&'a File>) -> Span<'a> {
@@ -86,10 +75,10 @@ impl BlobStore {
         self.with_room(|| self.inner.try_put_part(file, (at, len), take))
     }
 
-    /// Returns the place of a blob that is still in a file outside the store.
-    pub fn lent(&self, id: BlobId) -> Option<Lent> {
+    /// Returns true if a blob is still in a file outside the store.
+    pub fn is_lent(&self, id: BlobId) -> bool {
         let lent = self.inner.state().lent.get(&id).cloned();
-        lent.filter(|lent| lent.source.file.is_unchanged())
+        lent.is_some_and(|lent| lent.source.file.is_unchanged())
     }
 
     /// Returns true if blobs that were put with [`Take::Lend`] are still in the files of others.

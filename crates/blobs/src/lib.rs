@@ -50,7 +50,6 @@ mod tail;
 
 pub use crate::changes::Changed;
 pub use crate::error::{PutError, ReadError, ReceiveError, SyncError};
-pub use crate::lent::Lent;
 pub use crate::read::BlobReader;
 pub use crate::rebuild::Rebuilt;
 pub use crate::receive::Receiver;

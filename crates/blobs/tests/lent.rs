@@ -44,10 +44,9 @@ fn a_part_of_a_file_is_read_where_it_is() {
     let it = Fixture::new();
     let (path, blob) = lend(&it);
     assert!(!it.large(blob.id).exists(), "it was copied at once");
-    let lent = it.store.lent(blob.id).unwrap();
-    assert_eq!((lent.at, lent.len), (AT, LEN as u64));
     std::fs::remove_file(&path).unwrap();
-    assert_eq!(std::fs::read(lent.path()).unwrap().len(), LEN + 2 * AT as usize);
+    it.store.place(blob.id, &path, 0o600).unwrap();
+    assert!(std::fs::read(&path).unwrap() == want());
     assert!(it.store.read(blob.id, u64::MAX).unwrap() == want());
     assert!(!it.large(blob.id).exists(), "it was copied to be read");
     // Who needs a file for it gets one.
@@ -59,14 +58,10 @@ fn a_part_of_a_file_is_read_where_it_is() {
 fn who_writes_to_the_file_waits_for_the_copy() {
     let it = Fixture::new();
     let (path, blob) = lend(&it);
-    let lent = it.store.lent(blob.id).unwrap();
-    assert!(lent.is_intact(blob.id));
+    assert!(it.store.is_lent(blob.id));
     let file = File::options().write(true).open(&path).unwrap();
-    assert!(it.large(blob.id).exists() && it.store.lent(blob.id).is_none());
-    file.write_all_at(b"behind it", AT + LEN as u64).unwrap();
-    assert!(lent.is_intact(blob.id));
+    assert!(it.large(blob.id).exists() && !it.store.is_lent(blob.id));
     file.write_all_at(b"in it", AT + 5).unwrap();
-    assert!(!lent.is_intact(blob.id), "who still reads the file has to know");
     assert!(it.store.read(blob.id, u64::MAX).unwrap() == want());
 }
 
@@ -76,7 +71,7 @@ fn a_file_that_somebody_writes_is_copied() {
     let path = it.file("new.txt", &bytes(1, LEN + 2 * AT as usize));
     let writer = File::options().write(true).open(&path).unwrap();
     let blob = put(&it, &path);
-    assert!(it.large(blob.id).exists() && it.store.lent(blob.id).is_none());
+    assert!(it.large(blob.id).exists() && !it.store.is_lent(blob.id));
     drop(writer);
     assert!(it.store.read(blob.id, u64::MAX).unwrap() == want());
 }
@@ -118,7 +113,7 @@ fn a_released_blob_was_never_copied() {
     let (_, blob) = lend(&it);
     it.store.retain(job(1), &[blob.id]).unwrap();
     assert_eq!(it.store.release(job(1)).unwrap(), LEN as u64);
-    assert!(!it.store.has(blob.id) && it.store.lent(blob.id).is_none());
+    assert!(!it.store.has(blob.id) && !it.store.is_lent(blob.id));
     assert_eq!(std::fs::read_dir(it.root().join("lent")).unwrap().count(), 0);
 }
 

@@ -74,7 +74,7 @@ fn inside_lend_anew() {
     store.sync(&[lent.id]).expect("sync");
     write();
     assert_eq!(store.put_file(&path, Take::Lend).expect("lend again"), lent);
-    assert!(store.lent(lent.id).is_some(), "the file is guarded again");
+    assert!(store.is_lent(lent.id), "the file is guarded again");
     drop(store);
     write();
     let store = open(&dir);

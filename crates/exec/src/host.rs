@@ -22,16 +22,6 @@ pub enum HostError {
     Io(String),
 }
 
-/// An input that the node has not copied: it is a part of somebody's file.
-pub trait Part {
-    /// Returns a path that leads to the file for as long as this value exists.
-    fn path(&self) -> PathBuf;
-    /// Returns the first byte of the input in the file, and its length.
-    fn span(&self) -> (u64, u64);
-    /// Returns true if the input is still what it was. Reads it if somebody may have written to the file.
-    fn is_intact(&self) -> bool;
-}
-
 /// The node's blob store for executors. Called from slot threads; may block.
 pub trait Host: Send + Sync {
     /// Returns the packed item list of a job, which is `len` bytes long. Repeated calls should be
@@ -48,10 +38,6 @@ pub trait Host: Send + Sync {
     /// input has no file of its own; then it can be placed.
     fn path(&self, _blob: BlobId) -> Result<Option<PathBuf>, HostError> {
         Ok(None)
-    }
-    /// Returns an input that is still a part of a file which somebody else may change.
-    fn part(&self, _blob: BlobId) -> Option<Box<dyn Part>> {
-        None
     }
     /// Takes a collected file into the store. The file may be moved, unless it has a second name,
     /// through which somebody could change the store. At most `inline_max` bytes may come back

@@ -78,7 +78,7 @@ pub use executor::{Attempt, Executor, Fault, Runner, SlotInfo, Verdict};
 pub use executor_pool::Exec;
 pub use filch_functions::{Divisible, DivisibleKind, Kinds, Progress, Reduce, Uts};
 pub use function::{Function, FunctionCx, Functions};
-pub use host::{Host, HostError, Part};
+pub use host::{Host, HostError};
 pub use live::LivePiece;
 pub use memory::{Memory, MemorySource};
 pub use pattern::like_output;

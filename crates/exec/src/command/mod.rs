@@ -13,7 +13,6 @@ use filch_types::{Cause, JobId, Outcome, Output, TaskOutput, text};
 
 use crate::dirs::mend;
 use crate::executor::{Attempt, Executor, Fault, Runner, SlotInfo, Verdict};
-use crate::host::Part;
 use crate::output_capture::{CapturedOutput, unread};
 use crate::outputs;
 use crate::spawner::proto::{Done, Ended, FromSpawner, Input, Run, Status};
@@ -50,7 +49,6 @@ impl Executor for CommandExecutor {
             logs: None,
             serial: 0,
             told: None,
-            part: None,
             shortages: 0,
         })
     }
@@ -63,8 +61,6 @@ struct CommandRunner {
     serial: u64,
     /// The last job whose tasks changed files that nobody asked for, and how often that was told.
     told: Option<(JobId, u8)>,
-    /// What the task reads from standard input, if the node has not copied that.
-    part: Option<Box<dyn Part>>,
     /// Number of times that a disk was full before the task began ([`filch_disk::shortages`]).
     shortages: u64,
 }
@@ -93,15 +89,7 @@ impl CommandRunner {
         self.shortages = filch_disk::shortages();
         let paths = attempt.task.paths()?;
         let run = self.prepare(attempt, &paths)?;
-        let reply = self.execute(attempt, run);
-        if self.part.take().is_some_and(|part| !part.is_intact()) {
-            return Err(Stop::after_start(
-                Fault::once("the file that it read was changed meanwhile"),
-                attempt.task.step,
-            ));
-        }
-        let reply = reply?;
-        let done = match reply {
+        let done = match self.execute(attempt, run)? {
             FromSpawner::Done(done) => done,
             FromSpawner::NotRun { code, message, .. } => {
                 return Err(Stop::Failed(Cause::Exit(code), Some(message)));
@@ -194,7 +182,7 @@ impl CommandRunner {
 
     /// Returns what the program reads from standard input: the file of the node itself if there is
     /// one, else a copy beside the task's directory.
-    fn stdin(&mut self, attempt: &Attempt<'_>, stdin: Stdin) -> Result<Input, Stop> {
+    fn stdin(&self, attempt: &Attempt<'_>, stdin: Stdin) -> Result<Input, Stop> {
         let file = match (stdin, attempt.task.stdin()) {
             (Stdin::Empty, _) => return Ok(Input::Empty),
             (Stdin::Unreadable, _) => return Ok(Input::Unreadable),
@@ -203,11 +191,6 @@ impl CommandRunner {
             }
             (Stdin::Input, Some(file)) => file,
         };
-        if let Some(part) = self.info.host.part(file.blob) {
-            let (path, (at, len)) = (part.path().as_path().into(), part.span());
-            self.part = Some(part);
-            return Ok(Input::Part { path, at, len });
-        }
         if let Some(path) = self.info.host.path(file.blob)? {
             return Ok(Input::File(path.as_path().into()));
         }

@@ -12,8 +12,7 @@ use std::time::Duration;
 use filch_types::manifest::Launch;
 use filch_types::text;
 use rustix::fs::{Mode, OFlags};
-use rustix::io::{Errno, retry_on_intr};
-use rustix::pipe::{PipeFlags, SpliceFlags, fcntl_setpipe_size, pipe_with, splice};
+use rustix::io::Errno;
 use rustix::process::{getpriority_process, setpriority_process};
 
 use super::process::Image;
@@ -39,8 +38,6 @@ pub(super) const NOT_EXECUTABLE: i32 = 126;
 /// which lasts only a moment.
 const BUSY_TRIES: u32 = 40;
 const BUSY_WAIT: Duration = Duration::from_millis(5);
-/// Bytes that a pipe for standard input may hold.
-const FED: usize = 1 << 20;
 
 /// Starts the program in its directory, in the way that the job describes. Returns the process id. `streams` are its stdout and stderr.
 pub(super) fn launch(
@@ -126,7 +123,6 @@ fn start(
         // Each task opens it anew: flags and locks would pass to the next one.
         Input::Empty => File::open("/dev/null").map(OwnedFd::from),
         Input::File(path) => open_input(path.path()),
-        Input::Part { path, at, len } => File::open(path.path()).and_then(|f| feed(f, *at, *len)),
         Input::Unreadable => File::options().write(true).open("/dev/null").map(OwnedFd::from),
     };
     let stdin = stdin.map_err(|e| fault("cannot open its input", e))?;
@@ -148,26 +144,6 @@ fn open_input(path: &Path) -> io::Result<OwnedFd> {
     let input = rustix::fs::open(path, flags, Mode::empty())?;
     rustix::fs::fcntl_setfl(&input, OFlags::empty())?;
     Ok(input)
-}
-
-/// Returns a pipe with a part of a file. The system passes on what it has in memory without a copy. Ends with
-/// the reader.
-fn feed(file: File, mut at: u64, len: u64) -> io::Result<OwnedFd> {
-    let (out, into) = pipe_with(PipeFlags::CLOEXEC)?;
-    // The system refuses large pipes to a user who has many.
-    let _ = fcntl_setpipe_size(&into, FED);
-    let end = at.saturating_add(len);
-    let work = move || {
-        while at < end {
-            let most = usize::try_from(end - at).unwrap_or(FED).min(FED);
-            let moved = || splice(&file, Some(&mut at), &into, None, most, SpliceFlags::empty());
-            if !matches!(retry_on_intr(moved), Ok(1..)) {
-                return;
-            }
-        }
-    };
-    std::thread::Builder::new().name("stdin".into()).spawn(work)?;
-    Ok(out)
 }
 
 fn refusal(name: &str, program: &OsStr, e: &io::Error) -> Refusal {

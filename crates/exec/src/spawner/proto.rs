@@ -46,8 +46,6 @@ pub(crate) enum Input {
     Empty,
     /// File or pipe for standard input. Without it, standard input is empty.
     File(Raw),
-    /// Pipe with `len` bytes of a file, from `at` on.
-    Part { path: Raw, at: u64, len: u64 },
     /// Every read fails.
     Unreadable,
 }

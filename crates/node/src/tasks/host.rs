@@ -6,8 +6,8 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use filch_blobs::{BlobStore, Lent, PutError, ReadError, Take};
-use filch_exec::{Host, HostError, Part};
+use filch_blobs::{BlobStore, PutError, ReadError, Take};
+use filch_exec::{Host, HostError};
 use filch_types::items::Reader;
 use filch_types::manifest::InFile;
 use filch_types::{BlobId, BlobRef, Content};
@@ -56,24 +56,6 @@ impl StoreHost {
     }
 }
 
-/// An input that is still in somebody's file.
-struct LentInput {
-    blob: BlobId,
-    lent: Lent,
-}
-
-impl Part for LentInput {
-    fn path(&self) -> PathBuf {
-        self.lent.path()
-    }
-    fn span(&self) -> (u64, u64) {
-        (self.lent.at, self.lent.len)
-    }
-    fn is_intact(&self) -> bool {
-        self.lent.is_intact(self.blob)
-    }
-}
-
 impl Host for StoreHost {
     fn items(&self, list: BlobId, len: u64) -> Result<Arc<Reader<Vec<u8>>>, HostError> {
         self.lists.get(list, len).map_err(|e| {
@@ -108,12 +90,11 @@ impl Host for StoreHost {
     }
 
     fn path(&self, blob: BlobId) -> Result<Option<PathBuf>, HostError> {
+        // The store would keep a copy of somebody's file for as long as the job.
+        if self.store.is_lent(blob) {
+            return Ok(None);
+        }
         self.store.file(blob).map_err(|e| self.unread(blob, &e, e.to_string()))
-    }
-
-    fn part(&self, blob: BlobId) -> Option<Box<dyn Part>> {
-        let lent = self.store.lent(blob)?;
-        Some(Box::new(LentInput { blob, lent }))
     }
 
     fn read(&self, blob: BlobId, len: u64) -> Result<Vec<u8>, HostError> {
