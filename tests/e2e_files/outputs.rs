@@ -171,6 +171,29 @@ fn no_output_replaces_a_named_pipe() {
 }
 
 #[test]
+fn no_output_replaces_a_link_that_no_job_has_made() {
+    let c = Cluster::start(1);
+    let n = &c.nodes[0];
+    transcript(n, &[("echo old > far; mkdir out; ln -s ../far out/x; ln -s far x", "")]);
+    for line in
+        ["filch map -o out/ 'echo {} > out/x' ::: a", "filch map --collect 'echo {} > x' ::: b"]
+    {
+        n.shell(line).run().expect(4).tells(&["is a symbolic link"]);
+    }
+    transcript(
+        n,
+        &[
+            ("cat out/x x out/x.filch-* x.filch-*", "old\nold\na\nb\n"),
+            (
+                "filch run --collect 'echo 1 > f; ln -s f own'; filch run --collect 'echo 2 > own'; cat f own",
+                "1\n2\n",
+            ),
+        ],
+    );
+    c.down();
+}
+
+#[test]
 fn a_job_that_has_halted_has_its_files_or_says_why_not() {
     let c = Cluster::start(2);
     let job = "filch map -q -j1 --halt now,success=1";

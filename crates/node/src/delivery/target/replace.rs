@@ -232,7 +232,6 @@ impl Target {
                 _ => "has changed here since the job was submitted",
             });
         }
-        let was_sent = matches!(self.expected, Expected::Sent(_));
         // A task that never saw the file could not mind its protection. One that protects its own has made the old one so.
         let lifts = mode.is_none_or(|mode| mode.bits() & 0o222 != 0);
         let is_unseen =
@@ -240,8 +239,12 @@ impl Target {
         if lifts && is_unseen && self.is_protected(&stat) {
             return Some("is write-protected");
         }
-        // The task may have got the file that it leads to, and changed that.
-        (mode.is_some() && kind == FileType::Symlink && was_sent).then_some("is a symbolic link")
+        // Its owner reads the file that it leads to, which the task may have got and changed.
+        let keeps_link = match self.expected {
+            Expected::Sent(_) => true,
+            _ => self.read_ms != Destination::FORCE && !self.is_of_a_job(&stat),
+        };
+        (mode.is_some() && kind == FileType::Symlink && keeps_link).then_some("is a symbolic link")
     }
 
     /// Returns the reason why a file that a task of another job has made must stay, unless this task has got it.
