@@ -29,6 +29,8 @@ const QUIET: Duration = Duration::from_millis(500);
 /// can get results without one. If many jobs wait, it is longer: [`EACH`] for each of them.
 const LOOK: Duration = Duration::from_secs(10);
 const EACH: Duration = Duration::from_millis(10);
+/// Maximum number of jobs that are asked for in each [`RETRY`] while their keepers are away.
+const SOUGHT: usize = 16;
 /// Time between two attempts to open a stream.
 const RETRY: Duration = Duration::from_millis(250);
 
@@ -40,6 +42,8 @@ pub struct Streams(Arc<OpenStreams>);
 struct OpenStreams {
     client: Client,
     free: Arc<Semaphore>,
+    /// Turns of the jobs whose keepers are away.
+    turns: Semaphore,
     /// Tells the jobs that have a stream and no news that another one wants it.
     wanted: Notify,
     followed: Mutex<Followed>,
@@ -62,8 +66,8 @@ impl Streams {
     /// Creates streams of the node that this client finds.
     pub fn new(client: Client) -> Self {
         let (free, wanted) = (Arc::new(Semaphore::new(OPEN)), Notify::new());
-        let (followed, files) = Default::default();
-        Self(Arc::new(OpenStreams { client, free, wanted, followed, files }))
+        let (turns, (followed, files)) = (Semaphore::new(SOUGHT), Default::default());
+        Self(Arc::new(OpenStreams { client, free, turns, wanted, followed, files }))
     }
 
     /// Returns the client.
@@ -219,7 +223,8 @@ pub(crate) struct Following {
     streams: Streams,
     job: JobId,
     how: Follow,
-    open: Option<(Updates, OwnedSemaphorePermit)>,
+    /// The permit is missing between two tries to find a job whose keepers are away.
+    open: Option<(Updates, Option<OwnedSemaphorePermit>)>,
     events: watch::Receiver<()>,
     /// Tasks whose results have come.
     seen: RangeSet,
@@ -230,11 +235,18 @@ impl Following {
     pub(crate) fn begin(
         streams: &Streams,
         how: Follow,
-        open: (Updates, OwnedSemaphorePermit),
+        (updates, permit): (Updates, OwnedSemaphorePermit),
     ) -> Self {
-        let (streams, job) = (streams.clone(), open.0.job());
+        let (streams, job) = (streams.clone(), updates.job());
         let events = streams.enter(job);
-        Self { streams, job, how, open: Some(open), events, seen: RangeSet::default() }
+        Self {
+            streams,
+            job,
+            how,
+            open: Some((updates, Some(permit))),
+            events,
+            seen: RangeSet::default(),
+        }
     }
 
     /// Returns the id of the job, which is another one after the job was submitted again.
@@ -246,6 +258,11 @@ impl Following {
     pub(crate) async fn next(&mut self) -> Result<Option<Update>, ClientError> {
         let began = Instant::now();
         let update = self.receive().await;
+        let job = self.open.as_ref().map_or(self.job, |(updates, _)| updates.job());
+        if job != self.job {
+            self.streams.leave(self.job);
+            (self.job, self.events) = (job, self.streams.enter(job));
+        }
         if update.as_ref().is_err_and(ClientError::may_pass)
             && self.streams.followed().given_up.is_none_or(|at| at < began)
         {
@@ -260,7 +277,7 @@ impl Following {
 
     async fn receive(&mut self) -> Result<Option<Update>, ClientError> {
         loop {
-            let Some((updates, _)) = &mut self.open else {
+            let Some((updates, permit)) = &mut self.open else {
                 let since = Instant::now();
                 self.streams.wait_for_event(&mut self.events).await;
                 // A large job gives up its stream many times.
@@ -268,27 +285,30 @@ impl Following {
                 self.how.from = first.map(|first| format!("o{}", first.hi));
                 self.open = match self.streams.open(self.job, &self.how, since).await {
                     Err(e) if is_deleted(&e) => return Ok(None),
-                    opened => Some(opened?),
+                    opened => Some(opened.map(|(updates, permit)| (updates, Some(permit)))?),
                 };
                 continue;
             };
             if let Some(update) = updates.buffered()? {
                 return Ok(Some(update));
             }
-            self.events.mark_unchanged();
+            if updates.waits_for_keepers() {
+                // Anybody can name such jobs to a web server, and they must not keep its calls from the node.
+                *permit = None;
+                let _turn = self.streams.0.turns.acquire().await;
+                sleep(RETRY).await;
+                *permit = Some(self.streams.permit().await);
+            }
             // Somebody has to wait to the end for a node that is away.
-            let may_yield = !updates.is_away();
+            if updates.is_away() {
+                updates.reconnect().await?;
+                continue;
+            }
+            self.events.mark_unchanged();
             tokio::select! {
                 biased;
-                update = updates.next() => {
-                    if updates.job() != self.job {
-                        let job = updates.job();
-                        self.streams.leave(self.job);
-                        (self.job, self.events) = (job, self.streams.enter(job));
-                    }
-                    return update;
-                }
-                () = self.streams.wanted(), if may_yield => self.open = None,
+                update = updates.next() => return update,
+                () = self.streams.wanted() => self.open = None,
             }
         }
     }

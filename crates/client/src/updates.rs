@@ -67,6 +67,8 @@ pub struct Updates {
     seen: RangeSet,
     /// True if the node itself was away. Then it may not have heard of the job again yet.
     was_cut_off: bool,
+    /// True if the last error was an answer of the node.
+    is_answered: bool,
     ready: VecDeque<Update>,
     ended: bool,
 }
@@ -92,6 +94,7 @@ impl Updates {
             reopened: None,
             unsteady: None,
             was_cut_off: false,
+            is_answered: false,
             ready: VecDeque::new(),
             ended: false,
         }
@@ -102,9 +105,14 @@ impl Updates {
         self.job
     }
 
-    /// Returns true while it waits for the node to come back.
+    /// Returns true while it has no connection, and tries to get one.
     pub(crate) fn is_away(&self) -> bool {
-        matches!(self.source, Connection::Away { .. })
+        !self.ended && matches!(self.source, Connection::Away { .. })
+    }
+
+    /// Returns true while it waits for other nodes, which may have the job. Its own one answers.
+    pub(crate) fn waits_for_keepers(&self) -> bool {
+        self.is_away() && self.is_answered
     }
 
     /// Notes that the job is on enough disks, under this id, so that it is never submitted again.
@@ -133,23 +141,27 @@ impl Updates {
                     Ok(None) => self.lost(ClientError::Lost("before the job's end".into()))?,
                     Err(e) => self.lost(e)?,
                 },
-                Connection::Away { until, next } => {
-                    let until = *until;
-                    sleep_until(*next).await;
-                    match self.open().await {
-                        Ok(lines) => {
-                            self.source = Connection::Here(Box::new(lines));
-                            self.reopened = Some(Instant::now());
-                            self.ready.extend(self.unsteady.is_none().then_some(Update::Back));
-                        }
-                        Err(e) if self.note_error(&e) && Instant::now() < until => {
-                            self.source = Connection::Away { until, next: Instant::now() + RETRY };
-                        }
-                        Err(e) => self.end(e)?,
-                    }
-                }
+                Connection::Away { .. } => self.reconnect().await?,
             }
         }
+    }
+
+    /// Tries once to get a connection again. Fails if there is none, and it is too late for another try.
+    pub(crate) async fn reconnect(&mut self) -> Result<(), ClientError> {
+        let Connection::Away { until, next } = self.source else { return Ok(()) };
+        sleep_until(next).await;
+        match self.open().await {
+            Ok(lines) => {
+                self.source = Connection::Here(Box::new(lines));
+                self.reopened = Some(Instant::now());
+                self.ready.extend(self.unsteady.is_none().then_some(Update::Back));
+            }
+            Err(e) if self.note_error(&e) && Instant::now() < until => {
+                self.source = Connection::Away { until, next: Instant::now() + RETRY };
+            }
+            Err(e) => self.end(e)?,
+        }
+        Ok(())
     }
 
     /// Opens the results again. Submits the job again if the node does not know it.
@@ -233,6 +245,7 @@ impl Updates {
 
     /// Notes an error, and returns whether a later try may succeed. A node that has stayed, and hears from all members that they lack the job, knows that it is lost.
     fn note_error(&mut self, e: &ClientError) -> bool {
+        self.is_answered = matches!(e, ClientError::Problem(_));
         match e {
             ClientError::Problem(p) if p.code == Code::NoSuchJob && p.away.is_empty() => {
                 self.was_cut_off || self.how.submit.is_some()

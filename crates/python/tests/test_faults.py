@@ -35,6 +35,11 @@ def wait_for(path):
     return "over"
 
 
+def ask(node, *words):
+    """Returns what a command prints."""
+    return subprocess.run([filch(), *words, "--socket", node.socket], check=True, capture_output=True, text=True).stdout
+
+
 class Faults(unittest.TestCase):
     def setUp(self):
         directory = tempfile.TemporaryDirectory()
@@ -631,16 +636,49 @@ class Faults(unittest.TestCase):
                 os.rename(node.dir / "aside", node.socket)
         self.assertEqual(program.communicate(timeout=nodes.LIMIT), ("None\n", ""))
 
-    def test_a_call_waits_for_the_keeper_of_its_argument(self):
+    def two_nodes(self):
         key = self.file.with_name("key")
         subprocess.run([filch(), "keygen", key], check=True, capture_output=True)
-        ask = lambda node, *words: subprocess.run([filch(), *words, "--socket", node.socket], check=True, capture_output=True, text=True).stdout
         options = "--cluster-key", key, "--listen", "/ip4/127.0.0.1/tcp/0"
         b = nodes.Node(self, *options, name="b")
         address = next(word for word in ask(b, "nodes", "--this").split() if word.startswith("/ip4/"))
         a = nodes.Node(self, *options, "--bootstrap", address, name="a")
+        nodes.until(self, lambda: len(a.app().nodes()) == 2, "the nodes find each other")
+        return a, b
+
+    def test_ids_that_an_absent_node_may_know_keep_no_call_from_being_sent(self):
+        a, b = self.two_nodes()
+        b.kill()
+        program = self.program(
+            """
+            import filch, os
+            app = filch.Filch(detached=True)
+            unknown = [app.result(os.urandom(32).hex() + ":0").future for _ in range(100)]
+            print({app.task(abs).delay(-1).get() for _ in range(20)}, any(future.done() for future in unknown))
+            """,
+            a, FILCH_RECONNECT="1h",
+        )
+        self.addCleanup(program.kill)
+        self.assertEqual(program.communicate(timeout=nodes.LIMIT)[0], "{1} False\n")
+
+    def test_a_call_that_is_lost_while_its_state_is_asked_has_not_failed(self):
+        app = nodes.Node(self, "--slots", "1").app()
+        for look, want in (lambda r: r.status, "STARTED"), (AsyncResult.ready, False), (lambda r: r.result, None):
+            result = app.task(wait_for).delay(str(self.file))
+            nodes.until(self, lambda: result.id and result.status == "STARTED", "the call runs")
+
+            def lose(future):
+                if future is result._call.future and not future.done():
+                    result._call.lost = True
+                    future.set_exception(NodeError("the node has stayed away"))
+
+            with mock.patch.object(_app._session, "let_results_come", lose):
+                self.assertEqual(look(result), want)
+            result.cancel()
+
+    def test_a_call_waits_for_the_keeper_of_its_argument(self):
+        a, b = self.two_nodes()
         app = a.app(detached=True)
-        nodes.until(self, lambda: len(app.nodes()) == 2, "the nodes find each other")
         data = app.task(os.urandom, on="a", copies=1).delay(2 << 20)
         data.get(nodes.LIMIT)
         ask(b, "pause")

@@ -604,6 +604,8 @@ class AsyncResult(Generic[R]):
                 _arrives(call.future)
             if not call.future.done():
                 return "STARTED" if self._begun else "PENDING"
+            if call.lost:  # While the node was asked.
+                return self.status
             call.note_seen()
             if call.future.cancelled() or _lacks_argument(call.future):
                 return "REVOKED"
@@ -662,7 +664,7 @@ class AsyncResult(Generic[R]):
             session.follow(*self._place)  # Those who ask again and again, such as web pages, get the answer here and not from the node.
             return False
         _session.let_results_come(call.future)
-        return call.future.done() or _heard.get(self._found) in _OVER or self._cancelled and _arrives(call.future)
+        return (call.future.done() or _heard.get(self._found) in _OVER or self._cancelled and _arrives(call.future)) and (not call.lost or self.ready())
 
     def successful(self) -> bool:
         """Whether it is over and has a value."""
@@ -713,11 +715,7 @@ class AsyncResult(Generic[R]):
         # The node may have said that it is over while the value is on its way.
         if not self.ready() and (self._call is not None or self.status not in _OVER.values()):
             return None
-        try:
-            error = self.future.exception()
-            return self.future.result() if error is None or self._is_unreadable() else error
-        except CancelledError as error:
-            return error
+        return self.get(propagate=False)
 
     @property
     def traceback(self) -> str | None:
