@@ -104,6 +104,31 @@ fn p7_a_task_that_is_cancelled_at_once_holds_up_no_others() {
 }
 
 #[test]
+fn a_cancelled_task_does_not_begin_on_a_node_that_keeps_its_job() {
+    let mut w = World::new(2, 1);
+    let job = w.submit(1, spec(400));
+    for _ in 0..20 {
+        w.finish_one(50_000, ok());
+        w.pass_ms(25);
+    }
+    let held = w.node(1).leases(job).unwrap().held;
+    let is_launched =
+        |task: u32| w.launched.iter().any(|(_, l)| l.tasks.hi > task && l.tasks.lo <= task);
+    let waits = |task: &u32| !is_launched(*task) && !w.executed.contains_key(&(job, *task));
+    let queued = Vec::from_iter(held.iter().flat_map(|(r, _)| r.lo..r.hi).filter(waits));
+    assert!(
+        [1, 2].iter().all(|n| w.node(*n).holding(job).iter().any(|r| queued.contains(&(r.hi - 1))))
+    );
+    for task in &queued {
+        let tasks = filch_types::ranges::Range::new(*task, task + 1);
+        w.input(id(1), Input::RevokeTasks { client: ClientId(2), job, tasks });
+    }
+    w.run_all(50_000);
+    assert_eq!(queued.iter().find(|task| w.executed.contains_key(&(job, **task))), None);
+    assert_eq!(w.executed.len() + queued.len(), 400);
+}
+
+#[test]
 fn p2_facts_are_acked_only_after_they_are_durable() {
     let mut a = Alone::new(1);
     a.peer(2);

@@ -364,6 +364,7 @@ impl Job {
             used: Usage::default(),
             outcome: Outcome::Failed(Cause::Cancelled, TaskOutput::default()),
         };
+        open.iter().for_each(|tasks| self.drop_cancelled(*tasks, cx));
         let runs: Vec<ResultRun> = open.into_iter().map(cancelled).collect();
         for runs in runs.chunks(limits::MAX_RESULT_BATCH_RUNS) {
             self.make_fact(FactBody::ResultBatch(runs.to_vec()), FactOrigin::ResultBatch, cx);

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use filch_types::fact::{Fact, FactBody, PinRun};
 use filch_types::ranges::Range;
-use filch_types::{FactId, NodeId, PartId};
+use filch_types::{Cause, FactId, NodeId, Outcome, PartId};
 
 use crate::io::Event;
 use crate::node::cx::Cx;
@@ -130,6 +130,11 @@ impl Job {
                 FactBody::ResultBatch(runs) => {
                     self.stewardship.learn_pace(&self.manifest.spec, runs);
                     news.result_batches.push(*fact_id);
+                    for run in runs {
+                        if matches!(run.outcome, Outcome::Failed(Cause::Cancelled, _)) {
+                            self.drop_cancelled(run.range(), cx);
+                        }
+                    }
                 }
                 FactBody::Parts(_) => news.result_batches.push(*fact_id),
                 FactBody::LostParts(list) => news.lost_parts.extend(list.iter().copied()),

@@ -273,6 +273,12 @@ impl Job {
         losers.into_iter().for_each(|l| cx.stop_launch(l));
     }
 
+    /// Drops cancelled tasks at once: the answer to the next heartbeat would come after short ones have run.
+    pub fn drop_cancelled(&mut self, tasks: Range, cx: &mut Cx) {
+        self.work.unqueue(tasks, cx);
+        self.stop_losers(RangeSet::from_range(tasks), cx);
+    }
+
     /// Starts nothing more of a job that is over or cancelled. With `kill`, stops what runs, too (S9).
     pub fn stop_work(&mut self, kill: bool, cx: &mut Cx) {
         let all = Range::new(0, self.facts.fold().total());
