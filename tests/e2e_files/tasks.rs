@@ -22,6 +22,28 @@ fn a_worker_in_another_language_does_task_after_task() {
 }
 
 #[test]
+fn a_worker_finds_the_files_of_all_earlier_tasks_also_in_a_retry() {
+    let c = Cluster::start(1);
+    let n = &c.nodes[0];
+    let worker = r#"exec > "$FILCH_ANSWERS"; echo '{"worker": 1}'
+        while read -r line; do
+            dir=$(echo "$line" | sed 's/.*"dir": *"\([^"]*\)".*/\1/'); cat "$dir"/part/* > "$dir/all"
+            echo "$line" | sed 's/.*\("task": *[0-9]*\).*/{\1, "ok": true}/'
+        done"#;
+    let steps = format!(
+        "[step.part]\narray = '1-3'\nrun = 'test {{}} != 2 -o -e {}/go && echo {{}} > {{out}}'\noutput = 'part/{{}}'
+        [step.all]\nneeds = 'part'\nworker = 'sh w.sh'\ninput = 'w.sh'\noutput = 'all'",
+        n.work().display()
+    );
+    std::fs::write(n.work().join("w.sh"), worker).unwrap();
+    std::fs::write(n.work().join("j.toml"), steps).unwrap();
+    let line =
+        "job=$(filch submit -q j.toml); filch wait -q $job; touch go; filch retry $job; cat all";
+    transcript(n, &[(line, "1\n2\n3\n")]);
+    c.down();
+}
+
+#[test]
 fn tasks_run_here_while_values_still_come() {
     let c = Cluster::start(2);
     let n = &c.nodes[0];

@@ -111,6 +111,7 @@ impl Plan {
             outputs: &outputs,
         };
         scope.parse(&mut step.program, append)?;
+        super::worker_inputs::check_outputs(&step.program, &inputs, &outputs)?;
         launch(&mut step, job.variables, job.workdir.as_deref(), scope)?;
         let may_leave = !is_step
             && inputs.is_empty()

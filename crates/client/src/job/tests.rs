@@ -229,6 +229,12 @@ fn what_cannot_be_is_said_before_anything_is_sent() {
 }
 
 #[test]
+fn a_worker_cannot_go_on_with_a_file_that_it_has_elsewhere() {
+    let worker = JobBuilder::worker("w", ["{out}"]);
+    assert!(refused(with(worker, &["Cargo.toml"], &["Cargo.toml"])).contains("-i Cargo.toml=old"));
+}
+
+#[test]
 fn inputs_are_placed_and_lists_carry_them() {
     let dir = tempfile::tempdir().unwrap();
     let absolute = dir.path().join("abs.txt");

@@ -1,9 +1,30 @@
 //! Sets apart the inputs that a worker gets once, in its own directory, if its tasks have further ones of their own.
 
+use filch_types::Output;
 use filch_types::manifest::{InFile, Program, Step};
-use filch_types::template::Part;
+use filch_types::template::{Context, Part};
 
+use super::error::{JobError, JobErrorKind};
+use super::files::InputFile;
 use super::plan::{Plan, Task};
+
+/// Fails if an output would replace an input that is in the worker's directory: the task would begin it anew in its own.
+pub(super) fn check_outputs(
+    program: &Program,
+    inputs: &[InputFile],
+    outputs: &[Output],
+) -> Result<(), JobError> {
+    let fixed =
+        inputs.iter().filter(|input| matches!(program, Program::Worker { .. }) && !input.varies());
+    let mut places = fixed.filter_map(|input| input.of(&Context::default()).1.ok());
+    let Some(place) = places.find(|place| outputs.iter().any(|o| o.path.is_text(place))) else {
+        return Ok(());
+    };
+    let why = format!(
+        "`{place}` is an input and an output, but a worker has it in its own directory, and writes in that of the task; give the input another name, as with `-i {place}=old`"
+    );
+    Err(JobErrorKind::Output.error(&place, why))
+}
 
 /// The inputs of a step that are the same for all tasks. None if its program is no worker.
 #[derive(Default)]

@@ -350,7 +350,7 @@ impl WorkerRunner {
 
 /// Puts one input file below `dir`.
 fn put(file: &InFile, path: &str, dir: &Path, info: &SlotInfo) -> Result<(), Stop> {
-    let to = dir.join(path);
+    let to = dir.join(filch_types::text::to_path(path));
     let parent = to.parent().unwrap_or(dir);
     fs::create_dir_all(parent)
         .map_err(|e| Fault::once(format!("cannot make a directory for a worker: {e}")))?;

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use filch_types::codec::CodecError;
 use filch_types::items::{Reader, Writer};
-use filch_types::manifest::{Edge, EdgeKind, Generator, InFile, Step};
+use filch_types::manifest::{Edge, EdgeKind, Generator, InFile, Program, Step};
 use filch_types::ranges::{Range, RangeSet};
 use filch_types::{BlobId, JobId, JobSpec, Nonce};
 
@@ -211,7 +211,10 @@ impl RepeatedStep<'_> {
             }
         }
         let first = self.list.as_ref().and_then(|list| list.get(0).ok());
-        let in_items = first.is_some_and(|item| !item.inputs.is_empty()) || shared.len() > SHARED;
+        // The inputs of a step are in the directory of its worker, not in that of a task.
+        let in_items = matches!(self.step.program, Program::Worker { .. })
+            || first.is_some_and(|item| !item.inputs.is_empty())
+            || shared.len() > SHARED;
         let mut step = Step { needs, ..self.step.clone() };
         step.inputs.iter_mut().for_each(&mut *look);
         if !in_items {
