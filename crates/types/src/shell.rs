@@ -39,7 +39,8 @@ pub fn runnable(line: &Template, cx: &Context<'_>) -> (String, Vec<(String, Stri
             variables.push((format!("filch_{}", variables.len() + 1), value.to_owned()));
             variables.len() - 1
         });
-        reader.refer(&format!("${{filch_{}}}", n + 1), value, out);
+        // This is one word inside of double quotes and outside of them, and no pattern.
+        reader.refer(&format!("${{filch_{0}+\"$filch_{0}\"}}", n + 1), value, out);
     });
     (line, variables)
 }
@@ -57,6 +58,33 @@ pub fn lost_value(line: &Template, cx: &Context<'_>) -> Option<String> {
     lost
 }
 
+/// Returns a line with further words for its last command. Returns `None` if it ends in a here-document or behind the text of a comment.
+pub fn appended(line: &Template, words: Vec<Template>) -> Option<Template> {
+    let (mut line, mut reader) = (line.clone(), Reader::default());
+    // Behind a line feed, a word would be a program.
+    if let Some(Part::Text(text)) = line.0.last_mut()
+        && let Some(end) = text[text.trim_end().len()..].find('\n')
+        && !text.trim_end().ends_with('\\')
+    {
+        text.truncate(text.trim_end().len() + end);
+    }
+    for part in &line.0 {
+        match part {
+            Part::Text(text) => reader.read_all(text),
+            _ => reader.pass_value(),
+        }
+    }
+    // People drop a value with a bare `#`.
+    let is_dropped = line.to_string().trim_end().ends_with('#');
+    if reader.in_comment && !is_dropped || matches!(reader.inside.last(), Some(Inside::Here { .. }))
+    {
+        return None;
+    }
+    let space = || std::iter::once(Part::Text(" ".into()));
+    line.0.extend(words.into_iter().flat_map(|word| space().chain(word.0)));
+    Some(line)
+}
+
 /// Returns the line with each value as `put` writes it.
 fn fill(
     line: &Template,
@@ -68,7 +96,8 @@ fn fill(
     }
     let (mut reader, mut out) = (Reader::default(), String::new());
     let (mut open_name, mut both) = (None::<&str>, BothStreams::default());
-    for part in &line.0 {
+    for (n, part) in line.0.iter().enumerate() {
+        let follows_value = n > 0 && !matches!(line.0[n - 1], Part::Text(_));
         let Part::Text(text) = part else {
             // A backslash in front of a placeholder has no meaning.
             if std::mem::take(&mut reader.escaped) {
@@ -92,6 +121,14 @@ fn fill(
             continue;
         };
         open_name = None;
+        // A value must not become the number of a stream.
+        if follows_value
+            && text.starts_with(['<', '>'])
+            && reader.is_unquoted()
+            && ends_in_number(&out)
+        {
+            out.push_str("''");
+        }
         for (at, c) in text.char_indices() {
             let rest = &text[at + c.len_utf8()..];
             let role = reader.read(c, rest);
@@ -132,7 +169,8 @@ impl Reader {
             Some(Inside::Single) => out.extend(["'\"", variable, "\"'"]),
             Some(Inside::Escaping) => out.extend(["'\"", variable, "\"$'"]),
             _ if self.in_braces && is_bound => out.push_str(value),
-            Some(Inside::Commands { .. } | Inside::Backquotes) | None => {
+            Some(Inside::Commands { .. } | Inside::Backquotes | Inside::Parameter { .. })
+            | None => {
                 out.extend(["\"", variable, "\""]);
             }
         }
@@ -156,12 +194,23 @@ impl Reader {
             }
         };
         match self.inside.last() {
-            Some(Inside::Commands { .. } | Inside::Backquotes) | None => {
+            Some(Inside::Parameter { quoted: true }) => {
+                out.push('"');
+                escape(out, "\\\"$`");
+                out.push('"');
+            }
+            Some(Inside::Commands { .. } | Inside::Backquotes | Inside::Parameter { .. })
+            | None => {
                 push_quoted(out, value);
                 let is_plain = out.len() - begin == value.len();
                 let is_syntax = value.contains('=') || is_language(value);
                 if is_plain && is_syntax && self.command.takes_program() {
                     out.insert(begin, '\\');
+                } else if is_plain
+                    && self.in_braces
+                    && (value.contains(',') || value.contains(".."))
+                {
+                    out.replace_range(begin.., &format!("'{value}'"));
                 }
             }
             Some(Inside::Single) => out.push_str(&value.replace('\'', r"'\''")),
@@ -213,6 +262,12 @@ fn is_bound(value: &str) -> bool {
 fn begins_bound(text: &str) -> bool {
     let text = text.trim_end_matches(|c: char| c.is_ascii_digit() || c == '-');
     text.ends_with('{') || text.ends_with("..")
+}
+
+/// Returns true if the last word of a line is only digits.
+fn ends_in_number(line: &str) -> bool {
+    let before = line.trim_end_matches(|c: char| c.is_ascii_digit());
+    before.len() < line.len() && before.chars().last().is_none_or(|c| " \t\n;|&(".contains(c))
 }
 
 fn is_number(value: &str) -> bool {

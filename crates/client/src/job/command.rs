@@ -2,7 +2,7 @@
 
 use filch_types::manifest::Program;
 use filch_types::template::{Context, Form, Part, Template};
-use filch_types::{Output, OutputKind, limits};
+use filch_types::{Output, OutputKind, limits, shell};
 
 use super::earlier::Earlier;
 use super::files::InputFile;
@@ -84,10 +84,11 @@ impl Scope<'_> {
         }
         let unsaid = if append { unsaid(program.args(), self) } else { Vec::new() };
         match program {
-            Program::Shell { line, .. } if line.is_text("") => {}
+            Program::Shell { line, .. } if line.is_text("") || unsaid.is_empty() => {}
             Program::Shell { line, .. } => {
-                let space = || std::iter::once(Part::Text(" ".into()));
-                line.0.extend(unsaid.into_iter().flat_map(|t| space().chain(t.0)));
+                let why = "the command has no placeholder, and ends in a comment or a here-document, where the value cannot follow; write {} where it belongs, or `# {}` to leave it out";
+                *line = shell::appended(line, unsaid)
+                    .ok_or_else(|| JobErrorKind::Rule.error("", why))?;
             }
             Program::Command { argv: args }
             | Program::Worker { args, .. }

@@ -16,6 +16,10 @@ pub(super) enum Inside {
     Single,
     /// Single quotes in which backslashes count: `$'…'`.
     Escaping,
+    /// A variable with more than its name, as in `${A:-b}`, and true if that is in double quotes.
+    Parameter {
+        quoted: bool,
+    },
     /// Arithmetic: `$((…))`.
     Sum {
         open: u32,
@@ -64,6 +68,8 @@ pub(super) struct Reader {
     pub(super) begins: bool,
     /// Here-document that begins on the next line.
     here: Option<Inside>,
+    /// The end of a `((` or `$[` of this line that is open. There, `<<` is a shift.
+    sum_end: Option<&'static str>,
     /// The present line of a here-document.
     line: String,
     /// True behind the first character of a word.
@@ -81,7 +87,7 @@ pub(super) struct Reader {
     /// True directly behind quotes, where no comment begins.
     is_joined: bool,
     /// True in a comment. It goes on behind a placeholder.
-    in_comment: bool,
+    pub(super) in_comment: bool,
     /// Reader of the text of a `trap` that has begun, as the shell will read it when the signal comes.
     pub(super) trap: Option<Box<Reader>>,
 }
@@ -133,6 +139,11 @@ impl Reader {
     /// Returns true where a program can begin.
     pub(super) fn is_at_program(&self) -> bool {
         !self.in_word && self.command.takes_program()
+    }
+
+    /// Returns true among the words of a command, outside of quotes.
+    pub(super) fn is_unquoted(&self) -> bool {
+        matches!(self.inside.last(), None | Some(Inside::Commands { .. } | Inside::Backquotes))
     }
 
     /// Returns true in quotes that keep a backslash at the end of a line.
@@ -198,6 +209,7 @@ impl Reader {
             (_, '`') => self.enter(Inside::Backquotes, 0),
             (_, '$') => self.dollar(rest, begins_word),
             (Some(Inside::Double), _) => CharRole::Text { quoted: true },
+            (Some(&mut Inside::Parameter { quoted }), _) => self.parameter(c, quoted),
             (Some(Inside::Sum { open }), _) => {
                 *open = if c == '(' { *open + 1 } else { *open - u32::from(c == ')') };
                 if *open == 0 {
@@ -248,8 +260,27 @@ impl Reader {
         None
     }
 
+    /// Takes a character within the braces of a variable.
+    fn parameter(&mut self, c: char, quoted: bool) -> CharRole<'static> {
+        match c {
+            '}' => drop(self.inside.pop()),
+            '"' => self.inside.push(Inside::Double),
+            '\'' if !quoted => self.inside.push(Inside::Single),
+            // Whether it is a quote depends on the shell and the operator.
+            '\'' => self.is_unsure = true,
+            _ => {}
+        }
+        CharRole::Unknown
+    }
+
     /// Takes an unquoted character of a command.
     fn unquoted<'a>(&mut self, c: char, rest: &str, begins_word: bool) -> CharRole<'a> {
+        let ends_sum =
+            |end: &mut &str| end.strip_prefix(c).is_some_and(|end| rest.starts_with(end));
+        self.sum_end.take_if(|end| c == '\n' || ends_sum(end));
+        if c == '(' && rest.starts_with('(') {
+            self.sum_end = Some("))");
+        }
         match c {
             '\'' => self.inside.push(Inside::Single),
             '"' => self.inside.push(Inside::Double),
@@ -269,7 +300,8 @@ impl Reader {
             '<' => {
                 if rest.starts_with("<<") {
                     self.skip = 2;
-                } else if let Some(end) = rest.strip_prefix('<') {
+                } else if let Some(end) = rest.strip_prefix('<').filter(|_| self.sum_end.is_none())
+                {
                     self.here = Some(here(end));
                     self.skip = 1;
                 }
@@ -320,7 +352,12 @@ impl Reader {
         if rest.starts_with('(') {
             return self.enter(Inside::Commands { open: 1, cases: 0 }, 1);
         }
-        if rest.starts_with('\'') && self.inside.last() != Some(&Inside::Double) {
+        if rest.starts_with('[') {
+            self.sum_end = Some("]");
+        }
+        let quoted =
+            matches!(self.inside.last(), Some(Inside::Double | Inside::Parameter { quoted: true }));
+        if rest.starts_with('\'') && !quoted {
             self.is_unsure = true;
             self.enter(Inside::Escaping, 1);
             return CharRole::Unknown;
@@ -330,9 +367,10 @@ impl Reader {
         let (name, after) = name(text);
         let is_plain = in_braces.is_none() || after.starts_with('}');
         if !is_plain || name.is_empty() || name.starts_with(|c: char| c.is_ascii_digit()) {
-            // As far as the closing brace, quotes belong to the expression.
-            let length = in_braces.and_then(|text| text.find('}'));
-            self.skip = length.map_or(0, |length| text[..length].chars().count() + 2);
+            // In a sum, no value may be more than a number.
+            if in_braces.is_some() && !matches!(self.inside.last(), Some(Inside::Sum { .. })) {
+                self.enter(Inside::Parameter { quoted }, 1);
+            }
             return CharRole::Unknown;
         }
         self.skip = name.len() + if in_braces.is_some() { 2 } else { 0 };

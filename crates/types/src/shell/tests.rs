@@ -29,6 +29,7 @@ fn bash_does_what_the_line_that_is_shown_does() {
         ("echo {{{}..e} {x,{}}", "d", "d e x d"),
         ("echo {1..{}}", "$(echo 2)", "{1..$(echo 2)}"),
         ("{ echo {}; }", "3", "3"),
+        ("echo {}>&1 1{}</dev/null '{}>'", "3", "3 13 3>"),
         ("trap 'echo {1..{}}' EXIT", "3", "1 2 3"),
         (r"echo $'{}\tdone'", r"a\t'b", "a\\t'b\tdone"),
         (r"echo $'it\'s' {}", "a  b", "it's a  b"),
@@ -58,6 +59,7 @@ fn values_are_quoted_where_they_stand() {
         ("{} -p ls; {}", "time", "\\time -p ls; \\time"),
         (r#"echo $V{} "$V{}" '$V{}' \$V{}"#, "1", r#"echo ${V}1 "${V}1" '$V1' \$V1"#),
         ("", "ls | wc", "ls | wc"),
+        ("echo {x,{}} {}", "a,b", "echo {x,'a,b'} a,b"),
     ] {
         assert_eq!(expanded(line, &[value]), want, "{line}");
     }
@@ -84,6 +86,37 @@ fn a_real_shell_agrees() {
     assert_eq!(printed("echo $((2 * ({} + 1)))", &["3"]), "8\n");
     assert_eq!(printed("cat <<'E'\n$1 {}\nE\n", &["d/a.txt"]), "$1 d/a.txt\n");
     assert_eq!(printed("cat <<E\n{}\nE\n", &["a\nE\necho out"]), "a\nE\necho out\n");
+}
+
+#[test]
+fn a_value_is_one_word_behind_and_in_the_braces_of_a_variable() {
+    for value in ["old notes", "*", "[1]", "a'b\"c } $(echo x)", ""] {
+        let want = format!("<{value}>");
+        for line in [
+            r#"f=a; n="${f#"${P}"}"; printf '<%s>' {}"#,
+            r#"n="${f:-"${P}/a}"}"; printf '<%s>' '{}'"#,
+            r#"n=${f:-'"'${P#\}}}; trap "printf '<%s>' {}" EXIT"#,
+            r#"printf '<%s>' ${f:-{}}"#,
+            r#"printf '<%s>' "${f:-{}}""#,
+            r#"printf '<%s>' "${f:-${g:-"{}"}}""#,
+            r#"f=1{}; printf '<%s>' "${f#1}"; test "${f%{}}" = 1 || echo pattern"#,
+            r#"trap 'printf "<%s>" "${f:-{}}"' EXIT"#,
+            r#"trap "printf '<%s>' ${f:-{}}" EXIT"#,
+            "cat <<E | head -c -1\n<{}>\nE",
+        ] {
+            for shell in ["sh", "bash"] {
+                assert_eq!(printed_by(shell, line, &[value]), want, "{shell}: {line}");
+                let shown = expanded(line, &[value]);
+                assert_eq!(printed_by(shell, &shown, &[]), want, "{shell}: {shown}");
+            }
+        }
+        for sum in ["((n = 1<<20))", "n=$[1<<2]", "((n++)); cat <<E\nE"] {
+            let line = format!("{sum}\nprintf '<%s>' '{{}}'");
+            assert_eq!(printed_by("bash", &line, &[value]), want, "{line}");
+        }
+    }
+    let line = r#"s=abc a=(x y); echo ${s:{}} "${s:{}:{}}" "${a[{}]}" $((${a:+{}} + {})); (({} == 1)) && echo"#;
+    assert_eq!(printed_by("bash", line, &["1"]), "bc b y 2\n\n");
 }
 
 #[test]
@@ -226,6 +259,22 @@ fn no_value_is_a_command_among_very_many() {
     let shown = expanded("cat <<E\n$(: {})\nE", &["x\nE\necho RAN\n"]);
     assert!(!printed_by("bash", &shown, &[]).contains("RAN"), "{shown}");
     assert_eq!(printed_by("bash", "V=v; echo {a,$V{}}", &["3"]), "a v3\n");
+}
+
+#[test]
+fn a_value_that_is_appended_belongs_to_the_last_command() {
+    let value = Template::parse("{}").unwrap();
+    for (line, want) in [
+        ("set -e\nwc -l\n\n  ", Some("set -e\nwc -l {}")),
+        ("wc \\\n", Some("wc \\\n {}")),
+        ("cat f |", Some("cat f | {}")),
+        ("echo hi #", Some("echo hi # {}")),
+        ("wc -l # counts\n", None),
+        ("cat <<E\nx\nE\n", None),
+    ] {
+        let longer = appended(&Template::literal(line), vec![value.clone()]);
+        assert_eq!(longer.map(|line| line.to_string()).as_deref(), want, "{line}");
+    }
 }
 
 #[test]
