@@ -624,6 +624,42 @@ fn an_idle_node_makes_room_and_still_answers_for_a_job_whose_files_it_has_writte
 }
 
 #[test]
+fn the_oldest_fetched_jobs_go_when_a_node_has_too_many() {
+    let few = NodeOptions { config: "keep_jobs = 10\n".into(), ..NodeOptions::default() };
+    let c = Cluster::of(&[few.clone(), NodeOptions::default(), few]);
+    let [own, many, small] = [&c.nodes[0], &c.nodes[1], &c.nodes[2]];
+    let submit =
+        |n: &Node, copies| job_id(&n.filch(["submit", "--copies", copies, "echo"]).run().ok());
+    let jobs_here = |n: &Node| {
+        let metrics =
+            std::io::read_to_string(crate::harness::http::open(&n.socket, "/metrics").unwrap().1)
+                .unwrap();
+        let line = metrics.lines().find(|line| line.contains("table=\"jobs\"")).unwrap().to_owned();
+        line.rsplit(' ').next().unwrap().parse::<usize>().unwrap()
+    };
+    let unseen = submit(own, "1");
+    let run = |n: &Node, copies, reader: &Node| {
+        let job = submit(n, copies);
+        reader.filch(["wait", &job]).run().ok();
+        job
+    };
+    let fetched = Vec::from_iter((0..12).map(|_| run(own, "1", own)));
+    until("the node has removed some", LONG, || check(jobs_here(own) <= 10, &jobs_here(own)));
+    own.filch(["show", &fetched[0]]).run().expect(2).tells(&["deleted"]);
+    for job in [&unseen, &fetched[11]] {
+        own.filch(["wait", job]).run().ok();
+    }
+    // Of the jobs of others, only the copy goes, and what was read along.
+    let kept =
+        Vec::from_iter(["3", "1"].repeat(11).into_iter().map(|copies| run(many, copies, small)));
+    until("the node has left some", LONG, || check(jobs_here(small) <= 10, &jobs_here(small)));
+    for job in &kept[..2] {
+        assert_eq!(small.filch(["wait", job]).run().ok().text(), "\n");
+    }
+    c.down();
+}
+
+#[test]
 fn finished_jobs_go_by_age_or_when_they_are_told_to() {
     let keeps = NodeOptions { config: "keep = \"2s\"\n".into(), ..NodeOptions::default() };
     let mut c = Cluster::of(&[NodeOptions::default(), keeps]);

@@ -280,6 +280,11 @@ impl Node {
         known.chain(heard).take(MAX_EXCLUDED_SHOWN * 16).collect()
     }
 
+    /// Returns the number of jobs that this node keeps, helps with or has read. At [`MAX_JOBS`](filch_types::limits::MAX_JOBS) it takes no more.
+    pub fn job_count(&self) -> usize {
+        self.jobs.len()
+    }
+
     /// Returns all known jobs, oldest first.
     pub fn jobs(&self) -> Vec<JobView> {
         let mut out: Vec<JobView> = self.jobs.values().map(|j| j.view(&self.cx)).collect();

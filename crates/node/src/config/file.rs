@@ -77,6 +77,8 @@ settings! {
     /// How long a finished job is kept after its end, such as `30d`, the default; three times as
     /// long if nobody has fetched its results. `off` for ever.
     keep: String,
+    /// Number of jobs above which the oldest finished ones go earlier, 10 to 80000, the default.
+    keep_jobs: usize,
     /// Time in which everything that the node keeps is read once to find damage, such as `7d`, the
     /// default; `off` for never.
     scrub: String,

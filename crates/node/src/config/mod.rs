@@ -81,6 +81,8 @@ pub struct Config {
     /// Time that a finished job stays after its end, three times as long if nobody has fetched its
     /// results; for ever if absent.
     pub keep: Option<std::time::Duration>,
+    /// Number of jobs above which finished ones go earlier.
+    pub keep_jobs: usize,
     /// Period in which everything that the node keeps is read once, to find damage; never if
     /// absent.
     pub scrub: Option<std::time::Duration>,
@@ -172,6 +174,7 @@ impl Config {
             grace: timing::duration("grace", s.grace.as_deref().unwrap_or("10s"))?,
             metrics: s.metrics.as_deref().map(metrics_address).transpose()?,
             keep: period("keep", s.keep.as_deref(), KEEP)?,
+            keep_jobs: keep_jobs(s.keep_jobs)?,
             scrub: period("scrub", s.scrub.as_deref(), SCRUB)?,
             timing,
         })
@@ -200,6 +203,15 @@ fn result_copies(given: Option<u8>) -> Result<u8, UpError> {
         return Err(value("result_copies", &copies.to_string(), what));
     }
     Ok(copies)
+}
+
+fn keep_jobs(given: Option<usize>) -> Result<usize, UpError> {
+    // The rest is for jobs that come while old ones go.
+    let most = limits::MAX_JOBS / 5 * 4;
+    match given.unwrap_or(most) {
+        jobs if (10..=most).contains(&jobs) => Ok(jobs),
+        jobs => Err(value("keep_jobs", &jobs.to_string(), format!("expected 10 to {most}"))),
+    }
 }
 
 fn disk(text: &str) -> Result<u64, UpError> {

@@ -3,6 +3,7 @@
 use axum::response::{IntoResponse, Response};
 use filch_api::{Code, NodeRef, Problem, routes};
 use filch_core::ClientError;
+use filch_types::limits::MAX_JOBS;
 use filch_types::wire::Refusal;
 
 use crate::driver::DriverError;
@@ -60,6 +61,9 @@ pub fn of_client(e: &ClientError) -> Problem {
             .detail(e)
             .hint("`filch nodes` shows who is away, and `filch doctor` on a node what is wrong there; --copies asks for fewer"),
         ClientError::Refused(Refusal::Draining) => Problem::new(Code::Draining),
+        ClientError::Refused(Refusal::Limit(what)) if what == "jobs" => Problem::new(Code::Refused)
+            .detail(format_args!("the node has {MAX_JOBS} jobs, and none of them may go by itself"))
+            .hint("`filch prune --all` removes the finished ones, also if nobody has fetched their results"),
         ClientError::Refused(why) => Problem::new(Code::Refused).detail(why),
         ClientError::DiskFull(why) => disk_full(why),
         ClientError::InputMissing(why) => {

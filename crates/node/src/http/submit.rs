@@ -149,6 +149,7 @@ async fn check_needs(app: &App, spec: &JobSpec) -> Result<(), Fail> {
 
 /// Makes room for a job and notes where its files go. Returns the reason if the disk is too full.
 async fn prepare(app: &SharedApp, nonce: Nonce, to: Option<&Destination>) -> Result<(), String> {
+    app.keeper.room_among_jobs().await;
     app.keeper.room_for_a_job(&app.config.data_dir).await?;
     match to {
         Some(to) => app.deliveries.announce(nonce, to).await,

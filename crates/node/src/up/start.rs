@@ -224,7 +224,8 @@ fn start_keeper(
     deliveries: &Arc<Deliveries>,
 ) -> Result<Arc<Keeper>, UpError> {
     let jobs = kept.restored.jobs.iter().map(|job| job.0);
-    let keeper = Keeper::new(tools.clone(), deliveries.clone(), config.keep, jobs)?;
+    let keeper =
+        Keeper::new(tools.clone(), deliveries.clone(), (config.keep, config.keep_jobs), jobs)?;
     let (maker, runtime) = (Arc::downgrade(&keeper), tools.runtime.clone());
     tools.store.on_full(Box::new(move |want| {
         // Short blobs are put on the threads of the runtime, too.

@@ -18,6 +18,7 @@ use crate::io::{ClientId, Output, Token};
 use crate::node::cx::Cx;
 use crate::node::job::Job;
 use crate::node::{AfterCommit, Asker, Node, RequestKind};
+use crate::view::Role;
 
 impl Node {
     /// Returns the other nodes that may keep a job which is here: all that were meant to, unless they are there and known not to.
@@ -33,11 +34,19 @@ impl Node {
         Some(others.filter(|n| !(cx.alive(*n) && lacks(n))).collect())
     }
 
-    /// Gives up this node's copy of a job for a client, if others have everything.
+    /// Gives up this node's copy of a job for a client, if others have everything, or if it has only read along.
     pub(in crate::node) fn on_leave(&mut self, client: ClientId, id: JobId) {
         let Some(job) = self.jobs.get_mut(&id) else {
             return self.cx.refuse_client(client, ClientError::UnknownJob);
         };
+        if job.replication.role() == Role::Observer && job.state.is_over() {
+            job.replication.role = Role::Helper;
+            self.drop_if_idle(id);
+            return match self.jobs.contains_key(&id) {
+                true => self.cx.refuse_client(client, ClientError::Unreachable),
+                false => self.cx.revoked(id, Asker::Client(client)),
+            };
+        }
         let first =
             job.replication.replicas().first().copied().filter(|first| *first != self.cx.me);
         if let Some(first) = first.filter(|first| job.is_settled_here() && self.cx.alive(*first)) {

@@ -4,6 +4,7 @@
 //! nodes, too.
 
 mod absences;
+mod count;
 mod room;
 
 use std::cmp::Reverse;
@@ -77,6 +78,10 @@ pub struct Keeper {
     deliveries: Arc<Deliveries>,
     /// Time that a finished job stays; for ever if absent.
     keep: Option<Duration>,
+    /// Number of jobs above which finished ones go earlier.
+    keep_jobs: usize,
+    /// Lock that is held while they go, with the time before which nobody looks for them again.
+    thinning: tokio::sync::Mutex<Instant>,
     ended: Mutex<Ended>,
     removed: Mutex<Removed>,
     /// Notified when a job has ended that is not noted yet.
@@ -94,7 +99,7 @@ impl Keeper {
     pub fn new(
         tools: Arc<Tools>,
         deliveries: Arc<Deliveries>,
-        keep: Option<Duration>,
+        (keep, keep_jobs): (Option<Duration>, usize),
         restored: impl Iterator<Item = JobId>,
     ) -> Result<Arc<Self>, LedgerError> {
         let disk = tools.disk.clone();
@@ -113,6 +118,8 @@ impl Keeper {
             tools,
             deliveries,
             keep,
+            keep_jobs,
+            thinning: tokio::sync::Mutex::new(Instant::now()),
             ended: Mutex::new(ended),
             removed: Mutex::new(removed.unwrap_or_default()),
             news: Notify::new(),
@@ -327,6 +334,7 @@ impl Keeper {
                     next = Instant::now() + pace;
                 }
                 () = self.short.notified() => {
+                    self.thin().await;
                     if let Some((_, wanted)) = self.room() {
                         self.make_room(wanted, false).await;
                     }

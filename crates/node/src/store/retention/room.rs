@@ -218,7 +218,7 @@ impl Keeper {
     }
 
     /// Gives up the copy of a job here, if others have everything.
-    async fn leave(&self, job: JobId) -> bool {
+    pub(super) async fn leave(&self, job: JobId) -> bool {
         self.give_up(job, move |client| Input::Leave { client, job }).await
     }
 }

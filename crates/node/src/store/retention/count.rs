@@ -1,0 +1,132 @@
+//! Makes room among the jobs. A node keeps a limited number of them, and each call that a program makes by itself is one.
+//!
+//! When there are too many, the oldest finished jobs of whoever has the most go, so that one busy program takes nothing from others. Those of this
+//! node are removed everywhere, if their results were read. Of the others only the copy here goes.
+
+use std::cmp::Reverse;
+use std::collections::{HashMap, HashSet};
+use std::hash::Hash;
+use std::time::Duration;
+
+use filch_core::view::{JobView, Role};
+use filch_types::{JobId, NodeId};
+use futures::StreamExt;
+use tokio::time::Instant;
+
+use super::{Finished, Keeper, caller};
+
+/// Part of the allowed number of jobs that goes at a time, and by which submits may exceed it meanwhile.
+const PART: usize = 8;
+/// Number of jobs that are given up at the same time, so that they share writes to the disk.
+const AT_ONCE: usize = 64;
+/// Time for which the result of a call stays although nobody has read it.
+const UNREAD: Duration = Duration::from_secs(24 * 3600);
+/// Factor by which the pause behind a search that has found too few jobs is longer than the search.
+const PAUSE: u32 = 20;
+
+/// A finished job that is here.
+struct Counted {
+    job: JobId,
+    /// The node that it was submitted to, and the program if it has calls.
+    source: (NodeId, Option<String>),
+    /// True if the copy here can go without the job.
+    is_spare: bool,
+}
+
+impl Keeper {
+    /// Lets a submit wait if jobs come faster than they go.
+    pub async fn room_among_jobs(&self) {
+        let most = self.keep_jobs + self.keep_jobs / PART;
+        if self.thinning.try_lock().is_err() && self.job_count().await >= most {
+            drop(self.thinning.lock().await);
+        }
+    }
+
+    async fn job_count(&self) -> usize {
+        self.tools.driver.read(filch_core::Node::job_count).await.unwrap_or(0)
+    }
+
+    /// Gives up finished jobs if there are too many.
+    pub(super) async fn thin(&self) {
+        let (mut not_before, began) = (self.thinning.lock().await, Instant::now());
+        let count = self.job_count().await;
+        if count <= self.keep_jobs || began < *not_before {
+            return;
+        }
+        let excess = count - (self.keep_jobs - self.keep_jobs / PART);
+        let may_go = |f: &Finished| self.keep.is_some() && (f.own || f.passed_on);
+        let own = self.all_finished().await.into_iter().filter(may_go);
+        let mut own: HashMap<JobId, Finished> = own.map(|f| (f.job.job, f)).collect();
+        let choose = |one: Counted| {
+            let is_done_with = |f: &Finished| {
+                f.job.fetched || f.is_wanted || one.source.1.is_some() && f.age >= UNREAD
+            };
+            let own = own.remove(&one.job).filter(is_done_with);
+            let ended = self.ended.lock();
+            let is_read = ended.is_in_use(one.job) || ended.has_readers(one.job);
+            (!is_read && (own.is_some() || one.is_spare)).then_some((one.job, own))
+        };
+        let ranked = by_rank(self.counted().await, |one| one.source.clone());
+        let chosen = Vec::from_iter(ranked.filter_map(choose).take(excess));
+        let searched = began.elapsed();
+        let give_up = async |(job, own): (JobId, Option<Finished>)| match own {
+            Some(own) => self.remove(&own.job).await,
+            None => self.leave(job).await,
+        };
+        let all = futures::stream::iter(Vec::from_iter(chosen.into_iter().map(give_up)));
+        let gone = all.buffer_unordered(AT_ONCE).filter(|gone| std::future::ready(*gone));
+        let gone = gone.count().await;
+        if gone > 0 {
+            tracing::info!(
+                gone,
+                count,
+                "old jobs are no longer kept: there are too many (`keep_jobs`)"
+            );
+        }
+        if gone < excess {
+            *not_before = Instant::now() + searched * PAUSE;
+        }
+    }
+
+    /// Returns the finished jobs, the oldest first.
+    async fn counted(&self) -> Vec<Counted> {
+        let me = self.tools.net.id();
+        let read = move |n: &filch_core::Node| {
+            let there: HashSet<NodeId> =
+                n.peers().into_iter().filter(|p| p.alive).map(|p| p.id).collect();
+            let counts =
+                |j: &JobView| j.manifest.is_some() && j.state.is_over() && j.data.is_none();
+            let counted = |j: JobView| Counted {
+                job: j.job,
+                source: (j.owner, caller(&j).map(|(_, program)| program)),
+                is_spare: j.owner != me
+                    && (j.role == Role::Observer || there.contains(&j.owner) && !j.passed_on),
+            };
+            n.jobs().into_iter().filter(counts).map(counted).collect()
+        };
+        self.tools.driver.read(read).await.unwrap_or_default()
+    }
+}
+
+/// Orders things by the number of later ones from the same source, the highest first. They are given with the oldest first.
+fn by_rank<T, S: Hash + Eq>(all: Vec<T>, source: impl Fn(&T) -> S) -> impl Iterator<Item = T> {
+    let mut later: HashMap<S, usize> = HashMap::new();
+    let rank = |one: T| {
+        let rank = later.entry(source(&one)).or_default();
+        *rank += 1;
+        (Reverse(*rank), one)
+    };
+    let mut ranked = Vec::from_iter(all.into_iter().rev().map(rank));
+    ranked.sort_by_key(|(rank, _)| *rank);
+    ranked.into_iter().map(|(_, one)| one)
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn the_oldest_jobs_of_whoever_has_the_most_go_first() {
+        let all = vec!["a1", "b1", "b2", "a2", "b3", "b4", "c1"];
+        let ranked = Vec::from_iter(super::by_rank(all, |name| name.chars().next()));
+        assert_eq!(ranked[..4], ["b1", "b2", "b3", "a1"]);
+    }
+}
