@@ -153,6 +153,9 @@ fn of_two_versions_that_were_put_at_once_none_is_taken_by_chance() {
         put.tells(&["did not answer"]);
         let job = c.nodes[here].shell("filch run --data x true").run().ok();
         job.tells(&["taking x@1, which may not be the newest"]);
+        // The same content is a new version, too, for the other node may have a later one.
+        let again = c.nodes[here].shell("filch data put x; filch data rm x@2").run().ok();
+        assert!(again.text().starts_with("x@2: "), "{again:?}");
         c.nodes[here].kill();
     }
     c.nodes.iter_mut().for_each(|node| drop(node.restart()));

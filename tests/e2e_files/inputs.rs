@@ -281,6 +281,29 @@ fn a_command_that_needs_a_shared_stdin_hears_that_it_lacks_it() {
 }
 
 #[test]
+fn a_piece_of_a_file_is_a_file_also_where_it_was_not_copied() {
+    let c = Cluster::start(1);
+    let line = "seq 1500000 > big; filch map -k --pipe --block 3M 'head -n 1; cat' < big | cmp - big && echo same";
+    transcript(&c.nodes[0], &[(line, "same\n")]);
+    c.down();
+}
+
+#[test]
+fn a_job_that_waits_for_another_one_is_told_that_its_files_are_read_now() {
+    let c = Cluster::start(1);
+    let n = &c.nodes[0];
+    let first = n.shell("echo old > x; filch submit -q -o x sleep 999").run().ok().text();
+    for reads in ["cat x", "-i x true"] {
+        n.shell(&format!("filch submit --after {} {reads}", first.trim()))
+            .run()
+            .ok()
+            .tells(&["wait first"]);
+    }
+    n.filch(["cancel", first.trim()]).run().ok();
+    c.down();
+}
+
+#[test]
 fn inputs_of_one_length_have_different_times() {
     let c = Cluster::start(1);
     let line = "mkdir d; for n in a b c; do echo $n | tee $n >d/$n; done

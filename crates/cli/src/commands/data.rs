@@ -275,6 +275,8 @@ async fn put(
     } else if let Some((data, job)) = newest
         && is_same
         && only
+        // A node that is away may have a later version.
+        && before.away.is_empty()
         // Only here a copy was checked.
         && known.as_ref().is_some_and(|(_, nodes)| nodes.contains(&me))
         // A put that was interrupted, or had fewer copies, is none to rely on.

@@ -109,8 +109,8 @@ impl JobArgs {
         BlobId::of(all.as_bytes()).to_string().chars().take(16).collect()
     }
 
-    /// Returns the jobs of `--after`. A job that is unknown or can no longer succeed is an error.
-    pub(crate) async fn after(&self, cx: &Context) -> Result<Vec<JobId>, Error> {
+    /// Returns the jobs of `--after`. A job that is unknown or can no longer succeed is an error. `steps` are those that wait.
+    pub(crate) async fn after(&self, cx: &Context, steps: &[Plan]) -> Result<Vec<JobId>, Error> {
         let mut jobs = Vec::new();
         for id in &self.after {
             check(id)?;
@@ -128,10 +128,12 @@ impl JobArgs {
                 ));
             }
             let writes = detail.spec.is_some_and(|s| s.steps.iter().any(|g| !g.outputs.is_empty()));
-            if writes && !s.state.is_over() && !self.task.options.inputs.is_empty() {
+            let reads = !self.task.options.inputs.is_empty()
+                || steps.iter().any(|plan| plan.named_files().0 > 0);
+            if writes && reads && !s.state.is_over() {
                 let job = s.job.short();
                 cx.say(format_args!(
-                    "filch: job {job} still writes files, and -i takes files as they are now; if it takes those, wait first: `filch wait {job} && filch submit …`"
+                    "filch: job {job} still writes files, and files go along as they are now; if this job reads those, wait first: `filch wait {job} && filch submit …`"
                 ));
             }
             if s.state.is_over() && s.state != JobState::Succeeded {

@@ -90,7 +90,7 @@ pub(crate) async fn run(
     if planner.args.dry_run {
         return dry_run(cx, &plan.into(), false);
     }
-    let after = planner.args.after(cx).await?;
+    let after = planner.args.after(cx, std::slice::from_ref(&plan)).await?;
     cx.advice = Advice::of(&plan, &planner.args.task);
     let review = planner.args.task.check(cx, &plan, true).await?;
     let (to, from) = channel(WAITING);

@@ -69,7 +69,7 @@ async fn file(mut args: JobArgs, cx: &mut Context) -> Result<u8, Error> {
         return dry_run(cx, &plan, true);
     }
     Review::new(cx).check(plan.steps())?;
-    let after = args.after(cx).await?;
+    let after = args.after(cx, plan.steps()).await?;
     delivery_dir(plan.output_dir())?;
     let pending = submit(cx, plan, after).await?.pending;
     accepted(pending, cx).await
@@ -89,7 +89,7 @@ pub(crate) async fn detached(args: JobArgs, once: bool, cx: &mut Context) -> Res
     if let Some(stdin) = stdin.filter(|_| planner.args.task.options.is_command()) {
         plan.stdin(stdin);
     }
-    let after = planner.args.after(cx).await?;
+    let after = planner.args.after(cx, std::slice::from_ref(&plan)).await?;
     planner.args.task.check(cx, &plan, false).await?;
     let pending = submit(cx, plan, after).await?.pending;
     accepted(pending, cx).await
