@@ -856,6 +856,9 @@ fn rights_that_a_task_takes_away_do_not_stop_the_next_one() {
         n.shell(&format!("echo 'chmod 0 {place}' > shut.sh; filch run sh shut.sh < in")).run();
         assert_eq!(n.shell("filch run wc -c < in").run().ok().text(), "3000000\n", "{place}");
     }
+    // Nor is its stdin the only copy of named data.
+    let line = "filch data put in >&2; filch run 'echo x > /dev/stdin' < in; rm in; filch data get in >&2; wc -c < in";
+    assert_eq!(n.shell(line).run().ok().text(), "3000000\n");
     c.down();
 }
 

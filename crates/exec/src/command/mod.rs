@@ -180,8 +180,8 @@ impl CommandRunner {
         })
     }
 
-    /// Returns what the program reads from standard input: the file of the node itself if there is
-    /// one, else a copy beside the task's directory.
+    /// Returns what the program reads from standard input: a copy beside the task's directory. By `/dev/stdin`, it
+    /// could write to the file of the node.
     fn stdin(&self, attempt: &Attempt<'_>, stdin: Stdin) -> Result<Input, Stop> {
         let file = match (stdin, attempt.task.stdin()) {
             (Stdin::Empty, _) => return Ok(Input::Empty),
@@ -191,9 +191,6 @@ impl CommandRunner {
             }
             (Stdin::Input, Some(file)) => file,
         };
-        if let Some(path) = self.info.host.path(file.blob)? {
-            return Ok(Input::File(path.as_path().into()));
-        }
         let path = self.info.dir.join(STDIN);
         let _ = std::fs::remove_file(&path);
         self.info.host.place(file, &path)?;

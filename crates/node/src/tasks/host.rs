@@ -90,10 +90,6 @@ impl Host for StoreHost {
     }
 
     fn path(&self, blob: BlobId) -> Result<Option<PathBuf>, HostError> {
-        // The store would keep a copy of somebody's file for as long as the job.
-        if self.store.is_lent(blob) {
-            return Ok(None);
-        }
         self.store.file(blob).map_err(|e| self.unread(blob, &e, e.to_string()))
     }
 
