@@ -5,9 +5,10 @@
 
 mod hidden;
 
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 use std::fs::File;
 use std::io::{self, Cursor};
+use std::ops::Bound::{Included, Unbounded};
 use std::path::{Component, Path, PathBuf};
 
 use filch_types::manifest::DATA_DIR;
@@ -37,7 +38,7 @@ pub struct Declared {
     paths: Vec<PathBuf>,
     patterns: Vec<Pattern>,
     /// Paths of the inputs that the submitter has sent, if all changes are outputs.
-    changes: Option<Vec<PathBuf>>,
+    changes: Option<BTreeSet<PathBuf>>,
     /// Paths of those of them that have another one at the submitter's.
     moved: Vec<PathBuf>,
     /// Contents of those that are files.
@@ -211,15 +212,28 @@ impl Declared {
     /// Returns whether the task got what is at this path from another path, as with `-i ../a` or `-i a=b`. What the submitter has at this
     /// one has nothing to do with it.
     pub fn is_from_elsewhere(&self, path: &Path) -> bool {
-        let around = self.changes.iter().flatten().filter(|input| path.starts_with(input));
-        around.max().is_some_and(|input| self.moved.contains(input))
+        self.inputs_around(path).next().is_some_and(|input| self.moved.contains(input))
+    }
+
+    /// Returns the inputs that this path is or is in, the innermost first, if all changes are outputs.
+    fn inputs_around(&self, path: &Path) -> impl Iterator<Item = &PathBuf> {
+        path.ancestors().filter_map(|outer| self.changes.as_ref()?.get(outer))
+    }
+
+    /// Returns the inputs that this path is or leads to, if all changes are outputs.
+    fn inputs_within(&self, path: &Path) -> impl Iterator<Item = &PathBuf> {
+        let later = self
+            .changes
+            .iter()
+            .flat_map(move |all| all.range::<Path, _>((Included(path), Unbounded)));
+        later.take_while(move |input| input.starts_with(path))
     }
 
     /// Returns whether the path is, is in, or leads to an input that has the same path at the submitter's.
     pub fn is_from_here(&self, path: &Path) -> bool {
-        let leads_to = |input: &PathBuf| input.starts_with(path) && !self.moved.contains(input);
         !self.is_from_elsewhere(path)
-            && (self.was_sent(path) || self.changes.iter().flatten().any(leads_to))
+            && (self.was_sent(path)
+                || self.inputs_within(path).any(|input| !self.moved.contains(input)))
     }
 
     /// Returns whether the submitter has sent what is at this path, if all changes are outputs.
@@ -229,7 +243,7 @@ impl Declared {
             true => path == input,
             false => path.strip_prefix(input).is_ok_and(is_sent),
         };
-        !path.starts_with(DATA_DIR) && self.changes.iter().flatten().any(has_it)
+        !path.starts_with(DATA_DIR) && self.inputs_around(path).any(has_it)
     }
 
     /// Returns whether the task has got the write-protected file at this path. What an output names stays out of a directory above it.
@@ -244,7 +258,7 @@ impl Declared {
     /// Returns whether it is a result that the task has removed this path: only if the submitter has
     /// sent it, or something in it.
     pub fn has_removal(&self, path: &Path) -> bool {
-        self.was_sent(path) || self.changes.iter().flatten().any(|input| input.starts_with(path))
+        self.was_sent(path) || self.inputs_within(path).next().is_some()
     }
 
     /// Returns whether an entry of an archived directory is an output. `dir` is the path of the directory.
@@ -423,7 +437,7 @@ mod tests {
 
     #[test]
     fn the_place_of_a_failed_task_has_only_what_it_could_leave_elsewhere() {
-        let collects = Declared { changes: Some(vec!["d".into()]), ..Declared::default() };
+        let collects = Declared { changes: Some(["d".into()].into()), ..Declared::default() };
         let (place, has) = (Path::new(".filch-failed/j-0"), |path| collects.has(Path::new(path)));
         assert!(collects.has(place) && has(".filch-failed/j-0/d/.git/index"));
         assert!(!has(".filch-failed/j-0/.git/config") && !has(".filch-failed/.git/config"));
@@ -435,7 +449,7 @@ mod tests {
 
     #[test]
     fn no_link_leads_above_the_working_directory_unless_that_was_sent() {
-        let changes = Some(vec!["table.csv".into()]);
+        let changes = Some(["table.csv".into()].into());
         let declared = Declared { changes, here: "w".into(), ..Declared::default() };
         for (target, is_taken) in
             [("a.txt", true), ("../table.csv", true), ("..", false), ("../private", false)]
