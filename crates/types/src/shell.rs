@@ -17,8 +17,15 @@ use self::twice::BothStreams;
 use crate::paths;
 use crate::template::{Context, Part, Template, push_quoted};
 
-/// Maximum number of variables with values. Further values stand in the line itself.
+/// Number of values that a line gets as variables. Further ones stand in the line itself, where that is safe.
 const VARIABLES: usize = 1000;
+/// Bytes that a line takes for a variable.
+const REFERENCE: usize = 32;
+
+/// Returns the bytes that a value takes in a line at most, unless it is among the first thousand, which may take 32.
+pub fn room_for(value: &str) -> usize {
+    if is_only_text(value, "") { value.len() + 3 } else { (quote(value).len() + 3).max(REFERENCE) }
+}
 
 /// Returns the line for one task as people would type it. An empty line stands for the values as they are.
 pub fn expand(line: &Template, cx: &Context<'_>) -> String {
@@ -30,11 +37,13 @@ pub fn expand(line: &Template, cx: &Context<'_>) -> String {
 /// become a command, even where the reader takes a quote for something else.
 pub fn runnable(line: &Template, cx: &Context<'_>) -> (String, Vec<(String, String)>) {
     let mut variables: Vec<(String, String)> = Vec::new();
+    let mut references = 0;
     let line = fill(line, cx, &mut |reader, value, out| {
-        let known = variables.iter().take(32).position(|(_, known)| known == value);
-        if known.is_none() && variables.len() >= VARIABLES && !reader.is_unsure {
+        if references >= VARIABLES && reader.takes_as_text(value) {
             return reader.quote(value, out);
         }
+        references += 1;
+        let known = variables.iter().take(32).position(|(_, known)| known == value);
         let n = known.unwrap_or_else(|| {
             variables.push((format!("filch_{}", variables.len() + 1), value.to_owned()));
             variables.len() - 1
@@ -58,7 +67,8 @@ pub fn lost_value(line: &Template, cx: &Context<'_>) -> Option<String> {
     lost
 }
 
-/// Returns a line with further words for its last command. Returns `None` if it ends in a here-document or behind the text of a comment.
+/// Returns a line with further words for its last command. Returns `None` if that takes none: the line ends in a here-document, in the text of
+/// a comment, with `;` or `&`, or with a word such as `done` or `exit`.
 pub fn appended(line: &Template, words: Vec<Template>) -> Option<Template> {
     let (mut line, mut reader) = (line.clone(), Reader::default());
     // Behind a line feed, a word would be a program.
@@ -75,14 +85,31 @@ pub fn appended(line: &Template, words: Vec<Template>) -> Option<Template> {
         }
     }
     // People drop a value with a bare `#`.
-    let is_dropped = line.to_string().trim_end().ends_with('#');
-    if reader.in_comment && !is_dropped || matches!(reader.inside.last(), Some(Inside::Here { .. }))
-    {
+    let text = line.to_string();
+    let takes_none = match reader.in_comment {
+        true => !text.trim_end().ends_with('#'),
+        false => matches!(reader.inside.last(), Some(Inside::Here { .. })) || is_complete(&text),
+    };
+    if takes_none {
         return None;
     }
     let space = || std::iter::once(Part::Text(" ".into()));
     line.0.extend(words.into_iter().flat_map(|word| space().chain(word.0)));
     Some(line)
+}
+
+/// Returns true if the last command of a line takes no further word.
+fn is_complete(line: &str) -> bool {
+    let line = line.trim_end();
+    let is_ended =
+        line.strip_suffix([';', '&']).is_some_and(|rest| !rest.ends_with(['\\', '&', '|']));
+    let last = line.rsplit(['\n', ';']).next().unwrap_or_default();
+    is_ended
+        || match *Vec::from_iter(last.split_whitespace()) {
+            ["done" | "esac" | "fi" | "}"] => true,
+            ["exit", code] => !code.ends_with(['\'', '"']),
+            _ => false,
+        }
 }
 
 /// Returns the line with each value as `put` writes it.
@@ -142,6 +169,12 @@ fn fill(
 }
 
 impl Reader {
+    /// Returns true if a value may stand in the line itself: it needs no quotes, or the line is so plain that they are sure to hold.
+    fn takes_as_text(&self, value: &str) -> bool {
+        let is_in_here = self.inside.iter().any(|inside| matches!(inside, Inside::Here { .. }));
+        !self.is_unsure || !is_in_here && is_only_text(value, "")
+    }
+
     /// Adds the variable that has this value.
     fn refer(&self, variable: &str, value: &str, out: &mut String) {
         // A shell counts from `{1..9}` before it looks at variables.

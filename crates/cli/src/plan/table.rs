@@ -23,8 +23,8 @@ pub(crate) enum Chunk {
     Full,
 }
 
-/// Maximum number of bytes of values in one command line. A shell takes lines of 128 KiB.
-const LINE: usize = 100_000;
+/// Maximum number of bytes of values in one command line. A shell takes lines of 128 KiB, and the names of a thousand variables take 30.
+const LINE: usize = 98_000;
 
 /// Numbers of the tasks of a command, from 1, and the tasks that need not run because a log lists them.
 #[derive(Debug, Default)]
@@ -153,8 +153,7 @@ fn chunks(mut rest: &[Record], chunk: Chunk) -> impl Iterator<Item = &[Record]> 
     std::iter::from_fn(move || {
         let mut bytes = 0;
         let fit = rest.iter().take(most).take_while(|record| {
-            // Quotes and spaces count, too.
-            bytes += record.iter().map(|value| value.len() + 3).sum::<usize>();
+            bytes += record.iter().map(|value| filch_types::shell::room_for(value)).sum::<usize>();
             bytes <= line
         });
         rest.split_off(..fit.count().max(1))

@@ -86,7 +86,7 @@ impl Scope<'_> {
         match program {
             Program::Shell { line, .. } if line.is_text("") || unsaid.is_empty() => {}
             Program::Shell { line, .. } => {
-                let why = "the command has no placeholder, and ends in a comment or a here-document, where the value cannot follow; write {} where it belongs, or `# {}` to leave it out";
+                let why = "the command has no placeholder, and the value cannot follow at its end; write {} where it belongs, or `# {}` to leave it out";
                 *line = shell::appended(line, unsaid)
                     .ok_or_else(|| JobErrorKind::Rule.error("", why))?;
             }

@@ -116,6 +116,7 @@ impl Reader {
     pub(super) fn read<'a>(&mut self, c: char, rest: &'a str) -> CharRole<'a> {
         let joins_lines = c == '\n' && self.escaped || c == '\\' && rest.starts_with('\n');
         let role = self.role_of(c, rest);
+        self.is_unsure |= !self.is_plain();
         self.ended = match role {
             CharRole::Syntax | CharRole::Text { .. } if joins_lines && !self.is_literal() => None,
             _ => {
@@ -146,6 +147,16 @@ impl Reader {
         matches!(self.inside.last(), None | Some(Inside::Commands { .. } | Inside::Backquotes))
     }
 
+    /// Returns true where all shells read a line in the same way, and once: in commands and in plain quotes.
+    fn is_plain(&self) -> bool {
+        use Inside::{Commands, Double, Single};
+        matches!(self.inside.last(), None | Some(Double | Single | Commands { cases: 0, .. }))
+            && !self.in_comment
+            && self.sum_end.is_none()
+            && self.here.is_none()
+            && self.trap.is_none()
+    }
+
     /// Returns true in quotes that keep a backslash at the end of a line.
     fn is_literal(&self) -> bool {
         matches!(self.inside.last(), Some(Inside::Single | Inside::Escaping))
@@ -168,7 +179,6 @@ impl Reader {
                 if c != '$' || rest.starts_with('(') =>
             {
                 self.line.push(c);
-                self.is_unsure = true;
                 match c {
                     '`' => self.enter(Inside::Backquotes, 0),
                     '$' => self.dollar(rest, false),
@@ -266,8 +276,6 @@ impl Reader {
             '}' => drop(self.inside.pop()),
             '"' => self.inside.push(Inside::Double),
             '\'' if !quoted => self.inside.push(Inside::Single),
-            // Whether it is a quote depends on the shell and the operator.
-            '\'' => self.is_unsure = true,
             _ => {}
         }
         CharRole::Unknown
@@ -358,7 +366,6 @@ impl Reader {
         let quoted =
             matches!(self.inside.last(), Some(Inside::Double | Inside::Parameter { quoted: true }));
         if rest.starts_with('\'') && !quoted {
-            self.is_unsure = true;
             self.enter(Inside::Escaping, 1);
             return CharRole::Unknown;
         }
@@ -369,7 +376,11 @@ impl Reader {
         if !is_plain || name.is_empty() || name.starts_with(|c: char| c.is_ascii_digit()) {
             // In a sum, no value may be more than a number.
             if in_braces.is_some() && !matches!(self.inside.last(), Some(Inside::Sum { .. })) {
-                self.enter(Inside::Parameter { quoted }, 1);
+                // In a pattern, quotes count as if there were none around the variable.
+                let operator = after.strip_prefix('[').and_then(|index| index.split_once(']'));
+                let is_pattern =
+                    operator.map_or(after, |(_, rest)| rest).starts_with(['#', '%', '/', '^', ',']);
+                self.enter(Inside::Parameter { quoted: quoted && !is_pattern }, 1);
             }
             return CharRole::Unknown;
         }

@@ -96,6 +96,7 @@ fn a_value_is_one_word_behind_and_in_the_braces_of_a_variable() {
             r#"f=a; n="${f#"${P}"}"; printf '<%s>' {}"#,
             r#"n="${f:-"${P}/a}"}"; printf '<%s>' '{}'"#,
             r#"n=${f:-'"'${P#\}}}; trap "printf '<%s>' {}" EXIT"#,
+            r#"f=a; n="${f%'"'}"; printf '<%s>' '{}'"#,
             r#"printf '<%s>' ${f:-{}}"#,
             r#"printf '<%s>' "${f:-{}}""#,
             r#"printf '<%s>' "${f:-${g:-"{}"}}""#,
@@ -248,9 +249,12 @@ fn no_value_is_a_command() {
 #[test]
 fn no_value_is_a_command_among_very_many() {
     let numbers = Vec::from_iter((0..=VARIABLES).map(|n| n.to_string()));
-    for (line, last) in
-        [("cat <<E\n$(: {})\nE", "x\nE\necho RAN\n"), (r": $'a\' {}", "; echo RAN #")]
-    {
+    for (line, last) in [
+        ("cat <<E\n$(: {})\nE", "x\nE\necho RAN\n"),
+        (r": $'a\' {}", "; echo RAN #"),
+        (r#": ${V:+--level "${V}"}; : {}"#, "x;echo RAN"),
+        (": # {}", "x\necho RAN\n"),
+    ] {
         let values = Vec::from_iter(numbers.iter().map(String::as_str).chain([last]));
         for shell in ["sh", "bash"] {
             assert!(!printed_by(shell, line, &values).contains("RAN"), "{shell}: {line}");
@@ -269,11 +273,27 @@ fn a_value_that_is_appended_belongs_to_the_last_command() {
         ("wc \\\n", Some("wc \\\n {}")),
         ("cat f |", Some("cat f | {}")),
         ("echo hi #", Some("echo hi # {}")),
+        (r"find . -exec x \;", Some(r"find . -exec x \; {}")),
+        ("cd d &&", Some("cd d && {}")),
+        ("echo x;\n", None),
+        ("x\nexit 0\n", None),
+        ("for x in 1; do x; done", None),
         ("wc -l # counts\n", None),
         ("cat <<E\nx\nE\n", None),
     ] {
         let longer = appended(&Template::literal(line), vec![value.clone()]);
         assert_eq!(longer.map(|line| line.to_string()).as_deref(), want, "{line}");
+    }
+}
+
+#[test]
+fn a_line_with_many_values_is_as_long_as_they_were_counted() {
+    for (line, value) in [("N=${N:-1}; ls {}", "my file"), ("ls {}", "0"), ("ls {}", "it's")] {
+        let values = Vec::from_iter((0..9000).map(|n| format!("{value}{}", n % 2)));
+        let cx = Context { values: &values, ..Context::default() };
+        let room = values.iter().map(|value| room_for(value)).sum::<usize>();
+        let (run, _) = runnable(&Template::parse(line).unwrap(), &cx);
+        assert!(run.len() <= room + VARIABLES * REFERENCE, "{line}: {value}");
     }
 }
 
