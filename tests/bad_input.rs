@@ -45,6 +45,8 @@ fn what_map_can_see_for_itself() {
     with(&["-i", "{}", "-o", "same"], &copy).refused(2, &["tasks 0 and 1", "same", "{#}"]);
     with(&["-i", "{}", "-o", "{}.gz", "-o", "{}.gz"], &copy).refused(2, &["a.gz", "task 0"]);
     map(&["--array", "1-20000000", "--", "true"]).refused(2, &["20000000", "10000000"]);
+    map(&["--header", ":", "-C,", "echo {c}", ":::", "a,b", "1,2", "3", ":::", "c", "x"])
+        .refused(2, &["fewer columns"]);
     map(&["--array", "5-1", "--", "true"]).refused(2, &["5-1"]);
     map(&["--detach", "--joblog", "log", "true"]).refused(2, &["--detach", "--joblog"]);
     n.filch(["run"]).run().refused(2, &["no command", "filch run -- uname -a"]);

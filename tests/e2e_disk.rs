@@ -644,7 +644,7 @@ fn the_oldest_fetched_jobs_go_when_a_node_has_too_many() {
         job
     };
     let fetched = Vec::from_iter((0..12).map(|_| run(own, "1", own)));
-    until("the node has removed some", LONG, || check(jobs_here(own) <= 10, &jobs_here(own)));
+    until("the node has removed some", LONG, || check(jobs_here(own) <= 10, jobs_here(own)));
     own.filch(["show", &fetched[0]]).run().expect(2).tells(&["deleted"]);
     for job in [&unseen, &fetched[11]] {
         own.filch(["wait", job]).run().ok();
@@ -652,7 +652,7 @@ fn the_oldest_fetched_jobs_go_when_a_node_has_too_many() {
     // Of the jobs of others, only the copy goes, and what was read along.
     let kept =
         Vec::from_iter(["3", "1"].repeat(11).into_iter().map(|copies| run(many, copies, small)));
-    until("the node has left some", LONG, || check(jobs_here(small) <= 10, &jobs_here(small)));
+    until("the node has left some", LONG, || check(jobs_here(small) <= 10, jobs_here(small)));
     for job in &kept[..2] {
         assert_eq!(small.filch(["wait", job]).run().ok().text(), "\n");
     }

@@ -4,6 +4,18 @@ use super::transcript;
 use crate::harness::cluster::job_id;
 use crate::harness::{Cluster, NodeOptions};
 
+#[test]
+fn an_old_result_that_the_command_names_is_told_of_also_beside_its_directory() {
+    let c = Cluster::start(1);
+    let n = &c.nodes[0];
+    transcript(n, &[("mkdir out; touch out/r", "")]);
+    for (inputs, is_told) in [("", true), ("-i .", true), ("-i out", false), ("-i out/r", false)] {
+        let done = n.shell(&format!("filch run {inputs} -o out/ touch out/r")).run().ok();
+        assert_eq!(done.err.contains("`out/r` goes along"), is_told, "{inputs}: {done:?}");
+    }
+    c.down();
+}
+
 /// A step whose files were results is the first of two now: what the first run left is renewed.
 #[test]
 fn old_files_do_not_lie_beside_new_results() {

@@ -183,6 +183,7 @@ fn no_output_replaces_a_link_that_no_job_has_made() {
     transcript(
         n,
         &[
+            ("filch run -i out/ -o out/ 'echo 1 > out/new' && readlink out/x", "../far\n"),
             ("cat out/x x out/x.filch-* x.filch-*", "old\nold\na\nb\n"),
             (
                 "filch run --collect 'echo 1 > f; ln -s f own'; filch run --collect 'echo 2 > own'; cat f own",

@@ -16,6 +16,8 @@ fn a_worker_in_another_language_does_task_after_task() {
     let map = "filch map -k --worker 'node square.js' -i square.js :::";
     assert_eq!(n.shell(&format!("{map} 1 2 3")).run().ok().text(), "1\n4\n9\n");
     assert_eq!(n.shell(&map.replace(":::", "--array 4-5")).run().ok().text(), "16\n25\n");
+    let kept = format!("{} 3; cat r/1/3/stdout", map.replace("-k", "--results r"));
+    assert_eq!(n.shell(&kept).run().ok().text(), "9");
     let failed = n.shell(&format!("{map} 2 x")).run().expect(1);
     assert!(failed.text() == "4\n" && failed.err.contains("x is no number"), "{failed:?}");
     c.down();

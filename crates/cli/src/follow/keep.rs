@@ -6,7 +6,7 @@ use std::io::Write;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
 
-use filch_api::{Stream, TaskResult, TaskState};
+use filch_api::{Data, TaskResult, TaskState};
 use filch_client::Values;
 use filch_disk::{Spelling, links};
 use filch_types::template::{Context as Placeholders, Part, Template};
@@ -176,8 +176,8 @@ impl ResultsDir {
             ));
         }
         let [stdout, stderr, number] = &files;
-        self.stream(cx, job, &r.stdout, stdout).await?;
-        self.stream(cx, job, &r.stderr, stderr).await?;
+        self.stream(cx, job, [&r.stdout.kept, &r.value], stdout).await?;
+        self.stream(cx, job, [&r.stderr.kept, &Data::default()], stderr).await?;
         let written = self.create(number).and_then(|mut file| {
             file.write_all(seq.to_string().as_bytes())?;
             filch_disk::confirm_writes(file)
@@ -258,24 +258,25 @@ impl ResultsDir {
         named
     }
 
+    /// Writes a stream of a task into a file, and behind it the result of a worker or function.
     async fn stream(
         &mut self,
         cx: &Context,
         job: JobId,
-        from: &Stream,
+        from: [&Data; 2],
         to: &Path,
     ) -> Result<(), Error> {
         let bad = |e: std::io::Error| unwritten(to, &e);
         let mut file = self.create(to).map_err(bad)?;
         let copied = async {
-            let mut chunks = cx.client.data(&from.kept, job).await?;
-            while let Some(chunk) = chunks.next().await? {
-                file.write_all(&chunk).map_err(bad)?;
+            for data in from.into_iter().filter(|data| **data != Data::default()) {
+                let mut chunks = cx.client.data(data, job).await?;
+                while let Some(chunk) = chunks.next().await? {
+                    file.write_all(&chunk).map_err(bad)?;
+                }
+                filch_disk::confirm_writes(&file).map_err(bad)?;
             }
-            match from.total {
-                0 => Ok(()),
-                _ => filch_disk::confirm_writes(&file).map_err(bad),
-            }
+            Ok(())
         };
         let copied = copied.await;
         if copied.is_err() && to.is_file() {

@@ -352,7 +352,7 @@ impl Following<'_> {
                 }
                 if self.keep.results.is_some() {
                     // The output is in its files.
-                    (result.stdout, result.stderr) = Default::default();
+                    (result.stdout, result.stderr, result.value) = Default::default();
                 }
                 if self.of_program {
                     result.value = Data::default();

@@ -42,6 +42,10 @@ pub(crate) enum PlanError {
     Array { text: String, why: &'static str },
     #[error("more than {} sources", sources::MAX_SOURCES)]
     Sources,
+    #[error(
+        "a row has more or fewer columns than its header, which would shift those of the next source; --csv names the line"
+    )]
+    Ragged,
     #[error("--glob `{pattern}`: {why}")]
     Glob { pattern: String, why: &'static str },
     #[error("--glob `{0}` matches no file")]

@@ -96,8 +96,9 @@ pub(super) fn product(
     let outer = inner.next().ok_or(PlanError::NoSource)?;
     let mut later = Vec::new();
     let mut inner_names = Vec::new();
+    let last = sources.last();
     for group in inner {
-        let (names, records) = zipped(group, how)?;
+        let (names, records) = zipped(group, how, last)?;
         inner_names.extend(names);
         later.push(records);
     }
@@ -114,11 +115,11 @@ pub(super) fn product(
     let mut names = match outer {
         [Source { kind: Kind::Values(values), .. }] => {
             count(values.len())?;
-            outer[0].each(how, &mut combined)?
+            outer[0].in_columns(how, last, &mut combined)?
         }
-        [one] => one.each(how, &mut combined)?,
+        [one] => one.in_columns(how, last, &mut combined)?,
         linked => {
-            let (names, records) = zipped(linked, how)?;
+            let (names, records) = zipped(linked, how, last)?;
             count(records.len())?;
             records.iter().try_for_each(|record| combined(record))?;
             names
@@ -154,12 +155,16 @@ fn fill(row: &mut Vec<String>, at: usize, record: &[String]) {
 }
 
 /// Returns the records of linked sources side by side. The shortest source ends the list, but with
-/// `--link` shorter ones begin again.
-fn zipped(group: &[Source], how: &Reading) -> Result<(Vec<String>, Vec<Record>), PlanError> {
+/// `--link` shorter ones begin again. `last` is the last source of all.
+fn zipped(
+    group: &[Source],
+    how: &Reading,
+    last: Option<&Source>,
+) -> Result<(Vec<String>, Vec<Record>), PlanError> {
     let (mut names, mut all) = (Vec::new(), Vec::new());
     for source in group {
         let mut records: Vec<Record> = Vec::new();
-        names.extend(source.each(how, &mut |record| {
+        names.extend(source.in_columns(how, last, &mut |record| {
             if records.len() >= limits::MAX_TASKS as usize {
                 return Err(JobError::too_many(records.len() as u64 + 1).into());
             }
@@ -180,6 +185,25 @@ fn zipped(group: &[Source], how: &Reading) -> Result<(Vec<String>, Vec<Record>),
 }
 
 impl Source {
+    /// Does what `each` does. Fails if the columns of a record are not those of the header, unless this is the `last` source.
+    fn in_columns(
+        &self,
+        how: &Reading,
+        last: Option<&Self>,
+        take: &mut Take<'_>,
+    ) -> Result<Vec<String>, PlanError> {
+        let (mut least, mut most) = (usize::MAX, 0);
+        let names = self.each(how, &mut |record| {
+            (least, most) = (least.min(record.len()), most.max(record.len()));
+            take(record)
+        })?;
+        let shifts = how.header && !last.is_some_and(|last| std::ptr::eq(last, self));
+        match shifts && (least < names.len() || most > names.len()) {
+            true => Err(PlanError::Ragged),
+            false => Ok(names),
+        }
+    }
+
     /// Calls `take` for every record. Returns the names of its columns, if it has names.
     fn each<'a>(&self, how: &'a Reading, take: &'a mut Take<'a>) -> Result<Vec<String>, PlanError> {
         let mut columns = match &self.kind {
@@ -210,7 +234,7 @@ impl Source {
         if let Kind::Lines(path) | Kind::Csv(path) | Kind::Json(path) = &self.kind
             && path != Path::new("-")
         {
-            let (names, rows) = zipped(std::slice::from_ref(self), how)?;
+            let (names, rows) = zipped(std::slice::from_ref(self), how, Some(self))?;
             self.kind = Kind::Table(names, rows);
         }
         Ok(())

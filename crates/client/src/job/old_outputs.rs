@@ -207,13 +207,22 @@ impl Plan {
         let is_open = |o: &Output| matches!(o.kind, OutputKind::Directory | OutputKind::Pattern);
         let is_own = |&(step, how): &(usize, Match)| step == self.index && how >= Match::Pattern;
         let mut found = None;
+        let is_above_output = |task: &Task<'_>, at: &str, file: &str| {
+            let mut outputs = task.outputs.iter().map(|output| [output.trim_end_matches('/')]);
+            outputs.any(|dir| is_covered(file, &dir) && !is_covered(at, &dir))
+        };
         let look = &mut |task: &Task<'_>| {
             let mut names = self.implicit.names(&task.cx).unwrap_or_default().into_iter();
             found = names.find(|name| {
+                // A directory that goes along and only has the outputs in it, as `.` does, says nothing of them.
+                let mut around = task.places.iter().filter(|at| is_covered(&name.place, &[at]));
+                let is_inside = around.clone().next().is_some();
                 let is_meant = name.is_declared
                     || task.cx.values.contains(&name.text)
-                    || is_covered(&name.place, &task.places);
-                let goes_along = self.files.get(&name.text).is_some() && !self.is_made(task, name);
+                    || around.any(|at| !is_above_output(task, at, &name.place));
+                let is_sent = self.files.get(&name.text).is_some()
+                    || is_inside && text::to_path(&name.text).is_file();
+                let goes_along = is_sent && !self.is_made(task, name);
                 goes_along && !is_meant && self.made.makers(&name.place).iter().any(is_own)
             });
             Ok(found.is_none() && self.implicit.differs() && (task.index as usize) < MAX_TASKS)

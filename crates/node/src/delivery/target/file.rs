@@ -117,6 +117,27 @@ impl TargetFile {
             && self.holds(&file.content)
     }
 
+    /// Returns true if there is a symbolic link of this user to a regular file with this content.
+    pub(super) fn leads_to(&self, content: &Content) -> bool {
+        let is = |stat: &Stat, kind| FileType::from_raw_mode(stat.st_mode) == kind;
+        let is_own = |link: Stat| {
+            is(&link, FileType::Symlink) && link.st_uid == rustix::process::geteuid().as_raw()
+        };
+        let fits = |file: Stat| {
+            is(&file, FileType::RegularFile) && u64::try_from(file.st_size) == Ok(content.len())
+        };
+        let flags = OFlags::RDONLY | OFlags::NONBLOCK | OFlags::CLOEXEC;
+        let read = || {
+            copy(
+                &mut File::from(openat(&self.dir, &*self.name, flags, Bits::empty())?),
+                &mut io::sink(),
+            )
+        };
+        self.stat().is_ok_and(is_own)
+            && statat(&self.dir, &*self.name, AtFlags::empty()).is_ok_and(fits)
+            && read().is_ok_and(|got| got.id == id_of(content))
+    }
+
     /// Returns true if there is a regular file with this content.
     pub(super) fn holds(&self, content: &Content) -> bool {
         let Ok(stat) = self.stat() else { return false };

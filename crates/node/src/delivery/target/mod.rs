@@ -86,6 +86,8 @@ pub struct Target {
     made: RefCell<Vec<StampKey>>,
     /// True once the path of an input that is still here was to be written or removed.
     pub(super) has_met_inputs: bool,
+    /// True if the task can remove inputs, among them the file behind a link.
+    may_remove: bool,
     /// Task whose files are written.
     task: u32,
     shared: Shared,
@@ -123,6 +125,7 @@ impl Target {
             worth: Worth::Draft,
             made: RefCell::default(),
             has_met_inputs: false,
+            may_remove: false,
             task,
             first,
             shared,
@@ -246,6 +249,10 @@ impl Target {
         };
         if there(place) {
             return Ok(self.same(place));
+        }
+        // A link goes along as the file that it leads to, and may come back as that.
+        if mode.is_some() && !self.may_remove && place.leads_to(content) {
+            return Ok(Written::Same);
         }
         let stays = format!("`{}` {why}, so it", place.path);
         let id = id_of(content).to_string();

@@ -52,6 +52,7 @@ impl Target {
         path: &Path,
     ) -> Result<(), DeliverError> {
         self.task = task;
+        self.may_remove = declared.has_removal(Path::new(""));
         self.expected = if self.read_ms == Destination::FORCE {
             Expected::Output
         } else if declared.is_addition(path, self.only_adds) {
