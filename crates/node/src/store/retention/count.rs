@@ -1,13 +1,14 @@
 //! Makes room among the jobs. A node keeps a limited number of them, and each call that a program makes by itself is one.
 //!
-//! When there are too many, the oldest finished jobs of whoever has the most go, so that one busy program takes nothing from others. Those of this
-//! node are removed everywhere, if their results were read. Of the others only the copy here goes.
+//! When there are too many, the oldest finished jobs of whoever has the most go, and everybody keeps the newest ones: so a busy program takes nothing
+//! from others, also while its node is away. Only if that is not enough, copies of other nodes' jobs go, and results that a program still holds.
 
 use std::cmp::Reverse;
 use std::collections::{HashMap, HashSet};
 use std::hash::Hash;
 use std::time::Duration;
 
+use filch_api::Wanter;
 use filch_core::view::{JobView, Role};
 use filch_types::{JobId, NodeId};
 use futures::StreamExt;
@@ -17,9 +18,11 @@ use super::{Finished, Keeper, caller};
 
 /// Part of the allowed number of jobs that goes at a time, and by which submits may exceed it meanwhile.
 const PART: usize = 8;
+/// Part of the allowed number that each source keeps in an emergency. Otherwise it keeps a [`PART`].
+const LEAST: usize = 80;
 /// Number of jobs that are given up at the same time, so that they share writes to the disk.
 const AT_ONCE: usize = 64;
-/// Time for which the result of a call stays although nobody has read it.
+/// Time for which the result of a call stays although nobody has fetched it.
 const UNREAD: Duration = Duration::from_secs(24 * 3600);
 /// Factor by which the pause behind a search that has found too few jobs is longer than the search.
 const PAUSE: u32 = 20;
@@ -29,8 +32,33 @@ struct Counted {
     job: JobId,
     /// The node that it was submitted to, and the program if it has calls.
     source: (NodeId, Option<String>),
-    /// True if the copy here can go without the job.
-    is_spare: bool,
+    /// When the copy here can go without the job.
+    copy: Turn,
+}
+
+/// When a job may go.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Turn {
+    /// At once, for nothing is lost.
+    Always,
+    /// If it is not among the newest of its source.
+    Old,
+    /// The same, if the node would else refuse jobs soon.
+    Emergency,
+    Never,
+}
+
+impl Turn {
+    /// Returns true if a job goes that has this rank among those of its source, from 1 for the newest.
+    fn has_come(self, rank: usize, count: usize, allowed: usize) -> bool {
+        let is_urgent = count >= allowed + allowed / PART;
+        match self {
+            Turn::Always => true,
+            Turn::Old if rank > allowed / PART => true,
+            Turn::Old | Turn::Emergency => is_urgent && rank > allowed / LEAST,
+            Turn::Never => false,
+        }
+    }
 }
 
 impl Keeper {
@@ -54,17 +82,15 @@ impl Keeper {
             return;
         }
         let excess = count - (self.keep_jobs - self.keep_jobs / PART);
-        let may_go = |f: &Finished| self.keep.is_some() && (f.own || f.passed_on);
+        let may_go = |f: &Finished| self.keep.is_some() && f.own;
         let own = self.all_finished().await.into_iter().filter(may_go);
         let mut own: HashMap<JobId, Finished> = own.map(|f| (f.job.job, f)).collect();
-        let choose = |one: Counted| {
-            let is_done_with = |f: &Finished| {
-                f.job.fetched || f.is_wanted || one.source.1.is_some() && f.age >= UNREAD
-            };
-            let own = own.remove(&one.job).filter(is_done_with);
+        let choose = |(rank, one): (usize, Counted)| {
+            let own = own.remove(&one.job);
+            let turn = own.as_ref().map_or(one.copy, |f| self.turn_of(f, one.source.1.is_some()));
             let ended = self.ended.lock();
             let is_read = ended.is_in_use(one.job) || ended.has_readers(one.job);
-            (!is_read && (own.is_some() || one.is_spare)).then_some((one.job, own))
+            (!is_read && turn.has_come(rank, count, self.keep_jobs)).then_some((one.job, own))
         };
         let ranked = by_rank(self.counted().await, |one| one.source.clone());
         let chosen = Vec::from_iter(ranked.filter_map(choose).take(excess));
@@ -88,6 +114,16 @@ impl Keeper {
         }
     }
 
+    /// Returns when a job may be removed everywhere.
+    fn turn_of(&self, f: &Finished, has_calls: bool) -> Turn {
+        match self.ended.lock().wanter(f.job.job) {
+            _ if f.is_needed => Turn::Never,
+            Some(Wanter::Program) if f.is_wanted => Turn::Emergency,
+            _ if f.job.fetched || f.is_wanted || has_calls && f.age >= UNREAD => Turn::Old,
+            _ => Turn::Never,
+        }
+    }
+
     /// Returns the finished jobs, the oldest first.
     async fn counted(&self) -> Vec<Counted> {
         let me = self.tools.net.id();
@@ -99,8 +135,12 @@ impl Keeper {
             let counted = |j: JobView| Counted {
                 job: j.job,
                 source: (j.owner, caller(&j).map(|(_, program)| program)),
-                is_spare: j.owner != me
-                    && (j.role == Role::Observer || there.contains(&j.owner) && !j.passed_on),
+                copy: match j.role {
+                    _ if j.owner == me => Turn::Never,
+                    Role::Observer => Turn::Always,
+                    _ if there.contains(&j.owner) || j.passed_on => Turn::Emergency,
+                    _ => Turn::Never,
+                },
             };
             n.jobs().into_iter().filter(counts).map(counted).collect()
         };
@@ -108,8 +148,11 @@ impl Keeper {
     }
 }
 
-/// Orders things by the number of later ones from the same source, the highest first. They are given with the oldest first.
-fn by_rank<T, S: Hash + Eq>(all: Vec<T>, source: impl Fn(&T) -> S) -> impl Iterator<Item = T> {
+/// Orders things by the number of later ones from the same source, the highest first, and returns each with its rank from 1. They are given with the oldest first.
+fn by_rank<T, S: Hash + Eq>(
+    all: Vec<T>,
+    source: impl Fn(&T) -> S,
+) -> impl Iterator<Item = (usize, T)> {
     let mut later: HashMap<S, usize> = HashMap::new();
     let rank = |one: T| {
         let rank = later.entry(source(&one)).or_default();
@@ -118,7 +161,7 @@ fn by_rank<T, S: Hash + Eq>(all: Vec<T>, source: impl Fn(&T) -> S) -> impl Itera
     };
     let mut ranked = Vec::from_iter(all.into_iter().rev().map(rank));
     ranked.sort_by_key(|(rank, _)| *rank);
-    ranked.into_iter().map(|(_, one)| one)
+    ranked.into_iter().map(|(Reverse(rank), one)| (rank, one))
 }
 
 #[cfg(test)]
@@ -127,6 +170,15 @@ mod tests {
     fn the_oldest_jobs_of_whoever_has_the_most_go_first() {
         let all = vec!["a1", "b1", "b2", "a2", "b3", "b4", "c1"];
         let ranked = Vec::from_iter(super::by_rank(all, |name| name.chars().next()));
-        assert_eq!(ranked[..4], ["b1", "b2", "b3", "a1"]);
+        assert_eq!(ranked[..4], [(4, "b1"), (3, "b2"), (2, "b3"), (2, "a1")]);
+    }
+
+    #[test]
+    fn a_quiet_program_keeps_its_jobs_and_copies_go_last() {
+        use super::Turn::{Emergency, Old};
+        let goes = |turn: super::Turn, rank, count| turn.has_come(rank, count, 80_000);
+        assert!(goes(Old, 10_001, 80_001) && !goes(Old, 10_000, 89_999));
+        assert!(goes(Emergency, 1001, 90_000) && !goes(Emergency, 70_000, 89_999));
+        assert!(!goes(Old, 1000, 100_000));
     }
 }

@@ -58,6 +58,8 @@ struct Finished {
     in_use: Instant,
     /// True if its results were read, but will be asked for again: they do not count as fetched.
     is_wanted: bool,
+    /// True if a call that has not ended takes one of its results.
+    is_needed: bool,
     /// True if it has calls of a program that still runs.
     is_attended: bool,
     /// Time since its end.
@@ -69,6 +71,25 @@ struct Finished {
 fn caller(job: &JobView) -> Option<(String, String)> {
     let spec = &job.manifest.as_ref()?.spec;
     (!spec.program.is_empty()).then(|| (spec.account.clone(), spec.program.clone()))
+}
+
+/// The calls that have not ended.
+struct OpenCalls {
+    callers: HashSet<(String, String)>,
+    /// Jobs whose results they take.
+    needed: HashSet<JobId>,
+}
+
+impl OpenCalls {
+    fn of(jobs: &[JobView]) -> Self {
+        let open = || jobs.iter().filter(|j| !j.state.is_over() && caller(j).is_some());
+        let needed = open().flat_map(|j| &j.after).map(|(job, _)| *job).collect();
+        Self { callers: open().filter_map(caller).collect(), needed }
+    }
+
+    fn has_caller_of(&self, job: &JobView) -> bool {
+        caller(job).is_some_and(|caller| self.callers.contains(&caller))
+    }
 }
 
 /// Removes finished jobs, as the module describes.
@@ -183,8 +204,7 @@ impl Keeper {
             let mut jobs = n.jobs();
             // That results were fetched must outlast a time in which the job cannot go, such as that until it is accepted.
             let known: HashSet<JobId> = jobs.iter().map(|j| j.job).collect();
-            let open: HashSet<_> =
-                jobs.iter().filter(|j| !j.state.is_over()).filter_map(caller).collect();
+            let open = OpenCalls::of(&jobs);
             jobs.retain(|j| j.state.is_over() && j.role == Role::Replica && !j.awaited);
             // Named data stay until somebody removes them.
             jobs.retain(|j| j.data.is_none());
@@ -214,12 +234,9 @@ impl Keeper {
                         .is_some_and(|m| self.tools.attending.has(&m.spec.account));
                 let is_read = !all.has_readers(j.job)
                     && (passed_on || ended.seen.unwrap_or_else(|| self.has_delivered(&j)));
-                let is_wanted = is_read
-                    && all.wanter(j.job).is_some_and(|by| {
-                        by == Wanter::Anybody
-                            || is_attended
-                            || caller(&j).is_some_and(|c| open.contains(&c))
-                    });
+                let is_needed = open.needed.contains(&j.job);
+                let asks = |by| by == Wanter::Anybody || is_attended || open.has_caller_of(&j);
+                let is_wanted = is_read && (is_needed || all.wanter(j.job).is_some_and(asks));
                 let job = Prunable {
                     job: j.job,
                     state: j.state,
@@ -238,6 +255,7 @@ impl Keeper {
                     is_left_alone,
                     in_use,
                     is_wanted,
+                    is_needed,
                     is_attended,
                     age,
                     job,
