@@ -201,3 +201,16 @@ fn a_steward_does_not_wait_for_ever_for_a_busy_worker() {
     let counts = w.nodes[&id(1)].job(job).unwrap().counts;
     assert_eq!((counts.finals, counts.queued), (4, 0), "only the endless one is left");
 }
+
+/// Found with a modified member.
+#[test]
+fn a_node_that_says_it_ran_a_task_beyond_all_numbers_changes_nothing() {
+    let mut w = World::new(2, 1);
+    let job = w.submit(1, spec(10));
+    w.unfinished.insert(id(2), vec![Unfinished { job, task: u32::MAX, attempt: 1 }]);
+    w.kill(2);
+    w.restart(2, 1);
+    w.pass_ms(10_000);
+    w.run_all(1000);
+    assert_eq!(w.node(1).job(job).unwrap().counts.succeeded, 10);
+}

@@ -113,6 +113,7 @@ impl Node {
         h.name.truncate(h.name.floor_char_boundary(limits::MAX_NAME));
         h.capabilities.truncate(256);
         h.unfinished.truncate(limits::MAX_UNFINISHED);
+        h.unfinished.retain(|one| one.task < limits::MAX_TASKS);
         let Some(told) = self.cx.peers.greet(&from, h, self.cx.now) else { return };
         if let Some(store) = told.other_store {
             tracing::debug!(peer = ?from, ?store, "a peer has another store: copies in the old one do not count");

@@ -1,13 +1,14 @@
 //! Search for jobs in the whole cluster, by id or by a prefix of it.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use filch_api::{Code, NodeRef, Problem};
-use filch_core::Input;
 use filch_core::io::{Found, Reply};
 use filch_core::view::{JobView, Role};
+use filch_core::{ClientError, Input};
 use filch_net::Rights;
 use filch_types::jobs::Wanted;
+use filch_types::wire::Refusal;
 use filch_types::{JobId, NodeId};
 
 use super::App;
@@ -18,7 +19,9 @@ use super::problem::{Fail, fail, internal, of_client};
 const NAMED: usize = 5;
 /// Time after its start that a node gets to connect to the others before it searches.
 const MEETING: Duration = Duration::from_secs(3);
-/// Interval of checks whether it has connected.
+/// Time for which a search waits if the node has too many.
+const TURN: Duration = Duration::from_secs(30);
+/// Interval of checks whether it has connected, or has room for a search.
 const LOOK: Duration = Duration::from_millis(100);
 
 /// Returns how many others a new job should wait for: as many as it needs for its `copies`, or else as far as this node knows members. It
@@ -48,8 +51,17 @@ pub async fn find(app: &App, wanted: Wanted) -> Result<Found, Fail> {
     }
     // Before the search: a member that connects just after it was not asked.
     let missed = missed(app).await;
-    let mut call = app.driver.call(move |client| Input::Find { client, wanted })?;
-    match call.next().await? {
+    let until = Instant::now() + TURN;
+    let reply = loop {
+        match app.driver.call(move |client| Input::Find { client, wanted })?.next().await? {
+            // Those of other clients wait for a member that has fallen silent.
+            Reply::Refused(ClientError::Refused(Refusal::Limit(_))) if Instant::now() < until => {
+                tokio::time::sleep(LOOK).await;
+            }
+            reply => break reply,
+        }
+    };
+    match reply {
         Reply::Found(mut found) => {
             found.away.retain(|id| !is_removed(app, *id) && !missed.contains(id));
             found.away.extend(missed);
