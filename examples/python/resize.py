@@ -18,7 +18,7 @@ from starlette.concurrency import run_in_threadpool
 from starlette.responses import PlainTextResponse, Response
 from starlette.routing import Route
 
-from filch import Filch
+from filch import Filch, NodeError, NoSuchJob
 
 app = Filch(detached=True)
 
@@ -42,9 +42,14 @@ async def take(request):
 
 
 def give(request):
-    result = app.result(request.path_params["id"])
-    if not result.ready():
-        return PlainTextResponse("not yet\n", 202, {"retry-after": "1"})
+    try:
+        result = app.result(request.path_params["id"])
+        if not result.ready():
+            return PlainTextResponse("not yet\n", 202, {"retry-after": "1"})
+    except (ValueError, NoSuchJob):
+        return PlainTextResponse("no such picture\n", 404)
+    except NodeError as error:  # Machines are away that may have it.
+        return PlainTextResponse(f"{error}\n", 503, {"retry-after": "5"})
     error = result.get(propagate=False) if result.failed() else None
     return PlainTextResponse(f"{error}\n", 422) if error else Response(result.get(), media_type="image/jpeg")
 

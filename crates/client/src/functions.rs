@@ -18,7 +18,7 @@ use filch_types::manifest::{Generator, InFile, Program, Step, TaskLimits, Timeou
 use filch_types::template::Template;
 use filch_types::{BlobId, BlobRef, JobId, JobSpec, Mode, NodeId, limits};
 use tokio::sync::mpsc::error::TrySendError;
-use tokio::sync::{mpsc, watch};
+use tokio::sync::{OwnedSemaphorePermit, mpsc, watch};
 use tokio::time::{Instant, timeout_at};
 
 use crate::needs::Needs;
@@ -166,7 +166,8 @@ impl Calls {
         leaves: Leaves,
     ) -> Self {
         let (queue, calls) = mpsc::channel(MAX_WAITING);
-        let sender = Sender { streams, function: Arc::new(function), news, leaves };
+        let (function, open_calls) = (Arc::new(function), Arc::default());
+        let sender = Sender { streams, function, news, leaves, open_calls };
         let (hurries, hurried) = watch::channel(Instant::now());
         tokio::spawn(sender.run(calls, hurried));
         Self { queue, hurries }
@@ -193,11 +194,22 @@ impl Calls {
 /// Calls in their order. Each is moved several times on its way, so it has a box.
 type Queue = VecDeque<Box<Call>>;
 
+/// A job with calls that is to be submitted.
+struct Request {
+    calls: CallsRequest,
+    how: Follow,
+    /// Files of its function, for a node that has removed them.
+    files: Vec<Bytes>,
+}
+
+#[derive(Clone)]
 struct Sender {
     streams: Streams,
     function: Arc<Function>,
     news: mpsc::Sender<News>,
     leaves: Leaves,
+    /// Number of calls in jobs that have not ended.
+    open_calls: Arc<AtomicU32>,
 }
 
 impl Sender {
@@ -207,8 +219,6 @@ impl Sender {
         mut hurried: watch::Receiver<Instant>,
     ) {
         let (mut batch, mut left) = (Vec::new(), Queue::new());
-        // Number of calls in jobs that have not ended.
-        let open_calls = Arc::new(AtomicU32::new(0));
         loop {
             if left.is_empty() {
                 if calls.recv_many(&mut batch, MAX_BATCH).await == 0 {
@@ -219,7 +229,7 @@ impl Sender {
                     && let Ok(1..) = timeout_at(until, calls.recv_many(&mut batch, MAX_BATCH)).await
                 {
                 }
-                let enough = EACH.saturating_mul(open_calls.load(Ordering::Relaxed));
+                let enough = EACH.saturating_mul(self.open_calls.load(Ordering::Relaxed));
                 if enough.as_millis() > 0 && batch.len() < MAX_BATCH {
                     let hurry = hurried.wait_for(|until| *until > Instant::now());
                     let _ = tokio::time::timeout(enough.min(MAX_GATHERING), hurry).await;
@@ -234,41 +244,67 @@ impl Sender {
             }
             let now = take(&mut left);
             let ids: Vec<u64> = now.iter().map(|c| c.id).collect();
-            match self.send(now).await {
-                Ok((updates, how)) => {
-                    let job = updates.job();
-                    let calls = (0..).zip(ids.iter().copied()).collect();
-                    let _ = self.news.send(News::Sent { job, calls }).await;
-                    let (streams, news) = (self.streams.clone(), self.news.clone());
-                    let count = u32::try_from(ids.len()).unwrap_or(u32::MAX);
-                    let (open, printed) = ((0..).zip(ids).collect(), self.function.printed);
-                    let (open_calls, leaves) = (open_calls.clone(), self.leaves.clone());
-                    open_calls.fetch_add(count, Ordering::Relaxed);
-                    tokio::spawn(async move {
-                        let updates = Following::begin(&streams, how, (updates, permit));
-                        follow(streams.client(), Ok(updates), open, (printed, &*leaves), &news)
-                            .await;
-                        open_calls.fetch_sub(count, Ordering::Relaxed);
-                    });
-                }
-                Err(e) => {
-                    let text = e.to_string();
-                    let lost = || Ending::Lost(text.clone());
-                    self.all(ids.into_iter(), lost).await;
-                }
+            match self.prepare(now).await {
+                Ok(request) => self.begin(request, ids, permit).await,
+                Err(e) => self.lost(ids, &e).await,
             }
         }
     }
 
-    async fn all(&self, ids: impl Iterator<Item = u64>, ending: impl Fn() -> Ending) {
+    /// Submits a job. If members are away that may know a job which it waits for, that is tried again beside later ones.
+    async fn begin(&self, request: Request, ids: Vec<u64>, permit: OwnedSemaphorePermit) {
+        let is_early = |sent: &Result<Updates, ClientError>| {
+            sent.as_ref().is_err_and(|e| !e.away().is_empty())
+        };
+        let sent = self.submit(&request).await;
+        if !is_early(&sent) {
+            return self.follow(sent, request.how, ids, permit).await;
+        }
+        let (this, until) = (self.clone(), Instant::now() + self.streams.client().patience);
+        tokio::spawn(async move {
+            loop {
+                let permit = this.streams.next_try().await;
+                let sent = this.submit(&request).await;
+                if !is_early(&sent) || Instant::now() >= until {
+                    return this.follow(sent, request.how, ids, permit).await;
+                }
+            }
+        });
+    }
+
+    /// Reports that calls were sent, and from then on their results.
+    async fn follow(
+        &self,
+        sent: Result<Updates, ClientError>,
+        how: Follow,
+        ids: Vec<u64>,
+        permit: OwnedSemaphorePermit,
+    ) {
+        let updates = match sent {
+            Ok(updates) => updates,
+            Err(e) => return self.lost(ids, &e).await,
+        };
+        let (job, calls) = (updates.job(), (0..).zip(ids.iter().copied()).collect());
+        let _ = self.news.send(News::Sent { job, calls }).await;
+        let (this, count) = (self.clone(), u32::try_from(ids.len()).unwrap_or(u32::MAX));
+        this.open_calls.fetch_add(count, Ordering::Relaxed);
+        tokio::spawn(async move {
+            let Self { streams, function, news, leaves, open_calls } = this;
+            let updates = Following::begin(&streams, how, (updates, permit));
+            let (open, wishes) = ((0..).zip(ids).collect(), (function.printed, &*leaves));
+            follow(streams.client(), Ok(updates), open, wishes, &news).await;
+            open_calls.fetch_sub(count, Ordering::Relaxed);
+        });
+    }
+
+    async fn lost(&self, ids: Vec<u64>, why: &ClientError) {
         for id in ids {
-            let _ = self.news.send(News::Done { id, ending: ending() }).await;
+            let _ = self.news.send(News::Done { id, ending: Ending::Lost(why.to_string()) }).await;
         }
     }
 
-    /// Submits calls as one job. The nonce stays the same, so that another attempt after a lost
-    /// connection gives the same job.
-    async fn send(&self, mut calls: Queue) -> Result<(Updates, Follow), ClientError> {
+    /// Makes one job of calls.
+    async fn prepare(&self, mut calls: Queue) -> Result<Request, ClientError> {
         let mut list = Writer::default();
         let mut closure = (0u64, 0u32);
         let name = self.name(calls.make_contiguous());
@@ -300,17 +336,24 @@ impl Sender {
         let given = files.iter().cloned().chain([list]).map(StoredInput::Bytes).collect();
         let submit = Submit { given, ..request.job.clone().into() };
         let how = Follow { submit: Some(Arc::new(submit)), ..how() };
-        let client = self.streams.client();
-        let updates = match client.submit_calls(&request, &how).await {
+        Ok(Request { calls: request, how, files })
+    }
+
+    /// Submits a job. The nonce stays the same, so that another attempt after a lost connection gives the same job.
+    async fn submit(
+        &self,
+        Request { calls, how, files }: &Request,
+    ) -> Result<Updates, ClientError> {
+        let client = self.streams.client().without_waiting_for_members();
+        match client.submit_calls(calls, how).await {
             Err(ClientError::Problem(p)) if p.code == Code::NoSuchBlob => {
                 for file in files {
-                    client.put_blob(file).await?;
+                    client.put_blob(file.clone()).await?;
                 }
-                client.submit_calls(&request, &how).await
+                client.submit_calls(calls, how).await
             }
             sent => sent,
-        };
-        Ok((updates?, how))
+        }
     }
 
     /// Returns the name of the job for these calls, such as `train(0.1, seed=5) in sweep.py`.
@@ -458,7 +501,11 @@ async fn follow(
                     let why = "the node has lost the call and its arguments; make it again";
                     return Err(Problem::new(Code::InputGone).detail(why).into());
                 }
-                Some(Update::End { .. }) | None => break,
+                // Nobody knows any more whether they have run.
+                Some(Update::End { state: JobState::Deleted, .. }) | None => {
+                    return Err(Problem::new(Code::JobDeleted).into());
+                }
+                Some(Update::End { .. }) => break,
                 Some(_) if updates.job() != job => {
                     job = updates.job();
                     let calls = open.iter().map(|(task, id)| (*task, *id)).collect();

@@ -81,6 +81,8 @@ pub struct Client {
     patience: Duration,
     /// True if the id in a request may be mistyped.
     shortened: bool,
+    /// True if requests wait for members that are away, too.
+    waits_for_members: bool,
     /// See [`Client::accepting_relays`].
     accepts_relays: bool,
     listener: reconnect::Listener,
@@ -97,6 +99,7 @@ impl Client {
             absences: Arc::default(),
             patience: Duration::ZERO,
             shortened: false,
+            waits_for_members: true,
             accepts_relays: false,
             listener: reconnect::Listener::default(),
             connections: None,

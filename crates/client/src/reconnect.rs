@@ -106,6 +106,11 @@ impl Client {
         Self { patience: Duration::ZERO, ..self.clone() }
     }
 
+    /// Returns the same client with patience only for its own node. That other members are away is an error at once.
+    pub fn without_waiting_for_members(&self) -> Self {
+        Self { waits_for_members: false, ..self.clone() }
+    }
+
     /// Returns the same client for a request with this id, which may be shortened.
     pub(crate) fn looking_for(&self, id: &str) -> Self {
         Self { shortened: id.len() < PRINTED, ..self.clone() }
@@ -114,6 +119,7 @@ impl Client {
     /// Returns how long to wait after an error.
     fn limit(&self, e: &ClientError) -> Duration {
         match e {
+            _ if !self.waits_for_members && !e.away().is_empty() => Duration::ZERO,
             ClientError::Problem(p) if self.shortened && p.code == Code::NoSuchJob => {
                 self.patience.min(SHORTENED)
             }

@@ -104,6 +104,14 @@ impl Streams {
         }
     }
 
+    /// Waits for a turn to ask for a job whose keepers are away, and then for the permission to open a stream. Anybody can name such jobs to a web
+    /// server, so they hold no stream between two tries.
+    pub(crate) async fn next_try(&self) -> OwnedSemaphorePermit {
+        let _turn = self.0.turns.acquire().await;
+        sleep(RETRY).await;
+        self.permit().await
+    }
+
     /// Waits until a job that has no news should give up its stream.
     async fn wanted(&self) {
         sleep(IDLE).await;
@@ -293,11 +301,8 @@ impl Following {
                 return Ok(Some(update));
             }
             if updates.waits_for_keepers() {
-                // Anybody can name such jobs to a web server, and they must not keep its calls from the node.
                 *permit = None;
-                let _turn = self.streams.0.turns.acquire().await;
-                sleep(RETRY).await;
-                *permit = Some(self.streams.permit().await);
+                *permit = Some(self.streams.next_try().await);
             }
             // Somebody has to wait to the end for a node that is away.
             if updates.is_away() {

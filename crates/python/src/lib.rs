@@ -350,14 +350,20 @@ impl Session {
 
     /// Returns the full id of the job that begins with these digits, and the number of its tasks.
     fn find(&self, py: Python<'_>, job: &str) -> PyResult<(String, u64)> {
-        let found = finish(py, &self.runtime, self.client.job(job))?.summary;
+        let found = self.at_once(py, |client| async move { client.job(job).await })?.summary;
         Ok((found.job.to_string(), found.counts.total))
     }
 
     /// Returns the state of a task: `waiting`, `running`, `succeeded`, `failed` or `cancelled`. One that waits for its next attempt is `running`.
-    fn state(&self, py: Python<'_>, job: &str, task: u32) -> PyResult<&'static str> {
+    /// With `at_once` it does not wait for members that are away.
+    #[pyo3(signature = (job, task, at_once = false))]
+    fn state(&self, py: Python<'_>, job: &str, task: u32, at_once: bool) -> PyResult<&'static str> {
         let job = id(job)?;
-        let page = finish(py, &self.runtime, self.client.tasks(job, None, task, Some(1)))?;
+        let page = match at_once {
+            true => self
+                .at_once(py, |client| async move { client.tasks(job, None, task, Some(1)).await }),
+            false => finish(py, &self.runtime, self.client.tasks(job, None, task, Some(1))),
+        }?;
         match page.tasks.first() {
             Some(row) if row.cause == Some(TaskCause::Cancelled) => Ok(TaskState::Cancelled.word()),
             Some(row) if row.state == TaskState::Waiting && row.tries > 0 => Ok("running"),
@@ -423,6 +429,20 @@ impl Session {
 }
 
 impl Session {
+    /// Makes a request that a web page may wait for. If only members that are away may have the answer, that is a `NodeError` at once.
+    fn at_once<T: Send, F: Future<Output = Result<T, ClientError>> + Send>(
+        &self,
+        py: Python<'_>,
+        request: impl FnOnce(Client) -> F,
+    ) -> PyResult<T> {
+        let work = request(self.client.without_waiting_for_members());
+        let answer = finish(py, &self.runtime, async { Ok(work.await) })?;
+        answer.map_err(|e| match e.away() {
+            [] => refused(&e),
+            _ => NodeError::new_err(refused(&e).value(py).to_string()),
+        })
+    }
+
     /// Puts the long data and the files of a call into the store of the node.
     async fn store(
         &self,

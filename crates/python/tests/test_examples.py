@@ -165,6 +165,7 @@ class Examples(unittest.TestCase):
             nodes.until(self, lambda: ask(second + place)[0] != 202, "the picture is ready")
             answer = ask(second + place)
             self.assertEqual((answer[0], answer[1][: len(content)]), (status, content))
+        self.assertEqual([ask(f"{first}/pictures/{id}")[0] for id in ("x", "a" * 64 + ":0")], [404, 404])
 
     def test_programs_pass_strict_checks_of_types(self):
         checker = shutil.which("basedpyright") or shutil.which("pyright")

@@ -1,5 +1,6 @@
 """Mistakes and faults: what a person sees, and that calls end once all the same."""
 
+import functools
 import json
 import os
 import pathlib
@@ -19,7 +20,7 @@ from concurrent.futures import CancelledError, wait
 from unittest import mock
 
 import nodes
-from filch import AsyncResult, Executor, Node, NodeError, _app, _install, _worker
+from filch import AsyncResult, Executor, File, Node, NodeError, _app, _install, _worker
 from filch._session import program as filch
 
 
@@ -616,14 +617,92 @@ class Faults(unittest.TestCase):
         self.file.touch()
         self.assertEqual({app.result(id).get(timeout=nodes.LIMIT) for id in ids}, {"over"})
 
-    def test_a_call_waits_until_the_node_has_a_connection_for_it(self):
-        node, taken = nodes.Node(self, prefix=["sh", "-c", 'ulimit -n 400; exec "$@"', "sh"]), []
+    def take_all_connections(self, node, seconds):
+        taken = []
         while not taken or b" 200 " in taken[-1].recv(20):
             taken.append(socket.socket(socket.AF_UNIX))
             taken[-1].connect(str(node.socket))
             taken[-1].sendall(b"GET /v1/events HTTP/1.1\r\nHost: x\r\n\r\n")
-        threading.Timer(2, lambda: [one.close() for one in taken]).start()
+        threading.Timer(seconds, lambda: [one.close() for one in taken]).start()
+
+    def test_a_call_waits_until_the_node_has_a_connection_for_it(self):
+        node = nodes.Node(self, prefix=["sh", "-c", 'ulimit -n 400; exec "$@"', "sh"])
+        self.take_all_connections(node, 2)
         self.assertEqual(node.app().task(abs).delay(-1).get(nodes.LIMIT), 1)
+
+    def test_a_call_waits_for_a_connection_to_read_its_argument(self):
+        node = nodes.Node(self, "--slots", "1", prefix=["sh", "-c", 'ulimit -n 400; exec "$@"', "sh"])
+        text = f"import filch, test_faults; app = filch.Filch(); print(app.task(len).delay(app.task(test_faults.wait_for).delay({str(self.file)!r})).id)"
+        id = self.program(text, node).communicate(timeout=nodes.LIMIT)[0].strip()
+        nodes.until(self, self.count, "the first call runs")
+        self.take_all_connections(node, 5)
+        self.file.touch()
+        self.assertEqual(node.app().result(id).get(nodes.LIMIT), 4)
+
+    def test_a_killed_program_cancels_nothing_of_another_one_with_its_number(self):
+        box = ["unshare", "--user", "--map-root-user", "--pid", "--fork", "--mount-proc", "--kill-child"]
+        if subprocess.run([*box, "true"], capture_output=True).returncode:
+            print("SKIP programs in containers: needs namespaces")
+            self.skipTest("no namespaces")
+        node = nodes.Node(self, "--slots", "2")
+        text = f"import filch, test_faults; print(filch.Filch(socket={str(node.socket)!r}).task(test_faults.wait_for).delay({str(self.file)!r}).id, flush=True); input()"
+        ids = []
+        for is_killed in False, True:
+            with subprocess.Popen([*box, sys.executable, "-c", text], stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True, cwd=pathlib.Path(__file__).parent) as program:
+                ids.append(program.stdout.readline().strip())
+                program.kill() if is_killed else program.stdin.write("end\n")
+                program.wait() if is_killed else None
+        ended, killed = map(node.app().result, ids)
+        nodes.until(self, lambda: killed.status == "REVOKED", "the call of the killed one is cancelled")
+        self.file.touch()
+        self.assertEqual(ended.get(nodes.LIMIT), "over")
+
+    def test_many_searches_wait_for_their_turn(self):
+        a, b = self.two_nodes()
+        b.process.send_signal(signal.SIGSTOP)
+
+        def error(_):
+            with self.assertRaises(NodeError) as raised:
+                a.app().result(os.urandom(32).hex() + ":0").ready()
+            return str(raised.exception)
+
+        with futures.ThreadPoolExecutor(100) as pool:
+            self.assertEqual([text for text in pool.map(error, range(100)) if "ask again" not in text], [])
+
+    def test_a_file_comes_back_after_a_cleaner_has_removed_the_place_for_it(self):
+        text = """
+            import filch, shutil
+            make = filch.Filch().task(lambda: open("f", "w").close() or filch.File("f"))
+            shutil.rmtree(make.delay().get().path.parent.parent)
+            print(make.delay().get().name)
+        """
+        self.assertEqual(self.program(text, nodes.Node(self)).communicate(timeout=nodes.LIMIT), ("f\n", ""))
+
+    def test_prune_leaves_a_result_that_an_open_call_waits_for(self):
+        node = nodes.Node(self, "--slots", "1")
+        text = "import filch; app = filch.Filch(); first = app.task(abs).delay(-1); print(app.task(str, on='none').delay(first).id); first.get()"
+        ask(node, "pause")
+        program = self.program(text, node)
+        self.addCleanup(program.kill)
+        program.stdout.readline()
+        ask(node, "resume")
+        program.communicate(timeout=nodes.LIMIT)
+        ask(node, "prune", "--yes")
+        self.assertEqual(sorted(json.loads(line)["state"] for line in ask(node, "ls", "--calls", "--json").splitlines()), ["active", "succeeded"])
+
+    def test_a_call_that_was_deleted_is_not_called_cancelled(self):
+        node = nodes.Node(self, "--slots", "1")
+        result = node.app().task(wait_for).delay(str(self.file))
+        ask(node, "cancel", "--delete", result.id.partition(":")[0])
+        self.assertRaisesRegex(NodeError, "deleted", result.get, nodes.LIMIT)
+        self.assertTrue(result.ready() and isinstance(result.result, NodeError))
+        self.assertRaisesRegex(NodeError, "deleted", node.app().task(len).delay(result).get, nodes.LIMIT)
+
+    def test_a_function_remembers_what_it_has_loaded_by_a_file(self):
+        self.file.write_text("model")
+        load = functools.cache(lambda file: os.urandom(8))
+        task = nodes.Node(self, "--slots", "1").app().task(lambda file: load(file))
+        self.assertEqual(len({task.delay(File(self.file)).get(nodes.LIMIT) for _ in range(3)}), 1)
 
     def test_a_program_whose_first_connection_is_dropped_gets_no_private_node(self):
         node = nodes.Node(self)
@@ -654,12 +733,20 @@ class Faults(unittest.TestCase):
             import filch, os
             app = filch.Filch(detached=True)
             unknown = [app.result(os.urandom(32).hex() + ":0").future for _ in range(100)]
-            print({app.task(abs).delay(-1).get() for _ in range(20)}, any(future.done() for future in unknown))
+            task = app.task(abs)
+            unknown += [task.delay(app.result(os.urandom(32).hex() + ":0")).future for _ in range(40)]
+            print({task.delay(-1).get() for _ in range(20)}, any(future.done() for future in unknown))
+            for id in "a" * 64 + ":0", "a" * 20:
+                try:
+                    app.result(id).ready()
+                except filch.NodeError as error:
+                    print(type(error).__name__, "ask again" in str(error), flush=True)
+            os._exit(0)
             """,
             a, FILCH_RECONNECT="1h",
         )
         self.addCleanup(program.kill)
-        self.assertEqual(program.communicate(timeout=nodes.LIMIT)[0], "{1} False\n")
+        self.assertEqual(program.communicate(timeout=nodes.LIMIT)[0], "{1} False\n" + "NodeError True\n" * 2)
 
     def test_a_call_that_is_lost_while_its_state_is_asked_has_not_failed(self):
         app = nodes.Node(self, "--slots", "1").app()

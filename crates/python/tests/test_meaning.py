@@ -228,10 +228,12 @@ class Meaning(unittest.TestCase):
             @dataclasses.dataclass
             class Settings: run: uuid.UUID
             settings, HERE, WORDS, seen, OUT = Settings(uuid.uuid4()), "sqlite:///" + os.path.dirname(__file__), set("abcdef"), [], f"/{os.getpid()}"
-            def read(): seen.append((settings.run, HERE, WORDS, OUT)); open("lost.txt", "w").close()
+            class Config: RUN = uuid.uuid4().hex
+            class Same: DIR, count = os.path.dirname(__file__), os.getpid()
+            def read(): seen.append((settings.run, HERE, WORDS, OUT, Config.RUN, Same.DIR)); open("lost.txt", "w").close()
             """,
         )
-        self.assertEqual(re.findall(r"another value than this program for (.*?):", done.stderr), ["lib.OUT, lib.settings"], done.stderr)
+        self.assertEqual(re.findall(r"another value than this program for (.*?):", done.stderr), ["lib.Config, lib.OUT, lib.settings"], done.stderr)
         self.assertIn("lost.txt", done.stderr)
 
     def test_a_program_hears_of_that_also_if_the_function_imports_the_module(self):

@@ -623,7 +623,7 @@ class AsyncResult(Generic[R]):
     def _state(self) -> str:
         """Asks the node how the call stands."""
         try:
-            state = self._app.session.native.state(*self._place)
+            state = self._app.session.native.state(*self._place, at_once=bool(self._found))
         except errors.NoSuchJob:
             if self._found or not self._call or self._call.lost:
                 raise
@@ -715,7 +715,11 @@ class AsyncResult(Generic[R]):
         # The node may have said that it is over while the value is on its way.
         if not self.ready() and (self._call is not None or self.status not in _OVER.values()):
             return None
-        return self.get(propagate=False)
+        try:
+            error = self.future.exception()
+            return self.future.result() if error is None or self._is_unreadable() else error
+        except CancelledError as error:
+            return error
 
     @property
     def traceback(self) -> str | None:

@@ -148,6 +148,12 @@ class File(os.PathLike[str]):
     def path(self, path: pathlib.Path) -> None:
         self._path = path
 
+    def __eq__(self, other: object) -> bool:
+        return self._path == other._path if isinstance(other, File) else NotImplemented
+
+    def __hash__(self) -> int:
+        return hash(self._path)
+
     def __fspath__(self) -> str:
         return str(self.path)
 
@@ -368,8 +374,8 @@ def _returned(name: str, directories: list[str], parts: list[tuple[str, bytes | 
         os.makedirs(given, exist_ok=True)
         place = tempfile.mkdtemp(prefix="0-", dir=given)  # The form of `Luggage.place`.
     else:
-        if not _homes:
-            _homes.append(tempfile.mkdtemp(prefix="filch-results-"))
+        if not _homes or not os.path.isdir(_homes[0]):  # A cleaner of /tmp may have removed it.
+            _homes.insert(0, tempfile.mkdtemp(prefix="filch-results-"))
         place = tempfile.mkdtemp(dir=_homes[0])
     file = _make(pathlib.Path(place, name), directories)
     for part in private:

@@ -417,6 +417,10 @@ def outline(value, sample: int, package: "str | None", root: str) -> str:
             return text(vars(one))
         if any((base.__module__, base.__name__) == ("torch.nn.modules.module", "Module") for base in kind.__mro__):
             return text([vars(one).get(name) for name in ("_parameters", "_modules")])
+        if one is value and issubclass(kind, type) and package and is_own(one):  # Settings, as in `class Config:`. Whole numbers may be counters.
+            is_shown = lambda part: type(part) in (str, float) or type(part).__module__.partition("._")[0] in ("pathlib", *SHOWN)
+            shown = {name: part for name, part in vars(one).items() if name[:1] != "_" and is_shown(part)}
+            return text(shown) if shown else "?"
         if package and is_own(kind) and kind.__dictoffset__ and not issubclass(kind, type) and id(one) not in inside:
             inside.add(id(one))
             # Single numbers and texts are often meant to be those of each process, such as its id or a time.

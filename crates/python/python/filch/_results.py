@@ -30,7 +30,7 @@ class Failed(Exception):
     def __init__(self, packed: bytes, why: str):
         super().__init__(why)
         self.packed = packed
-        #: Whether nodes that are away may have the result.
+        #: Whether nodes that are away may have the result, or this one has no connection to spare.
         self.may_come = False
 
 
@@ -43,8 +43,11 @@ class Node(http.client.HTTPConnection):
 
     def ask(self, path: str) -> http.client.HTTPResponse:
         """Returns an answer to read."""
-        self.request("GET", path)
-        answer = self.getresponse()
+        try:
+            self.request("GET", path)
+            answer = self.getresponse()
+        except (ConnectionError, http.client.BadStatusLine) as error:  # It drops connections for which it has no room.
+            raise unavailable({"code": "refused", "detail": str(error)}) from None
         if answer.status != 200:
             raise unavailable({"detail": answer.reason, **json.load(answer)})
         return answer
@@ -82,14 +85,14 @@ def unavailable(problem: dict) -> Failed:
     if problem.get("code") == "no_such_task":
         why = "no such task: %s" % problem.get("detail")
         return failed(ErrorByName("NoSuchJob", why), why)
-    may_come = bool(problem.get("away")) or problem.get("code") == "unreachable"
+    may_come = bool(problem.get("away")) or problem.get("code") in ("unreachable", "refused", "draining")
     error = gone("the result of an earlier call %s: %s" % ("cannot be had" if may_come else "is gone", problem.get("detail")))
     error.may_come = may_come
     return error
 
 
 def patiently(job: str, ask):
-    """Returns what `ask` returns, and asks again for a while if the keepers of the job are away. Calls that follow each other share that time."""
+    """Returns what `ask` returns, and asks again for a while if the keepers of the job are away, or the node is busy. Calls that follow each other share that time."""
     first, last = missed.pop(job, (0, -math.inf))
     if time.monotonic() - last > PATIENCE:
         first = time.monotonic()

@@ -710,7 +710,11 @@ class Session:
 
     def busy(self) -> bool:
         """Whether the node still has something to do."""
-        return any(json.loads(line)["state"] == "active" for line in self.ask("ls", "--json").splitlines())
+        try:
+            return bool(self.native.jobs(True))
+        except errors.NodeError as error:
+            _worker.tell(f"calls that tasks have made may be lost: {error}")
+            return False
 
     def ask(self, *words: str) -> str:
         """Returns what a command of `filch` prints for the node of this session."""
@@ -719,7 +723,8 @@ class Session:
     def follow(self, job: str, task: int) -> Pending:
         """Waits for a task by its id. All who do so get the same call."""
         taken = self.taken.get((job, task)) or self.held.get((job, task))
-        if taken is not None and not taken.lost:
+        # The node may have dropped the file of a long result since.
+        if taken is not None and not taken.lost and (not isinstance(taken.packed, str) or os.path.exists(taken.packed)):
             return taken
         pending = Pending(Interruptible())
         pending.future.set_running_or_notify_cancel()
@@ -1090,7 +1095,8 @@ def _complete(pending: Pending, what: str, value: bytes | None, text: str, stder
             pending.packed = text if pending.is_shared else None
             future.set_result(_worker.read(text))
         else:
-            pending.lost = what == "lost" and pending.job is not None
+            is_over = pending.made and text.startswith("the job was deleted")  # To ask again would change nothing.
+            pending.lost = what == "lost" and pending.job is not None and not is_over
             pending.has_failed = what != "lost"
             make = functools.partial(_failures.failure, what, value, text, stderr, pending.made)
             failure, pending.failure = make(), make
