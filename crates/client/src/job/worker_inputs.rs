@@ -23,7 +23,7 @@ pub(super) fn check_outputs(
     let why = format!(
         "`{place}` is an input and an output, but a worker has it in its own directory, and writes in that of the task; give the input another name, as with `-i {place}=old`"
     );
-    Err(JobErrorKind::Output.error(&place, why))
+    Err(JobErrorKind::Rule.error(&place, why))
 }
 
 /// The inputs of a step that are the same for all tasks. None if its program is no worker.
