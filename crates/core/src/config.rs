@@ -30,6 +30,8 @@ pub struct Config {
     pub unfinished: Vec<Unfinished>,
     /// Copies of a result before it is visible (r), unless fewer replicas exist.
     pub result_copies: u8,
+    /// Deleted jobs that the node remembers, beside those whose keepers have not all heard of it.
+    pub tombstones: usize,
     /// Time limits and periods.
     pub timing: Timing,
 }

@@ -20,5 +20,7 @@ mod search;
 mod slow_disk;
 mod standstill;
 mod stewardship;
+mod strangers;
 mod suspects;
 mod sweeps;
+mod tombstones;

@@ -43,6 +43,8 @@ pub struct ReplayStats {
     pub outbox: u64,
     /// Tombstones of deleted jobs.
     pub tombstones: u64,
+    /// Tombstones that keepers of their jobs have not acked.
+    pub untold: u64,
     /// Damaged rows, which were dropped.
     pub dropped: u64,
 }
@@ -50,7 +52,7 @@ pub struct ReplayStats {
 /// The durable records of one node. There is one writer; other threads read through
 /// [`Ledger::reader`].
 pub trait Ledger: Send {
-    /// Passes on all records, a job's manifest before its other records. Damaged rows are dropped,
+    /// Passes on all records, a job's manifest or tombstone before its other records. Damaged rows are dropped,
     /// counted and logged. Fails if the storage itself cannot be read.
     fn replay(&mut self, sink: &mut dyn FnMut(Record)) -> Result<ReplayStats, LedgerError>;
 

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use filch_ledger::{Ledger, OpenError, RedbLedger, ReplayStats};
 use filch_types::record::Record;
-use filch_types::{FactId, JobId};
+use filch_types::{FactId, JobId, NodeId};
 
 use crate::common::{Own, a_fact, a_manifest, replayed};
 
@@ -73,6 +73,7 @@ fn every_kind_of_record_comes_back() {
         rounds: 2,
         outbox: 2,
         tombstones: 0,
+        untold: 0,
         dropped: 0,
     };
     assert_eq!(stats, want);
@@ -111,6 +112,17 @@ fn forget_keeps_only_the_tombstone() {
     let mut want = stays;
     want.push(Record::Forget(gone, delete));
     assert_eq!(sorted(replayed(&mut ledger).0), sorted(want));
+}
+
+#[test]
+fn a_tombstone_names_who_is_to_be_told_until_it_expires() {
+    let mut ledger = Own::new();
+    let [waits, told, old] = [1, 2, 3].map(|n| JobId([n; 32]));
+    let forget = |job| Record::Forget(job, a_fact(77, 50).1);
+    let untold = |job| Record::Untold(job, vec![NodeId([7; 32]), NodeId([8; 32])]);
+    [waits, told, old].into_iter().for_each(|job| commit(&mut ledger, &[forget(job), untold(job)]));
+    commit(&mut ledger, &[Record::Untold(told, Vec::new()), Record::Expire(old)]);
+    assert_eq!(replayed(&mut ledger.again()).0, [forget(waits), forget(told), untold(waits)]);
 }
 
 #[test]

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use filch_core::Ticket;
 use filch_types::manifest::SignedManifest;
 use filch_types::record::Record;
-use filch_types::{BlobId, FactId, JobId, SignedFact};
+use filch_types::{BlobId, FactId, JobId, NodeId, SignedFact};
 
 use crate::rng::Dice;
 
@@ -25,6 +25,8 @@ pub struct JobRecords {
     pub round: u32,
     /// The delete fact, once everything else is gone.
     pub tombstone: Option<Arc<SignedFact>>,
+    /// Keepers that are still to be told of the delete.
+    pub untold: Vec<NodeId>,
 }
 
 /// All durable records of a ledger, as `filch-ledger` promises to replay them.
@@ -36,7 +38,7 @@ pub struct Image {
 impl Image {
     /// Applies a committed record.
     pub fn apply(&mut self, record: &Record) {
-        if let Record::Drop(job) = record {
+        if let Record::Drop(job) | Record::Expire(job) = record {
             self.jobs.remove(job);
             return;
         }
@@ -62,7 +64,8 @@ impl Image {
             Record::Forget(_, f) => {
                 *kept = JobRecords { tombstone: Some(Arc::new(f.clone())), ..JobRecords::default() }
             }
-            Record::Drop(_) => {}
+            Record::Untold(_, keepers) => kept.untold.clone_from(keepers),
+            Record::Drop(_) | Record::Expire(_) => {}
         }
     }
     /// Damages the row of a fact. Returns false if the row does not exist or is damaged already.
@@ -99,6 +102,9 @@ impl Image {
             }
             out.extend(kept.tombstone.iter().map(|f| Record::Forget(job, (**f).clone())));
             dice.shuffle(&mut out[from..]);
+            if !kept.untold.is_empty() {
+                out.push(Record::Untold(job, kept.untold.clone()));
+            }
         }
         out
     }

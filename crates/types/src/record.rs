@@ -1,10 +1,10 @@
 //! Records: what a node keeps about jobs on its own disk. After a restart a ledger may replay them
-//! in any order, as long as a job's `Manifest` comes before its other records.
+//! in any order, as long as a job's `Manifest` or `Forget` comes before its other records.
 
 use serde::{Deserialize, Serialize};
 
 use crate::fact::SignedFact;
-use crate::ids::{FactId, JobId};
+use crate::ids::{FactId, JobId, NodeId};
 use crate::manifest::SignedManifest;
 
 /// A durable statement. Records are committed in groups, each completely or not at all.
@@ -31,6 +31,10 @@ pub enum Record {
     Forget(JobId, SignedFact),
     /// The blobs of this fact are lost everywhere. Drops the fact and its entry in the outbox (P4).
     Lost(JobId, FactId),
+    /// These keepers of a deleted job are still to be told of it. Replaces an older one.
+    Untold(JobId, Vec<NodeId>),
+    /// The job was deleted long ago. Drops its tombstone.
+    Expire(JobId),
 }
 
 impl Record {
@@ -45,6 +49,8 @@ impl Record {
             | Record::Round(j, _)
             | Record::Drop(j)
             | Record::Lost(j, _)
+            | Record::Untold(j, _)
+            | Record::Expire(j)
             | Record::Forget(j, _) => *j,
         }
     }

@@ -42,6 +42,10 @@ pub trait Keyring: Send + Sync {
     fn sign(&self, bytes: &[u8]) -> Sig;
     /// Returns whether `by` signed exactly these bytes.
     fn verify(&self, by: NodeId, bytes: &[u8], sig: &Sig) -> bool;
+    /// Returns whether the cluster is known to have let this node in, at any time. Anybody can make up a key and sign with it.
+    fn was_member(&self, _node: NodeId) -> bool {
+        true
+    }
 }
 
 impl std::fmt::Debug for dyn Keyring {

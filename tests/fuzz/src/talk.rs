@@ -86,6 +86,7 @@ pub fn node(boot: u64) -> Node {
         has: Default::default(),
         unfinished: vec![],
         result_copies: 2,
+        tombstones: 1000,
         timing: Timing::default(),
     };
     Node::new(config, Box::new(Simulated(id(0))), [7; 32], Timestamp(1_000_000))

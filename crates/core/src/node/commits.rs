@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use filch_types::record::Record;
-use filch_types::{BlobId, Fact, FactBody, FactId, JobId, NodeId};
+use filch_types::{BlobId, Fact, FactBody, FactId, JobId, NodeId, limits};
 
 use super::cx::Cx;
 use crate::io::{ClientId, Output, Ticket, Token};
@@ -71,6 +71,8 @@ pub(super) enum Asker {
 const MAX_OPEN: usize = 16;
 /// Records of groups that become one.
 const MAX_JOINED: usize = 4096;
+/// Parties that wait for one tombstone: the keepers of a job tell each other.
+const MAX_ASKERS: usize = 2 * limits::MAX_REPLICAS;
 
 #[derive(Clone, Debug)]
 struct CommitGroup {
@@ -164,6 +166,19 @@ impl Cx {
             })
             .map(|(f, _)| *f)
             .collect()
+    }
+
+    /// Answers `asker` with the others when the job's tombstone, which is on its way, is on the disk. Beyond a limit it must ask again.
+    pub(super) fn answer_when_buried(&mut self, id: JobId, asker: Asker) {
+        let Commits { open, waiting } = &mut self.commits;
+        let all = open.values_mut().flatten().chain(waiting.iter_mut().map(|g| &mut g.then));
+        let last = all.rev().find_map(|then| match then {
+            AfterCommit::Forgotten { askers, job } if *job == id => Some(askers),
+            _ => None,
+        });
+        if let Some(askers) = last.filter(|a| a.len() < MAX_ASKERS && !a.contains(&asker)) {
+            askers.push(asker);
+        }
     }
 
     /// Returns whether the tombstone is on its way to the disk, behind records that may name blobs of the job.

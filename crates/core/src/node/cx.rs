@@ -21,6 +21,7 @@ use super::search::Searches;
 use super::slots::Slots;
 use super::stewardship::SharedLimits;
 use super::timers::{Timer, Timers};
+use super::tombstones::Tombstones;
 use crate::Config;
 use crate::io::{Deadline, Output, ReqId};
 use crate::view::Counters;
@@ -71,6 +72,7 @@ pub(super) struct Cx {
     rng: ChaCha8Rng,
     pub agenda: Agenda,
     pub registry: Registry,
+    pub tombstones: Tombstones,
     pub commits: Commits,
     pub fetches: Fetches,
     pub splits: Splits,
@@ -96,6 +98,7 @@ impl Cx {
             shared_limits: SharedLimits::default(),
             agenda: Agenda::default(),
             registry: Registry::default(),
+            tombstones: Tombstones::default(),
             commits: Commits::default(),
             fetches: Fetches::default(),
             splits: Splits::default(),

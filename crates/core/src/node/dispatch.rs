@@ -25,7 +25,7 @@ impl Node {
             }
             Message::Stored { job, store, facts } => {
                 if self.cx.speaks_of(from, store) {
-                    self.cx.told(job, from, &facts);
+                    self.cx.tombstones.acked(job, from, &facts);
                     self.at(job, |job, cx| job.on_stored(from, store, facts, cx));
                 }
             }
@@ -254,7 +254,14 @@ impl Node {
     }
 
     fn on_job_facts(&mut self, from: NodeId, id: JobId, facts: Vec<Opened>) -> usize {
-        if self.cx.burying(id) || self.ends_with(from, id, &facts) {
+        if self.cx.burying(id) {
+            let delete = facts.iter().find(|(_, _, f)| f.body == FactBody::Delete);
+            if let Some((fact, ..)) = delete.filter(|_| self.cx.tombstones.has(&id)) {
+                self.cx.answer_when_buried(id, Asker::Sender(from, *fact));
+            }
+            return 0;
+        }
+        if self.ends_with(from, id, &facts) {
             return 0;
         }
         if !self.jobs.contains_key(&id) && self.cx.registry.has_left(&id) {
@@ -265,7 +272,7 @@ impl Node {
 
     /// Returns whether the job is deleted, here already or by one of these facts.
     fn ends_with(&mut self, from: NodeId, id: JobId, facts: &[Opened]) -> bool {
-        if let Some(tomb) = self.cx.registry.tombstone(&id).cloned() {
+        if let Some(tomb) = self.cx.tombstones.get(&id).cloned() {
             // So that outboxes empty; whoever sends results of the job has not heard of its end.
             if facts.iter().any(|(_, _, f)| f.body != FactBody::Delete) {
                 self.cx.emit(Output::Send(from, Message::Facts(vec![tomb])));
@@ -298,7 +305,7 @@ impl Node {
                 for (id, why) in refused {
                     if let Some(at) = f.facts.iter().position(|(fact, ..)| *fact == id) {
                         let (_, _, fact) = f.facts.remove(at);
-                        job.refuse(id, &fact, &why, cx);
+                        job.refuse(f.from, id, &fact, &why, cx);
                     }
                 }
                 job.store_facts(f.facts, true, Some(f.from), cx);
@@ -341,7 +348,7 @@ impl Job {
 impl Cx {
     /// Answers a request about a job that this node does not have.
     fn on_request_for_unknown(&mut self, from: NodeId, token: Token, id: JobId, r: &Request) {
-        let tomb = self.registry.tombstone(&id).cloned();
+        let tomb = self.tombstones.get(&id).cloned();
         match (tomb, r) {
             (Some(_), Request::Claim { .. }) => {
                 let (steward, victims, state) = (self.me, Vec::new(), JobState::Deleted);

@@ -76,7 +76,7 @@ impl Node {
 
     pub(super) fn on_replicate(&mut self, from: NodeId, token: Token, signed: SignedManifest) {
         let id = signed.job();
-        if let Some(tomb) = self.cx.registry.tombstone(&id).cloned() {
+        if let Some(tomb) = self.cx.tombstones.get(&id).cloned() {
             self.cx.refuse(token, Refusal::Invalid("the job was deleted".into()));
             return self.cx.emit(Output::Send(from, Message::Facts(vec![tomb])));
         }
@@ -141,7 +141,7 @@ impl Node {
         if s.replicas.is_empty() || s.replicas.len() > limits::MAX_REPLICAS {
             return;
         }
-        if self.cx.registry.is_deleted(&s.job) {
+        if self.cx.tombstones.has(&s.job) {
             return self.cx.tell_who_goes_on(&s);
         }
         let id = s.job;
@@ -171,7 +171,7 @@ impl Node {
 
     /// Takes the manifest of a job that this node heard of, to help with it or to read along.
     pub(super) fn on_manifest(&mut self, from: NodeId, id: JobId, signed: SignedManifest) {
-        if self.jobs.contains_key(&id) || self.cx.registry.is_deleted(&id) {
+        if self.jobs.contains_key(&id) || self.cx.tombstones.has(&id) {
             return;
         }
         if self.jobs.len() >= limits::MAX_JOBS {
@@ -261,8 +261,15 @@ impl Node {
             Record::Drop(id) => drop(self.jobs.remove(&id)),
             Record::Forget(id, fact) => {
                 self.jobs.remove(&id);
-                self.cx.registry.delete(id, fact);
+                self.cx.tombstones.add(id, fact);
             }
+            Record::Untold(id, keepers) => {
+                for keeper in keepers {
+                    self.cx.tombstones.add_untold(id, keeper);
+                }
+                self.cx.timers.ensure(Timer::Tell, self.cx.now + self.cx.cfg.timing.resend);
+            }
+            Record::Expire(_) => {}
             record => {
                 let (id, is_fact) = (record.job(), matches!(record, Record::Fact(..)));
                 let taken = match self.jobs.get_mut(&id) {
@@ -305,7 +312,7 @@ impl Cx {
 
     /// Asks for the manifest of a job that a client wants to read.
     fn on_watch(&mut self, id: JobId) {
-        let Some(s) = self.registry.summary(&id).filter(|_| !self.registry.is_deleted(&id)) else {
+        let Some(s) = self.registry.summary(&id).filter(|_| !self.tombstones.has(&id)) else {
             return;
         };
         let whom = s.replicas.iter().copied().find(|r| *r != self.me && self.alive(*r));

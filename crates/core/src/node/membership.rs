@@ -215,7 +215,7 @@ impl Node {
         }
         let mut digests = Vec::new();
         for d in beat.digests.into_iter().take(limits::MAX_BEAT_JOBS) {
-            if let Some(tomb) = self.cx.registry.tombstone(&d.job).cloned() {
+            if let Some(tomb) = self.cx.tombstones.get(&d.job).cloned() {
                 self.cx.emit(Output::Send(from, Message::Facts(vec![tomb])));
                 continue;
             }

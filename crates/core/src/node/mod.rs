@@ -32,6 +32,7 @@ mod sync;
 #[cfg(test)]
 mod testing;
 mod timers;
+mod tombstones;
 mod turn;
 mod views;
 mod work;
@@ -173,7 +174,7 @@ impl Node {
             Timer::Lonely(j) => self.at(j, Job::on_lonely_timer),
             Timer::Submit(j) => self.at(j, Job::on_submit_timer),
             Timer::Bury(j) => self.bury(j, Vec::new()),
-            Timer::Tell(j) => self.cx.tell(j),
+            Timer::Tell => self.cx.tell_again(),
             Timer::Seek | Timer::Drain => {}
         }
     }

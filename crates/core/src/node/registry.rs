@@ -1,12 +1,11 @@
-//! What this node remembers of jobs that it does not have (any more): summaries that were heard, ends of deleted jobs, and rows that a full
+//! What this node remembers of jobs that it does not have (any more): summaries that were heard, and rows that a full
 //! disk could not drop yet. Also the names under which clients submitted.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
 
-use filch_types::fact::SignedFact;
 use filch_types::wire::Summary;
-use filch_types::{FactId, JobId, NodeId, Nonce, limits};
+use filch_types::{FactId, JobId, Nonce, limits};
 
 /// See the module.
 #[derive(Clone, Debug, Default)]
@@ -15,10 +14,6 @@ pub(super) struct Registry {
     summaries: BTreeMap<JobId, Summary>,
     /// Jobs whose manifest was asked for so that a client can read along.
     watched: BTreeSet<JobId>,
-    /// Deleted jobs, with the facts that deleted them.
-    tombstones: BTreeMap<JobId, SignedFact>,
-    /// Members that are still to be told of a delete, by job.
-    untold: BTreeMap<JobId, BTreeSet<NodeId>>,
     /// Jobs of which the ledger has rows and no manifest: a crash took it, and nothing of them was ever acked (P1).
     orphans: BTreeSet<JobId>,
     /// Result batches that were delivered, of jobs that were only helped with: a full disk keeps their rows.
@@ -70,53 +65,10 @@ impl Registry {
         self.watched.remove(id)
     }
 
-    /// Returns whether the job is known to be deleted.
-    pub fn is_deleted(&self, id: &JobId) -> bool {
-        self.tombstones.contains_key(id)
-    }
-    /// Returns the fact that deleted a job.
-    pub fn tombstone(&self, id: &JobId) -> Option<&SignedFact> {
-        self.tombstones.get(id)
-    }
-    /// Returns the facts that deleted jobs in a range of ids.
-    pub fn tombstones_in(
-        &self,
-        ids: RangeInclusive<JobId>,
-    ) -> impl Iterator<Item = (&JobId, &SignedFact)> {
-        self.tombstones.range(ids)
-    }
-    /// Notes that a job is deleted. Nothing else is remembered of it.
-    pub fn delete(&mut self, id: JobId, tombstone: SignedFact) {
+    /// Forgets a job that is deleted.
+    pub fn delete(&mut self, id: JobId) {
         self.summaries.remove(&id);
         self.undone.remove(&id);
-        self.tombstones.insert(id, tombstone);
-    }
-
-    /// Sets the members that are to be told of a delete.
-    pub fn set_untold(&mut self, id: JobId, members: BTreeSet<NodeId>) {
-        self.untold.insert(id, members);
-    }
-    /// Adds a member that is to be told of a delete. Returns whether it was not among them.
-    pub fn add_untold(&mut self, id: JobId, member: NodeId) -> bool {
-        self.untold.entry(id).or_default().insert(member)
-    }
-    /// Returns the members that are still to be told of a delete.
-    pub fn untold(&self, id: &JobId) -> Option<&BTreeSet<NodeId>> {
-        self.untold.get(id)
-    }
-    /// Handles a member's ack of facts of a deleted job. Returns whether all members have been told now.
-    pub fn told(&mut self, id: &JobId, member: &NodeId, facts: &[FactId]) -> bool {
-        let Some(untold) = self.untold.get_mut(id) else { return false };
-        let end = self.tombstones.get(id).map(SignedFact::id);
-        if !end.is_some_and(|end| facts.contains(&end)) {
-            return false;
-        }
-        untold.remove(member);
-        let all = untold.is_empty();
-        if all {
-            self.untold.remove(id);
-        }
-        all
     }
 
     /// Notes a row of a job whose manifest the ledger does not have.
@@ -135,8 +87,7 @@ impl Registry {
     /// Remembers delivered result batches of a job that is gone, whose rows are still in the ledger.
     pub fn add_undone(&mut self, id: JobId, result_batches: impl IntoIterator<Item = FactId>) {
         let mut result_batches = result_batches.into_iter().peekable();
-        // Of a deleted job all rows go.
-        if result_batches.peek().is_some() && !self.is_deleted(&id) {
+        if result_batches.peek().is_some() {
             self.undone.entry(id).or_default().extend(result_batches);
         }
     }
@@ -172,38 +123,7 @@ impl Registry {
     }
 
     /// Returns the sizes of all tables that have no other owner, by name.
-    pub fn sizes(&self) -> [(&'static str, usize); 4] {
-        [
-            ("summaries", self.summaries.len()),
-            ("tombstones", self.tombstones.len()),
-            ("ends untold", self.untold.len()),
-            ("rows undone", self.undone.len()),
-        ]
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use filch_types::fact::{Fact, FactBody};
-    use filch_types::sign::Simulated;
-
-    #[test]
-    fn a_delete_is_told_until_all_members_have_acked_it() {
-        let id = JobId([1; 32]);
-        let (a, b) = (NodeId([1; 32]), NodeId([2; 32]));
-        let fact = Fact { job: id, by: a, body: FactBody::Delete };
-        let tomb = SignedFact::sign(&fact, &Simulated(a)).expect("a small fact");
-        let end = tomb.id();
-        let mut registry = Registry::default();
-        registry.add_undone(id, [FactId([3; 32])]);
-        registry.delete(id, tomb);
-        registry.add_undone(id, [FactId([3; 32])]);
-        assert!(registry.take_undone(&id).is_empty(), "all rows of a deleted job go");
-        registry.set_untold(id, BTreeSet::from([a, b]));
-        assert!(!registry.told(&id, &a, &[FactId([3; 32])]), "an ack of something else");
-        assert!(!registry.told(&id, &a, &[end]));
-        assert!(registry.told(&id, &b, &[end]) && registry.untold(&id).is_none());
-        assert!(!registry.told(&id, &b, &[end]), "nobody is left");
+    pub fn sizes(&self) -> [(&'static str, usize); 2] {
+        [("summaries", self.summaries.len()), ("rows undone", self.undone.len())]
     }
 }

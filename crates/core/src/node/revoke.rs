@@ -1,12 +1,12 @@
 //! Cancel and delete: facts like all others, so that no partition loses them (P11, S9).
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use filch_types::fact::{FactBody, SignedFact};
 use filch_types::ranges::Range;
 use filch_types::record::Record;
 use filch_types::wire::{JobState, Message, Refusal, Request, Response, Summary};
-use filch_types::{Cause, FactId, JobId, NodeId, Outcome, ResultRun, TaskOutput, Usage, limits};
+use filch_types::{Cause, JobId, NodeId, Outcome, ResultRun, TaskOutput, Usage, limits};
 
 use super::cx::Cx;
 use super::job::Job;
@@ -15,6 +15,9 @@ use super::{AfterCommit, Asker, FactOrigin, Node, RequestKind, Timer};
 use crate::ClientError;
 use crate::io::{ClientId, Event, Output, Reply, Token};
 use crate::view::Role;
+
+/// Maximum number of tombstones that are sent to a keeper again at a time. Each of them costs it a write and an ack.
+const TOLD_AT_ONCE: usize = 512;
 
 impl Cx {
     /// Answers whoever asked for a revocation, once it is on disk (P2).
@@ -69,21 +72,37 @@ impl Cx {
         }
     }
 
-    /// Sends the tombstone to everybody who kept the job and has not acked it, so that no loss of a
-    /// message, and no partition, brings the job back.
-    pub(super) fn tell(&mut self, id: JobId) {
-        let (Some(untold), Some(tomb)) =
-            (self.registry.untold(&id), self.registry.tombstone(&id).cloned())
-        else {
+    /// Sends the tombstone to somebody who kept the job, and again until it is acked: so no loss of a message, and no partition, brings the
+    /// job back.
+    fn tell(&mut self, id: JobId, keeper: NodeId) {
+        if self.removed.contains(&keeper) || !self.tombstones.add_untold(id, keeper) {
             return;
-        };
-        let up: Vec<NodeId> = untold.iter().copied().filter(|r| self.alive(*r)).collect();
-        let t = &self.cfg.timing;
-        let again = if up.is_empty() { t.seldom() } else { t.resend };
-        for r in up {
-            self.emit(Output::Send(r, Message::Facts(vec![tomb.clone()])));
         }
-        self.timers.set(Timer::Tell(id), self.now + again);
+        if let Some(tomb) = self.tombstones.get(&id).filter(|_| self.alive(keeper)) {
+            self.emit(Output::Send(keeper, Message::Facts(vec![tomb.clone()])));
+        }
+        self.timers.sooner(Timer::Tell, self.now + self.cfg.timing.resend);
+    }
+
+    /// Sends each keeper that is there the oldest tombstones that it has not acked.
+    pub(super) fn tell_again(&mut self) {
+        let mut owed: BTreeMap<NodeId, Vec<SignedFact>> = BTreeMap::new();
+        for (tomb, keepers) in self.tombstones.untold() {
+            for keeper in keepers {
+                let list = owed.entry(*keeper).or_default();
+                list.extend((list.len() < TOLD_AT_ONCE).then(|| tomb.clone()));
+            }
+        }
+        if owed.is_empty() {
+            return;
+        }
+        owed.retain(|keeper, _| self.alive(*keeper));
+        let t = &self.cfg.timing;
+        let again = if owed.is_empty() { t.seldom() } else { t.resend };
+        self.timers.set(Timer::Tell, self.now + again);
+        for (keeper, list) in owed {
+            self.emit(Output::Send(keeper, Message::Facts(list)));
+        }
     }
 
     /// Sends the tombstone to a steward that announces a deleted job: all who kept it may have lost
@@ -96,16 +115,7 @@ impl Cx {
         {
             return;
         }
-        if self.registry.add_untold(heard.job, steward) {
-            self.tell(heard.job);
-        }
-    }
-
-    /// Handles an ack of facts of a deleted job.
-    pub(super) fn told(&mut self, id: JobId, from: NodeId, facts: &[FactId]) {
-        if self.registry.told(&id, &from, facts) {
-            self.timers.cancel(Timer::Tell(id));
-        }
+        self.tell(heard.job, steward);
     }
 
     /// Handles a tombstone that found the disk full. The job is gone all the same, and its
@@ -129,7 +139,7 @@ impl Cx {
 
 impl Node {
     pub(super) fn on_revoke(&mut self, client: ClientId, id: JobId, delete: bool) {
-        if self.cx.registry.is_deleted(&id) {
+        if self.cx.tombstones.has(&id) {
             return self.gone_already(id, Asker::Client(client));
         }
         if self.speaks_for(id) {
@@ -160,6 +170,7 @@ impl Node {
     /// has done that may not know of all.
     pub(super) fn on_put_out(&mut self, out: &[NodeId], removed: &[NodeId]) {
         self.cx.removed = removed.iter().copied().collect();
+        self.cx.tombstones.give_up(&self.cx.removed);
         for id in self.jobs.keys().copied().collect::<Vec<_>>() {
             let Some(job) = self.jobs.get_mut(&id) else { continue };
             if job.replication.role() == Role::Replica {
@@ -225,7 +236,7 @@ impl Node {
         id: JobId,
         delete: bool,
     ) {
-        if self.cx.registry.is_deleted(&id) {
+        if self.cx.tombstones.has(&id) {
             return self.gone_already(id, Asker::Peer(token));
         }
         if !self.cx.may_revoke(from) {
@@ -262,8 +273,9 @@ impl Node {
 
     /// Drops everything about a job but its tombstone.
     pub(super) fn delete_job(&mut self, id: JobId, tomb: SignedFact, askers: Vec<Asker>) {
-        debug_assert!(!self.cx.registry.is_deleted(&id), "a job is deleted once");
+        debug_assert!(!self.cx.tombstones.has(&id), "a job is deleted once");
         tracing::debug!(job = ?id, "the job is deleted");
+        let mut keepers: BTreeSet<NodeId> = BTreeSet::new();
         if let Some(mut job) = self.jobs.remove(&id) {
             job.stop_work(true, &mut self.cx);
             let helped = job.is_done_with();
@@ -276,30 +288,25 @@ impl Node {
             // Who only helped, and owes nothing, tells only those who go on with it.
             if !helped {
                 // Who holds it without being in R hears of it from nobody else.
-                let mut told: BTreeSet<NodeId> = job
-                    .replication
-                    .replicas()
-                    .iter()
-                    .chain(job.replication.holders().keys())
-                    .copied()
-                    .collect();
-                told.remove(&self.cx.me);
-                self.cx.registry.set_untold(id, told);
+                keepers.extend(job.replication.replicas());
+                keepers.extend(job.replication.holders().keys());
+                keepers.remove(&self.cx.me);
             }
         }
         self.cx.agenda.remove(&id);
         self.cx.timers.drop_job(id);
-        self.cx.registry.delete(id, tomb);
+        self.cx.registry.delete(id);
+        self.cx.tombstones.add(id, tomb);
         self.cx.event(Event::State(id, JobState::Deleted));
-        self.cx.tell(id);
+        keepers.into_iter().for_each(|keeper| self.cx.tell(id, keeper));
         self.bury(id, askers);
     }
 
     /// Writes the tombstone, or for a job that was only helped with, that nothing of it is left.
     pub(super) fn bury(&mut self, id: JobId, askers: Vec<Asker>) {
-        if let Some(tomb) = self.cx.registry.tombstone(&id).cloned() {
+        if let Some(records) = self.cx.tombstones.bury(id, self.cx.cfg.tombstones) {
             let then = AfterCommit::Forgotten { askers, job: id };
-            self.cx.commit(Vec::new(), vec![Record::Forget(id, tomb)], then);
+            self.cx.commit(Vec::new(), records, then);
         } else if let Some(job) = self.jobs.get_mut(&id) {
             // It was heard of again meanwhile. Its rows are there still, and go once it does.
             job.facts.manifest_coming();

@@ -166,11 +166,8 @@ impl Node {
         if self.cx.searches.len() >= MAX_SEARCHES || self.cx.searches.0.contains_key(&seeker) {
             return;
         }
-        let tombstones = self
-            .cx
-            .registry
-            .tombstones_in(wanted.first..=wanted.last)
-            .filter(|_| wanted.is_narrow());
+        let tombstones =
+            self.cx.tombstones.range(wanted.first..=wanted.last).filter(|_| wanted.is_narrow());
         let mut search = Search {
             wanted,
             open: BTreeSet::new(),
@@ -247,8 +244,8 @@ impl Node {
     fn end_search(&mut self, seeker: Seeker) {
         let Some(mut search) = self.cx.searches.0.remove(&seeker) else { return };
         debug_assert!(search.open.is_empty() || search.is_settled(), "others may still answer");
-        let (deleted, registry) = (&search.deleted, &self.cx.registry);
-        search.found.retain(|id, _| !deleted.contains(id) && !registry.is_deleted(id));
+        let (deleted, tombstones) = (&search.deleted, &self.cx.tombstones);
+        search.found.retain(|id, _| !deleted.contains(id) && !tombstones.has(id));
         let unconfirmed = self.unconfirmed(&search);
         let narrow = search.wanted.is_narrow();
         let mut jobs: Vec<Kept> = search.found.into_values().collect();
@@ -371,8 +368,7 @@ impl Node {
             return self.cx.respond(token, Response::Jobs { jobs, deleted, more: false });
         }
         let (jobs, more) = self.kept(&wanted);
-        let tombstones =
-            self.cx.registry.tombstones_in(wanted.first..=wanted.last).map(|(_, fact)| fact);
+        let tombstones = self.cx.tombstones.range(wanted.first..=wanted.last).map(|(_, fact)| fact);
         let tombstones = tombstones.filter(|_| wanted.is_narrow());
         let deleted = tombstones.take(MAX_TOMBSTONES).cloned().collect();
         self.cx.respond(token, Response::Jobs { jobs, deleted, more });
@@ -393,7 +389,7 @@ impl Node {
                 .get(&other)
                 .filter(|j| j.replication.role() == Role::Replica)
                 .map(|j| j.state);
-            let deleted = self.cx.registry.is_deleted(&other).then_some(JobState::Deleted);
+            let deleted = self.cx.tombstones.has(&other).then_some(JobState::Deleted);
             match deleted.or(kept) {
                 Some(JobState::Active) => {}
                 Some(end) => self.at(id, |job, cx| job.awaited_ended(other, end, cx)),

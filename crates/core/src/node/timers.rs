@@ -46,8 +46,8 @@ pub(crate) enum Timer {
     Lonely(JobId),
     /// A submit ran out of time.
     Submit(JobId),
-    /// Somebody who keeps the job may not have heard of its end.
-    Tell(JobId),
+    /// Somebody who keeps a deleted job may not have heard of its end.
+    Tell,
     /// A tombstone is not on disk yet.
     Bury(JobId),
     /// A job whose owner was removed may have to be cancelled.
@@ -76,13 +76,13 @@ impl Timer {
             | Timer::Repair(j)
             | Timer::Lonely(j)
             | Timer::Submit(j)
-            | Timer::Tell(j)
             | Timer::Orphan(j)
             | Timer::Bury(j) => Some(j),
             Timer::Beat(_)
             | Timer::Probes
             | Timer::Silence(_)
             | Timer::Checkpoint(_)
+            | Timer::Tell
             | Timer::Seek
             | Timer::Drain => None,
         }
@@ -108,7 +108,7 @@ impl Timer {
             Timer::Repair(_) => "count copies",
             Timer::Lonely(_) => "pin with fewer copies",
             Timer::Submit(_) => "submit time limit",
-            Timer::Tell(_) => "tell of a delete",
+            Timer::Tell => "tell of a delete",
             Timer::Bury(_) => "write a tombstone",
             Timer::Orphan(_) => "cancel the job of a removed node",
             Timer::Seek => "look for work",
@@ -122,11 +122,13 @@ impl Timer {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct TimerKey(u64, Timer);
 
+/// Returns the first bytes of an id as a number.
+fn start(id: &[u8; 32]) -> u64 {
+    u64::from_be_bytes([id[0], id[1], id[2], id[3], id[4], id[5], id[6], id[7]])
+}
+
 impl From<Timer> for TimerKey {
     fn from(timer: Timer) -> Self {
-        let start = |id: &[u8; 32]| {
-            u64::from_be_bytes([id[0], id[1], id[2], id[3], id[4], id[5], id[6], id[7]])
-        };
         let first = match (timer, timer.job()) {
             (Timer::Beat(n) | Timer::Silence(n) | Timer::Lease(_, n), _) => start(&n.0),
             (Timer::Checkpoint(l), _) => l.0,
@@ -198,11 +200,14 @@ impl Timers {
     pub fn next(&self) -> Option<Deadline> {
         self.due.first().map(|(at, key)| Deadline { at: *at, reason: key.1.reason() })
     }
-    /// Forgets all timers of a job.
+    /// Forgets the timers of a job, except its leases: they end with the steward's term.
     pub fn drop_job(&mut self, job: JobId) {
-        // A tombstone is told of, and written, after its job.
-        let of = |t: &Timer| t.job() == Some(job) && !matches!(t, Timer::Tell(_) | Timer::Bury(_));
-        let gone: Vec<Timer> = self.at.keys().map(|key| key.1).filter(of).collect();
+        // No timer comes before a heartbeat.
+        let first = TimerKey(start(&job.0), Timer::Beat(NodeId([0; 32])));
+        let near = self.at.range(first..).map(|(key, _)| key).take_while(|key| key.0 == first.0);
+        // A tombstone is written after its job.
+        let of = |t: &Timer| t.job() == Some(job) && !matches!(t, Timer::Bury(_));
+        let gone: Vec<Timer> = near.map(|key| key.1).filter(of).collect();
         gone.into_iter().for_each(|t| self.cancel(t));
     }
 }
@@ -234,8 +239,7 @@ mod tests {
     #[test]
     fn a_tombstone_is_written_and_told_of_after_its_job_is_gone() {
         let mut timers = Timers::default();
-        let stay =
-            [Timer::Tell(JOB), Timer::Bury(JOB), Timer::ResultBatch(JobId([2; 32])), Timer::Seek];
+        let stay = [Timer::Tell, Timer::Bury(JOB), Timer::ResultBatch(JobId([2; 32])), Timer::Seek];
         stay.into_iter()
             .chain([RESULT_BATCH, Timer::Elect(JOB)])
             .for_each(|t| timers.set(t, at(1)));

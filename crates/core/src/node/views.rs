@@ -484,6 +484,7 @@ impl Node {
         let stewards = || self.jobs.values().filter_map(|j| j.stewardship.steward());
         let mut sizes = vec![("peers", self.cx.peers.len()), ("jobs", self.jobs.len())];
         sizes.extend(self.cx.registry.sizes());
+        sizes.extend(self.cx.tombstones.sizes());
         sizes.extend([
             ("requests", self.cx.effects.requests()),
             ("commits", self.cx.commits.len()),

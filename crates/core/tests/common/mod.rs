@@ -22,6 +22,9 @@ use filch_types::{
     NodeId, Nonce, Outcome, ResultRun, SignedFact, SignedManifest, StoreId, TaskOutput, Timestamp,
 };
 
+/// Deleted jobs that a node remembers.
+pub const TOMBSTONES: usize = 10;
+
 pub fn id(n: u8) -> NodeId {
     NodeId([n; 32])
 }
@@ -129,6 +132,7 @@ pub fn config(n: u8, slots: u16) -> Config {
         has: Default::default(),
         unfinished: vec![],
         result_copies: 2,
+        tombstones: TOMBSTONES,
         timing: Timing::default(),
     }
 }
@@ -534,7 +538,17 @@ impl World {
                 _ => {}
             }
         }
-        self.disks.get_mut(&n).unwrap().extend(records);
+        let disk = self.disks.get_mut(&n).unwrap();
+        for new in records {
+            match &new {
+                Record::Expire(job) => disk.retain(|r| r.job() != *job),
+                Record::Untold(job, keepers) => {
+                    disk.retain(|r| !matches!(r, Record::Untold(j, _) if j == job));
+                    disk.extend((!keepers.is_empty()).then_some(new));
+                }
+                _ => disk.push(new),
+            }
+        }
         self.inbox.push_back((n, Input::Committed(ticket)));
     }
 }

@@ -219,10 +219,8 @@ enum Use {
 impl Use {
     fn of(records: &[Record]) -> Self {
         let removes = |r: &Record| {
-            matches!(
-                r,
-                Record::OutboxDone(..) | Record::Drop(_) | Record::Forget(..) | Record::Lost(..)
-            )
+            matches!(r, Record::Forget(..) | Record::Untold(..) | Record::Expire(_))
+                || matches!(r, Record::OutboxDone(..) | Record::Drop(_) | Record::Lost(..))
         };
         let cancels = |r: &Record| match r {
             Record::Fact(_, _, fact) => {

@@ -60,6 +60,7 @@ impl Replay<'_> {
             rounds: self.table(tables::ROUNDS, Tag::Round)?,
             outbox: self.table(tables::OUTBOX, Tag::Outbox)?,
             tombstones: self.table(tables::TOMBSTONES, Tag::Tombstone)?,
+            untold: self.table(tables::UNTOLD, Tag::Untold)?,
             dropped: self.dropped,
         };
         *self.shared.facts.write().unwrap_or_else(PoisonError::into_inner) = Some(self.index);

@@ -135,6 +135,7 @@ impl Copy<'_> {
         self.table(old, tables::HELD, Tag::Held)?;
         self.table(old, tables::ROUNDS, Tag::Round)?;
         self.table(old, tables::TOMBSTONES, Tag::Tombstone)?;
+        self.table(old, tables::UNTOLD, Tag::Untold)?;
         self.table(old, tables::META, Tag::Meta)?;
         self.db.write(|txn| {
             put_note(txn, SALVAGED, &[1])?;

@@ -3,7 +3,7 @@
 
 use filch_types::record::Record;
 use filch_types::sign::Sig;
-use filch_types::{FactId, JobId, SignedFact, SignedManifest};
+use filch_types::{FactId, JobId, NodeId, SignedFact, SignedManifest};
 
 use super::facts::{Changes, FactIndex};
 use redb::{
@@ -24,6 +24,8 @@ pub(super) const OUTBOX: Def<FactKey> = TableDefinition::new("outbox");
 pub(super) const HELD: Def<JobKey> = TableDefinition::new("held");
 pub(super) const ROUNDS: Def<JobKey> = TableDefinition::new("rounds");
 pub(super) const TOMBSTONES: Def<JobKey> = TableDefinition::new("tombstones");
+/// Keepers of deleted jobs that are still to be told.
+pub(super) const UNTOLD: Def<JobKey> = TableDefinition::new("untold");
 pub(super) const META: Def<&'static str> = TableDefinition::new("meta");
 
 /// A byte for each table. It is part of every check, so that a row is valid only in its own table.
@@ -36,6 +38,7 @@ pub(super) enum Tag {
     Round = 5,
     Tombstone = 6,
     Meta = 7,
+    Untold = 8,
 }
 
 fn check(tag: Tag, key: &[u8], payload: &[u8]) -> [u8; 8] {
@@ -123,6 +126,10 @@ pub(super) fn record(tag: Tag, key: &[u8], row: &[u8]) -> Option<Record> {
             let (sig, bytes) = signed(unseal(tag, key, row)?)?;
             Record::Forget(job, SignedFact { bytes, sig })
         }
+        Tag::Untold => {
+            let keepers = unseal(tag, key, row)?.as_chunks().0;
+            Record::Untold(job, keepers.iter().copied().map(NodeId).collect())
+        }
         Tag::Outbox if unseal(tag, key, row).is_some() => {
             Record::Outbox(job, FactId(*key.last_chunk()?))
         }
@@ -139,6 +146,7 @@ pub(super) struct Writing<'t> {
     held: Table<'t, JobKey, &'static [u8]>,
     rounds: Table<'t, JobKey, &'static [u8]>,
     tombstones: Table<'t, JobKey, &'static [u8]>,
+    untold: Table<'t, JobKey, &'static [u8]>,
     index: &'t FactIndex,
     pub(super) changes: Changes,
 }
@@ -157,6 +165,7 @@ impl<'t> Writing<'t> {
             held: txn.open_table(HELD)?,
             rounds: txn.open_table(ROUNDS)?,
             tombstones: txn.open_table(TOMBSTONES)?,
+            untold: txn.open_table(UNTOLD)?,
         })
     }
 
@@ -195,6 +204,15 @@ impl<'t> Writing<'t> {
                 self.drop_job(*job)?;
                 let row = seal(Tag::Tombstone, &job.0, &[&f.sig.0, &f.bytes]);
                 self.tombstones.insert(&job.0, row.as_slice())?;
+            }
+            Record::Untold(job, keepers) if keepers.is_empty() => drop(self.untold.remove(&job.0)?),
+            Record::Untold(job, keepers) => {
+                let keepers = Vec::from_iter(keepers.iter().map(|node| &node.0[..]));
+                self.untold.insert(&job.0, seal(Tag::Untold, &job.0, &keepers).as_slice())?;
+            }
+            Record::Expire(job) => {
+                self.tombstones.remove(&job.0)?;
+                self.untold.remove(&job.0)?;
             }
         }
         Ok(())
@@ -250,6 +268,7 @@ impl<'t> Writing<'t> {
             Tag::Held => drop_bad(&mut self.held, row),
             Tag::Round => drop_bad(&mut self.rounds, row),
             Tag::Tombstone => drop_bad(&mut self.tombstones, row),
+            Tag::Untold => drop_bad(&mut self.untold, row),
             Tag::Fact => drop_bad(&mut self.facts, row),
             Tag::Outbox => drop_bad(&mut self.outbox, row),
             Tag::Meta => Ok(()),

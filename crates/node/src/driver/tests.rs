@@ -20,6 +20,7 @@ fn start() -> (DriverHandle, std::thread::JoinHandle<()>) {
         has: Default::default(),
         unfinished: vec![],
         result_copies: 1,
+        tombstones: 1000,
         timing: filch_core::Timing::default(),
     };
     let keys = Box::new(Ed25519::from_secret(&[7; 32]));

@@ -66,7 +66,7 @@ impl BriefLedger {
             kept.remove(record);
             match record {
                 Record::Fact(job, ..) => kept.on_disk.insert(*job),
-                Record::Drop(job) | Record::Forget(job, _) => kept.on_disk.remove(job),
+                Record::Drop(job) => kept.on_disk.remove(job),
                 _ => false,
             };
         }
@@ -134,8 +134,12 @@ impl Ledger for BriefLedger {
         if let Err(fatal @ CommitError::Fatal(_)) = self.spill() {
             return Err(fatal);
         }
-        let is_read = |record: &&Record| matches!(record, Record::Fact(..)) || removes(record);
-        self.write(&records.iter().filter(is_read).cloned().collect::<Vec<_>>())
+        let read = |record: &Record| match record {
+            Record::Forget(job, _) => Some(Record::Drop(*job)),
+            Record::Fact(..) | Record::Drop(_) | Record::Lost(..) => Some(record.clone()),
+            _ => None,
+        };
+        self.write(&Vec::from_iter(records.iter().filter_map(read)))
     }
 
     fn put_meta(&mut self, key: &str, value: Option<&[u8]>) -> Result<(), CommitError> {

@@ -7,9 +7,10 @@ use filch_blobs::BlobStore;
 use filch_core::{AskId, Input, LaunchId, Node};
 use filch_exec::{Exec, ExecConfig, Functions, Report};
 use filch_ledger::{Ledger, LedgerReader, RedbLedger};
-use filch_types::sign::{Ed25519, Keyring, Simulated};
+use filch_types::sign::{Keyring, Simulated};
 use filch_types::{BlobId, MachineId, NodeId, Resources};
 
+use super::member_keys::MemberKeys;
 use crate::clock::Clock;
 use crate::config::Config;
 use crate::driver::Inbox;
@@ -26,6 +27,9 @@ use crate::store::restore::{self, Restored};
 use crate::tasks::host::{Lost, StoreHost};
 use crate::transfer::Lists;
 use crate::transfer::stage::HeldJobs;
+
+/// Number of deleted jobs that a node remembers, however few jobs it keeps.
+const LEAST_TOMBSTONES: usize = 1000;
 
 /// Parts of the node that keep data on the disk.
 pub(super) struct Stores {
@@ -51,7 +55,7 @@ impl Stores {
         config: &Config,
         dir: &mut DataDir,
         machine: MachineId,
-        keys: Ed25519,
+        keys: MemberKeys,
         (inbox, stats): (&Arc<Inbox>, &Arc<Stats>),
     ) -> Result<(Self, Node), UpError> {
         let store = BlobStore::open(
@@ -197,7 +201,7 @@ fn new_node(
     config: &Config,
     dir: &DataDir,
     machine: filch_types::MachineId,
-    keys: Ed25519,
+    keys: MemberKeys,
     hardware: &Hardware,
     exec: &Exec,
 ) -> Result<Node, UpError> {
@@ -211,6 +215,7 @@ fn new_node(
         has: Resources { named: config.resources.clone(), ..hardware.has.clone() },
         unfinished: exec.unfinished().to_vec(),
         result_copies: config.result_copies,
+        tombstones: config.keep_jobs.max(LEAST_TOMBSTONES),
         timing: config.timing.clone(),
     };
     let seed = random().map_err(io_at("randomness".as_ref()))?;

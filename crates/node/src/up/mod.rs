@@ -1,6 +1,7 @@
 //! Runs a whole node, from its configuration to its orderly end.
 
 mod kept;
+mod member_keys;
 mod start;
 
 use std::path::PathBuf;

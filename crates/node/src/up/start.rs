@@ -12,6 +12,7 @@ use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 
 use super::kept::Stores;
+use super::member_keys::MemberKeys;
 use super::{Ready, RunningNode};
 use crate::clock::Clock;
 use crate::cluster_key::ClusterKey;
@@ -121,7 +122,7 @@ impl RunningNode {
         let mut dir = DataDir::open(&config.data_dir)?;
         let (key, members) = cluster(&config, &dir)?;
         let machine = config.machine.map_or_else(|| dir.machine(), Ok)?;
-        let keys = Ed25519::from_secret(&dir.secret);
+        let keys = MemberKeys { own: Ed25519::from_secret(&dir.secret), members: members.clone() };
         // Before anything that takes long: a second node learns at once that the socket is taken.
         let (socket, listener) = Sockets::bind(&config.socket, &dir.socket())?;
         let metrics = metrics::serve::bind(config.metrics).await?;

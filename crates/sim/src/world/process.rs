@@ -50,6 +50,7 @@ impl World {
             },
             unfinished: std::mem::take(&mut host.unfinished),
             result_copies: self.options.result_copies,
+            tombstones: filch_types::limits::MAX_JOBS,
             timing: self.options.timing.clone(),
         };
         let seed = BlobId::of(format!("life {} {h} {}", self.options.seed, host.life).as_bytes()).0;

@@ -13,9 +13,12 @@ use crate::node::job::Job;
 const MAX_REFUSED: usize = 4096;
 
 impl Job {
-    /// Refuses results for good, whoever sends them again.
-    pub fn refuse(&mut self, id: FactId, fact: &Fact, why: &str, cx: &mut Cx) {
-        cx.reject(fact.by, format!("results of job {} are refused: {why}", self.id.short()));
+    /// Refuses results for good, whoever sends them again. They count against their author, or against the node that they came `from`
+    /// if the author was never met: no honest node passes them on.
+    pub fn refuse(&mut self, from: NodeId, id: FactId, fact: &Fact, why: &str, cx: &mut Cx) {
+        let is_met = fact.by == cx.me || cx.peers.get(&fact.by).is_some();
+        let liar = if is_met { fact.by } else { from };
+        cx.reject(liar, format!("results of job {} are refused: {why}", self.id.short()));
         if self.facts.refused.len() >= MAX_REFUSED {
             self.facts.refused.clear();
         }
@@ -25,7 +28,7 @@ impl Job {
             self.earlier.show(id);
         }
         self.answer_refused(id, fact.by, cx);
-        self.attempts_refused(fact.by, tasks_of(&fact.body).0, why, cx);
+        self.attempts_refused(liar, tasks_of(&fact.body).0, why, cx);
         self.result_came(fact, cx);
     }
 

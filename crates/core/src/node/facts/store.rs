@@ -283,6 +283,15 @@ impl Job {
             return Verdict::Not;
         }
         let may = match &fact.body {
+            // An owner may have brought the job from another cluster.
+            FactBody::ResultBatch(_) | FactBody::Parts(_)
+                if from != self.manifest.owner && !cx.keys.was_member(fact.by) =>
+            {
+                let why = "its results are signed with a key that is no member's";
+                cx.reject(from, why);
+                self.on_bad_fact(*fact_id, from, Some(fact.body.clone()), why, cx);
+                return Verdict::Not;
+            }
             FactBody::ResultBatch(_) | FactBody::Parts(_) | FactBody::Cancel | FactBody::Delete => {
                 true
             }

@@ -351,6 +351,9 @@ impl Job {
 impl Cx {
     /// Remembers a delivered result batch of a job that is gone: its row is still there.
     pub fn delivered_failed(&mut self, id: JobId, result_batch: FactId) {
-        self.registry.add_undone(id, [result_batch]);
+        // Of a deleted job all rows go.
+        if !self.tombstones.has(&id) {
+            self.registry.add_undone(id, [result_batch]);
+        }
     }
 }

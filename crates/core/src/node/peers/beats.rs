@@ -47,7 +47,7 @@ impl Cx {
 
     /// Answers a heartbeat about a job that this node does not have.
     pub fn beat_for_unknown(&self, id: JobId, epoch: Epoch, held: Vec<LeaseRun>) -> JobBeatAck {
-        if self.registry.is_deleted(&id) {
+        if self.tombstones.has(&id) {
             let deleted = JobBeatAck::new(id, Some(self.me), epoch, JobState::Deleted);
             return JobBeatAck { revoked: held, ..deleted };
         }

@@ -155,7 +155,7 @@ impl Job {
         debug_assert_eq!(jb.job, self.id, "an input goes to the job that it is for");
         let (me, now, until) = (cx.me, cx.now, cx.now + cx.cfg.timing.lease);
         let says = |steward, epoch, state| JobBeatAck::new(jb.job, steward, epoch, state);
-        if cx.registry.is_deleted(&jb.job) {
+        if cx.tombstones.has(&jb.job) {
             return JobBeatAck { revoked: jb.held, ..says(Some(me), jb.epoch, JobState::Deleted) };
         }
         self.asked_as_steward(w, jb.epoch, cx);

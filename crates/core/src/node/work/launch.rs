@@ -161,6 +161,8 @@ impl Job {
         let at_once = steps.map(|g| g.resources.times_in(cx.slots.has())).max().unwrap_or(0);
         self.work.at_once = at_once;
         let able = at_once > 0 && is_able(&cx.cfg.capabilities, &self.work.needs);
+        // A job of a key that never was a member would outlast the removal of whoever has made it.
+        let able = able && cx.keys.was_member(self.manifest.owner);
         if on && able && self.state == JobState::Active && !cx.is_draining() {
             cx.slots.admit(self.id, self.manifest.spec.priority, account(&self.manifest));
         } else {
