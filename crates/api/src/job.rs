@@ -433,7 +433,7 @@ pub struct TaskRow {
 }
 
 /// Who will ask for results later.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, ToSchema)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum Wanter {
     /// The program that has made the calls, as long as it attends.

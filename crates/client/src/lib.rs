@@ -28,7 +28,6 @@
 mod account;
 mod data;
 mod error;
-mod function_files;
 mod functions;
 mod http;
 mod job;
@@ -54,7 +53,9 @@ pub use filch_api as api;
 /// News about a followed job: the lines of the API, and what a client notes between them.
 pub use filch_api::ResultLine as Update;
 pub use filch_types as types;
-pub use functions::{Call, Calls, Ending, Function, Leaves, News, follow_task, value_left};
+pub use functions::{
+    Call, Calls, Ending, Function, HeldFile, Leaves, News, follow_task, value_left,
+};
 pub use job::{
     JobBuilder, JobError, JobErrorKind, JobHandle, Parts, Plan, PlannedTask, Prepared, Rows, Stdin,
     StepsPlan, find,

@@ -14,7 +14,7 @@ use filch_types::ranges::{Range, RangeSet};
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, watch};
 use tokio::time::{Instant, sleep, timeout};
 
-use crate::function_files::FunctionFiles;
+use crate::functions::files::{FunctionFiles, HeldFile};
 use crate::updates::is_deleted;
 use crate::{Client, ClientError, Follow, Update, Updates};
 
@@ -76,15 +76,22 @@ impl Streams {
     }
 
     /// Stores a file of a function by way of `client`, and keeps it for the case that the node removes it.
-    pub async fn put(&self, client: &Client, content: Bytes) -> Result<StoredBlob, ClientError> {
+    pub async fn put(
+        &self,
+        client: &Client,
+        content: Bytes,
+    ) -> Result<(StoredBlob, HeldFile), ClientError> {
         let stored = client.put_blob(content.clone()).await?;
-        self.files().add(stored.blob, content);
-        Ok(stored)
+        let held = self.files().add(stored.blob, content);
+        Ok((stored, held))
     }
 
     /// Returns the contents of those of a function's files that were kept.
     pub(crate) fn kept(&self, files: &[(String, StoredBlob)]) -> Vec<Bytes> {
-        files.iter().filter_map(|(_, file)| self.files().get(file.blob)).collect()
+        files
+            .iter()
+            .filter_map(|(_, file)| self.files().get(file.blob).as_deref().cloned())
+            .collect()
     }
 
     fn files(&self) -> MutexGuard<'_, FunctionFiles> {

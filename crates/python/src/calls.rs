@@ -42,7 +42,7 @@ impl Calling {
         after: Vec<String>,
         future: Bound<'_, PyAny>,
     ) -> PyResult<Ticket> {
-        let (py, session, function) = (future.py(), self.0.get(), &function.0);
+        let (py, session, function) = (future.py(), self.0.get(), &function.callee);
         let CallParts(number, made, data, long, files, has_more) = given;
         let after = after.iter().map(|job| id(job)).collect::<PyResult<_>>()?;
         let new = Record::new(number, function.clone(), "");
@@ -70,7 +70,7 @@ impl Calling {
         places: Places,
         of_results: OfResults,
     ) -> Quick {
-        let function = function.0.clone();
+        let function = function.callee.clone();
         Quick { calling: slf, function, snapshot: Snapshot::new(py, places), of_results }
     }
 

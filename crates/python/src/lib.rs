@@ -238,10 +238,13 @@ impl Session {
         all.nodes.on.extend(argv.first().cloned());
         let needs = all;
         let timeout = timeout.and_then(|t| Duration::try_from_secs_f64(t).ok());
+        let mut held = Vec::with_capacity(files.len());
         let put = async {
             let mut stored: Vec<(String, StoredBlob)> = Vec::with_capacity(files.len());
             for (path, bytes) in files {
-                stored.push((path, self.streams.put(&self.client, bytes.into()).await?));
+                let (blob, file) = self.streams.put(&self.client, bytes.into()).await?;
+                stored.push((path, blob));
+                held.push(file);
             }
             let files = stored;
             let function = Function {
@@ -271,7 +274,7 @@ impl Session {
             functions.reserve(used);
         }
         functions.push(new.clone());
-        Ok(Handle(new))
+        Ok(Handle { callee: new, _files: held })
     }
 
     /// Returns the path of the node's socket.

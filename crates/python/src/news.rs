@@ -75,7 +75,8 @@ pub fn line<'py>(
         Line::PassedOn(id) => (id, intern!(py, "passed"), empty, empty, empty).into_pyobject(py),
         Line::Back { record, uses, data, is_hurried } => {
             let uses: Vec<Ticket> = uses.into_iter().map(|record| Ticket { record }).collect();
-            let more = (Handle(record.function.clone()), PyBytes::new(py, &data), uses, is_hurried);
+            let function = Handle { callee: record.function.clone(), _files: Vec::new() };
+            let more = (function, PyBytes::new(py, &data), uses, is_hurried);
             (record.number, intern!(py, "back"), Ticket { record }, empty, more).into_pyobject(py)
         }
         Line::Sent(id, (job, task)) => {
@@ -117,5 +118,6 @@ fn failed(ending: Ending) -> (&'static str, Option<Vec<u8>>, String, String) {
         }
         Ending::Failed(cause, value, stderr) => ("raised", Some(value), cause.to_string(), stderr),
         Ending::Lost(why) => ("lost", None, why, String::new()),
+        Ending::Deleted(why) => ("deleted", None, why, String::new()),
     }
 }

@@ -33,7 +33,11 @@ impl Callee {
 
 /// What Python holds of a function. The session forgets one that neither this nor a call refers to.
 #[pyclass(frozen)]
-pub struct Handle(pub Arc<Callee>);
+pub struct Handle {
+    pub callee: Arc<Callee>,
+    /// Not with the callee: results refer to that, also those of old versions of the function.
+    pub _files: Vec<filch_client::HeldFile>,
+}
 
 /// One call. Nothing here is locked, so it can be read after a fork.
 pub struct Record {

@@ -748,6 +748,19 @@ class Faults(unittest.TestCase):
         self.addCleanup(program.kill)
         self.assertEqual(program.communicate(timeout=nodes.LIMIT)[0], "{1} False\n" + "NodeError True\n" * 2)
 
+    def test_a_call_waits_without_a_slot_while_the_keepers_of_its_argument_are_away(self):
+        a, b = self.two_nodes()
+        made = b.app(detached=True).task(bytes, on="b", copies=1).delay(100_000)
+        made.get(nodes.LIMIT)
+        ask(a, "pause")
+        id = b.app(detached=True).task(len, on="a").delay(made).id
+        nodes.until(self, lambda: json.loads(ask(a, "show", "--json", id.partition(":")[0]))["summary"]["copies"] == 2, "both nodes keep the call")
+        b.kill()
+        ask(a, "resume")
+        nodes.until(self, lambda: "an earlier call cannot be had" in ask(a, "explain", id.partition(":")[0]), "the call gives its slot back")
+        b.start()
+        self.assertEqual(a.app().result(id).get(nodes.LIMIT), 100_000)
+
     def test_a_call_that_is_lost_while_its_state_is_asked_has_not_failed(self):
         app = nodes.Node(self, "--slots", "1").app()
         for look, want in (lambda r: r.status, "STARTED"), (AsyncResult.ready, False), (lambda r: r.result, None):

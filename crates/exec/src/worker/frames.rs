@@ -50,6 +50,8 @@ pub(super) struct Answer {
     pub task: Option<u32>,
     pub ok: bool,
     pub error: Option<String>,
+    /// True if the task has not begun, because something that it needs is away.
+    pub later: bool,
     /// Lengths of stdout and stderr at the end of the task.
     pub printed: Option<[u64; 2]>,
     /// Name of a file in the task's directory that holds the result.

@@ -298,6 +298,10 @@ impl WorkerRunner {
             return Err(Fault::once(format!("the disk was full while the task ran: {said}")).into());
         }
         let mut output = self.output()?;
+        if answer.later {
+            let why = answer.error.as_deref().map_or("its worker says that it must wait", clip);
+            return Err(Fault::passing(why).into());
+        }
         output.value = match &answer.file {
             None => CapturedOutput::Bytes(value).keep(&*self.info.host, &output)?.kept,
             Some(name) => {

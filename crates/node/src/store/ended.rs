@@ -85,6 +85,16 @@ struct Readers {
     is_all_sent: bool,
 }
 
+/// A set of [`Wanter`]s, with a bit for each.
+#[derive(Clone, Copy, Default)]
+struct Wanters(u8);
+
+impl Wanters {
+    fn with(self, by: Wanter) -> Self {
+        Self(self.0 | 1 << u8::from(by == Wanter::Anybody))
+    }
+}
+
 /// Writes the note with a key, or removes it.
 type Note = Box<dyn Fn(String, Option<Vec<u8>>) + Send>;
 
@@ -93,7 +103,7 @@ pub struct Ended {
     marks: HashMap<JobId, Mark>,
     readers: HashMap<JobId, Readers>,
     /// Who will ask for the results of a job later. That may be said before it has ended, and is noted behind its mark.
-    wanters: HashMap<JobId, Wanter>,
+    wanters: HashMap<JobId, Wanters>,
     /// Jobs that had not ended when this node started, with the time until which their submits may come back.
     restored: HashMap<JobId, Instant>,
     note: Note,
@@ -106,7 +116,7 @@ impl Ended {
             Some((key.strip_prefix(PREFIX)?.parse().ok()?, Mark::from_note(note, now_ms)?))
         });
         let wanters = notes.iter().filter_map(|(key, note)| {
-            let by = *[Wanter::Program, Wanter::Anybody].get(usize::from(*note.get(10)?))?;
+            let by = Wanters(note.get(10)?.checked_add(1)?);
             Some((key.strip_prefix(PREFIX)?.parse().ok()?, by))
         });
         let (readers, restored) = Default::default();
@@ -136,7 +146,7 @@ impl Ended {
 
     /// Makes the note of a job agree with its mark.
     fn write(&mut self, job: JobId) {
-        let wanter = self.wanters.get(&job).map(|by| u8::from(*by == Wanter::Anybody));
+        let wanter = self.wanters.get(&job).map(|by| by.0 - 1);
         let note = self.marks.get_mut(&job).map(|mark| {
             mark.noted = true;
             mark.to_note().into_iter().chain(wanter).collect()
@@ -153,8 +163,9 @@ impl Ended {
 
     /// Takes note that somebody will ask for the results of a job later, whoever has read them.
     pub fn want(&mut self, job: JobId, by: Wanter) {
-        if self.wanter(job) < Some(by) {
-            self.wanters.insert(job, by);
+        if !self.is_wanted(job, by) {
+            let all = self.wanters.entry(job).or_default();
+            *all = all.with(by);
             if self.marks.contains_key(&job) {
                 self.write(job);
             }
@@ -166,9 +177,9 @@ impl Ended {
         !self.wanters.is_empty()
     }
 
-    /// Returns who has said that.
-    pub fn wanter(&self, job: JobId) -> Option<Wanter> {
-        self.wanters.get(&job).copied()
+    /// Returns whether that was said of a job.
+    pub fn is_wanted(&self, job: JobId, by: Wanter) -> bool {
+        self.wanters.get(&job).is_some_and(|all| all.with(by).0 == all.0)
     }
 
     /// Takes note of what has happened to a reader. Results are fetched if all were sent and there is a receipt.
@@ -296,11 +307,13 @@ mod tests {
         let ledger = Ledger::default();
         let mut ended = ledger.start(0);
         ended.want(JOB, Wanter::Anybody);
-        ended.want(JOB, Wanter::Program);
         ended.fetched(JOB, 1);
-        assert_eq!(ledger.start(2).wanter(JOB), Some(Wanter::Anybody));
+        let wanted = |e: &Ended| [Wanter::Program, Wanter::Anybody].map(|by| e.is_wanted(JOB, by));
+        assert_eq!(wanted(&ledger.start(2)), [false, true]);
+        ended.want(JOB, Wanter::Program);
+        assert_eq!(wanted(&ledger.start(2)), [true, true]);
         ended.retain(&HashSet::new(), DAY, 3);
-        assert_eq!((ended.wanter(JOB), ledger.0.lock().len()), (None, 0));
+        assert_eq!((wanted(&ended), ledger.0.lock().len()), ([false; 2], 0));
     }
 
     #[test]

@@ -18,8 +18,8 @@ latest: tuple = (None, [])
 ahead: dict = {}
 #: Most of them for one job, and most jobs: those of a large graph take turns.
 AHEAD, JOBS = 256, 64
-#: Seconds for which a call waits for the nodes that keep a result.
-PATIENCE = 60
+#: Seconds for which a call waits in its slot for the nodes that keep a result. Then it gives the slot back.
+PATIENCE = 3
 #: Jobs whose keepers were waited for in vain, with the first and the last time.
 missed: dict = {}
 

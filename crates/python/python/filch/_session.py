@@ -645,7 +645,7 @@ class Session:
     def _file(self, data: list[Any]) -> str:
         """Writes packed arguments into a file that the node can take. By its name, it outlasts a restart of the node."""
         incoming = self.native.incoming()
-        file, path = tempfile.mkstemp(prefix="call-", dir=incoming if os.access(incoming, os.W_OK) else None)
+        file, path = tempfile.mkstemp(prefix=f"call-{os.getpid()}-", dir=incoming if os.access(incoming, os.W_OK) else None)
         try:
             _worker.write(data, file)
         except BaseException:
@@ -761,7 +761,7 @@ class Session:
             copy.has_failed = call.has_failed
             copy.set_exception(failure())
         elif packed:
-            copy._read = lambda: _worker.read(packed) if isinstance(packed, str) else _worker.unpack(packed)
+            copy._read = lambda: _read_again(packed) if isinstance(packed, str) else _worker.unpack(packed)
             try:
                 copy.settle(copy._read() if call.is_unreadable else None)
             except (Exception, SystemExit) as error:
@@ -1063,6 +1063,16 @@ def _gate(native: Any) -> bytes:
         return b""
 
 
+def _read_again(path: str) -> Any:
+    """Reads a long result from its file, which the node may have removed since it was first read."""
+    try:
+        return _worker.read(path)
+    except FileNotFoundError as error:
+        if error.filename != path:
+            raise
+        raise errors.NodeError("the node has removed this result since it was found; `app.result(id)` looks for it anew") from None
+
+
 def _cancel(future: Future) -> None:
     """Cancels a future that counts as running."""
     future._state = "PENDING"  # There is no other way.
@@ -1095,9 +1105,9 @@ def _complete(pending: Pending, what: str, value: bytes | None, text: str, stder
             pending.packed = text if pending.is_shared else None
             future.set_result(_worker.read(text))
         else:
-            is_over = pending.made and text.startswith("the job was deleted")  # To ask again would change nothing.
-            pending.lost = what == "lost" and pending.job is not None and not is_over
-            pending.has_failed = what != "lost"
+            # For a call of this program that was deleted, to ask again would change nothing.
+            pending.lost = pending.job is not None and (what == "lost" or what == "deleted" and not pending.made)
+            pending.has_failed = what not in ("lost", "deleted")
             make = functools.partial(_failures.failure, what, value, text, stderr, pending.made)
             failure, pending.failure = make(), make
             if pending.unread:  # Before anybody can look.

@@ -1358,6 +1358,7 @@ def serve(tasks, answers, functions, main, memory) -> None:
         except BaseException as error:
             if type(error).__module__ == "filch_results":  # An earlier call has failed in this way.
                 parts, kind = [error.packed], ""
+                answer["later"] = error.may_come and given is None
             else:
                 parts, kind = [dumps(logged(described(hinted(error), dumps, function, *(given or ())[:2])))], type(error).__name__ + ": "
             why = (kind + text_of(error))[:400].encode(errors="backslashreplace").decode()  # The node takes no surrogates.

@@ -8,13 +8,12 @@ use std::collections::{HashMap, HashSet};
 use std::hash::Hash;
 use std::time::Duration;
 
-use filch_api::Wanter;
 use filch_core::view::{JobView, Role};
 use filch_types::{JobId, NodeId};
 use futures::StreamExt;
 use tokio::time::Instant;
 
-use super::{Finished, Keeper, caller};
+use super::{Finished, Keeper, caller, living_peers};
 
 /// Part of the allowed number of jobs that goes at a time, and by which submits may exceed it meanwhile.
 const PART: usize = 8;
@@ -37,7 +36,7 @@ struct Counted {
 }
 
 /// When a job may go.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Turn {
     /// At once, for nothing is lost.
     Always,
@@ -57,6 +56,21 @@ impl Turn {
             Turn::Old if rank > allowed / PART => true,
             Turn::Old | Turn::Emergency => is_urgent && rank > allowed / LEAST,
             Turn::Never => false,
+        }
+    }
+}
+
+impl Finished {
+    /// Returns when the job may be removed everywhere.
+    fn turn(&self, has_calls: bool) -> Turn {
+        if self.is_needed {
+            Turn::Never
+        } else if self.is_held && self.is_wanted {
+            Turn::Emergency
+        } else if self.job.fetched || self.is_wanted || has_calls && self.age >= UNREAD {
+            Turn::Old
+        } else {
+            Turn::Never
         }
     }
 }
@@ -82,20 +96,25 @@ impl Keeper {
             return;
         }
         let excess = count - (self.keep_jobs - self.keep_jobs / PART);
-        let may_go = |f: &Finished| self.keep.is_some() && f.own;
+        let members = self.tools.net.members().all().into_iter().flatten();
+        let removed: HashSet<NodeId> = members.filter(|m| m.is_removed).map(|m| m.node).collect();
+        let is_orphan = |f: &Finished| f.absent.is_some_and(|owner| removed.contains(&owner));
+        let may_go = |f: &Finished| self.keep.is_some() && (f.own || is_orphan(f));
         let own = self.all_finished().await.into_iter().filter(may_go);
         let mut own: HashMap<JobId, Finished> = own.map(|f| (f.job.job, f)).collect();
         let choose = |(rank, one): (usize, Counted)| {
             let own = own.remove(&one.job);
-            let turn = own.as_ref().map_or(one.copy, |f| self.turn_of(f, one.source.1.is_some()));
+            let turn = own.as_ref().map_or(one.copy, |f| f.turn(one.source.1.is_some()));
             let ended = self.ended.lock();
             let is_read = ended.is_in_use(one.job) || ended.has_readers(one.job);
-            (!is_read && turn.has_come(rank, count, self.keep_jobs)).then_some((one.job, own))
+            (!is_read && turn.has_come(rank, count, self.keep_jobs)).then_some((turn, one.job, own))
         };
         let ranked = by_rank(self.counted().await, |one| one.source.clone());
-        let chosen = Vec::from_iter(ranked.filter_map(choose).take(excess));
+        let mut chosen = Vec::from_iter(ranked.filter_map(choose));
+        chosen.sort_by_key(|(turn, ..)| *turn == Turn::Emergency);
+        chosen.truncate(excess);
         let searched = began.elapsed();
-        let give_up = async |(job, own): (JobId, Option<Finished>)| match own {
+        let give_up = async |(_, job, own): (Turn, JobId, Option<Finished>)| match own {
             Some(own) => self.remove(&own.job).await,
             None => self.leave(job).await,
         };
@@ -114,22 +133,11 @@ impl Keeper {
         }
     }
 
-    /// Returns when a job may be removed everywhere.
-    fn turn_of(&self, f: &Finished, has_calls: bool) -> Turn {
-        match self.ended.lock().wanter(f.job.job) {
-            _ if f.is_needed => Turn::Never,
-            Some(Wanter::Program) if f.is_wanted => Turn::Emergency,
-            _ if f.job.fetched || f.is_wanted || has_calls && f.age >= UNREAD => Turn::Old,
-            _ => Turn::Never,
-        }
-    }
-
     /// Returns the finished jobs, the oldest first.
     async fn counted(&self) -> Vec<Counted> {
         let me = self.tools.net.id();
         let read = move |n: &filch_core::Node| {
-            let there: HashSet<NodeId> =
-                n.peers().into_iter().filter(|p| p.alive).map(|p| p.id).collect();
+            let there = living_peers(n);
             let counts =
                 |j: &JobView| j.manifest.is_some() && j.state.is_over() && j.data.is_none();
             let counted = |j: JobView| Counted {
@@ -174,7 +182,7 @@ mod tests {
     }
 
     #[test]
-    fn a_quiet_program_keeps_its_jobs_and_copies_go_last() {
+    fn a_quiet_program_keeps_its_jobs_and_copies_go_only_in_an_emergency() {
         use super::Turn::{Emergency, Old};
         let goes = |turn: super::Turn, rank, count| turn.has_come(rank, count, 80_000);
         assert!(goes(Old, 10_001, 80_001) && !goes(Old, 10_000, 89_999));

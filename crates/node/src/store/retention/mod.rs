@@ -60,6 +60,8 @@ struct Finished {
     is_wanted: bool,
     /// True if a call that has not ended takes one of its results.
     is_needed: bool,
+    /// True if a program has left a long result here, which its open or later calls may take.
+    is_held: bool,
     /// True if it has calls of a program that still runs.
     is_attended: bool,
     /// Time since its end.
@@ -71,6 +73,10 @@ struct Finished {
 fn caller(job: &JobView) -> Option<(String, String)> {
     let spec = &job.manifest.as_ref()?.spec;
     (!spec.program.is_empty()).then(|| (spec.account.clone(), spec.program.clone()))
+}
+
+fn living_peers(node: &filch_core::Node) -> HashSet<NodeId> {
+    node.peers().into_iter().filter(|p| p.alive).map(|p| p.id).collect()
 }
 
 /// The calls that have not ended.
@@ -199,8 +205,7 @@ impl Keeper {
     async fn all_finished(&self) -> Vec<Finished> {
         let me = self.tools.net.id();
         let over = move |n: &filch_core::Node| {
-            let there: HashSet<NodeId> =
-                n.peers().into_iter().filter(|p| p.alive).map(|p| p.id).collect();
+            let there = living_peers(n);
             let mut jobs = n.jobs();
             // That results were fetched must outlast a time in which the job cannot go, such as that until it is accepted.
             let known: HashSet<JobId> = jobs.iter().map(|j| j.job).collect();
@@ -235,8 +240,10 @@ impl Keeper {
                 let is_read = !all.has_readers(j.job)
                     && (passed_on || ended.seen.unwrap_or_else(|| self.has_delivered(&j)));
                 let is_needed = open.needed.contains(&j.job);
-                let asks = |by| by == Wanter::Anybody || is_attended || open.has_caller_of(&j);
-                let is_wanted = is_read && (is_needed || all.wanter(j.job).is_some_and(asks));
+                let is_held = all.is_wanted(j.job, Wanter::Program)
+                    && (is_attended || open.has_caller_of(&j));
+                let is_wanted =
+                    is_read && (is_needed || is_held || all.is_wanted(j.job, Wanter::Anybody));
                 let job = Prunable {
                     job: j.job,
                     state: j.state,
@@ -256,6 +263,7 @@ impl Keeper {
                     in_use,
                     is_wanted,
                     is_needed,
+                    is_held,
                     is_attended,
                     age,
                     job,

@@ -3,7 +3,7 @@
 //! When the disk is full, what came only for a client goes first. Then the copies of finished jobs go whose results were fetched or delivered, then those of other nodes' jobs. Others go
 //! on keeping theirs; only a job that no other node keeps is removed. A keeper that is away counts: the job stays until it is back.
 
-use std::collections::{HashMap, HashSet};
+use std::collections::HashMap;
 use std::path::Path;
 use std::time::Duration;
 
@@ -11,10 +11,10 @@ use filch_api::{Prunable, Wanter};
 use filch_core::Input;
 use filch_core::view::Role;
 use filch_disk::Size;
-use filch_types::{JobId, Load, NodeId};
+use filch_types::{JobId, Load};
 use tokio::time::Instant;
 
-use super::Keeper;
+use super::{Keeper, living_peers};
 use crate::store::ended::READING;
 use crate::store::sweep::{MINUTES_IN_NEED, sweep};
 
@@ -161,12 +161,12 @@ impl Keeper {
 
     /// Returns how late a job is given up, if wanted results go too. Only those of a program that runs are worth a wait for a reader.
     fn turn(&self, job: &Prunable, is_read: bool, is_small: bool) -> u8 {
-        match self.ended.lock().wanter(job.job).filter(|_| !job.fetched) {
-            _ if is_read && is_small => 4,
-            Some(Wanter::Program) => 3,
-            _ if is_read => 2,
-            Some(Wanter::Anybody) => 1,
-            None => 0,
+        let is_wanted = |by| !job.fetched && self.ended.lock().is_wanted(job.job, by);
+        match (is_read, is_small) {
+            (true, true) => 4,
+            _ if is_wanted(Wanter::Program) => 3,
+            (true, false) => 2,
+            _ => is_wanted(Wanter::Anybody).into(),
         }
     }
 
@@ -196,8 +196,7 @@ impl Keeper {
     async fn of_others(&self) -> Vec<Prunable> {
         let me = self.tools.net.id();
         let kept = move |n: &filch_core::Node| {
-            let there: HashSet<NodeId> =
-                n.peers().into_iter().filter(|p| p.alive).map(|p| p.id).collect();
+            let there = living_peers(n);
             let mut jobs = n.jobs();
             jobs.retain(|j| j.state.is_over() && j.role == Role::Replica && j.owner != me);
             jobs.retain(|j| j.data.is_none());
