@@ -369,7 +369,9 @@ class Task(_habits.OfTasks, Generic[P, R]):
             if not calling.isdisjoint(uses.words):
                 session.nested = True
                 files += _nested.brought(uses.tasks, private, words)
-        files += [("call/retries", b"")] * bool(options["retries"]) + [("call/memory", b"")] * bool(options.get("memory"))
+        files += [("call/retries", b"")] * bool(options["retries"])
+        if options.get("memory"):  # A file outside of `call/` gives it workers of its own: what other functions leave must not count for it.
+            files += [("call/memory", b""), ("limited", self.name.encode(errors="replace"))]
         at_start = _AT_START if private or _nested.worker else ()
         # All workers have the same hashes of texts, as processes have that were forked.
         env = {"PYTHONHASHSEED": _surroundings.hash_seed(), **{name: os.environ[name] for name in at_start if name in os.environ}, **options["env"]}

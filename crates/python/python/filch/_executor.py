@@ -163,7 +163,7 @@ class Executor(futures.Executor):
         calls = zip(itertools.repeat(fn), *iterables) if own and iterables else zip(*iterables)
         options = self._options_of(fn)
         # Retries and time limits are those of what travels together.
-        alone = bool(options.get("retries") or options.get("timeout"))
+        alone = any(map(options.get, ("retries", "timeout", "memory")))
         how = _worker.RAISES * alone | _worker.COPIES * (chunksize is None)
 
         def send(chunk: list[tuple], has_more: bool = False) -> futures.Future:

@@ -66,7 +66,7 @@ class FilchBackend(AutoBatchingMixin, ParallelBackendBase):
 
     def compute_batch_size(self) -> int:
         """Retries and time limits are those of a batch, so with them each call is one."""
-        return 1 if self._options.get("retries") or self._options.get("timeout") else super().compute_batch_size()
+        return 1 if any(map(self._options.get, ("retries", "timeout", "memory"))) else super().compute_batch_size()
 
     def start_call(self) -> None:
         """A call of `Parallel` begins."""
