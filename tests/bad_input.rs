@@ -47,6 +47,11 @@ fn what_map_can_see_for_itself() {
     map(&["--array", "1-20000000", "--", "true"]).refused(2, &["20000000", "10000000"]);
     map(&["--header", ":", "-C,", "echo {c}", ":::", "a,b", "1,2", "3", ":::", "c", "x"])
         .refused(2, &["fewer columns"]);
+    std::fs::write(n.work().join("q.csv"), "x,y\na[,$(id)]\n").unwrap();
+    std::fs::write(n.work().join("a b"), "1,2\n3\n").unwrap();
+    map(&["-C,", "-a", "a b", "--csv", "q.csv", "echo {x}"]).refused(2, &["fewer columns"]);
+    map(&["--csv", "q.csv", "(( {x} > {y} ))"]).refused(2, &["$(id)]", "as a command"]);
+    map(&["-i", "{}", "cat <<'E'\n{in}\nE", ":::", "a b"]).refused(2, &["quoted end", "a b"]);
     map(&["--array", "5-1", "--", "true"]).refused(2, &["5-1"]);
     map(&["--detach", "--joblog", "log", "true"]).refused(2, &["--detach", "--joblog"]);
     n.filch(["run"]).run().refused(2, &["no command", "filch run -- uname -a"]);
@@ -74,6 +79,11 @@ fn an_output_does_not_follow_a_link_out_of_the_directory() {
         n.shell(line).run().expect(2).tells(&[link, "nothing was sent"]);
         nothing_was_sent(n);
     }
+
+    // One that has come back as it went is still the user's.
+    let twice = "mkdir own && touch own/t && ln -s t own/l && filch run -i own -o own/ true \
+        && filch run --no-files -o own/ 'echo x > own/l'";
+    n.shell(twice).run().expect(125).tells(&["`own/l` is a symbolic link"]);
 
     // The link appears while the job runs. The file then stays with the job.
     let script = format!(

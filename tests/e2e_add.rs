@@ -437,6 +437,21 @@ fn a_job_that_only_a_removed_machine_keeps_saves_none_of_its_others() {
 }
 
 #[test]
+fn finished_jobs_of_a_removed_machine_can_be_pruned() {
+    let Some(w) = World::new("finished_jobs_of_a_removed_machine_can_be_pruned") else { return };
+    join(&w, 1);
+    let job = job_id(&w.at_machine(1, &["submit", "--copies", "2", "true"]).run().ok());
+    w.filch(&["wait", &job]).ok();
+    w.filch(&["prune", "--all", "--yes"]).ok().tells(&["nothing to remove"]);
+    w.filch(&["remove", "--force", "desktop"]).ok();
+    until("the job is gone", LONG, || {
+        w.filch(&["prune", "--all", "--yes"]).ok();
+        let jobs = w.filch(&["ls"]).text();
+        check(!jobs.contains(&job[..10]), jobs)
+    });
+}
+
+#[test]
 fn the_last_copy_goes_only_by_force() {
     let Some(w) = World::new("the_last_copy_goes_only_by_force") else { return };
     join(&w, 1);

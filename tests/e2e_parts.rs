@@ -15,6 +15,14 @@ fn slowly(node: &Node, values: &str, command: &str) -> Done {
 }
 
 #[test]
+fn the_header_of_slow_input_is_its_first_line_that_counts() {
+    let c = Cluster::start(1);
+    let ran = slowly(&c.nodes[0], "'\nn\n1' 2 3", "filch map -k -r --header : echo {n}");
+    assert_eq!(ran.ok().text(), "1\n2\n3\n");
+    c.down();
+}
+
+#[test]
 fn values_that_arrive_late_are_checked_as_the_first_ones() {
     let c = Cluster::start(1);
     let node = &c.nodes[0];

@@ -168,6 +168,10 @@ impl Members {
     pub fn all(&self) -> Option<Vec<Standing>> {
         self.table.read().as_ref().map(Table::standings)
     }
+    /// Returns the nodes that somebody has removed.
+    pub fn removed(&self) -> Vec<NodeId> {
+        self.all().into_iter().flatten().filter(|one| one.is_removed).map(|one| one.node).collect()
+    }
     /// Returns all certificates; `None` in an open cluster.
     pub(crate) fn certificates(&self) -> Option<Vec<Certificate>> {
         self.table.read().as_ref().map(|table| table.all().cloned().collect())

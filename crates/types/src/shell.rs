@@ -123,12 +123,16 @@ fn fill(
     }
     let (mut reader, mut out) = (Reader::default(), String::new());
     let (mut open_name, mut both) = (None::<&str>, BothStreams::default());
+    let mut is_behind_dollar = false;
     for (n, part) in line.0.iter().enumerate() {
         let follows_value = n > 0 && !matches!(line.0[n - 1], Part::Text(_));
         let Part::Text(text) = part else {
-            // A backslash in front of a placeholder has no meaning.
+            // A backslash in front of a placeholder has no meaning, except that a dollar before it is text.
             if std::mem::take(&mut reader.escaped) {
                 out.pop();
+                if is_behind_dollar {
+                    out.insert(out.len() - 1, '\\');
+                }
             }
             // A value must not go on with the name of a variable.
             if let Some(name) = open_name.take() {
@@ -147,7 +151,7 @@ fn fill(
             reader.pass_value();
             continue;
         };
-        open_name = None;
+        (open_name, is_behind_dollar) = (None, false);
         // A value must not become the number of a stream.
         if follows_value
             && text.starts_with(['<', '>'])
@@ -160,6 +164,8 @@ fn fill(
             let rest = &text[at + c.len_utf8()..];
             let role = reader.read(c, rest);
             open_name = open_name.or((role == CharRole::Variable(rest)).then_some(rest));
+            is_behind_dollar |=
+                (c, rest, role) == ('$', "\\", CharRole::Unknown) && !out.ends_with('$');
             both.before(c, rest, role, &reader, &mut out);
             out.push(c);
         }

@@ -125,10 +125,7 @@ impl Planner {
                     if values.len() == header.len() {
                         return Ok(None);
                     }
-                    let mut lines =
-                        values.split_inclusive(|byte| self.reading.delimiter == [*byte]);
-                    *header =
-                        lines.next().filter(|_| self.reading.header).unwrap_or_default().into();
+                    *header = self.reading.header_of(&values).into();
                     self.reading.set_portion(Bytes::from(values));
                     Vec::new()
                 }

@@ -110,7 +110,7 @@ pub(crate) fn value_as_code(plan: &Plan) -> Option<String> {
     if text.0.len() == 1 || !text.varies() {
         return None;
     }
-    let found = first(plan, |values| values.into_iter().find(|value| shell::is_line(value)));
+    let found = first(plan, |task| task.values.into_iter().find(|value| shell::is_line(value)));
     Some(format!(
         "filch: the shell of `-c` reads the value {:?} as code; without `sh -c`, as in `filch map {}`, each value is one word",
         found?,
@@ -122,8 +122,11 @@ pub(crate) fn value_as_code(plan: &Plan) -> Option<String> {
 pub(crate) fn check_values(plan: &Plan) -> Result<(), Error> {
     let Program::Shell { line, .. } = &plan.step().program else { return Ok(()) };
     let text = line.to_string();
-    let lost = |values: Vec<String>| {
-        shell::lost_value(line, &template::Context { values: &values, ..Default::default() })
+    let lost = |task: PlannedTask| {
+        let inputs = Vec::from_iter(task.inputs.into_iter().map(|(_, place)| place));
+        let (values, outputs, index) = (&task.values, &task.outputs, task.number);
+        let cx = template::Context { values, inputs: &inputs, outputs, index, slot: 0 };
+        shell::lost_value(line, &cx)
     };
     if let Some(value) = text.contains("<<").then(|| first(plan, lost)).flatten() {
         return Err(Error::usage(
@@ -131,12 +134,17 @@ pub(crate) fn check_values(plan: &Plan) -> Result<(), Error> {
             "write its end without quotes: <<END",
         ));
     }
-    // In a number, bash runs what is in the index of an array.
-    let runs =
-        |value: &String| value.split_once('[').is_some_and(|(_, index)| index.contains(['$', '`']));
+    // In a number, bash runs what is in the index of an array. One value can begin that, and another one go on with it.
+    let runs = |PlannedTask { values, .. }| {
+        let opens = values.iter().filter(|value| value.contains('[')).count();
+        values.into_iter().find(|value| match value.split_once('[') {
+            Some((_, index)) if opens == 1 => index.contains(['$', '`']),
+            _ => opens > 0 && value.contains(['$', '`']),
+        })
+    };
     let computes = matches!(plan.step().tasks, Generator::Items { .. })
         && ["((", "[[", "${", "$["].iter().any(|sign| text.contains(sign));
-    match computes.then(|| first(plan, |values| values.into_iter().find(runs))).flatten() {
+    match computes.then(|| first(plan, runs)).flatten() {
         None => Ok(()),
         Some(value) => Err(Error::usage(
             format!("bash runs the value {value:?} as a command where it takes it for a number"),
@@ -151,14 +159,14 @@ pub(crate) fn is_unsafe_as_text(plan: &Plan) -> bool {
     let text = line.to_string().replace("{#}", "");
     let is_odd = |value: &String| value.contains(|c| "$`\\\"';&|()<>\n".contains(c));
     ["((", "$(", "${", "$[", "$'", "<<", "`", "#"].iter().any(|sign| text.contains(sign))
-        && first(plan, |values| values.into_iter().find(is_odd)).is_some()
+        && first(plan, |task| task.values.into_iter().find(is_odd)).is_some()
 }
 
-/// Returns what `find` finds first in the values of a task.
-fn first(plan: &Plan, find: impl Fn(Vec<String>) -> Option<String>) -> Option<String> {
+/// Returns what `find` finds first in a task.
+fn first(plan: &Plan, find: impl Fn(PlannedTask) -> Option<String>) -> Option<String> {
     let mut found = None;
     let look = &mut |task: PlannedTask| {
-        found = find(task.values);
+        found = find(task);
         found.is_none()
     };
     plan.each(look).ok().and(found)

@@ -67,6 +67,14 @@ impl Reading {
         }
     }
 
+    /// Returns the line of some input that names its columns, with its end. It is empty if there is none.
+    pub(crate) fn header_of<'a>(&self, input: &'a [u8]) -> &'a [u8] {
+        let mut lines = input.split_inclusive(|byte| self.delimiter == [*byte]);
+        let counts =
+            |line: &&[u8]| !self.skips(line.strip_suffix(&*self.delimiter).unwrap_or(line));
+        lines.find(counts).filter(|_| self.header).unwrap_or_default()
+    }
+
     /// Returns whether a value is left out.
     pub(super) fn skips(&self, value: &[u8]) -> bool {
         self.skip_empty && value.trim_ascii().is_empty()

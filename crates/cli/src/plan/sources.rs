@@ -96,9 +96,10 @@ pub(super) fn product(
     let outer = inner.next().ok_or(PlanError::NoSource)?;
     let mut later = Vec::new();
     let mut inner_names = Vec::new();
-    let last = sources.last();
+    let last_named = sources.iter().rposition(|source| how.header || source.has_names());
+    let even = &sources[..last_named.unwrap_or(0)];
     for group in inner {
-        let (names, records) = zipped(group, how, last)?;
+        let (names, records) = zipped(group, how, even)?;
         inner_names.extend(names);
         later.push(records);
     }
@@ -115,11 +116,11 @@ pub(super) fn product(
     let mut names = match outer {
         [Source { kind: Kind::Values(values), .. }] => {
             count(values.len())?;
-            outer[0].in_columns(how, last, &mut combined)?
+            outer[0].in_columns(how, even, &mut combined)?
         }
-        [one] => one.in_columns(how, last, &mut combined)?,
+        [one] => one.in_columns(how, even, &mut combined)?,
         linked => {
-            let (names, records) = zipped(linked, how, last)?;
+            let (names, records) = zipped(linked, how, even)?;
             count(records.len())?;
             records.iter().try_for_each(|record| combined(record))?;
             names
@@ -155,16 +156,16 @@ fn fill(row: &mut Vec<String>, at: usize, record: &[String]) {
 }
 
 /// Returns the records of linked sources side by side. The shortest source ends the list, but with
-/// `--link` shorter ones begin again. `last` is the last source of all.
+/// `--link` shorter ones begin again. `even` is as for [`Source::in_columns`].
 fn zipped(
     group: &[Source],
     how: &Reading,
-    last: Option<&Source>,
+    even: &[Source],
 ) -> Result<(Vec<String>, Vec<Record>), PlanError> {
     let (mut names, mut all) = (Vec::new(), Vec::new());
     for source in group {
         let mut records: Vec<Record> = Vec::new();
-        names.extend(source.in_columns(how, last, &mut |record| {
+        names.extend(source.in_columns(how, even, &mut |record| {
             if records.len() >= limits::MAX_TASKS as usize {
                 return Err(JobError::too_many(records.len() as u64 + 1).into());
             }
@@ -185,11 +186,20 @@ fn zipped(
 }
 
 impl Source {
-    /// Does what `each` does. Fails if the columns of a record are not those of the header, unless this is the `last` source.
+    /// Returns true if it names its columns by itself.
+    fn has_names(&self) -> bool {
+        match &self.kind {
+            Kind::Csv(_) | Kind::Json(_) => true,
+            Kind::Table(names, _) => names.iter().any(|name| !name.is_empty()),
+            Kind::Values(_) | Kind::Lines(_) | Kind::Numbers(_) => false,
+        }
+    }
+
+    /// Does what `each` does. Fails if this is one of the sources that must be `even`, because named columns follow, and its records differ in length.
     fn in_columns(
         &self,
         how: &Reading,
-        last: Option<&Self>,
+        even: &[Self],
         take: &mut Take<'_>,
     ) -> Result<Vec<String>, PlanError> {
         let (mut least, mut most) = (usize::MAX, 0);
@@ -197,7 +207,7 @@ impl Source {
             (least, most) = (least.min(record.len()), most.max(record.len()));
             take(record)
         })?;
-        let shifts = how.header && !last.is_some_and(|last| std::ptr::eq(last, self));
+        let shifts = even.iter().any(|source| std::ptr::eq(source, self));
         match shifts && (least < names.len() || most > names.len()) {
             true => Err(PlanError::Ragged),
             false => Ok(names),
@@ -234,7 +244,7 @@ impl Source {
         if let Kind::Lines(path) | Kind::Csv(path) | Kind::Json(path) = &self.kind
             && path != Path::new("-")
         {
-            let (names, rows) = zipped(std::slice::from_ref(self), how, Some(self))?;
+            let (names, rows) = zipped(std::slice::from_ref(self), how, &[])?;
             self.kind = Kind::Table(names, rows);
         }
         Ok(())

@@ -74,17 +74,11 @@ fn is_member(app: &App, node: NodeId) -> bool {
     app.net.members().rights(node).is_some_and(|rights| rights.include(Rights::MEMBER))
 }
 
-/// Returns the nodes that somebody has removed.
-pub fn removed(app: &App) -> Vec<NodeId> {
-    let all = app.net.members().all().into_iter().flatten();
-    all.filter(|c| c.is_removed).map(|c| c.node).collect()
-}
-
 /// Tells the core which nodes were members and are none any more.
 pub fn tell_core(app: &App) {
     let all = app.net.members().all().into_iter().flatten();
     let all = all.filter(|c| c.rights == Rights::NONE).map(|c| c.node).collect();
-    app.inbox.push(Input::PutOut { all, removed: removed(app) });
+    app.inbox.push(Input::PutOut { all, removed: app.net.members().removed() });
 }
 
 /// `GET /v1/members`.
@@ -126,7 +120,7 @@ pub async fn admit(State(app): State<SharedApp>, body: Body) -> Result<Json<Admi
     let (members, now) = (app.net.members(), Clock.wall_ms());
     let wanted = if request.invites { Rights::INVITE } else { Rights::MEMBER };
     let known = members.rights(request.id).filter(|rights| *rights != Rights::NONE);
-    let is_removed = removed(&app).contains(&request.id);
+    let is_removed = app.net.members().removed().contains(&request.id);
     let anew = request.anew.filter(|id| is_removed && members.rights(*id).is_none());
     // The rights of a member stay as they are. It gets a certificate all the same, for others may not believe those that it has.
     match members.decide(anew.unwrap_or(request.id), &request.name, known.unwrap_or(wanted), now) {

@@ -129,7 +129,7 @@ pub async fn members(app: &App) -> Result<MemberList, Fail> {
     let (passed, unreached) = (&app.passed, app.net.unreached().into_iter());
     let mut strangers = app.strangers.all(passed.now_ms());
     // What a removed node has said of this one no longer matters.
-    let removed = super::members::removed(app);
+    let removed = app.net.members().removed();
     strangers.retain(|s| !removed.contains(&s.id));
     strangers.iter_mut().for_each(|s| s.at_ms = passed.wall_ms(s.at_ms));
     Ok(MemberList {

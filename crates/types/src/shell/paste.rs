@@ -64,8 +64,7 @@ fn is_at_program(reader: &Reader, before: &Template) -> bool {
     }
     let is_pattern =
         before.contains("case") && [";;", " in"].iter().any(|end| before_patterns.ends_with(end));
-    let is_in_here = matches!(reader.inside.last(), Some(Inside::Here { .. }));
-    reader.is_at_program() && !is_in_here && !is_pattern
+    reader.is_at_program() && !is_pattern
 }
 
 /// Returns true if a path is one word that means nothing to a shell. A number does, as in `cat 1>out`.

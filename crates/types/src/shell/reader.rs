@@ -66,8 +66,8 @@ pub(super) struct Reader {
     skip: usize,
     /// True if the last inner command has begun, and not ended.
     pub(super) begins: bool,
-    /// Here-document that begins on the next line.
-    here: Option<Inside>,
+    /// Here-documents that begin on the next line, one behind the other.
+    here: Vec<Inside>,
     /// The end of a `((` or `$[` of this line that is open. There, `<<` is a shift.
     sum_end: Option<&'static str>,
     /// The present line of a here-document.
@@ -139,7 +139,8 @@ impl Reader {
 
     /// Returns true where a program can begin.
     pub(super) fn is_at_program(&self) -> bool {
-        !self.in_word && self.command.takes_program()
+        let is_in_here = matches!(self.inside.last(), Some(Inside::Here { .. }));
+        !self.in_word && !is_in_here && self.command.takes_program()
     }
 
     /// Returns true among the words of a command, outside of quotes.
@@ -153,7 +154,7 @@ impl Reader {
         matches!(self.inside.last(), None | Some(Double | Single | Commands { cases: 0, .. }))
             && !self.in_comment
             && self.sum_end.is_none()
-            && self.here.is_none()
+            && self.here.is_empty()
             && self.trap.is_none()
     }
 
@@ -310,13 +311,13 @@ impl Reader {
                     self.skip = 2;
                 } else if let Some(end) = rest.strip_prefix('<').filter(|_| self.sum_end.is_none())
                 {
-                    self.here = Some(here(end));
+                    self.here.push(here(end));
                     self.skip = 1;
                 }
                 return CharRole::Space;
             }
             '\n' => {
-                self.inside.extend(self.here.take());
+                self.inside.extend(self.here.drain(..).rev());
                 return CharRole::End;
             }
             ';' | '|' | '&' => return CharRole::End,

@@ -29,6 +29,8 @@ fn bash_does_what_the_line_that_is_shown_does() {
         ("echo {{{}..e} {x,{}}", "d", "d e x d"),
         ("echo {1..{}}", "$(echo 2)", "{1..$(echo 2)}"),
         ("{ echo {}; }", "3", "3"),
+        (r#"echo "$\{}" $\{} \$\{}"#, "(id)", "$(id) $(id) $(id)"),
+        ("cat <<'A'; cat <<B\n{}\nA\n{}\nB", "v", "v\nv"),
         ("echo {}>&1 1{}</dev/null '{}>'", "3", "3 13 3>"),
         ("trap 'echo {1..{}}' EXIT", "3", "1 2 3"),
         (r"echo $'{}\tdone'", r"a\t'b", "a\\t'b\tdone"),

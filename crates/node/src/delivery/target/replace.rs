@@ -120,7 +120,13 @@ impl Target {
 
     /// Notes that the file was as the job wants it. One that the job may not replace does not become its own by that.
     pub(super) fn same(&self, place: &TargetFile) -> Written {
-        if !place.stat().is_ok_and(|stat| self.is_foreign(&stat) || self.is_protected(&stat)) {
+        let stays = |stat: Stat| {
+            let is_link = FileType::from_raw_mode(stat.st_mode) == FileType::Symlink;
+            self.is_foreign(&stat)
+                || self.is_protected(&stat)
+                || is_link && !self.is_of_a_job(&stat)
+        };
+        if !place.stat().is_ok_and(stays) {
             self.stamp(place);
         }
         Written::Same

@@ -4,7 +4,7 @@
 //! from others, also while its node is away. Only if that is not enough, copies of other nodes' jobs go, and results that a program still holds.
 
 use std::cmp::Reverse;
-use std::collections::{HashMap, HashSet};
+use std::collections::HashMap;
 use std::hash::Hash;
 use std::time::Duration;
 
@@ -96,10 +96,7 @@ impl Keeper {
             return;
         }
         let excess = count - (self.keep_jobs - self.keep_jobs / PART);
-        let members = self.tools.net.members().all().into_iter().flatten();
-        let removed: HashSet<NodeId> = members.filter(|m| m.is_removed).map(|m| m.node).collect();
-        let is_orphan = |f: &Finished| f.absent.is_some_and(|owner| removed.contains(&owner));
-        let may_go = |f: &Finished| self.keep.is_some() && (f.own || is_orphan(f));
+        let may_go = |f: &Finished| self.keep.is_some() && (f.own || f.is_orphan);
         let own = self.all_finished().await.into_iter().filter(may_go);
         let mut own: HashMap<JobId, Finished> = own.map(|f| (f.job.job, f)).collect();
         let choose = |(rank, one): (usize, Counted)| {

@@ -52,6 +52,8 @@ struct Finished {
     passed_on: bool,
     /// Node that it was submitted to, if that is away and still keeps it.
     absent: Option<NodeId>,
+    /// True if that node was removed from the cluster.
+    is_orphan: bool,
     /// True if other nodes may keep it, and all of them are away: the copy here cannot go without theirs.
     is_left_alone: bool,
     /// Time until which a client may still read it.
@@ -194,10 +196,10 @@ impl Keeper {
         self.ended.lock().has_left(job)
     }
 
-    /// Returns the finished jobs that were submitted here, the oldest first, without their sizes.
+    /// Returns the finished jobs that were submitted here or to a removed node, the oldest first, without their sizes.
     async fn finished(&self) -> Vec<Finished> {
         let mut all = self.all_finished().await;
-        all.retain(|f| f.own);
+        all.retain(|f| f.own || f.is_orphan);
         all
     }
 
@@ -225,6 +227,7 @@ impl Keeper {
         let Ok((jobs, known, open, alone)) = self.tools.driver.read(over).await else {
             return Vec::new();
         };
+        let removed = self.tools.net.members().removed();
         let (passed, mut all) = (&self.tools.passed, self.ended.lock());
         let now_ms = passed.now_ms();
         all.retain(&known, self.keep.unwrap_or(LEFT), now_ms);
@@ -259,6 +262,7 @@ impl Keeper {
                     own,
                     passed_on,
                     absent,
+                    is_orphan: absent.is_some_and(|owner| removed.contains(&owner)),
                     is_left_alone,
                     in_use,
                     is_wanted,
