@@ -26,6 +26,26 @@ fn stages(w: &mut World) -> (JobId, JobId) {
 }
 
 #[test]
+fn a_job_waits_no_longer_for_one_whose_keepers_are_all_removed() {
+    let mut w = World::new(2, 1);
+    let (client, nonce, first) = (ClientId(99), filch_types::Nonce([99; 16]), Box::new(spec(1)));
+    w.input(id(2), Input::Submit { client, nonce, now_ms: 0, spec: first, copies: Some(1) });
+    let first = w.node(2).jobs()[0].job;
+    w.run_all(1_000);
+    w.input(id(1), Input::Find { client, wanted: filch_types::jobs::Wanted::one(first) });
+    w.input(id(1), Input::Watch(first));
+    w.pass_ms(1_000);
+    w.kill(2);
+    w.pass_ms(10_000);
+    let second = w.submit(1, JobSpec { after: vec![first], ..spec(1) });
+    w.pass_ms(30_000);
+    assert_eq!(seen(&w, second).after, [(first, None)]);
+    w.input(id(1), Input::PutOut { all: vec![id(2)], removed: vec![id(2)] });
+    w.pass_ms(30_000);
+    assert_eq!(seen(&w, second).after, [(first, Some(JobState::Succeeded))]);
+}
+
+#[test]
 fn the_second_stage_starts_though_its_submitter_is_gone() {
     let mut w = World::new(5, 1);
     let (first, second) = stages(&mut w);

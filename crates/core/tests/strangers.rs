@@ -1,9 +1,9 @@
 //! A member signs with a key that it has made up.
 
 use filch_core::{Event, Input, Node, Output};
-use filch_types::NodeId;
 use filch_types::sign::{Keyring, Sig, Simulated};
 use filch_types::wire::{Message, Request};
+use filch_types::{FactBody, NodeId};
 
 use crate::common::alone::{Alone, facts, fetch};
 use crate::common::*;
@@ -58,6 +58,20 @@ fn its_results_are_taken_only_from_the_owner_of_the_job() {
 }
 
 #[test]
+fn results_from_another_cluster_reach_those_who_keep_or_read_the_job_later() {
+    for owner in [1, MADE_UP] {
+        let mut a = second(true);
+        let (job, _) = a.keep(3, kept_by(&[owner, 3], 2, spec(1)));
+        let mut out = a.tell(3, vec![sign(job, id(3), FactBody::AddReplica(id(2)))]);
+        while !out.is_empty() {
+            out = a.commit_all(&out);
+        }
+        let out = a.tell(3, vec![result(job, id(MADE_UP), ok())]);
+        assert_eq!((facts(&out).len(), named(&out)), (1, vec![]));
+    }
+}
+
+#[test]
 fn who_sends_its_refused_results_is_named_also_in_an_open_cluster() {
     for (author, liar) in [(MADE_UP, 3), (1, 1)] {
         let mut a = second(false);
@@ -79,5 +93,6 @@ fn no_task_of_its_jobs_runs() {
         out.extend(a.pass(2_000));
         let claims = |o: &Output| matches!(o, Output::Request(_, _, Request::Claim { .. }));
         assert_eq!(out.iter().any(claims), runs);
+        assert_eq!(a.node.job(job).unwrap().blocked_by.is_none(), runs, "the reason is said");
     }
 }

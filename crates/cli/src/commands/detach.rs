@@ -66,7 +66,8 @@ pub(super) fn up(config: &Config, global: &Global) -> Result<u8, Error> {
                         log.display()
                     ));
                 }
-                if config.has_members() {
+                let members = runtime.block_on(client.members());
+                if config.has_members() || members.is_ok_and(|m| m.open || m.members.len() > 1) {
                     as_root::warn(node.pid);
                 }
                 if !cx.json && (config.mdns || !config.bootstrap.is_empty()) {

@@ -1,5 +1,6 @@
 //! Runs a node in this process: its first lines and its exit code.
 
+use super::as_root;
 use filch_node::Config;
 
 use super::ephemeral::Home;
@@ -9,7 +10,11 @@ use crate::error::Error;
 /// Runs the node until it is shut down. Says when it is ready if it is `told` to; the log does so,
 /// too.
 pub(super) fn up(config: Config, told: bool, home: Option<&Home>) -> Result<u8, Error> {
+    let is_open = config.has_members();
     let ready = |ready: &filch_node::Ready| {
+        if (is_open || ready.knows_members) && as_root::is_root(std::process::id()) {
+            tracing::warn!("{}; {}", as_root::WHAT, as_root::MEND);
+        }
         if let Some(Err(e)) = home.map(Home::serve) {
             tracing::error!(error = %e, "the program that started this node cannot be told where it listens");
         }

@@ -5,7 +5,6 @@ use std::path::PathBuf;
 use clap::Args;
 use filch_node::{Config, Settings};
 
-use super::as_root;
 use super::detach;
 use super::ephemeral::{Home, is_in_task};
 use super::json_log::{self, LogFormat};
@@ -136,9 +135,6 @@ fn start(args: &UpArgs, mut global: Global, format: LogFormat) -> Result<u8, Err
     }
     let file = args.background.then(|| log::path(&config.data_dir));
     log::start(format, &config.name, file);
-    if config.has_members() && as_root::is_root(std::process::id()) {
-        tracing::warn!("{}; {}", as_root::WHAT, as_root::MEND);
-    }
     let told = !global.quiet && !global.json && format == LogFormat::Text;
     super::node::up(config, told, home.as_ref())
 }

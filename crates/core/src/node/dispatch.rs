@@ -246,8 +246,10 @@ impl Node {
         self.cx.reject(from, why);
         let fact = signed.claimed();
         let head = fact.as_ref().map(|fact| (fact.job, fact.by)).or_else(|| signed.claimed_batch());
-        if let Some(job) =
-            head.filter(|(_, by)| *by == from).and_then(|(id, _)| self.jobs.get_mut(&id))
+        // One that cannot be read may be of a later version, and only passed on.
+        if let Some(job) = head
+            .filter(|(_, by)| *by == from || fact.is_some())
+            .and_then(|(id, _)| self.jobs.get_mut(&id))
         {
             job.on_bad_fact(signed.id(), from, fact.map(|fact| fact.body), why, &mut self.cx);
         }

@@ -55,7 +55,9 @@ impl Node {
         spec: JobSpec,
         copies: Option<u8>,
     ) -> Result<(SignedManifest, Manifest), ClientError> {
-        if self.cx.is_draining() {
+        // A task that this node waits for may make calls, and would wait for the node.
+        let is_busy = usize::from(self.cx.slots.idle()) < self.cx.slots.len();
+        if self.cx.is_draining() && (spec.program.is_empty() || !is_busy) {
             return Err(Refusal::Draining.into());
         }
         if self.jobs.len() >= limits::MAX_JOBS {

@@ -403,7 +403,12 @@ impl Node {
     fn other_found(&mut self, id: JobId, other: JobId, found: &Found) {
         let state = found.jobs.first().map(|kept| kept.summary.state);
         let deleted = found.deleted.contains(&other).then_some(JobState::Deleted);
-        if let Some(end) = deleted.or(state).filter(|s| *s != JobState::Active) {
+        // Of a job that only removed nodes have kept, nothing more will be heard.
+        let keepers = self.members_heard_of(other);
+        let is_out = keepers.is_some_and(|all| all.iter().all(|n| self.cx.removed.contains(n)));
+        let seen = self.jobs.get(&other).map(|job| job.state).filter(|state| state.is_over());
+        let last = is_out.then(|| seen.unwrap_or(JobState::Deleted));
+        if let Some(end) = deleted.or(state).or(last).filter(|s| *s != JobState::Active) {
             self.at(id, |job, cx| job.awaited_ended(other, end, cx));
         }
     }

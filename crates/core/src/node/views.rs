@@ -15,6 +15,9 @@ use crate::view::{
     Counters, Counts, Delay, Excluded, JobView, Leases, Missing, PeerView, Role, Waits, Winner,
 };
 
+/// Reason why a node runs no tasks of a job whose owner has no certificate.
+const STRANGER: &str = "the job is of a node that never was a member of this cluster";
+
 /// Limit on the unfinished result batches that a view looks at.
 const RESULT_BATCHES_LOOKED_AT: usize = 64;
 
@@ -146,7 +149,10 @@ impl Job {
             used: self.facts.fold().used(),
             running_here: self.work.running(),
             faulted: self.facts.fold().faulted(),
-            blocked_by: self.work.blocked_by(cx.now).cloned(),
+            blocked_by: match cx.keys.was_member(self.manifest.owner) {
+                false if self.state == JobState::Active => Some(STRANGER.to_owned()),
+                _ => self.work.blocked_by(cx.now).cloned(),
+            },
             priority: self.manifest.spec.priority,
             after: self.facts.fold().awaited().iter().collect(),
             delay: self.delay(cx),

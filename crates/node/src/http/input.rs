@@ -221,9 +221,11 @@ pub async fn not_fetched(app: &App, what: impl std::fmt::Display, why: &Transfer
             .hint(hint);
     }
     let problem = fail(Code::NoSuchBlob, format_args!("{what}: {why}"));
-    if why.away.is_empty() {
+    let away =
+        Vec::from_iter(why.away.iter().copied().filter(|id| !super::find::is_removed(app, *id)));
+    if away.is_empty() {
         return problem;
     }
-    let away = app.names.of(&why.away).await;
+    let away = app.names.of(&away).await;
     problem.hint(format!("ask again when there is an answer from {}", names(&away))).away(away)
 }

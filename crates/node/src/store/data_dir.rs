@@ -34,7 +34,7 @@ fn damaged(path: &Path, what: &str) -> UpError {
 }
 
 /// Removes what a node has left in the directory for incoming files. Programs put long arguments of calls there and may still want to send
-/// them, so those stay for a day, and as long as the process lives whose id is in their name.
+/// them, so those stay for a day, or up to 90 while a process has the id that is in their name.
 fn clear_incoming(dir: &Path) -> io::Result<()> {
     const DAY: std::time::Duration = std::time::Duration::from_secs(86_400);
     for entry in fs::read_dir(dir).into_iter().flatten().flatten() {
@@ -44,7 +44,8 @@ fn clear_incoming(dir: &Path) -> io::Result<()> {
         let name = entry.file_name();
         let caller = name.to_str().and_then(|name| name.split('-').nth(1)?.parse::<u32>().ok());
         let is_held = caller.is_some_and(|pid| Path::new(&format!("/proc/{pid}")).exists());
-        let is_old = !is_held && meta.modified()?.elapsed().is_ok_and(|age| age > DAY);
+        let stays = if is_held { 90 * DAY } else { DAY };
+        let is_old = meta.modified()?.elapsed().is_ok_and(|age| age > stays);
         if meta.is_dir() {
             filch_exec::remove_tree(&entry.path())?;
         } else if is_old || !name.as_encoded_bytes().starts_with(b"call-") {

@@ -8,6 +8,7 @@ use super::tasks_of;
 use crate::node::FactOrigin;
 use crate::node::cx::Cx;
 use crate::node::job::Job;
+use crate::view::Role;
 
 /// Refused facts that are kept in mind for a job; beyond it, all are looked at again when they come.
 const MAX_REFUSED: usize = 4096;
@@ -30,6 +31,16 @@ impl Job {
         self.answer_refused(id, fact.by, cx);
         self.attempts_refused(liar, tasks_of(&fact.body).0, why, cx);
         self.result_came(fact, cx);
+    }
+
+    /// Returns whether results that come `from` a node have an author whom it has made up. A job may be of another cluster, with
+    /// results of its members: so its owner is believed, and nodes that did not keep it from the start believe its keepers.
+    pub(super) fn is_forged(&self, from: NodeId, author: NodeId, cx: &Cx) -> bool {
+        let (owner, is_first) = (self.manifest.owner, self.manifest.replicas.contains(&cx.me));
+        let only_reads = self.replication.role() == Role::Observer;
+        let is_believed =
+            from == owner || only_reads || !is_first && self.replication.was_member(&from);
+        !is_believed && !cx.keys.was_member(author) && cx.keys.was_member(owner)
     }
 
     /// Drops a fact of the node that sent it, which breaks a rule or has a wrong signature. If it was damaged on its way, it comes again in

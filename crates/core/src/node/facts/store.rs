@@ -283,10 +283,7 @@ impl Job {
             return Verdict::Not;
         }
         let may = match &fact.body {
-            // An owner may have brought the job from another cluster.
-            FactBody::ResultBatch(_) | FactBody::Parts(_)
-                if from != self.manifest.owner && !cx.keys.was_member(fact.by) =>
-            {
+            FactBody::ResultBatch(_) | FactBody::Parts(_) if self.is_forged(from, fact.by, cx) => {
                 let why = "its results are signed with a key that is no member's";
                 cx.reject(from, why);
                 self.on_bad_fact(*fact_id, from, Some(fact.body.clone()), why, cx);
