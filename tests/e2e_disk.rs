@@ -843,6 +843,24 @@ fn a_call_in_place_that_meets_a_full_disk_runs_once_and_keeps_its_output() {
 }
 
 #[test]
+fn a_worker_that_fails_on_a_full_disk_gets_another_attempt_whatever_it_says() {
+    let test = "a_worker_that_fails_on_a_full_disk_gets_another_attempt_whatever_it_says";
+    let Some(c) = with_disk(test, 48) else { return };
+    for (n, fails) in ["exit 1", r#"echo '{"task":0,"error":"no luck"}' >&3"#].iter().enumerate() {
+        let once = c.path(&format!("once{n}"));
+        let worker = format!(
+            r#"exec 3>$FILCH_ANSWERS; echo '{{"worker":1}}' >&3; read task
+            if mkdir {} 2>/dev/null; then cat /dev/zero >big 2>/dev/null; {fails}
+            else echo '{{"task":0,"ok":true}}' >&3; fi; read end"#,
+            once.display()
+        );
+        std::fs::write(c.nodes[0].work().join("w.sh"), worker).unwrap();
+        c.nodes[0].filch(["map", "-i", "w.sh", "--worker", "sh w.sh", ":::", "1"]).run().ok();
+    }
+    c.down();
+}
+
+#[test]
 fn a_worker_that_prints_more_than_the_disk_holds_leaves_it_free() {
     let Some(c) = with_disk("a_worker_that_prints_more_than_the_disk_holds_leaves_it_free", 48)
     else {

@@ -13,6 +13,8 @@ use crate::task::Unusable;
 pub(crate) enum Stop {
     /// The node's fault: the task is tried again.
     Fault(Fault),
+    /// The task must wait for this reason, as its worker says. That worker is well.
+    Later(String),
     /// The task cannot run anywhere as it is described.
     Unusable(Unusable),
     /// The attempt failed. Has the cause, and a text if the output does not show it.
@@ -26,6 +28,7 @@ impl Stop {
     pub(crate) fn verdict(self, program: &Program) -> Verdict {
         Verdict::Done(match self {
             Stop::Fault(fault) => return Verdict::Bounced(fault),
+            Stop::Later(why) => return Verdict::Bounced(Fault::passing(why)),
             Stop::Unusable(e) => unusable(program, &e),
             Stop::Failed(cause, why) => {
                 let why = why.map(|why| format!("filch: {}\n", clip(&why))).unwrap_or_default();

@@ -68,6 +68,7 @@ impl Executor for WorkerExecutor {
         Box::new(WorkerRunner {
             info: slot.clone(),
             serial: 0,
+            shortages: 0,
             worker: None,
             served: VecDeque::new(),
         })
@@ -107,6 +108,8 @@ impl WorkerKind {
 struct WorkerRunner {
     info: SlotInfo,
     serial: u64,
+    /// Number of times that the disk was found full before the present attempt.
+    shortages: u64,
     worker: Option<Worker>,
     /// First jobs of the last commands for which a worker has answered in place. The present one has started after these did.
     served: VecDeque<JobId>,
@@ -114,9 +117,10 @@ struct WorkerRunner {
 
 impl Runner for WorkerRunner {
     fn run(&mut self, attempt: &mut Attempt<'_>) -> Verdict {
+        self.shortages = filch_disk::shortages();
         let verdict = self.attempt(attempt);
         attempt.control.slot.set_interrupt(None);
-        let well = matches!(verdict, Ok(_) | Err(Stop::Unusable(_)));
+        let well = matches!(verdict, Ok(_) | Err(Stop::Unusable(_) | Stop::Later(_)));
         let is_stopped = attempt.control.slot.is_stopped();
         let fills_disk = !matches!(verdict, Ok(Outcome::Success(_))) && attempt.workspace.is_full();
         let left_by_quota = fills_disk.then(|| attempt.workspace.left_by_quota()).flatten();
@@ -283,6 +287,22 @@ impl WorkerRunner {
         Ok(())
     }
 
+    /// Returns a fault for an attempt that has failed, if the disk is full; or if it was so meanwhile, and the worker has `said` that.
+    /// Its words alone may be about another disk.
+    fn check_room(&self, attempt: &Attempt<'_>, said: &[u8]) -> Result<(), Fault> {
+        if attempt.task.step.launch.is_in_place() {
+            return Ok(());
+        }
+        let (said, is_full) = (room::lacked(said), attempt.workspace.is_full());
+        if is_full {
+            filch_disk::note_shortage();
+        } else if said.is_none() || self.shortages == filch_disk::shortages() {
+            return Ok(());
+        }
+        let said = said.map(|said| format!(": {said}")).unwrap_or_default();
+        Err(Fault::once(format!("the disk was full while the task ran{said}")))
+    }
+
     /// Returns the result of a task that the worker answered.
     fn conclude(
         &mut self,
@@ -291,16 +311,13 @@ impl WorkerRunner {
         answer: Answer,
         value: Vec<u8>,
     ) -> Result<Outcome, Stop> {
-        // A function may raise the same for another disk, and that is its result.
-        let said = answer.error.as_ref().and_then(|why| room::lacked(why.as_bytes()));
-        let may_repeat = !answer.ok && !attempt.task.step.launch.is_in_place();
-        if let Some(said) = said.filter(|_| may_repeat && attempt.workspace.is_full()) {
-            return Err(Fault::once(format!("the disk was full while the task ran: {said}")).into());
+        if !answer.ok && !answer.later {
+            self.check_room(attempt, answer.error.as_deref().unwrap_or_default().as_bytes())?;
         }
         let mut output = self.output()?;
         if answer.later {
             let why = answer.error.as_deref().map_or("its worker says that it must wait", clip);
-            return Err(Fault::passing(why).into());
+            return Err(Stop::Later(why.to_owned()));
         }
         output.value = match &answer.file {
             None => CapturedOutput::Bytes(value).keep(&*self.info.host, &output)?.kept,
@@ -325,6 +342,9 @@ impl WorkerRunner {
     fn broken(&mut self, cause: Cause, attempt: &Attempt<'_>) -> Result<Outcome, Stop> {
         let output = self.output()?;
         let had_no_task = self.worker.take().is_some_and(|worker| !worker.greeted);
+        if let Content::Inline(said) = &output.stderr.kept {
+            self.check_room(attempt, said)?;
+        }
         // Only what has not started in place is tried on another node.
         if let (Cause::Exit(126 | 127), Content::Inline(said)) = (&cause, &output.stderr.kept)
             && had_no_task
