@@ -248,6 +248,63 @@ class Environment(unittest.TestCase):
         self.assertEqual(self.project(node, "filchtest==1.0\nfilchtool", tasks).stdout, "1.0 1.0\n")
         self.assertEqual(self.project(node, "filchtest[more]>1", tasks).stdout, "2.0 1.0\n", "unless these do not fit")
 
+    def test_what_a_new_package_needs_keeps_the_version_of_the_program(self):
+        tasks = """
+            def main():
+                print(*app.task(requirements=["filchtool"])(versions).delay().get())
+        """
+        self.assertEqual(self.project(nodes.Node(self, "--slots", "1"), "", tasks).stdout, "1.0 1.0\n")
+
+    def test_the_requirements_of_a_task_have_the_versions_of_the_program_whoever_calls_it(self):
+        tasks = """
+            @app.task(requirements=["filchtest[more]"])
+            def child():
+                return versions()
+            @app.task
+            def parent():
+                return child.delay().id
+            def main():
+                print(*app.result(parent.delay().get()).get())
+        """
+        self.assertEqual(self.project(nodes.Node(self, "--slots", "1"), "", tasks, is_far=True).stdout, "1.0 1.0\n")
+
+    def test_a_machine_that_comes_later_gets_a_package_from_a_wheel_file_and_waits_for_it(self):
+        wheel(self.dir, "filchtest", "1.5")
+        pip = [sys.executable, "-m", "pip", "install", "--target", self.dir / "site", *self.dir.glob("*.whl")]
+        subprocess.run(pip, check=True, capture_output=True)
+        own = self.cluster(None)
+        options = own.options[:4]
+        text = """if True:
+            import sys, time, filch
+            sys.path.append(sys.argv[1])
+            filch._environment.here = lambda: {"boot": "another", "places": [], "last": []}
+            app = filch.Filch(detached=True)
+            task = app.task(on="n1", requirements=["filchtest"], env={"PIP_NO_INDEX": "1"})(lambda: __import__("filchtest").__version__)
+            print(task.delay().cancel(), flush=True)
+            while not app.session.others_have_come: time.sleep(0.05)
+            print(flush=True)
+            input()
+            print(task.delay().id)
+        """
+        env, pipe = dict(os.environ, FILCH_SOCKET=str(own.socket)), subprocess.PIPE
+        run = subprocess.Popen([sys.executable, "-c", text, self.dir / "site"], env=env, stdin=pipe, stdout=pipe, stderr=pipe, text=True)
+        self.addCleanup(run.kill)
+        self.assertEqual(run.stdout.readline(), "True\n")
+        other = nodes.Node(self, *options, "--listen", "/ip4/127.0.0.1/tcp/0", "--bootstrap", own.options[5], name="n1")
+
+        def ask(*words):
+            return subprocess.run([program(), *words, "--socket", other.socket], capture_output=True, text=True).stdout
+
+        run.stdout.readline()
+        ask("pause")
+        id, said = run.communicate("\n", timeout=LIMIT)
+        self.assertIn("filch: packs 1", said)
+        own.kill()
+        ask("resume")
+        nodes.until(self, lambda: "machine of the program is away" in ask("explain", id.partition(":")[0]), "the call waits")
+        own.start()
+        self.assertEqual(other.app().result(id.strip()).get(LIMIT), "1.5")
+
     def test_calls_of_a_task_have_the_packages_of_the_app(self):
         tasks = """
             @app.task(on="n1")
@@ -299,6 +356,8 @@ class Environment(unittest.TestCase):
         with mock.patch.object(sys, "path", [str(self.dir), *sys.path]):
             (line,) = [line for line in _environment._installed.__wrapped__() if line.startswith("filchtest")]
             self.assertEqual(line, f"filchtest @ git+ssh://git@example.org/a@{'a' * 40}#subdirectory=sub")
+            with mock.patch.object(_environment, "_installed", lambda: (line,)):
+                self.assertEqual(_environment.versions.__wrapped__(("filchtest",)), [f"# {line}"], "another commit is another set")
             self.assertEqual([_install.is_there(line), _install.is_there(line.replace("aaa", "bbb"))], [True, False])
 
     def test_a_file_that_stays_on_another_machine_is_named(self):

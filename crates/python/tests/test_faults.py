@@ -761,6 +761,30 @@ class Faults(unittest.TestCase):
         b.start()
         self.assertEqual(a.app().result(id).get(nodes.LIMIT), 100_000)
 
+    def test_a_task_can_make_a_call_while_its_node_goes_down(self):
+        a, b = self.two_nodes()
+        program = self.program(
+            f"""
+            import filch
+            from test_faults import wait_for
+            app = filch.Filch(detached=True)
+            inner = app.task(abs, on="a")
+            @app.task(on="b")
+            def outer():
+                wait_for({str(self.file)!r})
+                return inner.delay(-3).id
+            print(app.result(outer.delay().get()).get())
+            """,
+            a,
+        )
+        self.addCleanup(program.kill)
+        nodes.until(self, self.count, "the task runs")
+        down = subprocess.Popen([filch(), "down", "--grace", "1h", "--socket", b.socket], stderr=subprocess.DEVNULL)
+        self.addCleanup(down.kill)
+        nodes.until(self, lambda: json.loads(ask(b, "nodes", "--this", "--json"))["draining"], "the node goes down")
+        self.file.touch()
+        self.assertEqual((program.communicate(timeout=nodes.LIMIT)[0], self.count()), ("3\n", 1))
+
     def test_a_call_that_is_lost_while_its_state_is_asked_has_not_failed(self):
         app = nodes.Node(self, "--slots", "1").app()
         for look, want in (lambda r: r.status, "STARTED"), (AsyncResult.ready, False), (lambda r: r.result, None):
@@ -1150,6 +1174,13 @@ class Faults(unittest.TestCase):
             _install.prune(cache)
             left = {int(name) for name in os.listdir(cache)}
             self.assertEqual(left, {*range(_install.ENVIRONMENTS - 1), len(places) - 1}, "the latest, and the one in use")
+            for place in places[:3]:
+                pathlib.Path(place, "large").write_bytes(bytes(100))
+            for age, place in enumerate(places[:3]):
+                os.utime(place, (2e9 - age, 2e9 - age))
+            with mock.patch.object(shutil, "disk_usage", lambda _: mock.Mock(free=250)):
+                _install.prune(cache)
+            self.assertEqual({int(name) for name in os.listdir(cache)}, {0, 1, len(places) - 1}, "no more than is free")
 
 
 if __name__ == "__main__":

@@ -207,13 +207,7 @@ class Calls(unittest.TestCase):
         with self.assertRaisesRegex(TaskFailed, "^its worker was ended, for it took .* its limit is 100 MB"):
             greedy.delay().get(timeout=60)
 
-    def test_the_memory_of_other_calls_does_not_count_for_a_call(self):
-        def load(language):
-            __import__("sys").__dict__.setdefault("models", {}).setdefault(language, b"x" * 1000)
-            return len(__import__("sys").models)
-
-        tasks = {name: app.task(load, name=name, memory="400MB") for name in ("english", "german")}
-        self.assertEqual([tasks[name].delay(name).get(timeout=60) for name in [*tasks] * 3], [1] * 6)
+    def test_the_results_of_other_calls_of_a_map_do_not_count_for_the_memory_of_one(self):
         with Executor(memory="150MB") as pool:
             self.assertEqual(sum(map(len, pool.map(lambda _: b"x" * 4_000_000, range(200)))), 800_000_000)
 

@@ -85,6 +85,8 @@ class Filch:
         #: What they are.
         self.packages = _environment.packages(environment)
         self.socket = socket
+        #: The `requirements` of its tasks.
+        self._requirements: set[tuple[str, ...]] = set()
         self.detached = detached
 
     def __reduce__(self):
@@ -117,7 +119,9 @@ class Filch:
 
         def make(function: Callable[..., Any]) -> Task:
             _imports.note_task(function)
-            return Task(self, function, **options)
+            task = Task(self, function, **options)
+            self._requirements.add(task.options["requirements"])
+            return task
 
         return make if function is None else make(function)
 
@@ -338,10 +342,10 @@ class Task(_habits.OfTasks, Generic[P, R]):
     def known(self) -> Declared:
         """Returns the function as it is now. The session learns of it at the first call, and again when what it uses has changed."""
         known = self._known
-        if known is None or known.session.over or not known.uses.same():
+        if known is None or not known.holds():
             with self._locks.setdefault(os.getpid(), threading.RLock()):
                 known = self._known
-                if known is None or known.session.over or not known.uses.same():
+                if known is None or not known.holds():
                     known = self._known = self.declare(_session.session(self.app.socket))
         if known.data:
             known.data.look()
@@ -350,15 +354,15 @@ class Task(_habits.OfTasks, Generic[P, R]):
     def declare(self, session: _session.Session) -> Declared:
         """Tells the session of the function as it is now."""
         options = self.options
-        nodes = self.app.nodes()
+        has_come, nodes = session.others_have_come, self.app.nodes()
         python, private, given = _python(nodes), session.private is not None, tuple(self._given.values())
         if _nested.worker:
             (files, uses), data = _nested.passed_on(self), None
         else:
             archive, calling, words, data, unpack = _pack.modules()
             function, uses = _pack.function(self.run, self.name, _pack.head(private, options["env"], words), given)
-            alone = all(node.name == session.native.name for node in nodes)
-            wheels = None if alone else _wheels.job(session, self.app.packages, options["requirements"])
+            wheels_of = functools.partial(_wheels.job, session, nodes, self.app.packages)
+            wheels = wheels_of(options["requirements"])
             files = [
                 *_pack.worker(),
                 *self.files,
@@ -368,10 +372,8 @@ class Task(_habits.OfTasks, Generic[P, R]):
             ]
             if not calling.isdisjoint(uses.words):
                 session.nested = True
-                files += _nested.brought(uses.tasks, private, words)
-        files += [("call/retries", b"")] * bool(options["retries"])
-        if options.get("memory"):  # A file outside of `call/` gives it workers of its own: what other functions leave must not count for it.
-            files += [("call/memory", b""), ("limited", self.name.encode(errors="replace"))]
+                files += _nested.brought(self.app, uses.tasks, private, words, wheels_of)
+        files += [("call/retries", b"")] * bool(options["retries"]) + [("call/memory", b"")] * bool(options.get("memory"))
         at_start = _AT_START if private or _nested.worker else ()
         # All workers have the same hashes of texts, as processes have that were forked.
         env = {"PYTHONHASHSEED": _surroundings.hash_seed(), **{name: os.environ[name] for name in at_start if name in os.environ}, **options["env"]}
@@ -388,7 +390,7 @@ class Task(_habits.OfTasks, Generic[P, R]):
         plain = not (uses.draws or self.app.detached or _nested.worker or session.is_of_pool)
         classes = tuple({id(one): one for one in (*uses.classes(), *given)}.values())
         size = sum(len(content) for place, content in files if place.startswith("call/"))
-        return Declared(self.app, self.name, session, handle, uses, data, plain, classes, max(1, sum(node.slots for node in nodes)), {}, size)
+        return Declared(self.app, self.name, session, handle, uses, data, plain, classes, max(1, sum(node.slots for node in nodes)), {}, size, has_come)
 
 
 def _one_of_equal(classes: tuple[type, ...]) -> tuple[type, ...]:
@@ -424,14 +426,20 @@ class Declared(NamedTuple):
     takes: dict[int, tuple[type, ...]]
     #: Bytes of the function with its variables.
     size: int
+    #: What `Session.others_have_come` was.
+    others_have_come: bool
+
+    def holds(self) -> bool:
+        """Whether the function is still as it was declared."""
+        return not self.session.over and self.others_have_come is self.session.others_have_come and self.uses.same()
 
     def quick(self) -> tuple[Callable[..., Any], bool]:
         """Returns what makes calls with plain arguments as long as nothing changes, and whether nothing has changed until now."""
         keys, parts, wholes, rest, kept = self.uses.places()
-        places = [*keys, (vars(self.session), "over"), (vars(self.session), "is_late")], parts, wholes, [*rest, self.data.rests] if self.data else rest, kept
+        places = [*keys, *((vars(self.session), name) for name in ("over", "is_late", "others_have_come"))], parts, wholes, [*rest, self.data.rests] if self.data else rest, kept
         of_results = _session.numbers, (self.app, self.session, self.classes), "_own" if self.classes else "_ticket", self.takes
         quick = self.session.calling.quick(self.handle, places, of_results)
-        return quick.call, not self.session.over and (not keys or self.uses.same())
+        return quick.call, not self.session.over and self.others_have_come is self.session.others_have_come and (not keys or self.uses.same())
 
 
 def _lacks_argument(future: Future) -> bool:

@@ -19,7 +19,7 @@ from collections.abc import Iterator
 from typing import Any, NamedTuple
 
 from . import _imports, errors
-from ._install import plain
+from ._install import is_there, plain
 
 #: Packages that each Python has for itself, and this one, which travels.
 _TOOLS = ("pip", "setuptools", "wheel", "uv", "filch")
@@ -122,9 +122,12 @@ def _installed() -> tuple[str, ...]:
 
 @functools.lru_cache(maxsize=256)
 def versions(requirements: tuple[str, ...]) -> list[str]:
-    """Returns the versions that this program has of some packages and of those that they need."""
+    """Returns the versions that this program has of some packages and of those that they need. What one needs that it lacks is not known: then all.
+    Commits are comments for pip: another one makes nodes install anew."""
     names = set().union(*map(_imports.needs, requirements))
-    return [line for line in _installed() if plain(line) in names and " @ " not in line] if names else []
+    is_known = all(map(is_there, requirements))
+    found = [line for line in _installed() if not is_known or plain(line) in names] if requirements else []
+    return [f"# {line}" if " @ " in line else line for line in found]
 
 
 def _origin(package: Any) -> dict[str, Any]:
@@ -161,9 +164,10 @@ def metadata_of(sources: list[pathlib.Path]) -> Iterator[tuple[str, pathlib.Path
 
 def is_foreign(package: Any) -> bool:
     """Whether an installed package is neither a part of the system nor from a directory of the user."""
-    origin = _origin(package)
-    is_local = "vcs_info" not in origin and origin.get("url", "").startswith("file:")
-    return not is_local and (package.read_text("INSTALLER") or "").strip() not in ("", "debian", "rpm")
+    origin, installer = _origin(package), (package.read_text("INSTALLER") or "").strip()
+    is_wheel = origin.get("url", "").endswith(".whl") and installer != "conda"
+    is_local = "vcs_info" not in origin and origin.get("url", "").startswith("file:") and not is_wheel
+    return not is_local and installer not in ("", "debian", "rpm")
 
 
 def _exported(project: pathlib.Path) -> str:

@@ -36,10 +36,12 @@ def _stopped(what: str, text: str, stderr: str) -> BaseException:
     if what == "late":
         error: BaseException = errors.TaskTimeout(text)
     elif lines and (took := _LIMIT.fullmatch(lines[-1])):
-        error = errors.TaskFailed(f"its worker was ended, for it took {took[1]} (the option `memory`)")
+        error = errors.TaskFailed(f"its worker was ended, for it took {took[1]} (the option `memory`, for which also counts what earlier calls have left there)")
     else:
         why = "no node could install the packages" if _install.CANNOT in said else _crash(text)
         error = errors.TaskFailed(f"{why}: {last}" if last else why)
+    if _install.INSTALLS in said and not stack and (what == "late" or "(--mem)" in said):
+        _noted(error, "its worker had packages to install, which counts for the limit: make one call without it on that machine")
     frames = list(itertools.takewhile(lambda line: line.startswith("  ") and "filch_worker.py" not in line, stack.splitlines()))
     return _noted(error, "\n".join(frames and ["it was here, most recent call first:", *frames]))
 

@@ -382,7 +382,11 @@ def _returned(name: str, directories: list[str], parts: list[tuple[str, bytes | 
         file.path.joinpath(part).touch(0o600)
     for part, contents, runs in parts:
         view = memoryview(contents)
-        _write_with_holes(file.path / part, (view[at : at + len(_HOLE)] for at in range(0, len(view), len(_HOLE))))
+        try:
+            _write_with_holes(file.path / part, (view[at : at + len(_HOLE)] for at in range(0, len(view), len(_HOLE))))
+        except OSError as error:
+            shutil.rmtree(place, ignore_errors=True)
+            raise OSError(error.errno, f"{error.strerror}; files of results go below TMPDIR", os.path.dirname(place)) from None
         if runs:
             _allow_to_run(file.path / part)
     if not worker:

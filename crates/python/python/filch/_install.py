@@ -1,5 +1,6 @@
 """Installs the packages that a worker's node lacks. It travels beside the worker."""
 
+import contextlib
 import fcntl
 import hashlib
 import json
@@ -7,6 +8,7 @@ import os
 import re
 import shutil
 import sys
+import time
 from typing import NamedTuple
 
 #: A worker says this if its node lacks packages, and the program that waits shows it.
@@ -17,6 +19,8 @@ CANNOT = "filch: cannot install packages on this node; pip says why above"
 LACKS = 127
 #: Environments of packages that a node keeps, unless more are in use.
 ENVIRONMENTS = 16
+#: Seconds after which an installation that has not ended counts as given up.
+UNFINISHED = 24 * 3600
 #: Longest text for packages, in characters.
 LINE = 80
 #: An option behind a package.
@@ -25,6 +29,10 @@ HASH = re.compile(r" --hash[ =]\S+")
 COMMIT = re.compile(r"([\w.-]+) @ \w+\+\S+@([0-9a-f]{40,})(?:#\S*)?")
 #: The Python whose pip installs.
 installer = sys.executable
+
+
+class Away(Exception):
+    """Packages cannot be installed without the wheels of the program, and its machine is away. Has the job that keeps them."""
 
 
 class Order(NamedTuple):
@@ -140,7 +148,7 @@ def environment(order: Order, wheels: "str | None") -> str:
     packages = ", ".join(line for line in order.needed if not line.startswith("-"))
     packages = packages if len(packages) <= LINE else packages[:LINE] + "…"
     print("filch:", os.environ.get("FILCH_NODE"), INSTALLS, packages, file=sys.stderr, flush=True)
-    with open(os.path.join(cache, "lock"), "w") as lock:
+    with open(os.path.join(cache, "lock-" + name[:2]), "w") as lock:  # Few other installations have to wait for this one.
         fcntl.flock(lock, fcntl.LOCK_EX)
         if not use(done):
             prune(cache)
@@ -163,19 +171,32 @@ def use(place: str) -> bool:
         return False
 
 
+def size(place: str) -> int:
+    """Returns the bytes below a directory. Workers that use it may write there meanwhile."""
+    total = 0
+    for top, _, names in os.walk(place):
+        with contextlib.suppress(OSError):
+            total += sum(os.lstat(os.path.join(top, name)).st_size for name in names)
+    return total
+
+
 def prune(cache: str) -> None:
-    """Removes the environments that were not used for the longest time, so that there is room for one more."""
-    places = [entry.path for entry in os.scandir(cache) if entry.is_dir()]
-    places.sort(key=os.path.getmtime, reverse=True)
-    for place in places[ENVIRONMENTS - 1 :]:
-        directory = os.open(place, os.O_RDONLY)
-        try:
+    """Removes the environments that were not used for the longest time, so that there is room for one more, and all take less than is free."""
+    times = {}
+    for entry in os.scandir(cache):
+        with contextlib.suppress(FileNotFoundError):  # Other workers install and remove, too.
+            if entry.is_dir() and not (entry.name.endswith(".new") and time.time() - entry.stat().st_mtime < UNFINISHED):
+                times[entry.path] = entry.stat().st_mtime
+    places = sorted(times, key=times.__getitem__, reverse=True)
+    sizes = [*map(size, places)]
+    for number, place in reversed([*enumerate(places)]):
+        if number < ENVIRONMENTS - 1 and sum(sizes) <= shutil.disk_usage(cache).free:
+            break
+        with contextlib.suppress(FileNotFoundError, BlockingIOError), contextlib.ExitStack() as stack:  # A worker may use it.
+            stack.callback(os.close, directory := os.open(place, os.O_RDONLY))
             fcntl.flock(directory, fcntl.LOCK_EX | fcntl.LOCK_NB)
             shutil.rmtree(place, ignore_errors=True)
-        except BlockingIOError:
-            pass  # A worker uses it.
-        finally:
-            os.close(directory)
+            sizes[number] = 0
 
 
 def install(order: Order, wheels: "str | None", place: str) -> None:
@@ -195,7 +216,8 @@ def install(order: Order, wheels: "str | None", place: str) -> None:
         attempts = [[*options, "-r", listed("requirements.txt", requirements)]]
         if same and not has_hashes:  # pip would want them for these, too.
             attempts.insert(0, [*options, "-r", listed("needed.txt", needed), *same])
-        if wheels and fetch(wheels, set(map(plain, requirements)) if whole else None, near):
+        has_wheels, error = fetch(wheels, set(map(plain, requirements)) if whole else None, near) if wheels else (False, None)
+        if has_wheels:
             # These wheels were packed anew, so they have other hashes.
             attempts = [attempt + ["--find-links", near] * (not has_hashes) for attempt in attempts]
             names = [commit[1] if whole and (commit := COMMIT.fullmatch(line)) else HASH.sub("", line) for line in needed]
@@ -203,14 +225,44 @@ def install(order: Order, wheels: "str | None", place: str) -> None:
         shutil.rmtree(new, ignore_errors=True)
         for attempt in attempts:
             if pip(attempt, os.path.dirname(place)):
+                if same and same[1] not in attempt:
+                    print("filch: these packages may have other versions than those of the program, as pip says above", file=sys.stderr)
                 return os.rename(new, place)
             shutil.rmtree(new, ignore_errors=True)
+    if getattr(error, "may_come", False):
+        raise Away(wheels)
+    if error:
+        print("filch: the wheels of the program could not be had", file=sys.stderr)
     print(CANNOT, file=sys.stderr)
     sys.exit(LACKS)
 
 
-def fetch(job: str, names, to: str) -> bool:
-    """Gets the wheels of a job that are for this kind of machine: those of some packages, or all. Returns whether there are any."""
+def put_off(tasks, answers, job: str) -> None:
+    """Answers each task that it must wait, and ends the worker between two of them when the job with the wheels is back."""
+    from filch_results import Failed, Node
+
+    answers.write(b'{"worker":1}\n')
+    answers.flush()
+    for line in tasks:
+        task = json.loads(line)
+        tasks.read(task.get("len", 0))
+        with contextlib.closing(Node("node")) as node:
+            try:
+                first = json.load(node.ask("/v1/jobs/" + job))["spec"]["steps"][0]["inputs"][0]
+                node.ask("/v1/blobs/%s?job=%s" % (first["blob"], job))
+                is_away = False
+            except Failed as error:
+                is_away = error.may_come
+        why = "its packages cannot be installed while the machine of the program is away"
+        answers.write(json.dumps({"task": task["task"], "later": True, "error": why}).encode() + b"\n")
+        answers.flush()
+        if not is_away:
+            break
+    os._exit(0)
+
+
+def fetch(job: str, names, to: str) -> "tuple[bool, Exception | None]":
+    """Gets the wheels of a job that are for this kind of machine: those of some packages, or all. Returns whether there are any, and why not all."""
     from filch_results import Node
 
     node, found = Node("node"), False
@@ -225,11 +277,12 @@ def fetch(job: str, names, to: str) -> bool:
                     raise EOFError(name)
                 os.rename(part, os.path.join(to, name))
                 found = True
-    except Exception:
+    except Exception as error:
         print("filch: the wheels of the program cannot be had, perhaps because its machine is away; trying an index", file=sys.stderr)
+        return found, error
     finally:
         node.close()
-    return found
+    return found, None
 
 
 def pip(options: list, home: str) -> bool:

@@ -9,12 +9,13 @@ import os
 import pathlib
 import pickle
 import sys
+from collections.abc import Callable
 from typing import TYPE_CHECKING, Any
 
-from . import _copies, _pack, _pickler, errors
+from . import _copies, _environment, _pack, _pickler, errors
 
 if TYPE_CHECKING:
-    from ._app import Task
+    from ._app import Filch, Task
     from ._session import Call, Session
 
 _CLIENT, _TASKS = "client.so", "tasks"
@@ -67,18 +68,22 @@ def refuse_to_wait() -> None:
         )
 
 
-def brought(tasks: dict[str, Task], private: bool, words: frozenset[str]) -> list[tuple[str, bytes]]:
-    """Returns the files with which a function can call tasks: those that it names, and those that these name."""
+def brought(app: Filch, tasks: dict[str, Task], private: bool, words: frozenset[str], wheels_of: Callable) -> list[tuple[str, bytes]]:
+    """Returns the files with which a function can call tasks: those that it names, and those that these name. `wheels_of` returns the job with
+    the wheels for some requirements."""
     from . import _filch
 
     packed: dict[str, bytes] = {}
-    left = dict(tasks)
+    # A worker finds the tasks of modules by itself, so it is not known which ones it calls.
+    left, lines = dict(tasks), set(app._requirements)
     while left:
         key, task = left.popitem()
         if key not in packed:
             packed[key], uses = _pack.function(task.run, task.name, _pack.head(private, task.options["env"], words))
             left.update(uses.tasks)
-    return [(f"call/{_CLIENT}", pathlib.Path(_filch.__file__).read_bytes()), (f"call/{_TASKS}", pickle.dumps(packed))]
+            lines.add(task.options["requirements"])
+    setups = {some: {"versions": _environment.versions(tuple(sorted({*app.packages.wanted, *some}))), "wheels": wheels_of(some)} for some in sorted(lines)}
+    return [(f"call/{_CLIENT}", pathlib.Path(_filch.__file__).read_bytes()), (f"call/{_TASKS}", pickle.dumps((packed, setups)))]
 
 
 def client() -> tuple[Any, str]:
@@ -104,7 +109,9 @@ def passed_on(task: Task) -> tuple[list[tuple[str, bytes]], _pickler.Uses]:
         raise errors.NodeError(_ONLY_NAMED)
     setup = json.loads((home / "setup.json").read_text())
     setup["requirements"] = sorted({*setup["wanted"], *task.options["requirements"]})
-    function, uses = pickle.loads((here / _TASKS).read_bytes()).get(task.key), _pickler.Uses()
+    packed, setups = pickle.loads((here / _TASKS).read_bytes())
+    setup.update(setups.get(task.options["requirements"], {}))
+    function, uses = packed.get(task.key), _pickler.Uses()
     if function is None:  # It is of a module that this worker has imported.
         function, uses = _pack.function(task.run, task.name, head)
     uses.brought_by, uses.draws = place, True  # Only the program knows whether it does.

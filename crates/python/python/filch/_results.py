@@ -4,12 +4,10 @@ import base64
 import http.client
 import importlib
 import json
-import math
 import operator
 import os
 import socket
 import sys
-import time
 
 worker = sys.modules["filch_worker"]
 #: What the call that runs has asked for, and the answers.
@@ -18,10 +16,6 @@ latest: tuple = (None, [])
 ahead: dict = {}
 #: Most of them for one job, and most jobs: those of a large graph take turns.
 AHEAD, JOBS = 256, 64
-#: Seconds for which a call waits in its slot for the nodes that keep a result. Then it gives the slot back.
-PATIENCE = 3
-#: Jobs whose keepers were waited for in vain, with the first and the last time.
-missed: dict = {}
 
 
 class Failed(Exception):
@@ -30,7 +24,7 @@ class Failed(Exception):
     def __init__(self, packed: bytes, why: str):
         super().__init__(why)
         self.packed = packed
-        #: Whether nodes that are away may have the result, or this one has no connection to spare.
+        #: Whether nodes that are away may have the result, or this one has no connection to spare. The call gives its slot back then.
         self.may_come = False
 
 
@@ -91,32 +85,13 @@ def unavailable(problem: dict) -> Failed:
     return error
 
 
-def patiently(job: str, ask):
-    """Returns what `ask` returns, and asks again for a while if the keepers of the job are away, or the node is busy. Calls that follow each other share that time."""
-    first, last = missed.pop(job, (0, -math.inf))
-    if time.monotonic() - last > PATIENCE:
-        first = time.monotonic()
-    while True:
-        try:
-            return ask()
-        except Failed as error:
-            if not error.may_come:
-                raise
-            if time.monotonic() - first >= PATIENCE:
-                missed[job] = first, time.monotonic()
-                if len(missed) > JOBS:
-                    del missed[next(iter(missed))]
-                raise
-        time.sleep(1)
-
-
 def get(number: int):
     """Returns the value of a result that the arguments name."""
     global latest
     if latest[0] is not worker.asked:
         latest = worker.asked, [one for asked in worker.asked for one in results(asked)]
     job, result = latest[1][number]
-    packed = patiently(job, lambda: data(job, result.get("value", {"text": ""})))
+    packed = data(job, result.get("value", {"text": ""}))
     if result["state"] != "succeeded":
         from concurrent.futures import CancelledError
 
@@ -155,8 +130,8 @@ def results(asked) -> list:
         return [(asked.pop("job", ""), {"state": "succeeded", "value": asked})]
     job, lo, hi = asked
     if hi > lo + 1:
-        return patiently(job, lambda: read(job, lo, hi - lo, True))
-    return [from_ahead(job, lo) or patiently(job, lambda: read(job, lo, 1, True))[0]]
+        return read(job, lo, hi - lo, True)
+    return [from_ahead(job, lo) or read(job, lo, 1, True)[0]]
 
 
 def from_ahead(job: str, task: int):

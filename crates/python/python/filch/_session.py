@@ -380,6 +380,8 @@ class Session:
         self.told: dict[str, None] = {}
         #: Jobs that keep wheels, by the packages that were asked for.
         self.wheels: dict[Any, str | None] = {}
+        #: Whether wheels were not packed because no other node was there, and whether one has come since.
+        self.owes_wheels = self.others_have_come = False
         #: Files with long arguments of calls, by their number.
         self.lent: dict[int, str] = {}
         #: Those of calls that ended with the last news. Their workers may still want to use them again.

@@ -22,13 +22,15 @@ _PASSING = {"slot", "step", "job", "delay", "room", "limit", "steward"}
 
 
 def watch(session: Session) -> None:
-    """Shows each reason once for calls that were open at two looks in a row. Ends with the session."""
+    """Shows each reason once for calls that were open at two looks in a row, and looks for nodes that will need wheels. Ends with the session."""
     before: set[str] = set()
     told: set[str] = set()
     pause, count = _PAUSE[0], 0
     while not session.over:
         time.sleep(pause)
         try:
+            if session.owes_wheels and not session.others_have_come:
+                session.others_have_come = any(name != session.native.name for name, *_ in session.native.nodes())
             jobs = {call.job for call in session.open(_WATCHED)[:_WATCHED] if call.job}
             if session.private and session.nested:  # The program waits for the calls of its tasks, too.
                 jobs.update(job for job, _, _ in session.native.jobs(True))

@@ -19,6 +19,7 @@ from ._install import COMMIT, is_there, plain
 if TYPE_CHECKING:
     from importlib.metadata import Distribution
 
+    from ._app import Node
     from ._session import Session
 
 #: Most wheels of a program. The description of a job has no room for many more.
@@ -29,8 +30,11 @@ _PORTABLE = ("any", "manylinux", "musllinux")
 _ADDED = ("RECORD", "INSTALLER", "REQUESTED", "direct_url.json")
 
 
-def job(session: Session, packages: _environment.Packages, requirements: tuple[str, ...]) -> str | None:
-    """Returns the job that keeps wheels of what is asked for, as far as it is installed here. `None` if there are none."""
+def job(session: Session, nodes: list[Node], packages: _environment.Packages, requirements: tuple[str, ...]) -> str | None:
+    """Returns the job that keeps wheels of what is asked for, as far as it is installed here. `None` if there are none, or no other `nodes`."""
+    if not session.others_have_come and all(node.name == session.native.name for node in nodes):
+        session.owes_wheels |= session.private is None and bool(any(packages) or requirements)
+        return None
     key = packages, requirements, *_environment.versions((*packages.wanted, *requirements))
     if key not in session.wheels:
         names = set(map(plain, packages.exact)).union(*map(_imports.needs, (*packages.wanted, *requirements)))

@@ -1436,7 +1436,10 @@ def main() -> None:
     if setup["packages"] or setup["requirements"]:
         import filch_install
 
-        filch_install.provide(setup, node_python, is_here)
+        try:
+            filch_install.provide(setup, node_python, is_here)
+        except filch_install.Away as away:
+            filch_install.put_off(tasks, answers, *away.args)
     modules = os.path.join(home, "modules.zip")
     if setup["unpack"]:
         import zipfile
