@@ -50,6 +50,7 @@ fn what_map_can_see_for_itself() {
     std::fs::write(n.work().join("q.csv"), "x,y\na[,$(id)]\n").unwrap();
     std::fs::write(n.work().join("a b"), "1,2\n3\n").unwrap();
     map(&["-C,", "-a", "a b", "--csv", "q.csv", "echo {x}"]).refused(2, &["fewer columns"]);
+    map(&["--dry-run", "[[ {1} = {2} ]]", ":::", "[draft]", ":::", "$5"]).ok();
     map(&["--csv", "q.csv", "(( {x} > {y} ))"]).refused(2, &["$(id)]", "as a command"]);
     map(&["-i", "{}", "cat <<'E'\n{in}\nE", ":::", "a b"]).refused(2, &["quoted end", "a b"]);
     map(&["--array", "5-1", "--", "true"]).refused(2, &["5-1"]);

@@ -136,10 +136,10 @@ pub(crate) fn check_values(plan: &Plan) -> Result<(), Error> {
     }
     // In a number, bash runs what is in the index of an array. One value can begin that, and another one go on with it.
     let runs = |PlannedTask { values, .. }| {
-        let opens = values.iter().filter(|value| value.contains('[')).count();
-        values.into_iter().find(|value| match value.split_once('[') {
-            Some((_, index)) if opens == 1 => index.contains(['$', '`']),
-            _ => opens > 0 && value.contains(['$', '`']),
+        let is_open = values.iter().any(|value| leaves_index_open(value));
+        values.into_iter().find(|value| {
+            let index = value.split_once('[').map_or("", |(_, index)| index);
+            if is_open { value } else { index }.contains(['$', '`'])
         })
     };
     let computes = matches!(plan.step().tasks, Generator::Items { .. })
@@ -151,6 +151,14 @@ pub(crate) fn check_values(plan: &Plan) -> Result<(), Error> {
             "leave out that value, or write the line without `((`, `[[` and `${`",
         )),
     }
+}
+
+/// Returns true if a value has a `[` that it may not close. Quotes and backslashes can hide a `]`.
+fn leaves_index_open(value: &str) -> bool {
+    let Some((_, index)) = value.split_once('[') else { return false };
+    let depth =
+        |open: usize, c: char| (open + usize::from(c == '[')).saturating_sub((c == ']').into());
+    index.contains(['\'', '"', '\\']) || index.chars().fold(1, depth) > 0
 }
 
 /// Returns true if a value might become code in the line as it is printed and logged. Only the line that runs has values in variables.

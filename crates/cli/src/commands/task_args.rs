@@ -190,7 +190,8 @@ fn are_behind_dashes(words: &[String]) -> bool {
 }
 
 /// Returns true if a single word is a whole line of shell, as people type it for `parallel` or
-/// `ssh`, and not the name of a program.
+/// `ssh`, and not the path of a program. That has a slash before its first space, so no file can stand in for `make test`.
 fn is_line(word: &str) -> bool {
-    shell::is_line(word) && !Path::new(word).exists()
+    let is_path = word.split(' ').next().is_some_and(|first| first.contains('/'));
+    shell::is_line(word) && !(is_path && Path::new(word).exists())
 }

@@ -43,7 +43,7 @@ pub(crate) enum PlanError {
     #[error("more than {} sources", sources::MAX_SOURCES)]
     Sources,
     #[error(
-        "a row has more or fewer columns than its header or the other rows, which would shift those of the next source; --csv names the line"
+        "a row has more or fewer columns than its header or the other rows, which would shift those of the next source; -r leaves out empty lines, and --csv names the line"
     )]
     Ragged,
     #[error("--glob `{pattern}`: {why}")]
