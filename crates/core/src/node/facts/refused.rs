@@ -43,6 +43,13 @@ impl Job {
         !is_believed && !cx.keys.was_member(author) && cx.keys.was_member(owner)
     }
 
+    /// Drops such results. The certificate of their author may be on its way, so they count against their sender only if they come again.
+    pub(super) fn on_forged(&mut self, from: NodeId, id: FactId, fact: &Fact, cx: &mut Cx) {
+        let why = "its results are signed with a key that is no member's";
+        cx.reject(from, why);
+        self.on_bad_fact(id, from, Some(fact.body.clone()), why, cx);
+    }
+
     /// Drops a fact of the node that sent it, which breaks a rule or has a wrong signature. If it was damaged on its way, it comes again in
     /// good order. If it comes like this again, its results are failed attempts. Without a `body` that can be read, they may be those
     /// of any task that the node holds.

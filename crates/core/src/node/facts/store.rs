@@ -284,9 +284,7 @@ impl Job {
         }
         let may = match &fact.body {
             FactBody::ResultBatch(_) | FactBody::Parts(_) if self.is_forged(from, fact.by, cx) => {
-                let why = "its results are signed with a key that is no member's";
-                cx.reject(from, why);
-                self.on_bad_fact(*fact_id, from, Some(fact.body.clone()), why, cx);
+                self.on_forged(from, *fact_id, fact, cx);
                 return Verdict::Not;
             }
             FactBody::ResultBatch(_) | FactBody::Parts(_) | FactBody::Cancel | FactBody::Delete => {

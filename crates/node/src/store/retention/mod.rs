@@ -100,6 +100,36 @@ impl OpenCalls {
     }
 }
 
+/// What the core says about the jobs that may be removed here.
+struct Candidates {
+    jobs: Vec<JobView>,
+    /// All jobs, also the others.
+    known: HashSet<JobId>,
+    open: OpenCalls,
+    /// Those whose other keepers are all away.
+    alone: HashSet<JobId>,
+}
+
+impl Candidates {
+    fn of(n: &filch_core::Node) -> Self {
+        let there = living_peers(n);
+        let mut jobs = n.jobs();
+        // That results were fetched must outlast a time in which the job cannot go, such as that until it is accepted.
+        let known: HashSet<JobId> = jobs.iter().map(|j| j.job).collect();
+        let open = OpenCalls::of(&jobs);
+        jobs.retain(|j| j.state.is_over() && j.role == Role::Replica && !j.awaited);
+        // Named data stay until somebody removes them.
+        jobs.retain(|j| j.data.is_none());
+        jobs.retain(|j| !there.contains(&j.owner) || j.passed_on);
+        let is_left_alone = |job: &JobId| {
+            let others = n.other_keepers(*job).unwrap_or_default();
+            !others.is_empty() && !others.iter().any(|id| there.contains(id))
+        };
+        let alone: HashSet<JobId> = jobs.iter().map(|j| j.job).filter(is_left_alone).collect();
+        Self { jobs, known, open, alone }
+    }
+}
+
 /// Removes finished jobs, as the module describes.
 pub struct Keeper {
     tools: Arc<Tools>,
@@ -206,25 +236,10 @@ impl Keeper {
     /// Returns the same with the jobs of nodes that are gone.
     async fn all_finished(&self) -> Vec<Finished> {
         let me = self.tools.net.id();
-        let over = move |n: &filch_core::Node| {
-            let there = living_peers(n);
-            let mut jobs = n.jobs();
-            // That results were fetched must outlast a time in which the job cannot go, such as that until it is accepted.
-            let known: HashSet<JobId> = jobs.iter().map(|j| j.job).collect();
-            let open = OpenCalls::of(&jobs);
-            jobs.retain(|j| j.state.is_over() && j.role == Role::Replica && !j.awaited);
-            // Named data stay until somebody removes them.
-            jobs.retain(|j| j.data.is_none());
-            jobs.retain(|j| !there.contains(&j.owner) || j.passed_on);
-            let is_left_alone = |job: &JobId| {
-                let others = n.other_keepers(*job).unwrap_or_default();
-                !others.is_empty() && !others.iter().any(|id| there.contains(id))
-            };
-            let alone: HashSet<JobId> = jobs.iter().map(|j| j.job).filter(is_left_alone).collect();
-            (jobs, known, open, alone)
-        };
         // Without an answer the state is unknown, so nothing is removed.
-        let Ok((jobs, known, open, alone)) = self.tools.driver.read(over).await else {
+        let Ok(Candidates { jobs, known, open, alone }) =
+            self.tools.driver.read(Candidates::of).await
+        else {
             return Vec::new();
         };
         let (members, removed) = (self.tools.net.members(), self.tools.net.members().removed());
