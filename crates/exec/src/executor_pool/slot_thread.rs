@@ -224,7 +224,12 @@ impl SlotThread {
         now: Instant,
     ) {
         if fault.passing {
-            return self.bounce(batch, Range::new(index, index + 1), fault.why.clone());
+            let (task, why) = (Range::new(index, index + 1), fault.why.clone());
+            // Unless the slot is stopped, it goes on, and a worker may have begun its next task.
+            return match self.slot.is_stopped() {
+                true => self.bounce(batch, task, why),
+                false => self.give_back(batch, task, why),
+            };
         }
         let cause = Cause::Fault(clip(&fault.why).to_owned());
         let outcome = Outcome::Failed(cause, TaskOutput::default());
@@ -283,6 +288,10 @@ impl SlotThread {
     fn bounce(&mut self, batch: &Batch, tasks: Range, why: String) {
         self.slot.keep_output();
         self.recall();
+        self.give_back(batch, tasks, why);
+    }
+
+    fn give_back(&mut self, batch: &Batch, tasks: Range, why: String) {
         for ask in self.slot.close_asks() {
             (self.shared.sink)(Report::Split { launch: batch.launch, ask: ask.id, part: None });
         }

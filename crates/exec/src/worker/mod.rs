@@ -288,7 +288,7 @@ impl WorkerRunner {
     }
 
     /// Returns a fault for an attempt that has failed, if the disk is full; or if it was so meanwhile, and the worker has `said` that.
-    /// Its words alone may be about another disk.
+    /// Its words alone may be about another disk. Without them, the failure may be the task's own, and so counts from the second attempt on.
     fn check_room(&self, attempt: &Attempt<'_>, said: &[u8]) -> Result<(), Fault> {
         if attempt.task.step.launch.is_in_place() {
             return Ok(());
@@ -299,8 +299,11 @@ impl WorkerRunner {
         } else if said.is_none() || self.shortages == filch_disk::shortages() {
             return Ok(());
         }
-        let said = said.map(|said| format!(": {said}")).unwrap_or_default();
-        Err(Fault::once(format!("the disk was full while the task ran{said}")))
+        match said {
+            Some(said) => Err(Fault::once(format!("the disk was full while the task ran: {said}"))),
+            None if attempt.attempt > 1 => Ok(()),
+            None => Err(Fault::once("the task has failed while the disk was full")),
+        }
     }
 
     /// Returns the result of a task that the worker answered.
@@ -342,7 +345,9 @@ impl WorkerRunner {
     fn broken(&mut self, cause: Cause, attempt: &Attempt<'_>) -> Result<Outcome, Stop> {
         let output = self.output()?;
         let had_no_task = self.worker.take().is_some_and(|worker| !worker.greeted);
-        if let Content::Inline(said) = &output.stderr.kept {
+        if let Content::Inline(said) = &output.stderr.kept
+            && cause != Cause::TimedOut
+        {
             self.check_room(attempt, said)?;
         }
         // Only what has not started in place is tried on another node.

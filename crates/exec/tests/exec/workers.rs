@@ -16,6 +16,7 @@ tests![
     one_process_does_them_all,
     a_crash_costs_one_attempt,
     batches_that_follow_each_other_stay_apart,
+    a_task_that_is_put_off_disturbs_neither_its_worker_nor_the_next_task,
     a_task_that_follows_another_can_be_stopped,
     the_rest_of_a_batch_is_called_back_while_a_task_runs,
     a_task_that_was_sent_ahead_and_called_back_does_not_run,
@@ -129,6 +130,17 @@ fn batches_that_follow_each_other_stay_apart() {
                 assert_eq!(value(&w, &outcome), "", "its directory is new");
             }
         }
+    }
+}
+
+fn a_task_that_is_put_off_disturbs_neither_its_worker_nor_the_next_task() {
+    for shell in shells() {
+        let mut w = World::new();
+        let shell = shell.replace("ok=false", r#"ok='false,"later":true'"#);
+        let scripts = ["sleep 0.02; echo $$", "sleep 0.02; false", "sleep 0.02; echo $$"];
+        let all = w.run(&worker(&shell).items(&w.store, &tasks(&scripts)).job());
+        let [Ok(first), Err(_), Ok(last)] = &all[..] else { panic!("{all:?}") };
+        assert_eq!(value(&w, first), value(&w, last));
     }
 }
 
