@@ -253,7 +253,10 @@ class Environment(unittest.TestCase):
             def main():
                 print(*app.task(requirements=["filchtool"])(versions).delay().get())
         """
-        self.assertEqual(self.project(nodes.Node(self, "--slots", "1"), "", tasks).stdout, "1.0 1.0\n")
+        node = nodes.Node(self, "--slots", "1")
+        self.assertEqual(self.project(node, "", tasks).stdout, "1.0 1.0\n")
+        wheel(self.dir, "filchnew", "1.0", "filchtest_more>=2")
+        self.assertEqual(self.project(node, "filchtest\nfilchnew", tasks).stdout, "1.0 2.0\n", "what is named gives way last")
 
     def test_the_requirements_of_a_task_have_the_versions_of_the_program_whoever_calls_it(self):
         tasks = """

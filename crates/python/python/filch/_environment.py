@@ -74,6 +74,7 @@ def _forget(times: tuple[int | None, ...]) -> None:
     """Forgets what is installed if the directories of packages have other times than before, as after `%pip install` in a notebook."""
     _installed.cache_clear()
     versions.cache_clear()
+    _others.cache_clear()
 
 
 @functools.lru_cache(maxsize=1)
@@ -122,12 +123,20 @@ def _installed() -> tuple[str, ...]:
 
 @functools.lru_cache(maxsize=256)
 def versions(requirements: tuple[str, ...]) -> list[str]:
-    """Returns the versions that this program has of some packages and of those that they need. What one needs that it lacks is not known: then all.
-    Commits are comments for pip: another one makes nodes install anew."""
+    """Returns the versions that this program has of some packages and of those that they need. Commits are comments for pip: another one makes
+    nodes install anew."""
     names = set().union(*map(_imports.needs, requirements))
-    is_known = all(map(is_there, requirements))
-    found = [line for line in _installed() if not is_known or plain(line) in names] if requirements else []
-    return [f"# {line}" if " @ " in line else line for line in found]
+    return [f"# {line}" if " @ " in line else line for line in _installed() if plain(line) in names] if names else []
+
+
+def pins(requirements: tuple[str, ...]) -> dict[str, list[str]]:
+    """Returns what tells a worker of the versions of this program. What a package needs that it lacks is not known, so all others count then, too."""
+    return {"versions": versions(requirements), "others": _others(requirements)}
+
+
+@functools.lru_cache(maxsize=256)
+def _others(requirements: tuple[str, ...]) -> list[str]:
+    return [] if all(map(is_there, requirements)) else [line for line in _installed() if " @ " not in line and line not in versions(requirements)]
 
 
 def _origin(package: Any) -> dict[str, Any]:
@@ -165,7 +174,7 @@ def metadata_of(sources: list[pathlib.Path]) -> Iterator[tuple[str, pathlib.Path
 def is_foreign(package: Any) -> bool:
     """Whether an installed package is neither a part of the system nor from a directory of the user."""
     origin, installer = _origin(package), (package.read_text("INSTALLER") or "").strip()
-    is_wheel = origin.get("url", "").endswith(".whl") and installer != "conda"
+    is_wheel = origin.get("url", "").endswith(".whl") and "-linux_" not in origin["url"].rpartition("/")[2] and installer != "conda"  # Else it cannot travel.
     is_local = "vcs_info" not in origin and origin.get("url", "").startswith("file:") and not is_wheel
     return not is_local and installer not in ("", "debian", "rpm")
 

@@ -21,6 +21,8 @@ LACKS = 127
 ENVIRONMENTS = 16
 #: Seconds after which an installation that has not ended counts as given up.
 UNFINISHED = 24 * 3600
+#: Seconds after which an index is asked again while the machine of the program is away.
+AGAIN = 60
 #: Longest text for packages, in characters.
 LINE = 80
 #: An option behind a package.
@@ -32,7 +34,7 @@ installer = sys.executable
 
 
 class Away(Exception):
-    """Packages cannot be installed without the wheels of the program, and its machine is away. Has the job that keeps them."""
+    """Packages cannot be installed without the wheels of the program, and its machine is away. Has the request that has failed."""
 
 
 class Order(NamedTuple):
@@ -45,6 +47,8 @@ class Order(NamedTuple):
     #: The versions that the program has, and the lines that suffice with these.
     versions: list
     needed: list
+    #: The versions of its other packages. They give way first.
+    others: list
 
 
 def provide(setup: dict, node_python: str, is_here: bool) -> None:
@@ -57,14 +61,14 @@ def provide(setup: dict, node_python: str, is_here: bool) -> None:
     options = [line for line in setup["packages"] if line.startswith("-")]
     lacking = [line for line in setup["packages"] if not is_there(line)]
     if lacking:
-        add(environment(Order(options + lacking, True, [], options + lacking), setup["wheels"]))
+        add(environment(Order(options + lacking, True, [], options + lacking, []), setup["wheels"]))
     lines = setup["requirements"]
     if not all(map(is_there, lines)):
-        versions = [pin for pin in setup["versions"] if all(allows(line, pin) for line in lines)]
+        versions, others = ([pin for pin in setup[key] if all(allows(line, pin) for line in lines)] for key in ("versions", "others"))
         # What is left out must keep its version if another line needs it.
         pinned = set(map(plain, versions))
         needed = [line for line in lines if not (is_here and plain(line) in pinned and is_there(line))]
-        add(environment(Order(lines, False, versions, needed), setup["wheels"]))
+        add(environment(Order(lines, False, versions, needed, others), setup["wheels"]))
 
 
 def allows(requirement: str, pin: str) -> bool:
@@ -203,7 +207,7 @@ def install(order: Order, wheels: "str | None", place: str) -> None:
     """Installs packages into a new directory: from the wheels of the program; else with an index, in the program's versions; else in any."""
     import tempfile
 
-    requirements, whole, versions, needed = order
+    requirements, whole, versions, needed, others = order
     with tempfile.TemporaryDirectory() as near:
 
         def listed(name: str, lines: list) -> str:
@@ -216,6 +220,9 @@ def install(order: Order, wheels: "str | None", place: str) -> None:
         attempts = [[*options, "-r", listed("requirements.txt", requirements)]]
         if same and not has_hashes:  # pip would want them for these, too.
             attempts.insert(0, [*options, "-r", listed("needed.txt", needed), *same])
+        if others and not has_hashes:
+            same = [*same, "-c", listed("others.txt", others)]
+            attempts.insert(0, [*options, "-r", listed("needed.txt", needed), *same])
         has_wheels, error = fetch(wheels, set(map(plain, requirements)) if whole else None, near) if wheels else (False, None)
         if has_wheels:
             # These wheels were packed anew, so they have other hashes.
@@ -225,38 +232,38 @@ def install(order: Order, wheels: "str | None", place: str) -> None:
         shutil.rmtree(new, ignore_errors=True)
         for attempt in attempts:
             if pip(attempt, os.path.dirname(place)):
-                if same and same[1] not in attempt:
+                if same and same[-1] not in attempt:
                     print("filch: these packages may have other versions than those of the program, as pip says above", file=sys.stderr)
+                use(new)  # Before other workers may remove it.
                 return os.rename(new, place)
             shutil.rmtree(new, ignore_errors=True)
     if getattr(error, "may_come", False):
-        raise Away(wheels)
+        raise Away(error.path)
     if error:
         print("filch: the wheels of the program could not be had", file=sys.stderr)
     print(CANNOT, file=sys.stderr)
     sys.exit(LACKS)
 
 
-def put_off(tasks, answers, job: str) -> None:
-    """Answers each task that it must wait, and ends the worker between two of them when the job with the wheels is back."""
+def put_off(tasks, answers, path: str) -> None:
+    """Answers each task that it must wait. Ends the worker between two of them when the node answers this request, or an index may be back."""
     from filch_results import Failed, Node
 
     answers.write(b'{"worker":1}\n')
     answers.flush()
+    until = time.monotonic() + AGAIN
     for line in tasks:
         task = json.loads(line)
         tasks.read(task.get("len", 0))
         with contextlib.closing(Node("node")) as node:
             try:
-                first = json.load(node.ask("/v1/jobs/" + job))["spec"]["steps"][0]["inputs"][0]
-                node.ask("/v1/blobs/%s?job=%s" % (first["blob"], job))
-                is_away = False
+                is_away = not node.ask(path)
             except Failed as error:
                 is_away = error.may_come
-        why = "its packages cannot be installed while the machine of the program is away"
+        why = "no index has given its packages, and the machine of the program is away"
         answers.write(json.dumps({"task": task["task"], "later": True, "error": why}).encode() + b"\n")
         answers.flush()
-        if not is_away:
+        if not is_away or time.monotonic() >= until:
             break
     os._exit(0)
 

@@ -82,7 +82,7 @@ def brought(app: Filch, tasks: dict[str, Task], private: bool, words: frozenset[
             packed[key], uses = _pack.function(task.run, task.name, _pack.head(private, task.options["env"], words))
             left.update(uses.tasks)
             lines.add(task.options["requirements"])
-    setups = {some: {"versions": _environment.versions(tuple(sorted({*app.packages.wanted, *some}))), "wheels": wheels_of(some)} for some in sorted(lines)}
+    setups = {some: {**_environment.pins(tuple(sorted({*app.packages.wanted, *some}))), "wheels": wheels_of(some)} for some in sorted(lines)}
     return [(f"call/{_CLIENT}", pathlib.Path(_filch.__file__).read_bytes()), (f"call/{_TASKS}", pickle.dumps((packed, setups)))]
 
 

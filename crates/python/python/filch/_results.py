@@ -26,6 +26,8 @@ class Failed(Exception):
         self.packed = packed
         #: Whether nodes that are away may have the result, or this one has no connection to spare. The call gives its slot back then.
         self.may_come = False
+        #: The request that the node has refused.
+        self.path = ""
 
 
 class Node(http.client.HTTPConnection):
@@ -40,10 +42,13 @@ class Node(http.client.HTTPConnection):
         try:
             self.request("GET", path)
             answer = self.getresponse()
+            problem = answer.status != 200 and {"detail": answer.reason, **json.load(answer)}
         except (ConnectionError, http.client.BadStatusLine) as error:  # It drops connections for which it has no room.
-            raise unavailable({"code": "refused", "detail": str(error)}) from None
-        if answer.status != 200:
-            raise unavailable({"detail": answer.reason, **json.load(answer)})
+            problem = {"code": "refused", "detail": str(error)}
+        if problem:
+            refusal = unavailable(problem)
+            refusal.path = path
+            raise refusal
         return answer
 
 
