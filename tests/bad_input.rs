@@ -53,6 +53,7 @@ fn what_map_can_see_for_itself() {
     map(&["--dry-run", "[[ {1} = {2} ]]", ":::", "[draft]", ":::", "$5"]).ok();
     map(&["--csv", "q.csv", "(( {x} > {y} ))"]).refused(2, &["$(id)]", "as a command"]);
     map(&["-i", "{}", "cat <<'E'\n{in}\nE", ":::", "a b"]).refused(2, &["quoted end", "a b"]);
+    n.filch(["run", "a b"]).run().refused(2, &["also the name of a file", "./"]);
     map(&["--array", "5-1", "--", "true"]).refused(2, &["5-1"]);
     map(&["--detach", "--joblog", "log", "true"]).refused(2, &["--detach", "--joblog"]);
     n.filch(["run"]).run().refused(2, &["no command", "filch run -- uname -a"]);

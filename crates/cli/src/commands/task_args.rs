@@ -86,6 +86,15 @@ impl TaskArgs {
                 "options of filch go before the command, those of the program into the line",
             ));
         }
+        if let [line] = words.as_slice()
+            && is_line(line)
+            && Path::new(line).is_file()
+        {
+            return Err(Error::usage(
+                format!("{line:?} is a line of shell, and also the name of a file here"),
+                "put ./ in front of it for the file, or a space for the line",
+            ));
+        }
         self.files.check_place(&options)?;
         self.refuse_placeholders(options.worker.as_deref())?;
         let mut job = options.program(&words).unwrap_or_else(|| self.command(&words));

@@ -404,8 +404,9 @@ impl Node {
         let state = found.jobs.first().map(|kept| kept.summary.state);
         let deleted = found.deleted.contains(&other).then_some(JobState::Deleted);
         // Of a job that only removed nodes have kept, nothing more will be heard.
-        let keepers = self.members_heard_of(other);
-        let is_out = keepers.is_some_and(|all| all.iter().all(|n| self.cx.removed.contains(n)));
+        // Who is away may have become a keeper since.
+        let are_out = |nodes: &[NodeId]| nodes.iter().all(|n| self.cx.removed.contains(n));
+        let is_out = self.members_heard_of(other).is_some_and(are_out) && are_out(&found.away);
         let seen = self.jobs.get(&other).map(|job| job.state).filter(|state| state.is_over());
         let last = is_out.then(|| seen.unwrap_or(JobState::Deleted));
         if let Some(end) = deleted.or(state).or(last).filter(|s| *s != JobState::Active) {
