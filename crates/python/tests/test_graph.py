@@ -521,7 +521,9 @@ class Ends(unittest.TestCase):
         with tempfile.TemporaryDirectory() as place, open(f"{place}/program.py", "w") as file:
             file.write(textwrap.dedent(head) + textwrap.dedent(text))
             file.flush()
-            done = subprocess.run([sys.executable, "-Wignore:This process", file.name], capture_output=True, text=True, timeout=LIMIT)  # Of `fork`.
+            line = [sys.executable, "-Wignore:This process", file.name]  # Of `fork`.
+            # One makes a thousand calls, each behind the other, which takes a minute on a busy machine.
+            done = subprocess.run(line, capture_output=True, text=True, timeout=10 * LIMIT)
         # On a slow machine it has time to say that the node is paused.
         said = [line for line in done.stderr.splitlines() if not line.endswith("paused or in use")]
         self.assertEqual((done.returncode, said), (0, []))
