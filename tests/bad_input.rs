@@ -159,6 +159,15 @@ fn a_configuration_that_makes_no_sense() {
     with("not toml at all").refused(2, &["c.toml:1"]);
     with("listen = [\"192.168.1.1:7000\"]\n").refused(2, &["listen", "192.168.1.1:7000"]);
     up(dir.path(), &["--config", "/no/such/file.toml"]).refused(2, &["/no/such/file.toml"]);
+    // Without its settings, a node might delete what it is to keep.
+    for link in ["a/filch", "b/filch/config.toml"].map(|name| dir.path().join(name)) {
+        std::fs::create_dir_all(link.parent().unwrap()).unwrap();
+        std::os::unix::fs::symlink("/no/such/disk", link).unwrap();
+    }
+    for home in ["a", "b"].map(|name| dir.path().join(name)) {
+        let up = Cmd::new(FILCH).args(["up", "--data-dir", &data]).env("XDG_CONFIG_HOME", home);
+        up.run().refused(2, &["cannot read the configuration", "links"]);
+    }
     assert!(!dir.path().join("d").exists(), "nothing was made for a node that never was");
 }
 

@@ -452,6 +452,93 @@ fn finished_jobs_of_a_removed_machine_can_be_pruned() {
 }
 
 #[test]
+fn jobs_of_a_removed_machine_go_when_there_are_too_many() {
+    let Some(w) = World::new("jobs_of_a_removed_machine_go_when_there_are_too_many") else {
+        return;
+    };
+    let config = w.at("laptop/.config/filch");
+    fs::create_dir_all(&config).unwrap();
+    // With the mark that editors of Windows write.
+    fs::write(config.join("config.toml"), "\u{feff}keep_jobs = 10\n").unwrap();
+    join(&w, 1);
+    let submit = ["submit", "--name", "orphan", "--copies", "2", "true"];
+    let jobs = [(); 10].map(|()| job_id(&w.at_machine(1, &submit).run().ok()));
+    jobs.iter().for_each(|job| drop(w.at_machine(1, &["wait", job]).run().ok()));
+    let count = || w.filch(&["ls"]).ok().text().matches("orphan").count();
+    w.filch(&["remove", "--force", "desktop"]).ok();
+    assert_eq!(count(), 10);
+    // What nobody has fetched here stays.
+    jobs.iter().for_each(|job| drop(w.filch(&["logs", job]).ok()));
+    w.filch(&["run", "true"]).ok();
+    until("some are gone", LONG, || check(count() < 10, count()));
+}
+
+#[test]
+fn a_machine_that_moves_takes_nothing_from_one_cluster_to_the_other() {
+    let test = "a_machine_that_moves_takes_nothing_from_one_cluster_to_the_other";
+    let Some(w) = World::new(test) else { return };
+    let desktop = |args: &[&str]| w.at_machine(1, args).run();
+    let leave = || {
+        desktop(&["down"]).ok();
+        fs::remove_file(w.at("desktop/.local/share/filch/cluster.key")).unwrap();
+    };
+    let join_at = |n| {
+        let (invites, line) = invite_at(&w, n);
+        let said = desktop(&["join", &line]).ok().err;
+        invites.wait().ok();
+        said.contains("starts empty")
+    };
+    assert!(!join_at(0));
+    let job = job_id(&w.filch(&["submit", "--copies", "2", "echo", "kept"]).ok());
+    desktop(&["wait", &job]).ok();
+    // A cluster that it begins by itself has the job, and leaves it alone.
+    leave();
+    desktop(&["up", "--detach"]).ok();
+    desktop(&["prune", "--all", "--yes"]).ok().tells(&["nothing to remove"]);
+    assert!(!join_at(0), "it is back where it was");
+
+    leave();
+    assert!(join_at(2) && !join_at(2));
+    w.at_machine(2, &["run", "--name", "other", "--copies", "2", "true"]).run().ok();
+    assert!(!w.at_machine(2, &["ls"]).run().ok().text().contains(&job[..10]));
+    leave();
+    assert!(join_at(0));
+    assert_eq!(desktop(&["logs", &job]).ok().text(), "kept\n");
+    assert!(!desktop(&["ls"]).ok().text().contains("other"));
+}
+
+#[test]
+fn a_machine_keeps_its_key_whichever_its_configuration_names() {
+    let Some(w) = World::new("a_machine_keeps_its_key_whichever_its_configuration_names") else {
+        return;
+    };
+    w.at_machine(1, &["keygen", "old.key"]).run().ok();
+    fs::write(w.at("desktop/c.toml"), "cluster_key = 'old.key'").unwrap();
+    let key = |at: &str| fs::read(w.at(at).join(".local/share/filch/cluster.key")).unwrap();
+    for options in [["--config", "c.toml"], ["--label", "again"]] {
+        let (invites, line) = invite(&w);
+        let join = |options: [&str; 2]| w.at_machine(1, &["join", &line, "--"]).args(options).run();
+        join(["--cluster-key", "old.key"]).refused(2, &["another cluster"]);
+        join(options).ok();
+        invites.wait().ok();
+        assert_eq!(key("desktop"), key("laptop"));
+    }
+}
+
+#[test]
+fn a_node_stays_in_a_service_of_the_machine() {
+    let Some(w) = World::new("a_node_stays_in_a_service_of_the_machine") else { return };
+    let (wrap, home) = (w.lan.wrap(2), w.at(MACHINES[2]));
+    let service = ["sh", "-c", r#"SYSTEMD_EXEC_PID=$$ exec "$0" up"#, FILCH];
+    let _node = Cmd::new(&wrap[0]).args(&wrap[1..]).args(service).env("HOME", &home).start();
+    let this = || w.at_machine(2, &["nodes", "--this", "--json"]).run();
+    until("it is up", LONG, || check(this().code() == 0, "no"));
+    let before = this().ok().json()["pid"].clone();
+    w.at_machine(2, &["invite"]).run().expect(2).tells(&["settings of its unit", "--lan"]);
+    assert_eq!(this().ok().json()["pid"], before);
+}
+
+#[test]
 fn the_last_copy_goes_only_by_force() {
     let Some(w) = World::new("the_last_copy_goes_only_by_force") else { return };
     join(&w, 1);

@@ -561,6 +561,28 @@ fn a_node_ends_when_its_directory_is_removed() {
     assert!(log.contains("data/lock was removed"), "{log}");
 }
 
+/// The commands run in a copy of this machine's tree without the marks of a container.
+#[test]
+fn up_and_doctor_say_that_a_node_is_root() {
+    let test = "up_and_doctor_say_that_a_node_is_root";
+    let users = std::fs::read_to_string("/proc/self/uid_map").unwrap();
+    if !users.contains("4294967295") || Cmd::new("unshare").args(["-m", "true"]).run().code() != 0 {
+        return harness::skip(test, "needs root of the machine");
+    }
+    let dir = tempfile::tempdir().unwrap();
+    let script = r#"
+        mkdir root && mount -t tmpfs none root
+        for top in /*; do
+            if [ -L $top ]; then cp -P $top root/
+            elif [ -d $top ] && [ $top != /run ]; then mkdir root$top && mount --rbind $top root$top; fi
+        done
+        exec env -u container HOME="$PWD" "$(PATH=/usr/sbin:$PATH command -v chroot)" root sh -c '
+            "$0" -q up --detach && "$0" doctor >&2
+            "$0" down' "$0""#;
+    let done = Cmd::new("unshare").args(["-m", "sh", "-ec", script, FILCH]).dir(dir.path()).run();
+    assert_eq!(done.ok().err.matches("the node runs as root").count(), 2);
+}
+
 /// A soft limit on processor time is for tasks. The node says that a hard one will end it.
 #[test]
 fn a_node_raises_its_limit_on_processor_time() {

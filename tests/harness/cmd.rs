@@ -37,7 +37,8 @@ pub fn has_python_for(line: &str) -> bool {
 pub fn fresh(program: impl AsRef<OsStr>) -> Command {
     let mut command = Command::new(program);
     command.env_clear().envs(KEPT.iter().filter_map(|var| Some((var, std::env::var_os(var)?))));
-    command.env("PATH", path());
+    // Nodes would warn of root on some machines and not on others.
+    command.env("PATH", path()).env("container", "tests");
     // SAFETY: `settle` only makes system calls, which is allowed between fork and exec.
     unsafe { command.pre_exec(settle) };
     command

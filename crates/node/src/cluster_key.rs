@@ -29,7 +29,11 @@ impl ClusterKey {
     pub fn read(path: &Path) -> Result<Self, UpError> {
         let failed = |e: io::Error| {
             let message = format!("cannot read the cluster key {}: {e}", path.display());
-            UpError::usage(message, "make one with `filch keygen FILE` and copy it to every member")
+            let hint = match e.kind() {
+                io::ErrorKind::PermissionDenied => "give the user of the node a copy of its own",
+                _ => "make one with `filch keygen FILE` and copy it to every member",
+            };
+            UpError::usage(message, hint)
         };
         // A pipe would wait for its writer.
         let flags = OFlags::RDONLY | OFlags::NONBLOCK | OFlags::CLOEXEC;

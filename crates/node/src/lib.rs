@@ -50,7 +50,7 @@ pub use process::fatal::EXIT as FATAL_EXIT;
 pub use process::huge_pages::spawner_main;
 pub use process::shutdown::Down;
 pub use store::checksum::forget_checksum;
-pub use store::data_dir::{identity, join_members, members_file};
+pub use store::data_dir::{clusters_of, identity, join_members, members_file};
 pub use store::rights::check_ours;
 pub use store::successor::Successor;
 pub use up::{Ready, RunningNode, up};

@@ -51,7 +51,7 @@ pub struct Nodes {
 
 /// Returns whether a node with these capabilities, labels and names has what is wanted: `a,b` stands for either.
 pub fn has(capabilities: &[String], wanted: &str) -> bool {
-    wanted.split(',').any(|one| capabilities.iter().any(|offer| offer == one))
+    wanted.split(',').chain([wanted]).any(|one| capabilities.iter().any(|offer| offer == one))
 }
 
 impl Nodes {

@@ -1,4 +1,4 @@
-//! Warning about a node that runs as root and has members beyond this user.
+//! Warning about a node that runs as root. One that is alone gets it, too: it may call members that it remembers, or be opened later.
 
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
@@ -17,7 +17,7 @@ pub(super) fn is_root(pid: u32) -> bool {
     look(&Path::new("/proc").join(pid.to_string()))
 }
 
-/// Warns if the process of a node with members is root, also with `-q` and `--json`.
+/// Warns if the process of a node is root, also with `-q` and `--json`.
 pub(super) fn warn(pid: u32) {
     if is_root(pid) {
         crate::context::say(format_args!("{WHAT}; {MEND}"));

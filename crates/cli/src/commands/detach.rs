@@ -66,10 +66,7 @@ pub(super) fn up(config: &Config, global: &Global) -> Result<u8, Error> {
                         log.display()
                     ));
                 }
-                let members = runtime.block_on(client.members());
-                if config.has_members() || members.is_ok_and(|m| m.open || m.members.len() > 1) {
-                    as_root::warn(node.pid);
-                }
+                as_root::warn(node.pid);
                 if !cx.json && (config.mdns || !config.bootstrap.is_empty()) {
                     runtime.block_on(company(&cx));
                 }

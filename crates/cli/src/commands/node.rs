@@ -10,9 +10,9 @@ use crate::error::Error;
 /// Runs the node until it is shut down. Says when it is ready if it is `told` to; the log does so,
 /// too.
 pub(super) fn up(config: Config, told: bool, home: Option<&Home>) -> Result<u8, Error> {
-    let is_open = config.has_members();
+    let is_private = config.is_private;
     let ready = |ready: &filch_node::Ready| {
-        if (is_open || ready.knows_members) && as_root::is_root(std::process::id()) {
+        if !is_private && as_root::is_root(std::process::id()) {
             tracing::warn!("{}; {}", as_root::WHAT, as_root::MEND);
         }
         if let Some(Err(e)) = home.map(Home::serve) {

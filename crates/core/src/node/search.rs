@@ -403,8 +403,7 @@ impl Node {
     fn other_found(&mut self, id: JobId, other: JobId, found: &Found) {
         let state = found.jobs.first().map(|kept| kept.summary.state);
         let deleted = found.deleted.contains(&other).then_some(JobState::Deleted);
-        // Of a job that only removed nodes have kept, nothing more will be heard.
-        // Who is away may have become a keeper since.
+        // Nothing more will be heard of a job whose keepers were all removed, unless a member that is away has become one.
         let are_out = |nodes: &[NodeId]| nodes.iter().all(|n| self.cx.removed.contains(n));
         let is_out = self.members_heard_of(other).is_some_and(are_out) && are_out(&found.away);
         let seen = self.jobs.get(&other).map(|job| job.state).filter(|state| state.is_over());

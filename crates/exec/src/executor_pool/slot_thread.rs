@@ -114,7 +114,11 @@ impl SlotThread {
         let mut began = Instant::now();
         for index in batch.tasks.lo..batch.tasks.hi {
             if self.slot.is_stopped() {
-                return self.bounce(batch, self.slot.take_from(index), "stopped".to_owned());
+                return self.recall_and_bounce(
+                    batch,
+                    self.slot.take_from(index),
+                    "stopped".to_owned(),
+                );
             }
             if !self.slot.begin(index, began) {
                 break;
@@ -148,7 +152,7 @@ impl SlotThread {
                 }
                 verdict if divisible => self.end_division(batch, verdict, took),
                 Verdict::Done(outcome) => self.finish(batch, index, (outcome, used), took, now),
-                Verdict::Counted { .. } => self.bounce(
+                Verdict::Counted { .. } => self.recall_and_bounce(
                     batch,
                     Range::new(index, index + 1),
                     "counted what is not divisible".to_owned(),
@@ -156,7 +160,11 @@ impl SlotThread {
                 Verdict::Bounced(fault) => {
                     self.not_run(batch, index, &fault, (took, used), now);
                     if fault.lasting {
-                        return self.bounce(batch, self.slot.take_from(index + 1), fault.why);
+                        return self.recall_and_bounce(
+                            batch,
+                            self.slot.take_from(index + 1),
+                            fault.why,
+                        );
                     }
                 }
             }
@@ -227,8 +235,8 @@ impl SlotThread {
             let (task, why) = (Range::new(index, index + 1), fault.why.clone());
             // Unless the slot is stopped, it goes on, and a worker may have begun its next task.
             return match self.slot.is_stopped() {
-                true => self.bounce(batch, task, why),
-                false => self.give_back(batch, task, why),
+                true => self.recall_and_bounce(batch, task, why),
+                false => self.bounce(batch, task, why),
             };
         }
         let cause = Cause::Fault(clip(&fault.why).to_owned());
@@ -282,16 +290,16 @@ impl SlotThread {
     }
 
     fn bounce_all(&mut self, batch: &Batch, why: String) {
-        self.bounce(batch, self.slot.take_from(batch.tasks.lo), why);
+        self.recall_and_bounce(batch, self.slot.take_from(batch.tasks.lo), why);
+    }
+
+    fn recall_and_bounce(&mut self, batch: &Batch, tasks: Range, why: String) {
+        self.slot.keep_output();
+        self.recall();
+        self.bounce(batch, tasks, why);
     }
 
     fn bounce(&mut self, batch: &Batch, tasks: Range, why: String) {
-        self.slot.keep_output();
-        self.recall();
-        self.give_back(batch, tasks, why);
-    }
-
-    fn give_back(&mut self, batch: &Batch, tasks: Range, why: String) {
         for ask in self.slot.close_asks() {
             (self.shared.sink)(Report::Split { launch: batch.launch, ask: ask.id, part: None });
         }

@@ -86,11 +86,21 @@ settings! {
     timing: TimingSettings,
 }
 
+/// Returns false if the user has no configuration. Behind a broken link or in a closed directory of filch there may be one.
+fn may_be_there(file: &Path) -> bool {
+    let dir = file.parent().unwrap_or(file);
+    match file.symlink_metadata() {
+        Ok(_) => true,
+        Err(e) if e.kind() == std::io::ErrorKind::PermissionDenied => dir.exists(),
+        Err(_) => dir.is_symlink() && !dir.exists(),
+    }
+}
+
 impl Settings {
     /// Reads the user's own file, if there is one: see [`config_file`]. The data directory and the socket are those that clients find.
     pub fn of_user(over: &Self) -> Result<Self, UpError> {
         let settings = match config_file() {
-            Some(path) if path.exists() => Self::read(&path)?,
+            Some(path) if may_be_there(&path) => Self::read(&path)?,
             _ => return Ok(Self::default()),
         };
         let Surroundings { data_dir, socket, .. } =
@@ -102,10 +112,7 @@ impl Settings {
     pub fn read(path: &Path) -> Result<Self, UpError> {
         let failed = |e: std::io::Error| {
             let message = format!("cannot read the configuration {}: {e}", path.display());
-            UpError::usage(
-                message,
-                "give the path of an existing file to --config, or leave it out",
-            )
+            UpError::usage(message, "check the path, where its links lead, and who may read it")
         };
         let text = read_config(path).map_err(failed)?;
         let mut settings = Self::parse(path, &text)?;

@@ -42,7 +42,9 @@ impl JobGauges {
         let mut jobs = Self::default();
         let (mut waiting, mut running, mut succeeded, mut failed) = (0, 0, 0, 0);
         jobs.short_of_copies = views.iter().filter(|j| j.delay.is_some()).count() as u64;
-        for j in views.iter().filter(|j| j.state == JobState::Active && j.steward == me) {
+        // Named data are whole without their task, which waits for as long as their node takes none.
+        let is_work = |j: &&JobView| j.state == JobState::Active && j.data.is_none();
+        for j in views.iter().filter(is_work).filter(|j| j.steward == me) {
             let c = &j.counts;
             let state = match (c.running, c.queued + c.leased) {
                 (1.., _) => &mut jobs.running,

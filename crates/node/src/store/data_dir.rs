@@ -190,6 +190,18 @@ pub fn members_file(data_dir: &Path, key: &ClusterKey) -> PathBuf {
     data_dir.join(format!("members-{}", filch_types::BlobId(hash).short()))
 }
 
+/// Returns the names of the files of all clusters in which the node of a data directory has been with others.
+pub fn clusters_of(data_dir: &Path, node: NodeId) -> Vec<String> {
+    let had_company = |name: &String| {
+        let saved = fs::read(data_dir.join(name)).unwrap_or_default();
+        let all = Members::read(&[0; 32], &saved).ok().and_then(|members| members.all());
+        all.is_some_and(|all| all.len() > 1 && all.iter().any(|member| member.node == node))
+    };
+    let entries = fs::read_dir(data_dir).into_iter().flatten().flatten();
+    let names = entries.filter_map(|entry| entry.file_name().into_string().ok());
+    names.filter(|name| name.starts_with("members-")).filter(had_company).collect()
+}
+
 /// Writes who belongs to the cluster with a key into a data directory. The file `spare` keeps room for the next time: a
 /// removal that a full disk forgets would let the machine in again.
 pub fn keep_members(data_dir: &Path, key: &ClusterKey, certificates: &[u8]) -> Result<(), UpError> {

@@ -79,16 +79,21 @@ pub fn check_ours(path: &Path) -> Result<(), UpError> {
     Ok(())
 }
 
+/// Returns true if a directory is a link or a mount.
+pub fn is_elsewhere(dir: &Path) -> bool {
+    let stat = rustix::fs::statx(CWD, dir, AtFlags::empty(), StatxFlags::empty());
+    let device = |path: &Path| path.metadata().ok().map(|meta| meta.dev());
+    let is_mount = stat.is_ok_and(|is| is.stx_attributes.contains(StatxAttributes::MOUNT_ROOT))
+        || dir.is_dir() && device(dir) != dir.parent().and_then(device);
+    is_mount || dir.is_symlink()
+}
+
 /// Marks a part of the data directory as the node's if it is a link or a mount, and empty. The node removes what it finds in these parts.
 ///
 /// # Errors
 /// It has files, and no mark.
 pub fn adopt(dir: &Path) -> Result<(), UpError> {
-    let stat = rustix::fs::statx(CWD, dir, AtFlags::empty(), StatxFlags::empty());
-    let device = |path: &Path| path.metadata().ok().map(|meta| meta.dev());
-    let is_mount = stat.is_ok_and(|is| is.stx_attributes.contains(StatxAttributes::MOUNT_ROOT))
-        || dir.is_dir() && device(dir) != dir.parent().and_then(device);
-    if !is_mount && !dir.is_symlink() {
+    if !is_elsewhere(dir) {
         return Ok(());
     }
     let (mark, part) = (dir.join(OWN_MARK), dir.file_name().unwrap_or_default().as_encoded_bytes());

@@ -1,17 +1,23 @@
-//! The node that takes the place of a removed one in its data directory. A removal is for good, so a machine comes back under a new id.
+//! The node that takes the place of another one in its data directory. A removal is for good, so a machine comes back under a new id. It
+//! gets one for another cluster, too.
 
-use std::fs;
 use std::path::{Path, PathBuf};
+use std::{fs, io};
 
+use filch_exec::OWN_MARK;
 use filch_types::NodeId;
 use filch_types::sign::{Ed25519, Keyring};
 use serde::{Deserialize, Serialize};
 
 use super::data_dir::{DataDir, io_at, random, replace};
+use super::rights::is_elsewhere;
 use crate::error::UpError;
 
 /// What belongs to a node, and does not pass on to its successor. Its key is replaced last, so that a move that was cut off goes on.
 const OF_THE_NODE: [&str; 4] = ["ledger.redb", "blobs", "store", "boot"];
+
+/// Beginning of the name of a directory with the data of an earlier node.
+const ASIDE: &str = "removed-";
 
 /// A node that a data directory may have next. Its secret key follows from the present one and from `salt`, which is never written down:
 /// neither a copy of the directory nor the member that lets it in is enough to know it.
@@ -43,7 +49,7 @@ impl Successor {
             return Err(UpError::failed(message, "let this machine in again"));
         }
         let old = Ed25519::from_secret(&dir.secret).id();
-        let aside = data_dir.join(format!("removed-{}", old.short()));
+        let aside = data_dir.join(format!("{ASIDE}{}", old.short()));
         // All that needs room comes before anything is moved. The file of members is written next, and makes its spare room anew.
         let (identity, next) = (data_dir.join("identity"), data_dir.join("successor"));
         let _ = fs::remove_file(data_dir.join("spare"));
@@ -54,7 +60,9 @@ impl Successor {
         }
         for name in OF_THE_NODE {
             let (from, to) = (data_dir.join(name), aside.join(name));
-            if from.exists() && !to.exists() {
+            if from.is_dir() && is_elsewhere(&from) {
+                set_aside_within(&from, &to).map_err(io_at(&from))?;
+            } else if from.exists() && !to.exists() {
                 fs::rename(&from, to).map_err(io_at(&from))?;
             }
         }
@@ -63,6 +71,23 @@ impl Successor {
         filch_disk::sync_dir(data_dir).map_err(io_at(data_dir))?;
         Ok(aside)
     }
+}
+
+/// Moves what is in a link or a mount to a directory in it, which is named as that of `link`, and lets `link` lead there.
+fn set_aside_within(dir: &Path, link: &Path) -> io::Result<()> {
+    let name = link.parent().and_then(Path::file_name).unwrap_or_default();
+    let aside = dir.canonicalize()?.join(name);
+    fs::create_dir_all(&aside)?;
+    fs::write(aside.join(OWN_MARK), "")?;
+    for entry in fs::read_dir(dir)?.collect::<io::Result<Vec<_>>>()? {
+        let name = entry.file_name();
+        let stays = name.as_encoded_bytes().starts_with(ASIDE.as_bytes());
+        if !stays && name != OWN_MARK && name != "lost+found" {
+            fs::rename(entry.path(), aside.join(name))?;
+        }
+    }
+    filch_disk::sync_dir(dir)?;
+    if link.is_symlink() { Ok(()) } else { std::os::unix::fs::symlink(aside, link) }
 }
 
 fn secret(present: &[u8], salt: &[u8; 32]) -> [u8; 32] {
@@ -85,5 +110,20 @@ mod tests {
         assert!(other.take_over(dir.path()).is_err());
         assert_eq!((identity(dir.path()).unwrap(), identity(&aside).unwrap()), (next.id, old));
         assert!(aside.join("blobs/kept").exists() && !dir.path().join("blobs/kept").exists());
+    }
+
+    #[test]
+    fn blobs_on_another_disk_stay_there() {
+        let [dir, disk] = [(); 2].map(|()| tempfile::tempdir().unwrap());
+        let old = identity(dir.path()).unwrap();
+        fs::remove_dir(dir.path().join("blobs")).unwrap();
+        std::os::unix::fs::symlink(&disk, dir.path().join("blobs")).unwrap();
+        identity(dir.path()).unwrap();
+        fs::write(disk.path().join("kept"), "").unwrap();
+        let next = || Successor::of(dir.path()).unwrap().take_over(dir.path()).unwrap();
+        let (first, second) = (next(), next());
+        assert!(dir.path().join("blobs").is_symlink() && !disk.path().join("kept").exists());
+        assert!(first.join("blobs/kept").exists() && !second.join("blobs/kept").exists());
+        assert_eq!(identity(&first).unwrap(), old);
     }
 }

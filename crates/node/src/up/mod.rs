@@ -52,8 +52,6 @@ pub struct Ready {
     pub data_dir: PathBuf,
     /// Addresses that other nodes can give to `--bootstrap`.
     pub addresses: Vec<String>,
-    /// True if it remembers other members, which it will call.
-    pub knows_members: bool,
     /// Number of tasks that run at the same time.
     pub slots: u16,
     /// Duration of the start.

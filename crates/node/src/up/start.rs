@@ -101,7 +101,6 @@ fn ready(app: &App) -> Ready {
         socket: config.socket.clone(),
         data_dir: config.data_dir.clone(),
         addresses: app.net.addresses(),
-        knows_members: !app.remembered.all().is_empty(),
         slots: config.slots,
         took: app.started.elapsed(),
     }

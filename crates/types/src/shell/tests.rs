@@ -207,6 +207,8 @@ fn bash_does_not_expand_a_value_behind_a_redirection_of_both_streams() {
         ("cat <<E >&{}\nx\nE", "$a", "cat <<E >'$a' 2>&1\nx\nE"),
         ("x >&{}", "2", "x >&2"),
         ("x 2>&{}", "$a", "x 2>&'$a'"),
+        (r"x a\ 2>& {}", "$a", r"x a\ 2> '$a' 2>&1"),
+        (r"x a\\ 2>&{}", "$a", r"x a\\ 2>&'$a'"),
         ("x >&2 {}", "$a", "x >&2 '$a'"),
         ("x >& log; y '>&' {}", "$a", "x >& log; y '>&' '$a'"),
     ] {

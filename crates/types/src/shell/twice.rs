@@ -104,7 +104,10 @@ impl BothStreams {
 /// Returns true if a `>` behind this line is that of stdout. Other streams cannot go to a file by `>&`.
 fn is_of_stdout(line: &str) -> bool {
     let word = line.rsplit([' ', '\t', '\n', ';', '|', '&', '(']).next().unwrap_or_default();
-    word.is_empty() || word == "1" || !word.bytes().all(|byte| byte.is_ascii_digit())
+    // The digits of `a\ 2` are the end of a word, and no stream.
+    let before = line[..line.len() - word.len()].bytes().rev().skip(1);
+    let goes_on = before.take_while(|byte| *byte == b'\\').count() % 2 == 1;
+    goes_on || word.is_empty() || word == "1" || !word.bytes().all(|byte| byte.is_ascii_digit())
 }
 
 fn ends_word(role: CharRole<'_>) -> bool {

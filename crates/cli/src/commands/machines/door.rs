@@ -30,8 +30,9 @@ impl Door {
         key: &str,
         bootstrap: Vec<String>,
     ) -> Result<Welcome, Error> {
+        let moved = guest.successor.filter(|_| guest.is_from_elsewhere(key));
         let request = AdmitRequest {
-            id: guest.id,
+            id: moved.map_or(guest.id, |successor| successor.id),
             name: guest.name.clone(),
             invites: self.invites,
             anew: guest.successor.map(|successor| successor.id),
@@ -44,7 +45,7 @@ impl Door {
                 "{name} is a member already, and may still add and remove others: `filch remove` it first"
             ));
         }
-        let successor = guest.successor.filter(|_| admitted.anew);
+        let successor = guest.successor.filter(|_| admitted.anew).or(moved);
         let (key, admitted) = (key.to_owned(), Some(admitted));
         Ok(Welcome { key, bootstrap, admitted, successor, refused: None })
     }

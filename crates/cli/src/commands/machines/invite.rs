@@ -415,8 +415,7 @@ pub(crate) fn join(args: &JoinArgs, global: &Global) -> Result<u8, Error> {
     if !global.quiet {
         say(format_args!("the other machine shows: {}", line.words()));
     }
-    settle::may_join(&channel.greeting, global)?;
-    channel.say(&guest)?;
+    channel.say(&settle::may_join(guest, &channel.greeting, global)?)?;
     let welcome: Welcome = channel.hear(ANSWER)?;
     if let Some(why) = &welcome.refused {
         return Err(refusal(why));
@@ -480,7 +479,12 @@ mod tests {
 
     fn come(line: &Line, id: u8, stays: bool) -> Result<String, Error> {
         let mut channel = reach(line)?;
-        channel.say(&Guest { id: NodeId([id; 32]), name: "guest".into(), successor: None })?;
+        channel.say(&Guest {
+            id: NodeId([id; 32]),
+            name: "guest".into(),
+            successor: None,
+            left: Vec::new(),
+        })?;
         let Welcome { key, refused, .. } = channel.hear(ANSWER)?;
         if let Some(why) = refused {
             return Err(refusal(&why));
@@ -501,7 +505,9 @@ mod tests {
             |guest: &Guest| Ok(Welcome { successor: guest.successor, ..Welcome::default() });
         let come = |id| {
             let successor = filch_node::Successor::of(dir.path()).ok();
-            guests.take(&Guest { id, name: "copy".into(), successor }, &welcome).map(|(id, _)| id)
+            guests
+                .take(&Guest { id, name: "copy".into(), successor, left: Vec::new() }, &welcome)
+                .map(|(id, _)| id)
         };
         assert!(come(id).is_ok_and(|new| new != id) && come(id).is_err());
     }
@@ -548,7 +554,12 @@ mod tests {
             come(&line(1, port), 1, true).unwrap();
             drop(silent);
             assert_eq!(served.join().unwrap().unwrap(), 0);
-            let _ = late.say(&Guest { id: NodeId([1; 32]), name: "late".into(), successor: None });
+            let _ = late.say(&Guest {
+                id: NodeId([1; 32]),
+                name: "late".into(),
+                successor: None,
+                left: Vec::new(),
+            });
             assert!(late.hear::<Welcome>(ANSWER).is_err());
         });
         drop(listener);

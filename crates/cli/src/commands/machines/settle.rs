@@ -19,7 +19,7 @@ use serde::{Deserialize, Serialize};
 use super::start::{self, Start};
 use crate::args::Global;
 use crate::commands::as_root;
-use crate::commands::service::{check, places};
+use crate::commands::service::{check, is_other_service, places};
 use crate::context::say;
 use crate::error::Error;
 use crate::find_node;
@@ -56,7 +56,7 @@ pub(super) struct Welcome {
     pub(super) bootstrap: Vec<String>,
     /// Who belongs to it, the new machine included.
     pub(super) admitted: Option<AdmitAnswer>,
-    /// The node that it has to become, because its present one was removed.
+    /// The node that it has to become, because its present one was removed or is of another cluster.
     #[serde(default)]
     pub(super) successor: Option<Successor>,
     /// Why it may not join. All else is empty then.
@@ -69,9 +69,21 @@ pub(super) struct Welcome {
 pub(super) struct Guest {
     pub(super) id: NodeId,
     pub(super) name: String,
-    /// The node that it would become if this one was removed.
+    /// The node that it would become if this one was removed, or comes from another cluster.
     #[serde(default)]
     pub(super) successor: Option<Successor>,
+    /// The clusters that it has left, as [`filch_node::clusters_of`] names them.
+    #[serde(default)]
+    pub(super) left: Vec<String>,
+}
+
+impl Guest {
+    /// Returns true if it has jobs and data of another cluster than that with this key. They would mix with those here, and what is deleted
+    /// here would be deleted there when the machine returns.
+    pub(super) fn is_from_elsewhere(&self, key: &str) -> bool {
+        let own = ClusterKey::parse(key).map(|key| filch_node::members_file("".as_ref(), &key));
+        self.left.iter().any(|name| Some(Path::new(name)) != own.as_deref())
+    }
 }
 
 /// A node that is to be removed.
@@ -106,16 +118,16 @@ pub(super) struct Settled {
     pub(super) lasts: bool,
     /// True if all that members run is root there.
     pub(super) root: bool,
-    /// Directory with the data of the removed node whose place it has taken.
+    /// Directory with the data of the node whose place it has taken.
     #[serde(default)]
     pub(super) aside: Option<PathBuf>,
 }
 
-/// Returns what a person is told of a machine that has come back.
+/// Returns what a person is told of a machine that has become another node.
 pub(super) fn came_back(aside: &Path) -> String {
     let aside = words::tame(&aside.display().to_string(), 300);
     format!(
-        "it had been removed, so it is a new node and starts empty; its old data are in {aside}"
+        "it had been removed or was in another cluster, so it is a new node and starts empty; its old data are in {aside}"
     )
 }
 
@@ -124,8 +136,7 @@ pub(crate) fn run(args: &SettleArgs, global: &Global) -> Result<u8, Error> {
         return undo(global);
     }
     if let Some(cluster) = &args.cluster {
-        may_join(cluster, global)?;
-        crate::render::object(&guest(&args.up, global)?)?;
+        crate::render::object(&may_join(guest(&args.up, global)?, cluster, global)?)?;
         return Ok(0);
     }
     if args.who {
@@ -174,10 +185,7 @@ fn key_file(global: &Global) -> Result<PathBuf, Error> {
     // A node keeps a copy of the key with which it was started.
     let used = config.data_dir.join("cluster.key");
     let Some(named) = config.cluster_key else { return Ok(used) };
-    let read =
-        |file: &Path| fs::read_to_string(file).ok().and_then(|key| ClusterKey::parse(key.trim()));
-    let bytes = |file: &Path| read(file).map(|key| key.as_bytes().to_vec());
-    if node(global).is_some() && bytes(&named) != bytes(&used) {
+    if node(global).is_some() && !is_same_key(&named, &used) {
         return Err(Error::usage(
             format!(
                 "the node runs with another key than {}, which your configuration names",
@@ -189,6 +197,11 @@ fn key_file(global: &Global) -> Result<PathBuf, Error> {
     Ok(named)
 }
 
+fn is_same_key(one: &Path, other: &Path) -> bool {
+    let read = |file| Some(*ClusterKey::parse(&fs::read_to_string(file).ok()?)?.as_bytes());
+    read(one) == read(other)
+}
+
 /// Returns which node this user has or will have. Fails if it could not start with the options `up`: such a machine must not become a member.
 pub(super) fn guest(up: &[String], global: &Global) -> Result<Guest, Error> {
     let is_place =
@@ -196,6 +209,10 @@ pub(super) fn guest(up: &[String], global: &Global) -> Result<Guest, Error> {
     if let Some(option) = up.iter().find(is_place) {
         let hint = "set `data_dir` or `socket` in ~/.config/filch/config.toml on that machine";
         return Err(Error::usage(format!("with {option}, commands would not find the node"), hint));
+    }
+    if up.iter().any(|word| word.split('=').next() == Some("--cluster-key")) {
+        let hint = "leave it out: the machine gets the key of the cluster that it joins";
+        return Err(Error::usage("with --cluster-key, the node would be in another cluster", hint));
     }
     let Config { name, .. } = check(&places(global), up)?;
     let data_dir = config(global)?.data_dir;
@@ -213,7 +230,7 @@ pub(super) fn guest(up: &[String], global: &Global) -> Result<Guest, Error> {
     if Start::new(up, global)?.needs_opening() {
         closed_config()?;
     }
-    Ok(Guest { id, name, successor: Some(Successor::of(&data_dir)?) })
+    Ok(Guest { id, name, successor: Some(Successor::of(&data_dir)?), left: Vec::new() })
 }
 
 /// Returns the key of this user's cluster.
@@ -280,16 +297,26 @@ fn is_closed(node: &NodeInfo) -> bool {
     !node.addresses.iter().any(|a| is_far(a))
 }
 
-/// Returns true if a node has other processes, networks or files around it than this command. Started anew from here, it would be out of its container.
+/// Returns true if a node has other processes, networks or files around it than this command, or is a service that this command does not
+/// start. Started anew from here, it would be out of what confines it.
 fn is_contained(node: &NodeInfo) -> bool {
     let id = |path: String| fs::metadata(path).ok().map(|meta| (meta.dev(), meta.ino()));
     ["ns/pid", "ns/net", "root"].iter().any(|what| {
         let theirs = id(format!("/proc/{}/{what}", node.pid));
         theirs.is_some() && theirs != id(format!("/proc/self/{what}"))
-    })
+    }) || is_other_service(node.pid)
 }
 
 fn in_container(node: &NodeInfo) -> Error {
+    if is_other_service(node.pid) {
+        return Error::usage(
+            format!(
+                "the node {} is a service of the machine or one with another name, and would have to start anew without the settings of its unit",
+                node.name
+            ),
+            "to let others in, start that service with `--lan`; to add or remove this machine, stop the service first",
+        );
+    }
     Error::usage(
         format!(
             "the node {} or this command runs in a container, and the node would have to start anew on the other side of it",
@@ -379,8 +406,9 @@ pub(super) fn settle(
     if moves.is_some() && !up.iter().any(|word| word.starts_with("--bootstrap")) {
         start = start.without(&["--bootstrap"]);
     }
-    if moves.is_some() && start.has("--config") {
-        // That file may name the old key.
+    // A file that `--config` names may have the key of an earlier cluster.
+    let named = check(&places(global), start.options())?.cluster_key;
+    if named.is_some_and(|named| file.exists() && !is_same_key(&named, &file)) {
         start.add("--cluster-key", &file.display().to_string());
     }
     for address in welcome.iter().flat_map(|welcome| &welcome.bootstrap) {
@@ -394,7 +422,7 @@ pub(super) fn settle(
     Ok(Settled { node, opened: closed, lasts, root, aside })
 }
 
-/// Ends this user's node, which was removed, and puts another one in its place. Returns where its data are now.
+/// Ends this user's node and puts another one in its place. Returns where its data are now.
 fn take_over(successor: &Successor, global: &Global) -> Result<PathBuf, Error> {
     let data_dir = config(global)?.data_dir;
     if node(global).is_some() {
@@ -441,13 +469,16 @@ pub(super) fn fingerprint(key: &str) -> String {
     BlobId::of(format!("fingerprint of {}", key.trim()).as_bytes()).to_string()
 }
 
-/// Fails if this machine belongs to another cluster than that with this fingerprint. It must know that before it becomes a member.
-pub(super) fn may_join(cluster: &str, global: &Global) -> Result<(), Error> {
+/// Fails if this machine belongs to another cluster than that with this fingerprint, and adds those that it has left. Both must be known
+/// before it becomes a member.
+pub(super) fn may_join(guest: Guest, cluster: &str, global: &Global) -> Result<Guest, Error> {
     let file = key_file(global)?;
     match fs::read_to_string(&file) {
-        Ok(own) if fingerprint(&own) != cluster => may_leave(&file, global),
-        _ => Ok(()),
+        Ok(own) if fingerprint(&own) == cluster => return Ok(guest),
+        Ok(_) => may_leave(&file, global)?,
+        Err(_) => {}
     }
+    Ok(Guest { left: filch_node::clusters_of(&config(global)?.data_dir, guest.id), ..guest })
 }
 
 /// Fails unless the node is alone in its cluster. Starts it to find out.
@@ -466,9 +497,10 @@ fn may_leave(file: &Path, global: &Global) -> Result<(), Error> {
         false if others.is_empty() => return Ok(()),
         false => others.join(", "),
     };
+    let data = if all.open { "it brings its jobs and data along" } else { "it starts empty here" };
     Err(Error::usage(
         format!("it is in another cluster, with {}", words::tame(&others, 200)),
-        &format!("to move it: `filch down && rm {}` there", file.display()),
+        &format!("to move it: `filch down && rm {}` there; {data}", file.display()),
     ))
 }
 
@@ -502,7 +534,8 @@ fn closed_config() -> Result<Option<(PathBuf, String)>, Error> {
 /// Writes into the user's configuration that the node is open to others.
 fn open(global: &Global) -> Result<(), Error> {
     let Some((path, text)) = closed_config()? else { return Ok(()) };
-    replace(&path, &format!("{OPEN}\n{text}"))?;
+    // A mark of the encoding is allowed only at the beginning.
+    replace(&path, &format!("{OPEN}\n{}", text.trim_start_matches('\u{feff}')))?;
     if !global.quiet {
         say(format_args!("{} says `{OPEN}` now, also for a later `filch up`", path.display()));
     }

@@ -93,8 +93,12 @@ impl Start {
         Self { options, variables: variables.collect() }
     }
 
+    pub(super) fn options(&self) -> &[String] {
+        &self.options
+    }
+
     /// Returns whether it has an option.
-    pub(super) fn has(&self, option: &str) -> bool {
+    fn has(&self, option: &str) -> bool {
         self.options.iter().any(|word| word.split('=').next() == Some(option))
     }
 

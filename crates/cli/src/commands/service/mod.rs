@@ -73,6 +73,15 @@ pub(crate) fn starts_with_user() -> bool {
     Systemd { system: false }.state().is_ok()
 }
 
+/// Returns whether systemd has started a process for another unit than the `filch.service` of this user.
+pub(crate) fn is_other_service(pid: u32) -> bool {
+    let is_main = |system| Systemd { system }.state().is_ok_and(|unit| unit.pid == Some(pid));
+    // Since systemd 248.
+    let (all, mark) = (fs::read(format!("/proc/{pid}/environ")), format!("SYSTEMD_EXEC_PID={pid}"));
+    let is_marked = all.is_ok_and(|all| all.split(|b| *b == 0).any(|one| one == mark.as_bytes()));
+    if is_marked { !is_main(false) } else { is_main(true) }
+}
+
 pub(crate) fn run(args: ServiceArgs, global: &Global) -> Result<u8, Error> {
     match args.action {
         Action::Install(args) => install(&args, global),
@@ -97,6 +106,9 @@ fn install(args: &InstallArgs, global: &Global) -> Result<u8, Error> {
     }
     let systemd = Systemd { system: args.system };
     could_start(&config, systemd.state()?.pid, &places)?;
+    if let Some(user) = &user {
+        could_read(user, [&program].into_iter().chain(&config.cluster_key))?;
+    }
     check_node(args.system, &config.data_dir)?;
     let path = path(args.system)?;
     write(&path, &text, args.system)?;
@@ -106,7 +118,7 @@ fn install(args: &InstallArgs, global: &Global) -> Result<u8, Error> {
         return Err(e);
     }
     systemd.start(&config.socket)?;
-    if let Some(pid) = systemd.state()?.pid.filter(|_| config.has_members()) {
+    if let Some(pid) = systemd.state()?.pid {
         super::as_root::warn(pid);
     }
     let scope = systemd.scope();
@@ -217,6 +229,24 @@ fn could_start(config: &Config, own: Option<u32>, places: &[String]) -> Result<(
     ))
 }
 
+/// Fails if the user of a service cannot read one of these files, as far as that can be tried.
+fn could_read<'a>(user: &str, files: impl Iterator<Item = &'a PathBuf>) -> Result<(), Error> {
+    for file in files {
+        let mut test = Program::new("runuser");
+        let done = test.args(["-u", user, "--", "test", "-r"]).arg(file).output();
+        if done.is_ok_and(|done| done.status.code() == Some(1) && done.stderr.is_empty()) {
+            let file = file.display();
+            return Err(Error::usage(
+                format!("the user {user} cannot read {file}"),
+                &format!(
+                    "make a copy, and use that: sudo install -o {user} -m 700 {file} ~{user}/"
+                ),
+            ));
+        }
+    }
+    Ok(())
+}
+
 /// Options whose values are paths.
 const PATHS: [&str; 4] = ["--data-dir", "--socket", "--cluster-key", "--config"];
 
@@ -304,6 +334,15 @@ mod tests {
         let config = format!("--config={}", file.display());
         let want = ["--data-dir", dir.to_str().unwrap(), &config, "--name", "src", "--lan"];
         assert_eq!(absolute(&given.map(str::to_owned), ".".as_ref()), want);
+    }
+
+    #[test]
+    fn a_key_of_the_caller_is_none_for_the_user_of_a_service() {
+        let key = tempfile::NamedTempFile::new().unwrap().into_temp_path();
+        let read = |user| could_read(user, [key.to_path_buf()].iter()).map_err(|e| e.to_string());
+        let can_try = Program::new("runuser").args(["-u", "nobody", "true"]).output();
+        assert_eq!(read("nobody").is_err(), can_try.is_ok_and(|done| done.status.success()));
+        assert_eq!(read("root"), Ok(()));
     }
 
     #[test]

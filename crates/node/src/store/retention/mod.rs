@@ -52,7 +52,7 @@ struct Finished {
     passed_on: bool,
     /// Node that it was submitted to, if that is away and still keeps it.
     absent: Option<NodeId>,
-    /// True if that node was removed from the cluster, or never was a member.
+    /// True if that node was removed from the cluster. One that is merely no member may be of a cluster to which this machine returns.
     is_orphan: bool,
     /// True if other nodes may keep it, and all of them are away: the copy here cannot go without theirs.
     is_left_alone: bool,
@@ -242,8 +242,7 @@ impl Keeper {
         else {
             return Vec::new();
         };
-        let (members, removed) = (self.tools.net.members(), self.tools.net.members().removed());
-        let is_gone = |owner| removed.contains(&owner) || members.rights(owner).is_none();
+        let removed = self.tools.net.members().removed();
         let (passed, mut all) = (&self.tools.passed, self.ended.lock());
         let now_ms = passed.now_ms();
         all.retain(&known, self.keep.unwrap_or(LEFT), now_ms);
@@ -278,7 +277,7 @@ impl Keeper {
                     own,
                     passed_on,
                     absent,
-                    is_orphan: absent.is_some_and(is_gone),
+                    is_orphan: absent.is_some_and(|owner| removed.contains(&owner)),
                     is_left_alone,
                     in_use,
                     is_wanted,
