@@ -19,7 +19,7 @@ from unittest import mock
 import cloudpickle
 import joblib
 import nodes
-from filch import Executor, Filch, _environment, _install, errors
+from filch import Executor, Filch, _environment, _install, _wheels, errors
 from filch._session import program
 
 LIMIT = 120
@@ -50,6 +50,10 @@ class Environment(unittest.TestCase):
         uv.parent.mkdir()
         uv.write_text(f"#!/bin/sh\n{script}\n")
         uv.chmod(0o755)
+        # Else nodes take pip if this machine has an index for that.
+        with_index = mock.patch.dict(os.environ, UV_DEFAULT_INDEX="http://localhost")
+        with_index.start()
+        self.addCleanup(with_index.stop)
         return f"{uv.parent}:{os.environ['PATH']}"
 
     def cluster(self, *paths):
@@ -258,6 +262,74 @@ class Environment(unittest.TestCase):
         wheel(self.dir, "filchnew", "1.0", "filchtest_more>=2")
         self.assertEqual(self.project(node, "filchtest\nfilchnew", tasks).stdout, "1.0 2.0\n", "what is named gives way last")
 
+    def test_what_a_new_package_needs_is_not_put_before_that_of_the_program(self):
+        tasks = """
+            def main():
+                print(*app.task(requirements=["filchtool"])(versions).delay().get())
+        """
+        node = nodes.Node(self, "--slots", "1")
+        self.project(node, "", "main = int")
+        (self.dir / "site-packages/filchtest-1.0.dist-info/INSTALLER").write_text("conda")
+        (self.dir / "site-packages/filchtest.py").write_text("__version__ = 'fork'")
+        self.assertEqual(self.project(node, "", tasks).stdout, "fork 1.0\n")
+        # No index has that one, nor filch, and a namesake is not taken.
+        wheel(self.dir, "filchplugin", "1.0", "filchtest", "filch")
+        (self.dir / "filchtest-1.0-py3-none-any.whl").unlink()
+        self.assertEqual(self.project(node, "filchplugin", tasks).stdout, "fork 1.0\n")
+        wheel(self.dir, "filchnew", "1.0", "filchtest>=2")
+        self.assertEqual(self.project(node, "filchnew", tasks).stdout, "2.0 1.0\n", "unless it does not fit")
+
+    def test_a_package_that_needs_filch_or_another_packaging_is_installed_elsewhere(self):
+        tasks = """
+            def main():
+                print(app.task(lambda: __import__("packaging").__version__).delay().get())
+        """
+        wheel(self.dir, "packaging", "99.0")
+        wheel(self.dir, "cloudpickle", cloudpickle.__version__)
+        wheel(self.dir, "filchplugin", "1.0", "filch")
+        node = nodes.Node(self, "--slots", "1", path="/usr/bin:/bin" if os.path.exists(SYSTEM) and not os.system(f"{SYSTEM} -m pip -V >/dev/null 2>&1") else None)
+        self.assertEqual(self.project(node, "filchplugin\npackaging>98,<100", tasks, is_far=True).stdout, "99.0\n")
+
+    def test_editable_lines_are_the_own_project_or_a_package(self):
+        (info := self.dir / "mine-1.dist-info").mkdir()
+        (info / "METADATA").write_text("Name: mine\nVersion: 1\n")
+        (info / "direct_url.json").write_text('{"url": "file:///mine", "dir_info": {"editable": true}}')
+        (file := self.dir / "requirements.txt").write_text("-e git+ssh://a/b@1#egg=mine\n-e git+ssh://a/c@1#egg=other")
+        with mock.patch.object(sys, "path", [str(self.dir), *sys.path]):
+            self.assertEqual(_environment.packages(file).wanted, ("other @ git+ssh://a/c@1#egg=other",))
+        with self.assertRaisesRegex(ValueError, "environment="):
+            Filch().task(abs, requirements=["-r requirements.txt"])
+
+    def test_a_node_asks_the_index_of_its_user(self):
+        wheel(self.dir, "colorama", "0.0.1")
+        path = self.uv("other", "exit 1")
+        with mock.patch.dict(os.environ, PIP_NO_INDEX="1", PIP_FIND_LINKS=str(self.dir)):
+            del os.environ["UV_DEFAULT_INDEX"]
+            app = nodes.Node(self, "--slots", "1", path=path).app()
+        task = app.task(requirements=["colorama<0.1"])(lambda: __import__("colorama").__version__)
+        self.assertEqual(task.delay().get(LIMIT), "0.0.1")
+
+    def test_a_script_of_a_package_travels_without_the_path_of_its_python(self):
+        heads = "#!/a/bin/python3\n", "#!/bin/sh\n'''exec' '/a b/python' \"$0\" \"$@\"\n' '''\n"
+        for head in heads:
+            (script := self.dir / "script").write_text(head + "pass\n")
+            self.assertEqual(_wheels._script(str(script)), b"#!python\npass\n")
+        script.write_text("#!/bin/sh\npython\n")
+        self.assertIsNone(_wheels._script(str(script)))
+
+    def test_a_task_has_the_packages_of_its_own_app_whoever_calls_it(self):
+        tasks = """
+            child = app.task(versions)
+            def named():
+                return child.delay().id
+            def found():
+                return getattr(__import__("tasks"), "CHILD".lower()).delay().id
+            def main():
+                for parent in named, found:
+                    print(*app.result(filch.Filch().task(parent).delay().get()).get())
+        """
+        self.assertEqual(self.project(nodes.Node(self, "--slots", "1"), "filchtest==2.0", tasks).stdout, "2.0 1.0\n" * 2)
+
     def test_the_requirements_of_a_task_have_the_versions_of_the_program_whoever_calls_it(self):
         tasks = """
             @app.task(requirements=["filchtest[more]"])
@@ -348,7 +420,7 @@ class Environment(unittest.TestCase):
         with mock.patch.object(_install, "parsed", side_effect=ImportError):
             self.assertEqual([*map(_install.is_there, lines)], [True, True, True, False, False])
         with mock.patch.object(_install, "installer", "/bin/false"), mock.patch.dict(os.environ, PATH=""), contextlib.redirect_stderr(io.StringIO()) as said:
-            self.assertFalse(_install.pip([], str(self.dir)))
+            self.assertFalse(_install.pip([]))
         self.assertIn("run `/bin/false -m ensurepip`", said.getvalue())
 
     def test_a_package_from_a_repository_is_not_fetched_again(self):

@@ -134,6 +134,9 @@ class Faults(unittest.TestCase):
         self.assertEqual(app.task(fill_once).delay(str(place / "mark")).get(nodes.LIMIT), "again")
         with self.assertRaisesRegex(OSError, "No space left"):
             app.task(lambda: pathlib.Path("/dev/full").write_text("another disk")).delay().get(nodes.LIMIT)
+        # More than the node keeps free by itself: earlier results make room.
+        long = app.task(os.urandom)
+        self.assertEqual([len(long.delay(8 << 20).get(nodes.LIMIT)) for _ in range(9)], [8 << 20] * 9)
 
     def test_calls_of_an_exit_handler_that_runs_after_that_of_filch_are_not_lost(self):
         node = nodes.Node(self, "--slots", "0")

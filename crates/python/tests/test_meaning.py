@@ -2867,6 +2867,43 @@ class Meaning(unittest.TestCase):
                 runs.append({name.split()[0] for name in os.listdir(place)})
             self.assertEqual((len(runs[0]), runs[0]), (5, runs[1]))
 
+    def test_calls_of_forked_processes_of_a_task_draw_numbers_of_their_own(self):
+        with tempfile.TemporaryDirectory() as place:
+            text = f"""
+                import multiprocessing, random, tempfile
+                from filch import Filch
+                app, rng = Filch(), random.Random(1)
+                @app.task
+                def trial(): tempfile.mkstemp(prefix=f"{{rng.random()}} ", dir={place!r})
+                @app.task
+                def spread():
+                    for _ in range(2):
+                        (child := multiprocessing.get_context("fork").Process(target=trial.delay)).start()
+                        child.join()
+                    trial.delay()
+                spread.delay().get()
+            """
+            self.check(text, "")
+            self.assertEqual(len({name.split()[0] for name in os.listdir(place)}), 3)
+
+    def test_a_task_that_is_an_argument_has_the_variables_of_the_program(self):
+        with tempfile.TemporaryDirectory() as place:
+            pathlib.Path(place, "rates.py").write_text("RATE = 1")
+            text = f"""
+                import os, sys
+                sys.path.insert(0, {place!r})
+                import rates
+                from filch import Filch
+                app, rates.RATE = Filch(), 5
+                @app.task
+                def note(place): os.mkdir(f"{{place}}/{{rates.RATE}}")
+                @app.task
+                def then(callback): callback.delay({place!r})
+                then.delay(note).get()
+            """
+            self.check(text, "")
+            self.assertIn("5", os.listdir(place))
+
     def test_a_generator_inside_of_a_variable_is_seeded_for_each_call_unless_it_is_an_argument(self):
         self.check(
             """

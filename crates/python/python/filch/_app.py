@@ -90,7 +90,7 @@ class Filch:
         self.detached = detached
 
     def __reduce__(self):
-        return Filch, (self.name,)
+        return Filch, (self.name,), {"environment": self.environment and os.fspath(self.environment)}
 
     if not TYPE_CHECKING:
 
@@ -121,6 +121,7 @@ class Filch:
             _imports.note_task(function)
             task = Task(self, function, **options)
             self._requirements.add(task.options["requirements"])
+            _nested.apps.add(self)
             return task
 
         return make if function is None else make(function)
@@ -196,7 +197,7 @@ def _checked(
         raise ValueError(f"on={needs['on']!r} names no machine; None means any")
     return dict(
         retries=int(retries), timeout=None if timeout is None else float(timeout), priority=int(priority), copies=copies and int(copies),
-        requirements=(requirements,) if isinstance(requirements, str) else tuple(requirements), env=env, **needs,
+        requirements=_environment.checked(requirements), env=env, **needs,
     )
 
 
@@ -361,8 +362,8 @@ class Task(_habits.OfTasks, Generic[P, R]):
         else:
             archive, calling, words, data, unpack = _pack.modules()
             function, uses = _pack.function(self.run, self.name, _pack.head(private, options["env"], words), given)
-            wheels_of = functools.partial(_wheels.job, session, nodes, self.app.packages)
-            wheels = wheels_of(options["requirements"])
+            wheels_of = functools.partial(_wheels.job, session, nodes)
+            wheels = wheels_of(self.app.packages, options["requirements"])
             files = [
                 *_pack.worker(),
                 *self.files,

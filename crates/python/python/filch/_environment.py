@@ -15,11 +15,11 @@ import subprocess
 import sys
 import sysconfig
 import zlib
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from typing import Any, NamedTuple
 
 from . import _imports, errors
-from ._install import is_there, plain
+from ._install import allows, is_there, plain
 
 #: Packages that each Python has for itself, and this one, which travels.
 _TOOLS = ("pip", "setuptools", "wheel", "uv", "filch")
@@ -56,10 +56,31 @@ def packages(environment: str | os.PathLike[str] | None) -> Packages:
         text = "\n".join(_declared(path))
     else:
         text = _text(path)
-    found = tuple(line for line in _lines(text, path, ()) if plain(line) != "filch" and not _LOCAL.fullmatch(line))
+    lines = map(_not_editable, _lines(text, path, ()))
+    found = tuple(line for line in lines if line and plain(line) != "filch" and not _LOCAL.fullmatch(line))
     for line in filter(_RELATIVE.fullmatch, found):
         raise ValueError(f"{path}: `{line}` names a path that nodes lack: write the name of that package, or a path that is the same on all machines")
     return Packages(exact=found) if path.name == "uv.lock" else Packages(wanted=found)
+
+
+def checked(requirements: Iterable[str]) -> tuple[str, ...]:
+    """Returns the lines that somebody has given as `requirements`."""
+    lines = (requirements,) if isinstance(requirements, str) else tuple(requirements)
+    for line in lines:
+        if re.match(r"-[rce]|--(requirement|constraint|editable)", str(line)):
+            raise ValueError(f'requirements: `{line}` is no package: name a file as environment="requirements.txt", and a repository as "name @ git+…"')
+    return lines
+
+
+def _not_editable(line: str) -> str:
+    """Returns a line with `-e` and a repository as that of a package; nothing if it is a project of the user, as `pip freeze` writes it."""
+    from importlib import metadata  # Takes long to import.
+
+    found = re.fullmatch(r"(?:-e|--editable)[ =]?(\w+\+\S+[#&]egg=([\w.-]+)\S*)", line)
+    if not found:
+        return line
+    is_own = any(_origin(one).get("dir_info", {}).get("editable") for one in metadata.distributions(name=found[2]))
+    return "" if is_own else f"{found[2]} @ {found[1]}"
 
 
 def _changed(directory: str) -> int | None:
@@ -129,9 +150,19 @@ def versions(requirements: tuple[str, ...]) -> list[str]:
     return [f"# {line}" if " @ " in line else line for line in _installed() if plain(line) in names] if names else []
 
 
-def pins(requirements: tuple[str, ...]) -> dict[str, list[str]]:
-    """Returns what tells a worker of the versions of this program. What a package needs that it lacks is not known, so all others count then, too."""
-    return {"versions": versions(requirements), "others": _others(requirements)}
+def order(packages: Packages, requirements: Iterable[str]) -> dict[str, Any]:
+    """Returns what tells a worker of some packages, and of the versions of this program that fit them. What a package needs that the program lacks
+    is not known, so all others count then, too."""
+    lines = tuple(sorted({*packages.wanted, *requirements}))
+    named, others = ([pin for pin in pins if all(allows(line, pin) for line in lines)] for pins in (versions(lines), _others(lines)))
+    return {"packages": packages.exact, "wanted": packages.wanted, "requirements": lines, "versions": named, "others": others, "filch": _version() if lines else None}
+
+
+@functools.cache
+def _version() -> str:
+    from importlib import metadata  # Takes long to import.
+
+    return next((one.version for one in metadata.distributions(name="filch")), "0")
 
 
 @functools.lru_cache(maxsize=256)
@@ -183,7 +214,7 @@ def _exported(project: pathlib.Path) -> str:
     """Returns the packages of a project of uv."""
     if not shutil.which("uv"):
         raise errors.FilchError("only `uv` can read uv.lock: `uv export > requirements.txt` makes a file for others")
-    line = ["uv", "export", "--frozen", "--no-hashes", "--no-emit-project", "--quiet", "--project", project]
+    line = ["uv", "export", "--frozen", "--no-hashes", "--no-emit-project", "--no-emit-package", "filch", "--quiet", "--project", project]
     done = subprocess.run(line, capture_output=True, text=True)
     if done.returncode:
         raise errors.FilchError(f"uv cannot read uv.lock: {done.stderr.strip()}")

@@ -122,18 +122,22 @@ def is_own(file: str | os.PathLike[str]) -> bool:
 def advice(name: str) -> str:
     """Says what to do about a module that a worker lacks."""
     from importlib.metadata import packages_distributions  # Takes long to import.
+    from importlib.util import find_spec
 
     module = name.partition(".")[0]
     if _is_not_in_its_package(name):
         return f"`{module}` has no such module for your program either: check its name, or install what provides it"
     if module in sys.stdlib_module_names:
         return "the Python of that machine was installed without this module of the standard library"
-    here = PathFinder.find_spec(module)
+    # What is installed with `-e` may have a finder of its own.
+    here = PathFinder.find_spec(module) or (None if module in sys.modules else find_spec(module))
     if here and not here.origin and any(map(_is_own_directory, here.submodule_search_locations or ())) and module not in packages_distributions():
         return f"this folder of yours has not travelled: import the modules that you need of `{module}` at the top of your program"
     if here and here.origin and is_own(here.origin):
         if here.origin.endswith(".so") and module in sys.modules:
             return "this compiled module of yours is too large to travel, or needs libraries from beside it: install it as a package"
+        if not os.path.exists(here.origin):
+            return "the modules of a zipapp do not travel: run your program from its directory, or define the function in `__main__.py`"
         return f"this module of yours has not travelled: write `import {module}` at the top of your program"
     if not here and has(module):
         return "this module of yours was loaded by its path, under another name than that of its file: use that name, or leave it out of `sys.modules`"
@@ -143,10 +147,18 @@ def advice(name: str) -> str:
     packages = ", ".join(f'"{name}"' for name in sorted(using or lacking))
     if not here and module not in sys.modules and module not in known:
         return f"your program lacks this module, and so does the Python of this worker: install it for your program, or add requirements=[{packages}] to the task or the Executor"
+    if any(_is_of_conda(name) for name in lacking):
+        return f'the node lacks this module, and packages of conda do not travel, also with environment="same": install it there, or add requirements=[{packages}]'
     return (
         f"the node lacks this module: add requirements=[{packages}] to the task or the Executor, or environment=\"same\" to Filch or the Executor for "
         "all packages of this program"
     )
+
+
+def _is_of_conda(package: str) -> bool:
+    from importlib.metadata import distributions
+
+    return any((one.read_text("INSTALLER") or "").strip() == "conda" for one in distributions(name=package))
 
 
 def _is_not_in_its_package(name: str) -> bool:

@@ -27,8 +27,14 @@ AGAIN = 60
 LINE = 80
 #: An option behind a package.
 HASH = re.compile(r" --hash[ =]\S+")
+#: A version that installers surely accept. Old ones of Debian are not.
+VERSION = re.compile(r"\d+(\.\d+)*((a|b|rc)\d+)?(\.post\d+)?(\.dev\d+)?(\+[a-z\d]+(\.[a-z\d]+)*)?")
 #: A package from a repository, with its name and commit.
 COMMIT = re.compile(r"([\w.-]+) @ \w+\+\S+@([0-9a-f]{40,})(?:#\S*)?")
+#: Variables of a node that tell pip and uv where packages are, and how to get there.
+SOURCES = re.compile(r"(?i:\w+_proxy)|(PIP|UV|SSL_CERT|XDG_CONFIG)_\w+|\w+_CA_BUNDLE|HOME|NETRC|SSH_AUTH_SOCK")
+#: Settings of pip, and variables of uv, that choose an index.
+INDEX = re.compile(r"index|find.links", re.IGNORECASE)
 #: The Python whose pip installs.
 installer = sys.executable
 
@@ -49,10 +55,13 @@ class Order(NamedTuple):
     needed: list
     #: The versions of its other packages. They give way first.
     others: list
+    #: Versions of those that functions are to find where they are, by their plain names.
+    own: dict
 
 
 def provide(setup: dict, node_python: str, is_here: bool) -> None:
     """Makes the packages that the program asks for importable, or ends the worker. `is_here`: it has those of the program."""
+    from importlib.metadata import distributions
     from importlib.util import find_spec
 
     global installer
@@ -61,14 +70,21 @@ def provide(setup: dict, node_python: str, is_here: bool) -> None:
     options = [line for line in setup["packages"] if line.startswith("-")]
     lacking = [line for line in setup["packages"] if not is_there(line)]
     if lacking:
-        add(environment(Order(options + lacking, True, [], options + lacking, []), setup["wheels"]))
+        add(environment(Order(options + lacking, True, [], options + lacking, [], {}), setup["wheels"]))
     lines = setup["requirements"]
     if not all(map(is_there, lines)):
-        versions, others = ([pin for pin in setup[key] if all(allows(line, pin) for line in lines)] for key in ("versions", "others"))
         # What is left out must keep its version if another line needs it.
-        pinned = set(map(plain, versions))
+        pinned, exact = set(map(plain, setup["versions"])), set(map(plain, setup["packages"]))
         needed = [line for line in lines if not (is_here and plain(line) in pinned and is_there(line))]
-        add(environment(Order(lines, False, versions, needed, others), setup["wheels"]))
+        own = {plain(one.metadata["Name"] or ""): one.version for one in reversed([*distributions()])}
+        own = {name: own[name] for name in sorted(own) if is_here or name in exact}
+        own.setdefault("filch", setup["filch"] or "0")  # It has come with the modules.
+        # Those of conda, of a directory or of a repository keep their versions, too.
+        others = [f"{name}=={version}" for name, version in own.items() if name not in pinned and VERSION.fullmatch(version or "")]
+        others = [pin for pin in others if all(allows(line, pin) for line in lines)] + [pin for pin in setup["others"] if plain(pin) not in own]
+        add(environment(Order(lines, False, setup["versions"], needed, others, own), setup["wheels"]))
+    for name in [name for name in sys.modules if name.partition(".")[0] in ("packaging", "pip")]:
+        del sys.modules[name]  # Functions may have got another version.
 
 
 def allows(requirement: str, pin: str) -> bool:
@@ -207,7 +223,7 @@ def install(order: Order, wheels: "str | None", place: str) -> None:
     """Installs packages into a new directory: from the wheels of the program; else with an index, in the program's versions; else in any."""
     import tempfile
 
-    requirements, whole, versions, needed, others = order
+    requirements, whole, versions, needed, others, own = order
     with tempfile.TemporaryDirectory() as near:
 
         def listed(name: str, lines: list) -> str:
@@ -229,9 +245,13 @@ def install(order: Order, wheels: "str | None", place: str) -> None:
             attempts = [attempt + ["--find-links", near] * (not has_hashes) for attempt in attempts]
             names = [commit[1] if whole and (commit := COMMIT.fullmatch(line)) else HASH.sub("", line) for line in needed]
             attempts.insert(0, [*options, "-r", listed("names.txt", names), *same, "--find-links", near, "--no-index"])
+        if own and not has_hashes:
+            empty = stand_ins(own, os.path.join(near, "own"))
+            attempts = [[*attempt, "--find-links", empty] for attempt in attempts]
         shutil.rmtree(new, ignore_errors=True)
         for attempt in attempts:
-            if pip(attempt, os.path.dirname(place)):
+            if pip(attempt):
+                trim(new, requirements, own)
                 if same and same[-1] not in attempt:
                     print("filch: these packages may have other versions than those of the program, as pip says above", file=sys.stderr)
                 use(new)  # Before other workers may remove it.
@@ -243,6 +263,62 @@ def install(order: Order, wheels: "str | None", place: str) -> None:
         print("filch: the wheels of the program could not be had", file=sys.stderr)
     print(CANNOT, file=sys.stderr)
     sys.exit(LACKS)
+
+
+def needs(name: str) -> list:
+    """Returns the lines for pip of what an installed package needs."""
+    from importlib.metadata import PackageNotFoundError, requires
+
+    with contextlib.suppress(PackageNotFoundError):
+        return requires(name) or []
+    return []
+
+
+def stand_ins(own: dict, place: str) -> str:
+    """Makes a directory with an empty wheel for each of the program's `own` packages. An installer looks at none that is installed, and no index may have them."""
+    import zipfile
+
+    os.mkdir(place)
+    for name, version in own.items():
+        if name and VERSION.fullmatch(version or ""):
+            lines, info = needs(name), f"{name}-{version}.dist-info"
+            extras = sorted({*re.findall(r"extra == .([\w.-]+)", " ".join(lines))})
+            about = [f"Name: {name}", f"Version: {version}", *map("Provides-Extra: ".__add__, extras), *map("Requires-Dist: ".__add__, lines)]
+            with zipfile.ZipFile(os.path.join(place, f"{name}-{version}-py3-none-any.whl"), "w") as wheel:
+                wheel.writestr(f"{info}/METADATA", "\n".join(["Metadata-Version: 2.1", *about, ""]))
+                wheel.writestr(f"{info}/WHEEL", "Wheel-Version: 1.0\nGenerator: filch\nRoot-Is-Purelib: true\nTag: py3-none-any\n")
+                wheel.writestr(f"{info}/RECORD", "".join(f"{file},,\n" for file in (*wheel.namelist(), f"{info}/RECORD")))
+    return place
+
+
+def trim(place: str, lines: list, own: dict) -> None:
+    """Removes the packages that pip has brought along although the program's `own` ones fit. Those may be others of that name, as of conda or a fork."""
+    from importlib.metadata import distributions
+
+    brought = {plain(one.metadata["Name"]): one for one in distributions(path=[place])}
+    spare, seen = brought.keys() & own.keys(), set()
+    left = [(HASH.sub("", line), "") for line in lines if not line.startswith("-")]
+    while left and spare:
+        seen.add(last := left.pop())
+        try:
+            wanted = parsed(last[0])
+            if wanted.marker and not wanted.marker.evaluate({"extra": last[1]}):
+                continue
+            name = plain(wanted.name)
+            suffices = name in own and (is_there(last[0]) if wanted.url else wanted.specifier.contains(own[name], prereleases=True))
+        except (ImportError, ValueError):  # What such a line needs is not known.
+            return
+        further = needs(name) if suffices else brought[name].requires if name in brought else ()
+        left += {(line, extra) for line in further or () for extra in ("", *wanted.extras)} - seen
+        spare -= set() if suffices else {name}
+    files = {os.path.normpath(file) for name in spare for file in brought[name].files or ()}
+    files -= {os.path.normpath(file) for name in brought.keys() - spare for file in brought[name].files or ()}
+    for file in files:
+        with contextlib.suppress(OSError):  # Directories go with their last file.
+            if not file.startswith(("../", "/")):
+                os.remove(os.path.join(place, file))
+                while file := os.path.dirname(file):
+                    os.rmdir(os.path.join(place, file))
 
 
 def put_off(tasks, answers, path: str) -> None:
@@ -292,18 +368,33 @@ def fetch(job: str, names, to: str) -> "tuple[bool, Exception | None]":
     return found, None
 
 
-def pip(options: list, home: str) -> bool:
-    """Runs uv if it is there, else pip. Returns whether the packages are installed."""
-    import pwd
+def sources() -> dict:
+    """Returns the variables with which the user of the node installs packages. Workers do not have them."""
+    import socket
+    import struct
+
+    with contextlib.suppress(OSError, KeyError), socket.socket(socket.AF_UNIX) as node:
+        sys.modules["filch_worker"].connect(node, os.environ["FILCH_SOCKET"])
+        pid, _, _ = struct.unpack("3i", node.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, 12))
+        with open(f"/proc/{pid}/environ", "rb") as file:
+            pairs = [line.partition("=")[::2] for line in os.fsdecode(file.read()).split("\0")]
+        return {name: value for name, value in pairs if SOURCES.fullmatch(name)}
+    return {}
+
+
+def pip(options: list) -> bool:
+    """Runs uv if it is there, unless only pip is told of an index; else pip. Returns whether the packages are installed."""
     import subprocess
 
-    uv = shutil.which("uv")
-    if not uv and subprocess.run([installer, "-c", "import pip"], capture_output=True, stdin=subprocess.DEVNULL).returncode:
+    # A node without any source of packages should say so soon: others may have one.
+    env = {"PIP_RETRIES": "1", **sources(), **{name: value for name, value in os.environ.items() if name != "HOME"}}
+    env.update(UV_NO_CACHE="1", PIP_NO_CACHE_DIR="1", PIP_DISABLE_PIP_VERSION_CHECK="1", PIP_USER="0", PIP_REQUIRE_VIRTUALENV="0")
+    told = subprocess.run([installer, "-m", "pip", "config", "list"], env=env, capture_output=True, stdin=subprocess.DEVNULL)
+    has_pip, uv = not told.returncode, shutil.which("uv")
+    if not uv and not has_pip:
         print(f"{installer} has no pip to check and install packages, and the node finds no uv: run `{installer} -m ensurepip`, or put uv on the node's PATH", file=sys.stderr)
         return False
+    if has_pip and INDEX.search(os.fsdecode(told.stdout)) and not any(name.startswith("UV_") and INDEX.search(name) for name in env):
+        uv = None  # It reads none of that, and would take a package of the same name from PyPI.
     line = [uv, "pip", "install", "--python", installer] if uv else [installer, "-m", "pip", "install", "--no-input"]
-    # Whoever runs the node may have another source of packages. A node without any should say so soon: others may have one.
-    own = os.path.join(pwd.getpwuid(os.getuid()).pw_dir, ".config/pip/pip.conf")
-    env = {"PIP_RETRIES": "1", **({"PIP_CONFIG_FILE": own} if os.path.exists(own) else {}), **os.environ}
-    env.update(HOME=home, UV_NO_CACHE="1", PIP_NO_CACHE_DIR="1", PIP_DISABLE_PIP_VERSION_CHECK="1")
     return not subprocess.run(line + options, env=env, stdout=2, stdin=subprocess.DEVNULL).returncode

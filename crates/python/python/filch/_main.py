@@ -674,6 +674,15 @@ def draw(call: int) -> None:
             one.seed(number << 64 | call)
 
 
+def _after_fork(is_child: bool) -> None:
+    """Lets the calls that forked processes of a task make have numbers of their own."""
+    global next_call
+    next_call = ((next_call + 1) * SPREAD >> 13) % 2**62 if is_child else next_call + 1
+
+
+os.register_at_fork(after_in_parent=lambda: _after_fork(False), after_in_child=lambda: _after_fork(True))
+
+
 def sharing(pickler, function, args: tuple) -> tuple:
     """Returns the arguments from which cloudpickle makes a function, with one empty cell for each cell of the program in the whole pickle."""
     return *args[:4], args[4] and tuple(pickler.globals_ref.setdefault(id(cell), types.CellType()) for cell in function.__closure__)

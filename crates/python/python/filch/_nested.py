@@ -9,10 +9,11 @@ import os
 import pathlib
 import pickle
 import sys
+import weakref
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Any
 
-from . import _copies, _environment, _pack, _pickler, errors
+from . import _copies, _environment, _main, _pack, _pickler, errors
 
 if TYPE_CHECKING:
     from ._app import Filch, Task
@@ -27,6 +28,9 @@ _ONLY_NAMED = "a task can call tasks that it names, as in `f.delay(1)`; not a me
 #: The module of the worker; `None` if this process is none.
 worker: Any = sys.modules.get("filch_worker")
 
+
+#: The apps that have tasks.
+apps: weakref.WeakSet[Filch] = weakref.WeakSet()
 
 #: The calls that the running function has made.
 _made: list[Call] = []
@@ -70,20 +74,32 @@ def refuse_to_wait() -> None:
 
 def brought(app: Filch, tasks: dict[str, Task], private: bool, words: frozenset[str], wheels_of: Callable) -> list[tuple[str, bytes]]:
     """Returns the files with which a function can call tasks: those that it names, and those that these name. `wheels_of` returns the job with
-    the wheels for some requirements."""
+    the wheels for some packages and requirements."""
     from . import _filch
 
     packed: dict[str, bytes] = {}
     # A worker finds the tasks of modules by itself, so it is not known which ones it calls.
-    left, lines = dict(tasks), set(app._requirements)
+    owners = sorted((one for one in list(apps) if one.environment), key=lambda one: one.packages)
+    left, kinds = dict(tasks), {(_file(one), some): one for one in (*owners, app) for some in list(one._requirements)}
     while left:
         key, task = left.popitem()
         if key not in packed:
             packed[key], uses = _pack.function(task.run, task.name, _pack.head(private, task.options["env"], words))
             left.update(uses.tasks)
-            lines.add(task.options["requirements"])
-    setups = {some: {**_environment.pins(tuple(sorted({*app.packages.wanted, *some}))), "wheels": wheels_of(some)} for some in sorted(lines)}
+            kinds[key, task.options["requirements"]] = task.app
+
+    @functools.cache
+    def setup(packages: _environment.Packages, requirements: tuple[str, ...]) -> dict:
+        return {**_environment.order(packages, requirements), "wheels": wheels_of(packages, requirements)}
+
+    # A task whose app has no environment gets that of this function.
+    setups = {kind: setup((one if one.environment else app).packages, kind[1]) for kind, one in sorted(kinds.items())}
     return [(f"call/{_CLIENT}", pathlib.Path(_filch.__file__).read_bytes()), (f"call/{_TASKS}", pickle.dumps((packed, setups)))]
+
+
+def _file(app: Filch) -> str:
+    """Returns by what a worker knows the environment of an app. The module that names it is in another directory there."""
+    return os.path.basename(app.environment or "")
 
 
 def client() -> tuple[Any, str]:
@@ -101,6 +117,15 @@ def client() -> tuple[Any, str]:
     return module, os.environ["FILCH_SOCKET"]
 
 
+def _with_arguments(head: dict) -> dict:
+    """On a worker: adds what the program has sent for the code in the arguments of the running call."""
+    if not worker.functions.added:
+        return head
+    (settings, environment), given, own = worker.functions.added, _main.of_arguments, head["imported"]
+    imported = {place: {**own.get(place, {}), **given.get(place, {})} for place in {**own, **given}}
+    return {**head, "imported": imported, "settings": {**head["settings"], **settings}, "environment": {**environment, **head["environment"]}}
+
+
 def passed_on(task: Task) -> tuple[list[tuple[str, bytes]], _pickler.Uses]:
     """On a worker: returns the files of a task as the program has sent them, and what it uses."""
     place, head = worker.running
@@ -110,10 +135,10 @@ def passed_on(task: Task) -> tuple[list[tuple[str, bytes]], _pickler.Uses]:
     setup = json.loads((home / "setup.json").read_text())
     setup["requirements"] = sorted({*setup["wanted"], *task.options["requirements"]})
     packed, setups = pickle.loads((here / _TASKS).read_bytes())
-    setup.update(setups.get(task.options["requirements"], {}))
+    setup.update(next((setups[kind] for name in (task.key, _file(task.app)) if (kind := (name, task.options["requirements"])) in setups), {}))
     function, uses = packed.get(task.key), _pickler.Uses()
-    if function is None:  # It is of a module that this worker has imported.
-        function, uses = _pack.function(task.run, task.name, head)
+    if function is None:  # It is of a module that this worker has imported, or an argument.
+        function, uses = _pack.function(task.run, task.name, _with_arguments(head))
     uses.brought_by, uses.draws = place, True  # Only the program knows whether it does.
     files = [(name, (home / name).read_bytes()) for name in _WORKER if (home / name).exists()]
     files = [(name, data) for name, data in files if not name.endswith(".pyc") or data.startswith(_pack.UNCHECKED)]  # Not what was compiled here.

@@ -519,8 +519,7 @@ def setup(packages: _environment.Packages, requirements: Iterable[str], wheels: 
 
     It names the run, too. Nodes start another worker when these bytes differ, so nothing that a run has left in one reaches the next."""
     level = logging.root.level if logging.root.handlers else None
-    lines = tuple(sorted({*packages.wanted, *requirements}))
-    known = {"packages": packages.exact, "wanted": packages.wanted, "requirements": lines, **_environment.pins(lines), "here": _environment.here()}
+    known = {**_environment.order(packages, requirements), "here": _environment.here()}
     known.update(python=sys.executable or "", prefix=os.path.realpath(sys.prefix), libraries=_surroundings.at_start("LD_LIBRARY_PATH"))
     return json.dumps({**known, "wheels": wheels, "unpack": unpack, "log": level, "memory": memory, "run": [_surroundings.run(), _environment.first_installed()]}).encode()
 

@@ -26,6 +26,8 @@ if TYPE_CHECKING:
 MAX_WHEELS = 800
 #: Platforms of wheels that work on other machines. What was compiled here may need libraries that only this one has.
 _PORTABLE = ("any", "manylinux", "musllinux")
+#: The beginning that installers give to scripts; the first form is for long paths.
+_INTERPRETER = re.compile(rb"#!(/bin/sh\n'''exec' .*python.*\n' '''|/.*python.*)\n")
 #: What installers add to the description of a package.
 _ADDED = ("RECORD", "INSTALLER", "REQUESTED", "direct_url.json")
 
@@ -52,7 +54,7 @@ def _installed(names: set[str]) -> dict[str, Distribution]:
     from importlib import metadata  # Takes long to import.
 
     found = {}
-    for name in sorted(names - {""}):
+    for name in sorted(names - {"", "filch"}):
         one = next(iter(metadata.distributions(name=name)), None)
         if one is None or not _environment.is_foreign(one) or (one.read_text("INSTALLER") or "").strip() == "conda":
             continue
@@ -80,6 +82,14 @@ def _keep(session: Session, wheels: dict[str, Distribution]) -> str | None:
         return session.native.keep(name, [(file, path) for file, path in files if _write(wheels[file], path)])
 
 
+def _script(path: str) -> bytes | None:
+    """Returns a script of Python with the first line that installers replace; `None` for another program."""
+    with open(path, "rb") as file:
+        head = file.read(4096)
+        found = _INTERPRETER.match(head)
+        return found and b"#!python\n" + head[found.end() :] + file.read()
+
+
 def _write(package: Distribution, path: str) -> bool:
     """Writes the wheel of an installed package. Returns false if some of its files are gone."""
     files = [row[0] for row in csv.reader((package.read_text("RECORD") or "").splitlines()) if row]
@@ -90,8 +100,13 @@ def _write(package: Distribution, path: str) -> bool:
             # What is outside of the directory of packages, such as `bin/tool`, is below `data` in a wheel.
             place = re.sub(r"^(\.\./)+", info.removesuffix("dist-info") + "data/data/", file)
             try:
-                if "__pycache__/" not in file:
-                    wheel.write(str(package.locate_file(file)), place)
+                source = str(package.locate_file(file))
+                if file.startswith("../../../bin/") and (script := _script(source)):
+                    entry = zipfile.ZipInfo(place.replace("data/data/bin/", "data/scripts/", 1))
+                    entry.external_attr = 0o100755 << 16
+                    wheel.writestr(entry, script)
+                elif "__pycache__/" not in file:
+                    wheel.write(source, place)
             except FileNotFoundError:
                 return False
         record = io.StringIO()

@@ -403,7 +403,7 @@ class Functions:
         #: What they have replaced in libraries for numbers, for functions whose caller has set nothing there.
         self.usual = {}
         #: Whether the arguments of the last call have brought settings.
-        self.has_added = False
+        self.added = None
         #: Names of those that the initializer has changed, which stay so.
         self.fixed = set()
         #: The same for variables of the environment, and those by which the node has given GPUs.
@@ -466,9 +466,9 @@ class Functions:
             running, is_limited = (place, head), os.path.exists(place + "/memory")
             if len(self.known) > KEPT:
                 self.known.pop(next(iter(self.known)))
-        elif self.has_added:
+        elif self.added:
             self.set(running[1]["settings"])
-        self.has_added = False
+        self.added = None
         function, _, _, drawing, _ = self.known[place]
         filch_main.drawing[:] = *drawing, *self.seeds
         return function
@@ -502,7 +502,7 @@ class Functions:
         """Adds what code in the arguments of a call needs to the surroundings of its function."""
         self.set_environment(running[1], environment)
         self.set({**running[1]["settings"], **settings})
-        self.has_added = True
+        self.added = settings, environment
         self.versions = {**self.versions, **dict(versions.items() - self.compared)}
 
     def compare(self) -> None:
