@@ -489,6 +489,8 @@ fn a_machine_that_moves_takes_nothing_from_one_cluster_to_the_other() {
         said.contains("starts empty")
     };
     assert!(!join_at(0));
+    let log = fs::read_to_string(w.at("desktop/.local/share/filch/filch.log")).unwrap();
+    assert!(!log.contains("ledger of this store is missing"), "{log}");
     let job = job_id(&w.filch(&["submit", "--copies", "2", "echo", "kept"]).ok());
     desktop(&["wait", &job]).ok();
     // A cluster that it begins by itself has the job, and leaves it alone.
@@ -505,6 +507,24 @@ fn a_machine_that_moves_takes_nothing_from_one_cluster_to_the_other() {
     assert!(join_at(0));
     assert_eq!(desktop(&["logs", &job]).ok().text(), "kept\n");
     assert!(!desktop(&["ls"]).ok().text().contains("other"));
+}
+
+#[test]
+fn a_guest_of_a_removed_machine_brings_nothing_of_it_along() {
+    let Some(w) = World::new("a_guest_of_a_removed_machine_brings_nothing_of_it_along") else {
+        return;
+    };
+    join(&w, 1);
+    w.filch(&["remove", "--force", "desktop"]).ok();
+    let (invites, line) = invite_at(&w, 1);
+    w.at_machine(2, &["join", &line]).run().ok();
+    invites.wait().ok();
+    let file = w.at("ssh").display().to_string();
+    w.at_machine(1, &["data", "put", &file, "--name", "planted", "--copies", "2"]).run().ok();
+    let (invites, line) = invite(&w);
+    w.at_machine(2, &["join", &line]).run().ok().tells(&["starts empty"]);
+    invites.wait().ok();
+    assert!(!w.at_machine(2, &["data", "ls"]).run().ok().text().contains("planted"));
 }
 
 #[test]

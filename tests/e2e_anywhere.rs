@@ -563,8 +563,8 @@ fn a_node_ends_when_its_directory_is_removed() {
 
 /// The commands run in a copy of this machine's tree without the marks of a container.
 #[test]
-fn up_and_doctor_say_that_a_node_is_root() {
-    let test = "up_and_doctor_say_that_a_node_is_root";
+fn root_is_warned_and_kept_out_of_the_node_of_another_user() {
+    let test = "root_is_warned_and_kept_out_of_the_node_of_another_user";
     let users = std::fs::read_to_string("/proc/self/uid_map").unwrap();
     if !users.contains("4294967295") || Cmd::new("unshare").args(["-m", "true"]).run().code() != 0 {
         return harness::skip(test, "needs root of the machine");
@@ -578,9 +578,11 @@ fn up_and_doctor_say_that_a_node_is_root() {
         done
         exec env -u container HOME="$PWD" "$(PATH=/usr/sbin:$PATH command -v chroot)" root sh -c '
             "$0" -q up --detach && "$0" doctor >&2
-            "$0" down' "$0""#;
+            "$0" down; chown 54321 ~/.local/share/filch
+            "$0" up --detach; "$0" invite; true' "$0""#;
     let done = Cmd::new("unshare").args(["-m", "sh", "-ec", script, FILCH]).dir(dir.path()).run();
-    assert_eq!(done.ok().err.matches("the node runs as root").count(), 2);
+    let said = ["the node runs as root", "who would become root"];
+    assert_eq!(said.map(|words| done.err.matches(words).count()), [2, 2], "{done:?}");
 }
 
 /// A soft limit on processor time is for tasks. The node says that a hard one will end it.

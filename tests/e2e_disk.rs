@@ -1063,6 +1063,10 @@ fn a_submitter_that_has_dropped_an_output_prints_it_without_room() {
     for ask in [&["wait", &id][..], &["logs", &id, "0"]] {
         assert!(c.filch(ask).run().ok().out == all, "{ask:?}");
     }
+    // Who keeps it now can remove it.
+    let lists = |args: &[&str]| c.nodes[1].filch(args).run().ok().text().contains(&id[..10]);
+    until("the keeper would prune it", LONG, || check(lists(&["prune", "-n", "--all"]), "no"));
+    assert!(!lists(&["prune", "-n"]));
 }
 
 #[test]

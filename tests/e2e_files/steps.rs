@@ -201,12 +201,14 @@ fn a_job_file_tells_of_files_that_its_patterns_miss() {
 step.a = { values = [1], run = "touch {}.txt p/2", output = ["{}.txt", "p/"] }
 step.b = { needs = "a", glob = "p/*", run = "cat {} *.txt" }
 step.c = { after = "b", each-line = "p/1", run = "echo {}" }
+step.d = { glob = "*.txt", run = "echo {}" }
 END
         filch submit j.toml"#;
     c.nodes[0].shell(line).run().ok().tells(&[
         "not sent: `head.txt`;",
         "the `glob` of",
         "the `each-line` of",
+        "also takes what \"a\" has made",
     ]);
     c.down();
 }

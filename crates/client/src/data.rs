@@ -26,9 +26,14 @@ pub struct Versions {
     pub all: Vec<Version>,
     /// Nodes that did not answer and may have more.
     pub away: Vec<NodeRef>,
+    /// Number of versions of all names.
+    pub total: usize,
 }
 
 impl Versions {
+    /// Most versions of all names. One list has to hold them, also those that several nodes put at once.
+    pub const MOST: usize = 9000;
+
     /// Returns the versions that a text names: those with the highest number if it is empty, those with this number, or the one whose job has an
     /// id that begins so. Nodes that put at the same time, or while they are apart, give their versions the same number: if one of those came after
     /// the highest, it is the newest as well.
@@ -56,11 +61,12 @@ impl Client {
     /// Returns the versions of a name, or of all.
     pub async fn versions(&self, name: Option<&str>) -> Result<Versions, ClientError> {
         let JobList { jobs, away, .. } = self.named_data().await?;
+        let total = jobs.len();
         let all = jobs.into_iter().filter_map(|job| Some((job.data.clone()?, job)));
         let mut all: Vec<Version> =
             all.filter(|(data, _)| name.is_none_or(|n| n == data.name)).collect();
         all.sort_by_key(|(data, job)| Reverse((data.version, job.created_ms, job.job)));
-        Ok(Versions { all, away })
+        Ok(Versions { all, away, total })
     }
 
     /// Returns the versions of a name. If `version` is none of them and members are away, waits for these as for those that keep a job.

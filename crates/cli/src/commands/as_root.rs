@@ -1,7 +1,9 @@
-//! Warning about a node that runs as root. One that is alone gets it, too: it may call members that it remembers, or be opened later.
+//! Guards for root. A node that runs so gets a warning, also one that is alone: it may call members that it remembers, or be opened later.
 
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
+
+use crate::error::Error;
 
 /// Files that container engines make.
 const MARKS: [&str; 3] = [".dockerenv", "run/.containerenv", "run/systemd/container"];
@@ -21,6 +23,21 @@ pub(super) fn is_root(pid: u32) -> bool {
 pub(super) fn warn(pid: u32) {
     if is_root(pid) {
         crate::context::say(format_args!("{WHAT}; {MEND}"));
+    }
+}
+
+/// Fails if this process is root and a data directory is another user's. Tasks of that user can put links and settings there, which root would follow.
+pub(crate) fn check_owner(data_dir: &Path) -> Result<(), Error> {
+    let owners = [data_dir.symlink_metadata(), data_dir.metadata()].into_iter().flatten();
+    match owners.map(|meta| meta.uid()).find(|owner| *owner != 0) {
+        Some(owner) if is_root(std::process::id()) => Err(Error::usage(
+            format!(
+                "{} belongs to another user, who would become root by this",
+                data_dir.display()
+            ),
+            &format!("give this command as that user: sudo -H -u '#{owner}' filch …"),
+        )),
+        _ => Ok(()),
     }
 }
 

@@ -258,6 +258,10 @@ async fn put(
     let name = name.unwrap_or_else(|| last.into_owned());
     checked(&name)?;
     let before = versions(cx, Some(&name)).await?;
+    if before.total >= Versions::MOST {
+        let what = format!("the cluster has {} versions of data, and takes no more", before.total);
+        return Err(Error::failed(what, "remove old ones: `filch data rm NAME@VERSION`"));
+    }
     let end = if Path::new(&path).is_dir() { "/" } else { "" };
     let mut file = read(cx, format!("{path}{end}")).await?;
     let (newest, only) = (before.all.first(), before.named("").len() == 1);

@@ -13,7 +13,8 @@ use crate::render::{self, text, words};
 /// Remove finished jobs, to free disk space
 ///
 /// Removes jobs that were submitted on this machine, succeeded, and whose results were fetched or
-/// delivered, with all their data on all nodes. Jobs of removed machines count as this one's.
+/// delivered, with all their data on all nodes. Jobs of removed machines count as this one's, and with --all
+/// those that it keeps for a machine that had no room for them.
 /// Delivered files stay. Nodes also remove jobs by
 /// themselves 30 days after their end (`keep` in the configuration), and earlier if a disk is full.
 #[derive(Debug, Args)]

@@ -124,6 +124,7 @@ pub(crate) fn run(args: UpArgs, global: Global) -> Result<u8, Error> {
 fn start(args: &UpArgs, mut global: Global, format: LogFormat) -> Result<u8, Error> {
     let home = args.ephemeral.then(|| Home::make(&mut global)).transpose()?;
     let mut config = args.config(&global)?;
+    super::as_root::check_owner(&config.data_dir)?;
     config.is_private = args.ephemeral && !config.has_members();
     config.serves_task = config.is_private && is_in_task();
     if args.detach {

@@ -72,7 +72,7 @@ pub(super) fn tasks(
     }
 }
 
-/// Warns if the values of a key come from where a step writes that this one waits for, also by way of others.
+/// Warns if the values of a key come from where another step writes.
 fn warn_of_later_values(step: &FileStep<'_>, key: &str, all: &[FileStep<'_>], kinds: &[Kind]) {
     let (globs, paths) = match kinds {
         [Kind::Table(_, rows)] if key == "glob" => {
@@ -106,6 +106,14 @@ fn warn_of_later_values(step: &FileStep<'_>, key: &str, all: &[FileStep<'_>], ki
             ));
         }
         open.extend(other.links());
+    }
+    let known = outputs(step, all);
+    let is_taken = |output: &String| !known.contains(output) && covers(output);
+    if let Some(other) = all.iter().find(|other| other.keys.options.outputs.iter().any(is_taken)) {
+        crate::context::say(format_args!(
+            "filch: the `{key}` of \"{}\" also takes what \"{}\" has made in an earlier run; give that output a directory or an ending of its own",
+            step.name, other.name
+        ));
     }
 }
 

@@ -200,8 +200,8 @@ pub(crate) fn strangers(all: &[Stranger]) -> Option<String> {
         names.push_str(&format!(" and {} more", all.len() - NAMED));
     }
     Some(format!(
-        "this node and {names} have different cluster keys, so they keep each other out; if they belong together, start them with the \
-         same key file: `filch up --cluster-key FILE`"
+        "this node and {names} have different cluster keys, so they keep each other out; if they belong together, let one in with \
+         `filch add` or `filch invite`, or if your cluster shares a key, start it with that: `filch up --cluster-key FILE`"
     ))
 }
 

@@ -423,6 +423,10 @@ fn outputs(
     }
     let parse = |text: &String| {
         let mut output = Output::parse(text)?;
+        if text.trim_start_matches('?').starts_with("~/") {
+            let why = "it would be a directory called `~` here. Name your home with --output-dir, or write `./~/`";
+            return Err(JobError::misplaced("~", "the output", text, why));
+        }
         earlier.check(&output.path, "the output")?;
         check_path(&output.path, text, values, Some(inputs + earlier.len()))?;
         earlier.sort(&mut output.path, inputs);

@@ -350,6 +350,8 @@ fn outputs_go_neither_through_a_link_nor_through_a_file() {
     for good in ["new", "a/new", "a/file", "a/b/new", "x/y/z", "a/b"] {
         of(good).plan().unwrap();
     }
+    of("./~/new").plan().unwrap();
+    assert!(refused(of("~/new")).contains("directory called `~`"));
     assert!(refused(of("a/file/x")).contains("`a/file` is not a directory"));
     for path in ["link", "link/", "link/x/y", "link/*.png"] {
         assert!(refused(of(path)).contains("`link` is a symbolic link"), "{path}");

@@ -132,10 +132,11 @@ impl Runner for WorkerRunner {
             self.worker = None;
         }
         // What the worker has printed or left would stay until the next one starts, and none does on a full disk.
-        if fills_disk || !is_stopped && matches!(&verdict, Err(Stop::Fault(_))) {
+        let is_fault = !is_stopped && matches!(&verdict, Err(Stop::Fault(_)));
+        if fills_disk || is_fault {
             let _ = crate::dirs::remove_tree(&self.info.dir.join(HOME));
         }
-        if left_by_quota.is_some() {
+        if left_by_quota.is_some() || is_fault && self.shortages != filch_disk::shortages() {
             attempt.workspace.remove();
             self.info.host.lacked_room(left_by_quota);
         }

@@ -56,7 +56,7 @@ pub async fn keep_at_last(app: SharedApp) {
 fn refused(e: Refused) -> Fail {
     let hint = match e {
         Refused::Open => {
-            "to shut somebody out, make a new key with `filch keygen` and start all other nodes with it"
+            "to shut somebody out, cancel their jobs, make a new key with `filch keygen` and start all other nodes with it"
         }
         Refused::NoRight => "ask on a machine that `filch members` lists as one that may",
         Refused::Removed => "update filch there, or remove its data directory, and let it in again",

@@ -71,6 +71,11 @@ pub struct DataDir {
 impl DataDir {
     /// Opens and locks the directory, makes what is missing and counts this start durably.
     pub fn open(path: &Path) -> Result<Self, UpError> {
+        let dir = Self::without_start(path)?;
+        Ok(Self { boot: count_boot(&path.join("boot"))?, ..dir })
+    }
+    /// Does the same without counting: a node that has had a start and finds no ledger takes it for lost.
+    pub(super) fn without_start(path: &Path) -> Result<Self, UpError> {
         check_ours(path)?;
         make_private(path)?;
         let lock = lock(path)?;
@@ -80,14 +85,13 @@ impl DataDir {
         let mend = "restore it from a backup, or start afresh with another --data-dir";
         checksum::verify(&identity, &secret, mend)?;
         let store = StoreId(fixed(&path.join("store"), random::<16>)?);
-        let boot = count_boot(&path.join("boot"))?;
         let incoming = path.join("incoming");
         for sub in PARTS {
             adopt(&path.join(sub))?;
             make_private(&path.join(sub))?;
         }
         clear_incoming(&incoming).map_err(io_at(&incoming))?;
-        Ok(Self { path: path.to_owned(), _lock: lock, secret, store, boot })
+        Ok(Self { path: path.to_owned(), _lock: lock, secret, store, boot: 0 })
     }
     /// Gives the store a new id, durably, because the content of the old one is lost.
     pub fn renew_store(&mut self) -> Result<(), UpError> {
@@ -190,16 +194,16 @@ pub fn members_file(data_dir: &Path, key: &ClusterKey) -> PathBuf {
     data_dir.join(format!("members-{}", filch_types::BlobId(hash).short()))
 }
 
-/// Returns the names of the files of all clusters in which the node of a data directory has been with others.
-pub fn clusters_of(data_dir: &Path, node: NodeId) -> Vec<String> {
-    let had_company = |name: &String| {
-        let saved = fs::read(data_dir.join(name)).unwrap_or_default();
-        let all = Members::read(&[0; 32], &saved).ok().and_then(|members| members.all());
-        all.is_some_and(|all| all.len() > 1 && all.iter().any(|member| member.node == node))
+/// Returns the clusters in which the node of a data directory has been with others: the name of the file of each, and who has let it in.
+pub fn clusters_of(data_dir: &Path, node: NodeId) -> Vec<(String, NodeId)> {
+    let with_host = |name: String| {
+        let all = Members::read(&[0; 32], &fs::read(data_dir.join(&name)).ok()?).ok()?.all()?;
+        let own = all.iter().find(|member| member.node == node && all.len() > 1)?;
+        Some((name, own.by))
     };
     let entries = fs::read_dir(data_dir).into_iter().flatten().flatten();
     let names = entries.filter_map(|entry| entry.file_name().into_string().ok());
-    names.filter(|name| name.starts_with("members-")).filter(had_company).collect()
+    names.filter(|name| name.starts_with("members-")).filter_map(with_host).collect()
 }
 
 /// Writes who belongs to the cluster with a key into a data directory. The file `spare` keeps room for the next time: a
@@ -242,7 +246,7 @@ fn mark_closed(members: &Path) {
 
 /// Returns the id of the node with this data directory, which is made if there is none. Fails if a node uses it.
 pub fn identity(data_dir: &Path) -> Result<NodeId, UpError> {
-    Ok(Ed25519::from_secret(&DataDir::open(data_dir)?.secret).id())
+    Ok(Ed25519::from_secret(&DataDir::without_start(data_dir)?.secret).id())
 }
 
 /// Returns the id of a machine that these bytes name.

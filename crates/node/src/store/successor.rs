@@ -42,7 +42,7 @@ impl Successor {
     /// # Errors
     /// A node runs there, this is the successor of another node, or the directory cannot be written.
     pub fn take_over(&self, data_dir: &Path) -> Result<PathBuf, UpError> {
-        let dir = DataDir::open(data_dir)?;
+        let dir = DataDir::without_start(data_dir)?;
         let new = secret(&dir.secret, &self.salt);
         if Ed25519::from_secret(&new).id() != self.id {
             let message = format!("{} has got another node meanwhile", data_dir.display());

@@ -30,7 +30,8 @@ impl Door {
         key: &str,
         bootstrap: Vec<String>,
     ) -> Result<Welcome, Error> {
-        let moved = guest.successor.filter(|_| guest.is_from_elsewhere(key));
+        let members = self.members()?;
+        let moved = guest.successor.filter(|_| guest.is_from_elsewhere(key, &members));
         let request = AdmitRequest {
             id: moved.map_or(guest.id, |successor| successor.id),
             name: guest.name.clone(),
@@ -39,7 +40,7 @@ impl Door {
         };
         let admitted = self.runtime.block_on(self.client.admit(&request))?;
         let differs = |m: &Admitted| m.id == guest.id && m.invites;
-        if !self.invites && !admitted.new && self.members()?.members.iter().any(differs) {
+        if !self.invites && !admitted.new && members.members.iter().any(differs) {
             let name = words::tame(&guest.name, 200);
             say(format_args!(
                 "{name} is a member already, and may still add and remove others: `filch remove` it first"

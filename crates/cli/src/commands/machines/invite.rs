@@ -189,6 +189,11 @@ pub(crate) fn invite(args: &InviteArgs, global: &Global) -> Result<u8, Error> {
         let hint = "run `filch invite` on one that `filch members` lists without that";
         return Err(Error::usage("this machine may not let others in", hint));
     }
+    let mut refusing = door.runtime.block_on(door.client.nodes())?.strangers;
+    refusing.retain(|member| member.outside);
+    if let Some(refusal) = words::strangers(&refusing) {
+        say(format_args!("whom this machine lets in may be no member: {refusal}"));
+    }
     let listener = TcpListener::bind("[::]:0").or_else(|_| TcpListener::bind("0.0.0.0:0"))?;
     let port = listener.local_addr()?.port();
     let bootstrap: Vec<String> =
@@ -483,7 +488,7 @@ mod tests {
             id: NodeId([id; 32]),
             name: "guest".into(),
             successor: None,
-            left: Vec::new(),
+            past: settle::Past::default(),
         })?;
         let Welcome { key, refused, .. } = channel.hear(ANSWER)?;
         if let Some(why) = refused {
@@ -506,7 +511,10 @@ mod tests {
         let come = |id| {
             let successor = filch_node::Successor::of(dir.path()).ok();
             guests
-                .take(&Guest { id, name: "copy".into(), successor, left: Vec::new() }, &welcome)
+                .take(
+                    &Guest { id, name: "copy".into(), successor, past: settle::Past::default() },
+                    &welcome,
+                )
                 .map(|(id, _)| id)
         };
         assert!(come(id).is_ok_and(|new| new != id) && come(id).is_err());
@@ -558,7 +566,7 @@ mod tests {
                 id: NodeId([1; 32]),
                 name: "late".into(),
                 successor: None,
-                left: Vec::new(),
+                past: settle::Past::default(),
             });
             assert!(late.hear::<Welcome>(ANSWER).is_err());
         });

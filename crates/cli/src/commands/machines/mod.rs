@@ -155,13 +155,17 @@ pub(crate) fn remove(args: &RemoveArgs, global: &Global) -> Result<u8, Error> {
             return Err(Error::usage("it is not of this cluster: nothing was removed", hint));
         }
         let members = door.members()?;
-        // In an open cluster, the key that is deleted is all that made it a member.
         let state = match member(&members, host, &guest)? {
             Some(member) => {
                 door.expel(&member.id.to_string(), args.force)?;
                 format!("member {} is out", words::tame(&member.name, 200))
             }
-            None if members.open => "removed".to_owned(),
+            None if members.open => {
+                say(format_args!(
+                    "{host}: only the node's own copy of the key is deleted; who has another one there is still a member"
+                ));
+                "removed".to_owned()
+            }
             None => "removed; it was no member".to_owned(),
         };
         ssh.run(

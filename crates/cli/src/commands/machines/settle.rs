@@ -72,17 +72,30 @@ pub(super) struct Guest {
     /// The node that it would become if this one was removed, or comes from another cluster.
     #[serde(default)]
     pub(super) successor: Option<Successor>,
-    /// The clusters that it has left, as [`filch_node::clusters_of`] names them.
+    /// Where it has been.
     #[serde(default)]
-    pub(super) left: Vec<String>,
+    pub(super) past: Past,
+}
+
+/// The clusters that a machine has been in.
+#[derive(Debug, Default, Serialize, Deserialize)]
+pub(super) struct Past {
+    /// As [`filch_node::clusters_of`] returns them.
+    clusters: Vec<(String, NodeId)>,
+    /// True if it has the key of the one that it joins.
+    has_key: bool,
 }
 
 impl Guest {
-    /// Returns true if it has jobs and data of another cluster than that with this key. They would mix with those here, and what is deleted
-    /// here would be deleted there when the machine returns.
-    pub(super) fn is_from_elsewhere(&self, key: &str) -> bool {
+    /// Returns true if it has jobs, data and deletes of others than the `members` with this key: it comes from another cluster, or has been with
+    /// a machine that is out.
+    pub(super) fn is_from_elsewhere(&self, key: &str, members: &Admissions) -> bool {
         let own = ClusterKey::parse(key).map(|key| filch_node::members_file("".as_ref(), &key));
-        self.left.iter().any(|name| Some(Path::new(name)) != own.as_deref())
+        let is_in = |node| members.members.iter().any(|member| member.id == node);
+        self.past.clusters.iter().any(|(name, host)| match own.as_deref() == Some(name.as_ref()) {
+            true => !is_in(self.id) && !is_in(*host),
+            false => !self.past.has_key,
+        })
     }
 }
 
@@ -127,7 +140,7 @@ pub(super) struct Settled {
 pub(super) fn came_back(aside: &Path) -> String {
     let aside = words::tame(&aside.display().to_string(), 300);
     format!(
-        "it had been removed or was in another cluster, so it is a new node and starts empty; its old data are in {aside}"
+        "it was out of the cluster or in another one, so it is a new node and starts empty; its old data are in {aside}"
     )
 }
 
@@ -161,6 +174,7 @@ pub(super) fn config(global: &Global) -> Result<Config, Error> {
         ..Settings::default()
     };
     let config = Config::load(None, over)?;
+    as_root::check_owner(&config.data_dir)?;
     // Otherwise an empty node, with another key, would take the place of the one that runs.
     match node(global) {
         Some(NodeInfo { pid, data_dir: dir, .. })
@@ -230,7 +244,7 @@ pub(super) fn guest(up: &[String], global: &Global) -> Result<Guest, Error> {
     if Start::new(up, global)?.needs_opening() {
         closed_config()?;
     }
-    Ok(Guest { id, name, successor: Some(Successor::of(&data_dir)?), left: Vec::new() })
+    Ok(Guest { id, name, successor: Some(Successor::of(&data_dir)?), past: Past::default() })
 }
 
 /// Returns the key of this user's cluster.
@@ -469,16 +483,16 @@ pub(super) fn fingerprint(key: &str) -> String {
     BlobId::of(format!("fingerprint of {}", key.trim()).as_bytes()).to_string()
 }
 
-/// Fails if this machine belongs to another cluster than that with this fingerprint, and adds those that it has left. Both must be known
+/// Fails if this machine belongs to another cluster than that with this fingerprint, and adds those that it has been in. Both must be known
 /// before it becomes a member.
 pub(super) fn may_join(guest: Guest, cluster: &str, global: &Global) -> Result<Guest, Error> {
     let file = key_file(global)?;
-    match fs::read_to_string(&file) {
-        Ok(own) if fingerprint(&own) == cluster => return Ok(guest),
-        Ok(_) => may_leave(&file, global)?,
-        Err(_) => {}
+    let has_key = fs::read_to_string(&file).ok().map(|own| fingerprint(&own) == cluster);
+    if has_key == Some(false) {
+        may_leave(&file, global)?;
     }
-    Ok(Guest { left: filch_node::clusters_of(&config(global)?.data_dir, guest.id), ..guest })
+    let clusters = filch_node::clusters_of(&config(global)?.data_dir, guest.id);
+    Ok(Guest { past: Past { clusters, has_key: has_key == Some(true) }, ..guest })
 }
 
 /// Fails unless the node is alone in its cluster. Starts it to find out.

@@ -54,7 +54,8 @@ impl Start {
         let old = node(global).map(|node| Self::of_process(node.pid));
         let old = old.or_else(|| Some(Started::read(global)?.start)).unwrap_or_default();
         // It keeps its places and its key by itself.
-        let old = old.without(&["--data-dir", "--socket", "--cluster-key"]);
+        let old = old.without(&["--data-dir", "--cluster-key"]);
+        let old = if global.socket.is_some() { old.without(&["--socket"]) } else { old };
         let named = up.iter().filter(|word| word.starts_with('-'));
         let mut start =
             old.without(&named.filter_map(|word| word.split('=').next()).collect::<Vec<_>>());

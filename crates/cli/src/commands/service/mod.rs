@@ -106,8 +106,9 @@ fn install(args: &InstallArgs, global: &Global) -> Result<u8, Error> {
     }
     let systemd = Systemd { system: args.system };
     could_start(&config, systemd.state()?.pid, &places)?;
-    if let Some(user) = &user {
-        could_read(user, [&program].into_iter().chain(&config.cluster_key))?;
+    match &user {
+        Some(user) => could_read(user, [&program].into_iter().chain(&config.cluster_key))?,
+        None => filch_node::check_ours(&config.data_dir)?,
     }
     check_node(args.system, &config.data_dir)?;
     let path = path(args.system)?;
@@ -214,7 +215,6 @@ fn at_home_of(user: &str) -> Result<(), Error> {
 /// Checks what would keep the node from starting. `own` is the process of the service, which a new
 /// start replaces.
 fn could_start(config: &Config, own: Option<u32>, places: &[String]) -> Result<(), Error> {
-    filch_node::check_ours(&config.data_dir)?;
     config.cluster_key.as_deref().map(ClusterKey::read).transpose()?;
     let Some(pid) = find_node::holder(&config.data_dir).filter(|pid| Some(*pid) != own) else {
         return Ok(());

@@ -226,14 +226,7 @@ impl Keeper {
         self.ended.lock().has_left(job)
     }
 
-    /// Returns the finished jobs that were submitted here or to a removed node, the oldest first, without their sizes.
-    async fn finished(&self) -> Vec<Finished> {
-        let mut all = self.all_finished().await;
-        all.retain(|f| f.own || f.is_orphan);
-        all
-    }
-
-    /// Returns the same with the jobs of nodes that are gone.
+    /// Returns the finished jobs that were submitted here, or to a node that is away or keeps them no longer: the oldest first, without their sizes.
     async fn all_finished(&self) -> Vec<Finished> {
         let me = self.tools.net.id();
         // Without an answer the state is unknown, so nothing is removed.
@@ -296,8 +289,13 @@ impl Keeper {
 
     /// Returns the jobs that ended at least `age` ago. A program that runs may give each of its results to another call, so they are not fetched yet.
     pub async fn prunable(&self, age: Duration) -> Vec<Prunable> {
-        let found = self.finished().await.into_iter();
-        let job = |f: Finished| Prunable { fetched: f.job.fetched && !f.is_attended, ..f.job };
+        let found = self.all_finished().await.into_iter();
+        let found = found.filter(|f| f.own || f.is_orphan || f.passed_on);
+        // Whether one runs on another node is not known here.
+        let job = |f: Finished| {
+            let may_be_wanted = f.is_attended || f.passed_on && !f.own;
+            Prunable { fetched: f.job.fetched && !may_be_wanted, ..f.job }
+        };
         found.filter(|f| f.age >= age).map(job).collect()
     }
 
