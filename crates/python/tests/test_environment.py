@@ -260,7 +260,10 @@ class Environment(unittest.TestCase):
         node = nodes.Node(self, "--slots", "1")
         self.assertEqual(self.project(node, "", tasks).stdout, "1.0 1.0\n")
         wheel(self.dir, "filchnew", "1.0", "filchtest_more>=2")
-        self.assertEqual(self.project(node, "filchtest\nfilchnew", tasks).stdout, "1.0 2.0\n", "what is named gives way last")
+        for _ in range(2):
+            run = self.project(node, "filchtest\nfilchnew", tasks)
+            self.assertEqual(run.stdout, "1.0 2.0\n", "what is named gives way last")
+            self.assertIn("has taken others", run.stderr)
 
     def test_what_a_new_package_needs_is_not_put_before_that_of_the_program(self):
         tasks = """

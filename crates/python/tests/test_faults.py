@@ -138,6 +138,24 @@ class Faults(unittest.TestCase):
         long = app.task(os.urandom)
         self.assertEqual([len(long.delay(8 << 20).get(nodes.LIMIT)) for _ in range(9)], [8 << 20] * 9)
 
+    def test_zeros_of_results_take_no_room_of_the_node_when_they_are_changed(self):
+        if subprocess.run(["unshare", "-rm", "true"], capture_output=True).returncode:
+            self.skipTest("needs user namespaces")
+        text = """if True:
+            import numpy, sys
+            from filch import _worker
+            value = numpy.zeros(32 << 20, "u1")
+            value[9 << 20] = 7
+            _worker.write(_worker.pack(value, _worker.pickle.dumps), sys.argv[1], is_sparse=True)
+            back = _worker.read(sys.argv[1])
+            back += 1
+            print((back == value + 1).all())
+        """
+        with tempfile.TemporaryDirectory() as place:
+            small = ["unshare", "-rm", "sh", "-c", 'mount -t tmpfs -o size=16m small "$0" && exec "$@"', place]
+            run = subprocess.run([*small, sys.executable, "-c", text, f"{place}/result"], capture_output=True, text=True)
+        self.assertEqual(run.stdout, "True\n", run)
+
     def test_calls_of_an_exit_handler_that_runs_after_that_of_filch_are_not_lost(self):
         node = nodes.Node(self, "--slots", "0")
         text = """

@@ -440,6 +440,8 @@ class Mistakes(unittest.TestCase):
     def test_a_task_that_calls_a_task(self):
         with self.assertRaisesRegex(filch.NodeError, "Call the function itself"):
             app.task(lambda: add.delay(1, 2).get()).delay().get(timeout=60)
+        with self.assertRaisesRegex(filch.NodeError, "Call the function itself"):
+            app.task(lambda: add.delay(1, 2).ready()).delay().get(timeout=60)
         self.assertEqual(app.task(lambda: add(1, 2)).delay().get(timeout=60), 3)
 
     def test_an_argument_that_cannot_travel_is_named(self):

@@ -23,6 +23,8 @@ ENVIRONMENTS = 16
 UNFINISHED = 24 * 3600
 #: Seconds after which an index is asked again while the machine of the program is away.
 AGAIN = 60
+#: File in an environment whose versions are not all those of the program.
+GAVE_WAY = ".filch-other-versions"
 #: Longest text for packages, in characters.
 LINE = 80
 #: An option behind a package.
@@ -158,8 +160,26 @@ def fits(requirement: str, extra: str, seen: set) -> bool:
 
 
 def environment(order: Order, wheels: "str | None") -> str:
-    """Returns the directory of some packages, installed once for each node and kept by their hash. `wheels`: the job that keeps those of the program."""
-    name = hashlib.blake2b(json.dumps([sys.version, *order]).encode(), digest_size=16).hexdigest()
+    """Returns the directory of some packages, installed once for each node. `wheels`: the job that keeps those of the program."""
+    place = kept(order, wheels, [])
+    if tried_with(place) not in (None, wheels or "") and wheels:  # With these the versions of the program may be possible.
+        place = kept(order, wheels, [wheels])
+    if tried_with(place) is not None:
+        note = "%s could not install the requirements in the versions that this program has, and has taken others"
+        sys.modules["filch_worker"].notes.append(note % os.environ.get("FILCH_NODE"))
+    return place
+
+
+def tried_with(place: str) -> "str | None":
+    """Returns the job with wheels that an installation had, which may be empty, if it has other versions than the program."""
+    with contextlib.suppress(FileNotFoundError), open(os.path.join(place, GAVE_WAY)) as file:
+        return file.read()
+    return None
+
+
+def kept(order: Order, wheels: "str | None", apart: list) -> str:
+    """Returns the directory that is named by the hash of an order and of what sets it `apart`. Installs it if there is none."""
+    name = hashlib.blake2b(json.dumps([sys.version, *order, *apart]).encode(), digest_size=16).hexdigest()
     cache = os.path.join(os.environ["FILCH_CACHE"], "python")
     done = os.path.join(cache, name)
     if use(done):
@@ -252,8 +272,9 @@ def install(order: Order, wheels: "str | None", place: str) -> None:
         for attempt in attempts:
             if pip(attempt):
                 trim(new, requirements, own)
-                if same and same[-1] not in attempt:
-                    print("filch: these packages may have other versions than those of the program, as pip says above", file=sys.stderr)
+                if differs(new, [*versions, *others]):
+                    with open(os.path.join(new, GAVE_WAY), "w") as file:
+                        file.write(wheels if has_wheels and not error else "")
                 use(new)  # Before other workers may remove it.
                 return os.rename(new, place)
             shutil.rmtree(new, ignore_errors=True)
@@ -263,6 +284,14 @@ def install(order: Order, wheels: "str | None", place: str) -> None:
         print("filch: the wheels of the program could not be had", file=sys.stderr)
     print(CANNOT, file=sys.stderr)
     sys.exit(LACKS)
+
+
+def differs(place: str, pins: list) -> bool:
+    """Whether a directory has a package in another version than one of these."""
+    from importlib.metadata import distributions
+
+    wanted = {plain(pin): pin.partition("==")[2] for pin in pins}
+    return any(wanted.get(plain(one.metadata["Name"]), one.version) != one.version for one in distributions(path=[place]))
 
 
 def needs(name: str) -> list:

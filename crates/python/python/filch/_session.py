@@ -650,8 +650,10 @@ class Session:
         file, path = tempfile.mkstemp(prefix=f"call-{os.getpid()}-", dir=incoming if os.access(incoming, os.W_OK) else None)
         try:
             _worker.write(data, file)
-        except BaseException:
+        except BaseException as error:
             os.unlink(path)
+            if isinstance(error, OSError):
+                error.filename = os.path.dirname(path)
             raise
         return path
 

@@ -17,6 +17,7 @@ of the program: see `claim`. If the program has cancelled the call there, the re
 Before a result there can be notes for the person who called: NOTED, the length of the text (4 bytes), and the text, in which zeros end each note.
 """
 
+import errno
 import faulthandler
 import fcntl
 import functools
@@ -872,13 +873,30 @@ def unpack(packed):
     return pickle.loads(data, buffers=buffers)
 
 
+def copied(file, size: int):
+    """Returns the bytes of an unbuffered file in memory of this process, of which its holes take none."""
+    has_holes = size and file.seek(0, os.SEEK_HOLE) < size
+    whole, at = mmap.mmap(-1, size, mmap.MAP_PRIVATE) if has_holes else bytearray(size), 0
+    while at < size:
+        try:
+            at, end = (start := file.seek(at, os.SEEK_DATA)), file.seek(start, os.SEEK_HOLE)
+        except OSError as error:
+            if error.errno != errno.ENXIO:
+                raise
+            break  # Only zeros follow.
+        file.seek(at)
+        at += file.readinto(memoryview(whole)[at:end]) or size
+    return whole
+
+
 def read(path: str, last: bool = False):
     """Returns the value that is packed in a file. Changes of its arrays stay in this process. `last`: the file retires when the value is not
     used any more."""
     with open(path, "rb") as file:
-        if len(mapped) >= MAX_MAPPED:
-            whole = bytearray(os.fstat(file.fileno()).st_size)
-            file.readinto(whole)
+        size = os.fstat(file.fileno()).st_size
+        # In a file system in memory, a mapped hole takes room when it is touched, and without any that is a SIGBUS.
+        if len(mapped) >= MAX_MAPPED or size and file.raw.seek(0, os.SEEK_HOLE) < size:
+            whole = copied(file.raw, size)
             if last:
                 retire(path)
             return unpack(whole)
