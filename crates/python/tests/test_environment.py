@@ -380,6 +380,7 @@ class Environment(unittest.TestCase):
         own.kill()
         ask("resume")
         nodes.until(self, lambda: "machine of the program is away" in ask("explain", id.partition(":")[0]), "the call waits")
+        nodes.until(self, lambda: "free slot" not in ask("explain", id.partition(":")[0]), "that is the only reason")
         own.start()
         self.assertEqual(other.app().result(id.strip()).get(LIMIT), "1.5")
 

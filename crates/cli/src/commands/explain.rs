@@ -1,7 +1,7 @@
 //! `filch explain`.
 
 use clap::Args;
-use filch_api::Explanation;
+use filch_api::{Explanation, WaitsFor};
 
 use super::check;
 use crate::context::Context;
@@ -38,7 +38,15 @@ fn text(e: &Explanation) -> String {
         format!("no task waits: {}", words::counts(&e.counts))
     } else {
         let verb = if e.counts.waiting == 1 { "waits" } else { "wait" };
-        format!("{} {verb}: {}", count(e.counts.waiting, "task"), waits.join(", "))
+        let tasks = count(e.counts.waiting, "task");
+        // A slot is what tasks wait for if nothing else is known, and the next line knows more.
+        let is_put_off = e.counts.running == 0
+            && e.fault.as_ref().is_some_and(|fault| fault.limit.is_none())
+            && e.waits.iter().all(|wait| wait.reason == WaitsFor::Slot { ahead: 0 });
+        match is_put_off {
+            true => format!("{tasks} {verb}"),
+            false => format!("{tasks} {verb}: {}", waits.join(", ")),
+        }
     };
     let mut lines = vec![first];
     lines.extend(e.fault.as_ref().map(words::fault));
@@ -49,7 +57,7 @@ fn text(e: &Explanation) -> String {
 
 #[cfg(test)]
 mod tests {
-    use filch_api::{Counts, JobState, Wait, WaitsFor};
+    use filch_api::{Counts, JobState, Wait};
 
     use super::*;
 
