@@ -2886,6 +2886,35 @@ class Meaning(unittest.TestCase):
             self.check(text, "")
             self.assertEqual(len({name.split()[0] for name in os.listdir(place)}), 3)
 
+    def test_a_file_in_a_variable_outlasts_the_call_that_has_brought_it(self):
+        with tempfile.TemporaryDirectory() as place:
+            pathlib.Path(place, "shelf.py").write_text("import glob\nBOOKS = None\ndef count(_=0): return len(glob.glob(f'{BOOKS}/*.py'))")
+            text = f"""
+                import functools, glob, sys
+                sys.path.insert(0, {place!r})
+                import shelf
+                from filch import Executor, File
+                shelf.BOOKS, OWN = File({place!r}), File({place!r})
+                def count(_=0): return len(glob.glob(f"{{OWN}}/*.py"))
+                for f in count, shelf.count:
+                    for order in (functools.partial(f), f), (f, functools.partial(f)):
+                        with Executor(1) as pool:
+                            print(*[pool.submit(one, [File(__file__)] * n).result() for n in range(2) for one in order for _ in "ab"])
+            """
+            self.check(text.replace("File(__file__)", "File(shelf.__file__)"), "1 1 1 1 1 1 1 1\n" * 4)
+
+    def test_a_returned_file_is_no_memory_of_its_call(self):
+        text = """
+            from filch import Executor, File
+            def export():
+                with open("long", "wb") as file:
+                    file.writelines(b"x" * 1_000_000 for _ in range(300))
+                return File("long")
+            with Executor(1, memory="150MB") as pool:
+                print(pool.submit(export).result().path.stat().st_size)
+        """
+        self.check(text, "300000000\n")
+
     def test_a_task_that_is_an_argument_has_the_variables_of_the_program(self):
         with tempfile.TemporaryDirectory() as place:
             pathlib.Path(place, "rates.py").write_text("RATE = 1")

@@ -25,7 +25,7 @@ T = TypeVar("T")
 
 #: Seconds that a result may take from the node to this program.
 _ON_ITS_WAY = 10
-_MAX_RETRIES = 65_535
+_MAX_RETRIES = 200
 _MAX_COPIES = 8
 #: Length of a job's id.
 _DIGITS = 64

@@ -38,10 +38,8 @@ class Luggage:
     def place(self, name: str, origin: object) -> str:
         """Returns a place in the task's directory for a file or directory. No other one of this call has it, and none with another `origin` in
         later calls: functions remember what they have loaded by its path."""
-        import hashlib  # Takes long to import.
-
         self._places += 1
-        return f"filch-files/{self._places - 1}-{hashlib.blake2b(ascii(origin).encode(), digest_size=8).hexdigest()}/{name}"
+        return f"filch-files/{self._places - 1}-{_digest(origin)}/{name}"
 
     def hold(self) -> None:
         """Keeps the files as they are now, for a call that is sent later: small ones are copied, and others must stay as they are."""
@@ -97,6 +95,12 @@ _MAPPED, _LARGE = 1 << 18, 1 << 24
 _HOLE = bytes(1 << 18)
 #: What Python makes of bytes in a name that are not UTF-8.
 NOT_UTF8 = re.compile("[\udc80-\udcff]")
+
+
+def _digest(origin: object) -> str:
+    import hashlib  # Takes long to import.
+
+    return hashlib.blake2b(ascii(origin).encode(), digest_size=8).hexdigest()
 
 
 def remove_with(owner: Any, path: str) -> str:
@@ -201,9 +205,11 @@ class File(os.PathLike[str]):
 
             _filch.refuse_exposed(str(self.path), [part for part, _ in parts if part != "."])
         luggage = travelling.get()
+        origin = [(part, file, _state(file)) for part, file in parts]
         if luggage is None:
-            return self._whole(directories, parts, protocol >= 5)
-        place = luggage.place(self.name, [(part, file, _state(file)) for part, file in parts])
+            make, whole = self._whole(directories, parts, protocol >= 5)
+            return make, whole if "filch_worker" in sys.modules else (*whole, _digest(origin))
+        place = luggage.place(self.name, origin)
         files = [(os.path.normpath(f"{place}/{part}"), os.path.realpath(file, strict=True)) for part, file in parts]
         if any(NOT_UTF8.search(there + here) for there, here in files):  # The node takes no such names.
             return self._whole(directories, parts, False)
@@ -246,6 +252,9 @@ class Data:
 
     def __repr__(self) -> str:
         return f"filch.data({self.name!r})"
+
+    def __fspath__(self) -> str:
+        raise TypeError(f"{self!r} is a file only as an argument of a call: not in a variable, nor in a function that you call directly")
 
     def __reduce__(self):
         luggage = travelling.get()
@@ -345,7 +354,28 @@ def _make(path: pathlib.Path, directories: list[str]) -> File:
 
 
 def _arrived(place: str, directories: list[str]) -> File:
-    return _make(pathlib.Path.cwd() / place, directories)
+    file, origin = _make(pathlib.Path.cwd() / place, directories), place.split("/")[1].partition("-")[2]
+    for other in _copies_of(origin, file.name):
+        if not other._path.exists():
+            other._path = file._path
+    key = origin, file.name
+    _of_calls.setdefault(key, weakref.WeakValueDictionary())[id(file)] = file
+    weakref.finalize(file, _forget, key).atexit = False
+    return file
+
+
+#: On a worker: the files in use that have come with calls, by their origin and name. One that is a variable of the program outlasts the directory
+#: of its call, and gets the path of the next copy that comes.
+_of_calls: dict[tuple[str, str], weakref.WeakValueDictionary[int, File]] = {}
+
+
+def _copies_of(origin: str, name: str) -> list[File]:
+    return list(_of_calls.get((origin, name), {}).values())
+
+
+def _forget(key: tuple[str, str]) -> None:
+    if not _copies_of(*key):
+        _of_calls.pop(key, None)
 
 
 #: The directories for returned files that this process has made: one, unless threads have made it at the same time.
@@ -367,7 +397,7 @@ def _remove_unasked(path: pathlib.Path, place: str) -> None:
         shutil.rmtree(place, ignore_errors=True)
 
 
-def _returned(name: str, directories: list[str], parts: list[tuple[str, bytes | memoryview, bool]], private: tuple[str, ...] = ()) -> File:
+def _returned(name: str, directories: list[str], parts: list[tuple[str, bytes | memoryview, bool]], private: tuple[str, ...] = (), origin: str = "") -> File:
     worker = sys.modules.get("filch_worker")
     if worker:  # It is a variable, which is hidden so that it is taken for no file of a function, or an argument of another call.
         given = os.path.join(worker.lasting, ".filch-files") if worker.lasting else os.path.abspath("filch-files")
@@ -389,6 +419,9 @@ def _returned(name: str, directories: list[str], parts: list[tuple[str, bytes | 
             raise OSError(error.errno, f"{error.strerror}; files of results go below TMPDIR", os.path.dirname(place)) from None
         if runs:
             _allow_to_run(file.path / part)
+    if worker and worker.lasting:
+        for other in _copies_of(origin, name):
+            other._path = file._path
     if not worker:
         _unasked.add(file._path)
         weakref.finalize(file, _remove_unasked, file._path, place).atexit = False

@@ -266,12 +266,14 @@ def install(order: Order, wheels: "str | None", place: str) -> None:
             names = [commit[1] if whole and (commit := COMMIT.fullmatch(line)) else HASH.sub("", line) for line in needed]
             attempts.insert(0, [*options, "-r", listed("names.txt", names), *same, "--find-links", near, "--no-index"])
         if own and not has_hashes:
-            empty = stand_ins(own, os.path.join(near, "own"))
-            attempts = [[*attempt, "--find-links", empty] for attempt in attempts]
+            # All of them only if no index has the program's versions: a package that is built needs the real ones.
+            filch, empty = (["--find-links", stand_ins(some, tempfile.mkdtemp(dir=near))] for some in ({"filch": own["filch"]}, own))
+            pinned = has_wheels + bool(others)
+            attempts = [*(one + filch for one in attempts[:pinned]), attempts[max(pinned - 1, 0)] + empty, *(one + filch for one in attempts[pinned:]), attempts[-1] + empty]
         shutil.rmtree(new, ignore_errors=True)
         for attempt in attempts:
             if pip(attempt):
-                trim(new, requirements, own)
+                trim(new, own)
                 if differs(new, [*versions, *others]):
                     with open(os.path.join(new, GAVE_WAY), "w") as file:
                         file.write(wheels if has_wheels and not error else "")
@@ -304,10 +306,9 @@ def needs(name: str) -> list:
 
 
 def stand_ins(own: dict, place: str) -> str:
-    """Makes a directory with an empty wheel for each of the program's `own` packages. An installer looks at none that is installed, and no index may have them."""
+    """Fills a directory with an empty wheel for each of the program's `own` packages. An installer looks at none that is installed, and no index may have them."""
     import zipfile
 
-    os.mkdir(place)
     for name, version in own.items():
         if name and VERSION.fullmatch(version or ""):
             lines, info = needs(name), f"{name}-{version}.dist-info"
@@ -320,34 +321,22 @@ def stand_ins(own: dict, place: str) -> str:
     return place
 
 
-def trim(place: str, lines: list, own: dict) -> None:
-    """Removes the packages that pip has brought along although the program's `own` ones fit. Those may be others of that name, as of conda or a fork."""
+def trim(place: str, own: dict) -> None:
+    """Removes the packages that pip has brought along in the program's `own` versions. Those may be others of that name, as of conda or a fork."""
     from importlib.metadata import distributions
 
     brought = {plain(one.metadata["Name"]): one for one in distributions(path=[place])}
-    spare, seen = brought.keys() & own.keys(), set()
-    left = [(HASH.sub("", line), "") for line in lines if not line.startswith("-")]
-    while left and spare:
-        seen.add(last := left.pop())
-        try:
-            wanted = parsed(last[0])
-            if wanted.marker and not wanted.marker.evaluate({"extra": last[1]}):
-                continue
-            name = plain(wanted.name)
-            suffices = name in own and (is_there(last[0]) if wanted.url else wanted.specifier.contains(own[name], prereleases=True))
-        except (ImportError, ValueError):  # What such a line needs is not known.
-            return
-        further = needs(name) if suffices else brought[name].requires if name in brought else ()
-        left += {(line, extra) for line in further or () for extra in ("", *wanted.extras)} - seen
-        spare -= set() if suffices else {name}
-    files = {os.path.normpath(file) for name in spare for file in brought[name].files or ()}
-    files -= {os.path.normpath(file) for name in brought.keys() - spare for file in brought[name].files or ()}
-    for file in files:
+    files = {name: [os.path.normpath(file) for file in one.files or () if file.parts[0] not in ("..", "/")] for name, one in brought.items()}
+    tops = {name: {file.partition("/")[0] for file in some} - {"bin", "__pycache__"} for name, some in files.items()}
+    spare = {name for name, one in brought.items() if own.get(name) == one.version and not one.read_text("direct_url.json")}
+    # Half a directory would hide the other half, or be hidden.
+    while shared := {name for name in spare if any(tops[name] & tops[other] for other in brought.keys() - spare)}:
+        spare -= shared
+    for file in [file for name in spare for file in files[name]]:
         with contextlib.suppress(OSError):  # Directories go with their last file.
-            if not file.startswith(("../", "/")):
-                os.remove(os.path.join(place, file))
-                while file := os.path.dirname(file):
-                    os.rmdir(os.path.join(place, file))
+            os.remove(os.path.join(place, file))
+            while file := os.path.dirname(file):
+                os.rmdir(os.path.join(place, file))
 
 
 def put_off(tasks, answers, path: str) -> None:
@@ -407,7 +396,7 @@ def sources() -> dict:
         pid, _, _ = struct.unpack("3i", node.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, 12))
         with open(f"/proc/{pid}/environ", "rb") as file:
             pairs = [line.partition("=")[::2] for line in os.fsdecode(file.read()).split("\0")]
-        return {name: value for name, value in pairs if SOURCES.fullmatch(name)}
+        return {name: value for name, value in pairs if SOURCES.fullmatch(name) and not name.endswith(("_PREFIX", "_ROOT", "_TARGET", "_PYTHON"))}
     return {}
 
 
@@ -423,7 +412,9 @@ def pip(options: list) -> bool:
     if not uv and not has_pip:
         print(f"{installer} has no pip to check and install packages, and the node finds no uv: run `{installer} -m ensurepip`, or put uv on the node's PATH", file=sys.stderr)
         return False
-    if has_pip and INDEX.search(os.fsdecode(told.stdout)) and not any(name.startswith("UV_") and INDEX.search(name) for name in env):
-        uv = None  # It reads none of that, and would take a package of the same name from PyPI.
+    # uv reads none of pip's settings, and would take a package of the same name from PyPI.
+    if not any(name.startswith("UV_") and INDEX.search(name) for name in env):
+        env.update({"UV_" + name: env["PIP_" + name] for name in ("INDEX_URL", "EXTRA_INDEX_URL") if "PIP_" + name in env})
+        uv = None if has_pip and INDEX.search(os.fsdecode(told.stdout)) else uv
     line = [uv, "pip", "install", "--python", installer] if uv else [installer, "-m", "pip", "install", "--no-input"]
     return not subprocess.run(line + options, env=env, stdout=2, stdin=subprocess.DEVNULL).returncode

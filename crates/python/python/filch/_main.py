@@ -246,7 +246,7 @@ def restore(imported: dict) -> None:
                     step()
             elif version:
                 try:
-                    value, brought[place, name] = with_steps(pickle.loads, packed)
+                    value, brought[place, name] = with_steps(functools.partial(sys.modules["filch_worker"].functions.for_many, pickle.loads), packed)
                 except ImportError:
                     raise
                 except Exception as error:

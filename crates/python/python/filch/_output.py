@@ -62,7 +62,7 @@ _MAX_NOTES = 100
 
 def tell(text: str) -> None:
     """Prints a note once. It says why a result may be wrong, so it is no warning, which many programs turn off."""
-    what = text.partition("'")[0]
+    what = text.partition("'")[0] or text.partition(" ")[0]
     if what not in _notes and len(_notes) < _MAX_NOTES:
         _notes.add(what)
         show(f"filch: {text}\n" + "filch: further notes are left out\n" * (len(_notes) == _MAX_NOTES), sys.stderr)

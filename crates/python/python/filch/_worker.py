@@ -116,6 +116,8 @@ BRIEF = frozenset(["datetime", "decimal", "fractions", "pathlib", "uuid"])
 #: Types of which a text shows what is in them if that is not more than FEW values.
 AROUND = {list: "[%s]", tuple: "(%s)", set: "{%s}", dict: "{%s}"}
 FEW = 8
+#: `F_GET_SEALS`, which Pythons that were built for old systems lack.
+GET_SEALS = 1034
 #: The module `filch_sought`, which notes what functions look for.
 sought = None
 #: What the person who calls should know. It goes back with the next result.
@@ -482,12 +484,19 @@ class Functions:
             if size > OUTDATED:
                 del self.known[place]
 
-    def load(self, file):
-        """Unpickles what serves many calls."""
+    def for_many(self, load, source):
+        """Unpickles what serves many calls, so its files must outlast the present one."""
         global lasting
-        lasting = self.home
+        before, lasting = lasting, self.home
         try:
-            return pickle.load(file)
+            return load(source)
+        finally:
+            lasting = before
+
+    def load(self, file):
+        """Unpickles a function."""
+        try:
+            return self.for_many(pickle.load, file)
         except Exception as error:
             if not isinstance(error, ImportError):
                 add_note(
@@ -496,8 +505,6 @@ class Functions:
                     "or move it into a module of its own and write `module.name`"
                 )
             raise
-        finally:
-            lasting = None
 
     def add(self, settings: dict, environment: dict, versions: dict) -> None:
         """Adds what code in the arguments of a call needs to the surroundings of its function."""
@@ -772,6 +779,11 @@ def write(parts: list, to, said: bytes = b"", is_sparse: bool = False) -> None:
             # The kernel slows down whoever writes much at once.
             for part in (memoryview(piece)[at : at + PIECE] for at in range(0, len(piece), PIECE)):
                 file.seek(len(part), os.SEEK_CUR) if hole.startswith(part) else file.write(part)
+                if type(source := getattr(part, "obj", None)) is mmap.mmap and memoryview(source).readonly:
+                    try:
+                        source.madvise(mmap.MADV_DONTNEED)  # A returned file would count as memory of its call.
+                    except OSError:  # It is locked.
+                        pass
         file.truncate()
 
 
@@ -873,6 +885,14 @@ def unpack(packed):
     return pickle.loads(data, buffers=buffers)
 
 
+def is_in_memory(file) -> bool:
+    """Whether a file is on a tmpfs. Only those have seals."""
+    try:
+        return fcntl.fcntl(file, GET_SEALS) >= 0
+    except OSError:
+        return False
+
+
 def copied(file, size: int):
     """Returns the bytes of an unbuffered file in memory of this process, of which its holes take none."""
     has_holes = size and file.seek(0, os.SEEK_HOLE) < size
@@ -895,7 +915,7 @@ def read(path: str, last: bool = False):
     with open(path, "rb") as file:
         size = os.fstat(file.fileno()).st_size
         # In a file system in memory, a mapped hole takes room when it is touched, and without any that is a SIGBUS.
-        if len(mapped) >= MAX_MAPPED or size and file.raw.seek(0, os.SEEK_HOLE) < size:
+        if len(mapped) >= MAX_MAPPED or size and file.raw.seek(0, os.SEEK_HOLE) < size and is_in_memory(file):
             whole = copied(file.raw, size)
             if last:
                 retire(path)
