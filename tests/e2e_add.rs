@@ -528,6 +528,18 @@ fn a_guest_of_a_removed_machine_brings_nothing_of_it_along() {
 }
 
 #[test]
+fn a_machine_that_is_alone_again_brings_its_jobs_along() {
+    let Some(w) = World::new("a_machine_that_is_alone_again_brings_its_jobs_along") else { return };
+    join(&w, 1);
+    w.filch(&["remove", "--force", "desktop"]).ok();
+    let job = job_id(&w.filch(&["submit", "echo", "kept"]).ok());
+    let (invites, line) = invite_at(&w, 2);
+    w.filch(&["join", &line]).ok();
+    invites.wait().ok();
+    assert_eq!(w.filch(&["wait", &job]).ok().text(), "kept\n");
+}
+
+#[test]
 fn a_machine_keeps_its_key_whichever_its_configuration_names() {
     let Some(w) = World::new("a_machine_keeps_its_key_whichever_its_configuration_names") else {
         return;

@@ -51,6 +51,9 @@ pub struct AdmitRequest {
     /// Public key that the machine takes instead if `id` was removed, as such a node never comes back.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub anew: Option<NodeId>,
+    /// Who has let the node in before, who that one, and so on. If the first that is known here was removed, so counts the node.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub hosts: Vec<NodeId>,
 }
 
 /// The body of `POST /v1/members/remove`.

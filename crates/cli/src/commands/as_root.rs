@@ -26,16 +26,20 @@ pub(super) fn warn(pid: u32) {
     }
 }
 
-/// Fails if this process is root and a data directory is another user's. Tasks of that user can put links and settings there, which root would follow.
-pub(crate) fn check_owner(data_dir: &Path) -> Result<(), Error> {
-    let owners = [data_dir.symlink_metadata(), data_dir.metadata()].into_iter().flatten();
-    match owners.map(|meta| meta.uid()).find(|owner| *owner != 0) {
-        Some(owner) if is_root(std::process::id()) => Err(Error::usage(
-            format!(
-                "{} belongs to another user, who would become root by this",
-                data_dir.display()
+/// Fails if this process is root and a path is another user's, or would be made in a directory of one. Tasks of that user can put links and
+/// settings there, which root would follow.
+pub(crate) fn check_owner(path: &Path) -> Result<(), Error> {
+    /// Stands for all users that a user namespace does not have.
+    const UNKNOWN: u32 = 65534;
+    let there = path.ancestors().find(|path| path.symlink_metadata().is_ok()).unwrap_or(path);
+    let owners = [there.symlink_metadata(), there.metadata()].into_iter().flatten();
+    let is_other = |owner: &u32| *owner != 0 && (*owner != UNKNOWN || is_root(std::process::id()));
+    match owners.map(|meta| meta.uid()).find(is_other) {
+        Some(owner) if rustix::process::geteuid().is_root() => Err(Error::usage(
+            format!("{} belongs to another user, who would become root by this", there.display()),
+            &format!(
+                "give this command as that user (`sudo -H -u '#{owner}' filch …`), or with the home and directories of root"
             ),
-            &format!("give this command as that user: sudo -H -u '#{owner}' filch …"),
         )),
         _ => Ok(()),
     }

@@ -269,7 +269,7 @@ impl OutputArgs {
         if planner.numbering.failed > 0 {
             let tasks = words::count(planner.numbering.failed.into(), "task");
             let path = path.display();
-            cx.say(format_args!(
+            cx.warn(format_args!(
                 "filch: left out {tasks} that had failed according to {path}; --resume-failed runs such tasks again"
             ));
         }

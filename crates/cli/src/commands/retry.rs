@@ -76,7 +76,7 @@ pub(crate) async fn run(args: RetryArgs, cx: &mut Context) -> Result<u8, Error> 
 async fn send(cx: &Context, args: &RetryArgs, request: &RetryRequest) -> Result<Pending, Error> {
     let submission = cx.client.retry(&args.job, request).await?;
     let job = submission.job.short();
-    submission.notes.iter().for_each(|note| cx.say(format_args!("job {job}: {note}")));
+    submission.notes.iter().for_each(|note| cx.warn(format_args!("job {job}: {note}")));
     let mut pending = Pending::new(submission, None, cx.client.clone());
     pending.retry = Some((args.job.clone(), request.clone()));
     Ok(pending)

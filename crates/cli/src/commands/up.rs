@@ -124,7 +124,13 @@ pub(crate) fn run(args: UpArgs, global: Global) -> Result<u8, Error> {
 fn start(args: &UpArgs, mut global: Global, format: LogFormat) -> Result<u8, Error> {
     let home = args.ephemeral.then(|| Home::make(&mut global)).transpose()?;
     let mut config = args.config(&global)?;
-    super::as_root::check_owner(&config.data_dir)?;
+    // The volume of a container often belongs to the person who has started it.
+    if super::as_root::is_root(std::process::id()) {
+        let file = filch_api::paths::config_file().filter(|file| file.exists());
+        file.iter()
+            .chain([&config.data_dir])
+            .try_for_each(|path| super::as_root::check_owner(path))?;
+    }
     config.is_private = args.ephemeral && !config.has_members();
     config.serves_task = config.is_private && is_in_task();
     if args.detach {

@@ -84,7 +84,10 @@ pub(crate) const HALTED: &str = "--halt has ended the job";
 pub(crate) fn halted(job: &JobDetail) -> Option<u8> {
     let (state, c) = (job.summary.state, &job.summary.counts);
     let halt = job.spec.as_ref()?.limits.as_ref()?.halt?;
-    let ended = state == JobState::Cancelled && halt.reached(c.failed, c.succeeded, c.total);
+    // The success that was sought may be that of the last task.
+    let is_found = state == JobState::Failed && halt.what == Counted::Succeeded;
+    let ended =
+        (state == JobState::Cancelled || is_found) && halt.reached(c.failed, c.succeeded, c.total);
     let failed = halt.what == Counted::Failed || halt.what == Counted::Any && c.failed > 0;
     ended.then(|| {
         exit(if failed { JobState::Failed } else { JobState::Succeeded }, job.delivery.as_ref())

@@ -92,7 +92,7 @@ fn may_be_there(file: &Path) -> bool {
     match file.symlink_metadata() {
         Ok(_) => true,
         Err(e) if e.kind() == std::io::ErrorKind::PermissionDenied => dir.exists(),
-        Err(_) => dir.is_symlink() && !dir.exists(),
+        Err(_) => dir.ancestors().any(|dir| dir.is_symlink() && !dir.exists()),
     }
 }
 

@@ -120,7 +120,10 @@ pub async fn admit(State(app): State<SharedApp>, body: Body) -> Result<Json<Admi
     let (members, now) = (app.net.members(), Clock.wall_ms());
     let wanted = if request.invites { Rights::INVITE } else { Rights::MEMBER };
     let known = members.rights(request.id).filter(|rights| *rights != Rights::NONE);
-    let is_removed = app.net.members().removed().contains(&request.id);
+    let removed = members.removed();
+    let is_known = |id: &&NodeId| removed.contains(id) || is_member(&app, **id);
+    let nearest = [&request.id].into_iter().chain(&request.hosts).find(is_known);
+    let is_removed = nearest.is_some_and(|id| removed.contains(id));
     let anew = request.anew.filter(|id| is_removed && members.rights(*id).is_none());
     // The rights of a member stay as they are. It gets a certificate all the same, for others may not believe those that it has.
     match members.decide(anew.unwrap_or(request.id), &request.name, known.unwrap_or(wanted), now) {

@@ -66,12 +66,16 @@ fn read(path: impl AsRef<Path>) -> String {
 
 /// Returns the GPUs that this process may use, if a variable says which, and the memory of the smallest.
 fn allowed(all: Vec<Gpu>, visible: Option<String>) -> (Vec<String>, u64) {
-    let listed =
-        visible.map(|list| list.split(',').map(|n| n.trim().to_owned()).collect::<Vec<_>>());
-    // Names that are not numbers stand for parts of GPUs, which only the driver knows.
-    let known = listed.filter(|list| list.iter().all(|n| n.parse::<u16>().is_ok()));
-    let of = |(name, _): &Gpu| known.as_ref().is_none_or(|list| list.contains(name));
-    let all: Vec<Gpu> = all.into_iter().filter(of).collect();
+    let least = all.iter().map(|(_, memory)| *memory).min();
+    // Other names than numbers stand for GPUs or parts of them, which only the driver knows.
+    let find = |name: &str| match name.starts_with("GPU-") || name.starts_with("MIG-") {
+        true => Some((name.to_owned(), least?)),
+        false => all.iter().find(|(number, _)| number == name).cloned(),
+    };
+    let all: Vec<Gpu> = match visible.filter(|list| list != "all") {
+        Some(list) => list.split(',').filter_map(|name| find(name.trim())).collect(),
+        None => all.clone(),
+    };
     let memory = all.iter().map(|(_, memory)| *memory).min().unwrap_or(0);
     (all.into_iter().map(|(name, _)| name).collect(), memory)
 }
@@ -95,6 +99,9 @@ fn nvidia() -> Option<Vec<Gpu>> {
     }
     let out = child.wait_with_output().ok()?;
     let found = listed_by_nvidia(&String::from_utf8_lossy(&out.stdout));
+    if !out.status.success() {
+        tracing::warn!("nvidia-smi fails: this node offers no GPU until it starts anew");
+    }
     Some(found).filter(|found| out.status.success() && !found.is_empty())
 }
 
@@ -151,8 +158,9 @@ mod tests {
             one,
             "a batch system gave only this one"
         );
-        assert_eq!(allowed(two.clone(), Some("GPU-8f6d".into())).0.len(), 2);
-        assert_eq!(allowed(two, Some(String::new())).0.len(), 2);
+        let named = |list: &str| allowed(two.clone(), Some(list.into())).0.join("+");
+        let lists = ["GPU-8f6d", "", "-1", "void", "1,", "all"];
+        assert_eq!(lists.map(named), ["GPU-8f6d", "", "", "", "1", "0+1"]);
         let dir = tempfile::tempdir().unwrap();
         put(
             dir.path(),

@@ -202,7 +202,10 @@ fn typed(dev: &Path) -> Option<Duration> {
 /// Returns what the desktop says of keyboard and mouse; true without one.
 fn desktop_is_idle() -> bool {
     let mut command = Command::new("loginctl");
-    command.args(["show", "--property=IdleHint"]).stdin(Stdio::null()).stderr(Stdio::null());
+    command
+        .args(["show-seat", "seat0", "--property=IdleHint"])
+        .stdin(Stdio::null())
+        .stderr(Stdio::null());
     let said = command.output().map(|out| String::from_utf8_lossy(&out.stdout).into_owned());
     said.map_or(true, |said| said.trim() != "IdleHint=no")
 }

@@ -52,8 +52,9 @@ pub(super) fn limits(pid: u32) -> Vec<Finding> {
 
 /// Returns whether a known firewall is on, and how to open it for the node.
 pub(super) fn firewall(port: Option<u16>) -> Finding {
-    let opened = port.map_or("PORT".to_owned(), |p| p.to_string());
-    let fixed = "give the node a fixed port with `port = 7000` in its configuration, then: ";
+    let opened = port.unwrap_or(7000);
+    let fixed =
+        format!("give the node a fixed port with `port = {opened}` in its configuration, then: ");
     let ufw = std::fs::read_to_string("/etc/ufw/ufw.conf").unwrap_or_default();
     if ufw.lines().any(|line| line.trim() == "ENABLED=yes") {
         let mend =

@@ -174,7 +174,7 @@ async fn network(node: &NodeInfo, members: &MemberList, is_root: bool) -> Vec<Fi
 
 /// Returns the port on which the node listens beyond this machine.
 fn port(addresses: &[String]) -> Option<u16> {
-    let beyond = addresses.iter().find(|a| !a.contains("/127.0.0.1/"))?;
+    let beyond = addresses.iter().find(|a| a.starts_with("/ip4/") && !a.contains("/127.0.0.1/"))?;
     beyond.split("/tcp/").nth(1)?.split('/').next()?.parse().ok()
 }
 

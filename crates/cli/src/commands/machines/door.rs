@@ -31,12 +31,14 @@ impl Door {
         bootstrap: Vec<String>,
     ) -> Result<Welcome, Error> {
         let members = self.members()?;
-        let moved = guest.successor.filter(|_| guest.is_from_elsewhere(key, &members));
+        let moved = guest.successor.filter(|_| guest.past.is_elsewhere(key));
+        let is_member = members.members.iter().any(|member| member.id == guest.id);
         let request = AdmitRequest {
             id: moved.map_or(guest.id, |successor| successor.id),
             name: guest.name.clone(),
             invites: self.invites,
             anew: guest.successor.map(|successor| successor.id),
+            hosts: if is_member || moved.is_some() { Vec::new() } else { guest.past.hosts(key) },
         };
         let admitted = self.runtime.block_on(self.client.admit(&request))?;
         let differs = |m: &Admitted| m.id == guest.id && m.invites;

@@ -425,10 +425,7 @@ pub(crate) fn join(args: &JoinArgs, global: &Global) -> Result<u8, Error> {
     if let Some(why) = &welcome.refused {
         return Err(refusal(why));
     }
-    let Settled { node, lasts, aside, .. } = settle(Some(&welcome), &args.up, global)?;
-    if let Some(aside) = aside {
-        say(format_args!("{}: {}", node.name, settle::came_back(&aside)));
-    }
+    let Settled { node, lasts, .. } = settle(Some(&welcome), &args.up, global)?;
     let arch = std::env::consts::ARCH.to_owned();
     channel.say(&Row {
         host: node.name.clone(),

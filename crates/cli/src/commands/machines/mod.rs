@@ -129,7 +129,7 @@ pub(crate) fn add(args: &AddArgs, global: &Global) -> Result<u8, Error> {
     let (key, door) = (key(global)?, Door::new(!args.no_invite, global)?);
     for host in &args.hosts {
         let here = Here { ssh: &ssh, node: &node, key: &key, up: &args.up, door: &door };
-        added.push((host, here.add(host).map(|new| here.meet(host, &new))));
+        added.push((host, here.add(host).and_then(|new| here.meet(host, &new))));
     }
     let mut rows = added.into_iter();
     each(&args.hosts, global, |_| rows.next().map_or_else(|| Err(unknown("")), |(_, row)| row))
@@ -389,25 +389,20 @@ impl Here<'_> {
     }
 
     /// Waits until a new node has met this one.
-    fn meet(&self, host: &str, (new, arch): &(NodeInfo, String)) -> Row {
+    fn meet(&self, host: &str, (new, arch): &(NodeInfo, String)) -> Result<Row, Error> {
         let until = Instant::now() + MEETING;
-        let joined = loop {
+        while Instant::now() <= until {
             let nodes = self.door.runtime.block_on(self.door.client.nodes());
-            let nodes = nodes.map(|list| list.nodes).unwrap_or_default();
-            if nodes.iter().any(|n| n.id == new.id && n.alive) {
-                break true;
-            }
-            if Instant::now() > until {
-                break false;
+            if nodes.is_ok_and(|list| list.nodes.iter().any(|n| n.id == new.id && n.alive)) {
+                let (host, state) = (host.to_owned(), "joined".to_owned());
+                return Ok(Row { host, arch: arch.clone(), slots: new.slots, state });
             }
             std::thread::sleep(LOOK);
-        };
-        let state = if joined {
-            "joined"
-        } else {
-            "its node runs, but has not met this one: a firewall may keep them apart; `filch doctor` on both finds out"
-        };
-        Row { host: host.to_owned(), arch: arch.clone(), slots: new.slots, state: state.to_owned() }
+        }
+        Err(Error::failed(
+            "it is a member and its node runs, but has not met this one",
+            "a firewall may keep them apart; `filch doctor` on both finds out",
+        ))
     }
 }
 

@@ -81,22 +81,26 @@ pub(super) struct Guest {
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub(super) struct Past {
     /// As [`filch_node::clusters_of`] returns them.
-    clusters: Vec<(String, NodeId)>,
+    clusters: Vec<(String, Vec<NodeId>)>,
     /// True if it has the key of the one that it joins.
     has_key: bool,
 }
 
-impl Guest {
-    /// Returns true if it has jobs, data and deletes of others than the `members` with this key: it comes from another cluster, or has been with
-    /// a machine that is out.
-    pub(super) fn is_from_elsewhere(&self, key: &str, members: &Admissions) -> bool {
-        let own = ClusterKey::parse(key).map(|key| filch_node::members_file("".as_ref(), &key));
-        let is_in = |node| members.members.iter().any(|member| member.id == node);
-        self.past.clusters.iter().any(|(name, host)| match own.as_deref() == Some(name.as_ref()) {
-            true => !is_in(self.id) && !is_in(*host),
-            false => !self.past.has_key,
-        })
+impl Past {
+    /// Returns true if the machine has jobs, data and deletes of another cluster than that with this key.
+    pub(super) fn is_elsewhere(&self, key: &str) -> bool {
+        !self.has_key && self.clusters.iter().any(|(name, _)| !is_of(name, key))
     }
+    /// Returns through whom it has come into the cluster with this key before.
+    pub(super) fn hosts(&self, key: &str) -> Vec<NodeId> {
+        let own = self.clusters.iter().find(|(name, _)| is_of(name, key));
+        own.map(|(_, hosts)| hosts.clone()).unwrap_or_default()
+    }
+}
+
+fn is_of(members_file: &str, key: &str) -> bool {
+    let own = ClusterKey::parse(key).map(|key| filch_node::members_file("".as_ref(), &key));
+    own.as_deref() == Some(members_file.as_ref())
 }
 
 /// A node that is to be removed.
@@ -175,6 +179,7 @@ pub(super) fn config(global: &Global) -> Result<Config, Error> {
     };
     let config = Config::load(None, over)?;
     as_root::check_owner(&config.data_dir)?;
+    filch_api::paths::config_file().iter().try_for_each(|file| as_root::check_owner(file))?;
     // Otherwise an empty node, with another key, would take the place of the one that runs.
     match node(global) {
         Some(NodeInfo { pid, data_dir: dir, .. })
@@ -442,7 +447,10 @@ fn take_over(successor: &Successor, global: &Global) -> Result<PathBuf, Error> {
     if node(global).is_some() {
         filch(global, &["down"])?;
     }
-    Ok(successor.take_over(&data_dir)?)
+    let aside = successor.take_over(&data_dir)?;
+    // At once, for the node may fail to start.
+    say(came_back(&aside));
+    Ok(aside)
 }
 
 /// Writes who belongs to the cluster, unless this machine knows it already. That must come before the key, which alone opens the node to

@@ -56,6 +56,8 @@ impl Ssh {
             "ConnectTimeout=10",
             "-o",
             "ServerAliveInterval=15",
+            // A terminal would change what passes.
+            "-T",
         ]);
         command.arg("-o").arg(format!("ControlPath={}/%C", self.sockets.path().display()));
         // The person's own shell may be another one.
