@@ -1,5 +1,6 @@
 """The programs in `examples/python`, as their first lines say, and the blocks of `docs/python.md`, as printed."""
 
+import ast
 import importlib.util
 import os
 import pathlib
@@ -166,6 +167,13 @@ class Examples(unittest.TestCase):
             answer = ask(second + place)
             self.assertEqual((answer[0], answer[1][: len(content)]), (status, content))
         self.assertEqual([ask(f"{first}/pictures/{id}")[0] for id in ("x", "a" * 64 + ":0")], [404, 404])
+
+    def test_no_function_of_the_package_hides_another_one(self):
+        for file in (TOP / "crates/python/python/filch").glob("*.py"):
+            for scope in ast.walk(ast.parse(file.read_text())):
+                if isinstance(scope, (ast.Module, ast.ClassDef)):
+                    names = [one.name for one in scope.body if isinstance(one, ast.FunctionDef) and not one.decorator_list]
+                    self.assertEqual([name for name in names if names.count(name) > 1], [], file.name)
 
     def test_programs_pass_strict_checks_of_types(self):
         checker = shutil.which("basedpyright") or shutil.which("pyright")

@@ -668,9 +668,9 @@ class AsyncResult(Generic[R]):
         """Whether it is over."""
         if _nested.worker and not self._found:  # Who asks that of a new call waits for it.
             _nested.refuse_to_wait()
-        return self._is_over()
+        return self._is_ready()
 
-    def _is_over(self) -> bool:
+    def _is_ready(self) -> bool:
         session, call = self._app.session, self._call
         if call is None or call.lost:
             call = session.taken.get(self._place)
@@ -680,7 +680,7 @@ class AsyncResult(Generic[R]):
             session.follow(*self._place)  # Those who ask again and again, such as web pages, get the answer here and not from the node.
             return False
         _session.let_results_come(call.future)
-        return (call.future.done() or _heard.get(self._found) in _OVER or self._cancelled and _arrives(call.future)) and (not call.lost or self._is_over())
+        return (call.future.done() or _heard.get(self._found) in _OVER or self._cancelled and _arrives(call.future)) and (not call.lost or self._is_ready())
 
     def successful(self) -> bool:
         """Whether it is over and has a value."""
@@ -729,7 +729,7 @@ class AsyncResult(Generic[R]):
     def result(self) -> R | BaseException | None:
         """The value or the exception; `None` while there is neither."""
         # The node may have said that it is over while the value is on its way.
-        if not self._is_over() and (self._call is not None or self.status not in _OVER.values()):
+        if not self._is_ready() and (self._call is not None or self.status not in _OVER.values()):
             return None
         try:
             error = self.future.exception()
@@ -745,7 +745,7 @@ class AsyncResult(Generic[R]):
 
     def cancel(self) -> bool:
         """Ends the call, also if it runs; `get` then raises `CancelledError`. False if it is over already."""
-        if self._is_over():
+        if self._is_ready():
             return False
         call, session = self._call, self._app.session
         if call and (session.drop(call) or _session.is_in_callback() and not session.wait_sent(call) and session.drop(call)):
