@@ -528,6 +528,31 @@ fn a_guest_of_a_removed_machine_brings_nothing_of_it_along() {
 }
 
 #[test]
+fn a_member_that_the_inviting_machine_has_not_heard_of_keeps_its_node() {
+    let test = "a_member_that_the_inviting_machine_has_not_heard_of_keeps_its_node";
+    let Some(w) = World::new(test) else { return };
+    join(&w, 1);
+    w.filch(&["down"]).ok();
+    let (invites, line) = invite_at(&w, 1);
+    w.at_machine(2, &["join", &line]).run().ok();
+    invites.wait().ok();
+    let id = || w.at_machine(2, &["nodes", "--this", "--json"]).run().ok().json()["id"].clone();
+    let before = id();
+    (1..3).for_each(|n| drop(w.at_machine(n, &["down"]).run().ok()));
+    join(&w, 2);
+    assert_eq!(id(), before);
+}
+
+#[test]
+fn an_invitation_leaves_a_node_its_socket() {
+    let Some(w) = World::new("an_invitation_leaves_a_node_its_socket") else { return };
+    let socket = w.at("own.sock").display().to_string();
+    w.filch(&["up", "--detach", "--socket", &socket]).ok();
+    let _invites = invite(&w);
+    w.filch(&["nodes", "--socket", &socket]).ok();
+}
+
+#[test]
 fn a_machine_that_is_alone_again_brings_its_jobs_along() {
     let Some(w) = World::new("a_machine_that_is_alone_again_brings_its_jobs_along") else { return };
     join(&w, 1);

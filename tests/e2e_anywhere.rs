@@ -561,6 +561,31 @@ fn a_node_ends_when_its_directory_is_removed() {
     assert!(log.contains("data/lock was removed"), "{log}");
 }
 
+/// So it is in a shared home whose locks hold on each machine by itself.
+#[test]
+fn a_node_ends_when_another_one_takes_its_directory() {
+    let mut c = Cluster::start(1);
+    c.nodes[0].filch(["run", "true"]).run().ok();
+    std::fs::write(c.nodes[0].data().join("lock"), "28 attic\n").unwrap();
+    assert_eq!(c.nodes[0].ended().code(), Some(125));
+    let log = std::fs::read_to_string(&c.nodes[0].log).unwrap();
+    assert!(log.contains("another node (28 attic)"), "{log}");
+}
+
+#[test]
+fn tasks_see_no_gpu_that_their_node_must_not_use() {
+    let wrap = ["env", "CUDA_VISIBLE_DEVICES=2,3"].map(Into::into).to_vec();
+    let c = Cluster::of(&[NodeOptions { wrap, ..NodeOptions::default() }]);
+    assert_eq!(c.filch(["run", "printenv CUDA_VISIBLE_DEVICES"]).run().ok().text(), "2,3\n");
+}
+
+#[test]
+fn resume_says_why_a_node_still_takes_no_tasks() {
+    let c = Cluster::of(&[NodeOptions { args: vec!["--when-idle".into()], ..Default::default() }]);
+    let said = c.filch(["resume"]).run().ok().text();
+    assert!(said.contains("--when-idle"), "{said}");
+}
+
 /// The commands run in a copy of this machine's tree without the marks of a container.
 #[test]
 fn root_is_warned_and_kept_out_of_the_node_of_another_user() {

@@ -81,6 +81,19 @@ fn a_job_has_the_version_that_was_there_whatever_comes_later() {
 }
 
 #[test]
+fn data_on_a_node_without_slots_are_no_stalled_job() {
+    let c = Cluster::of(&[NodeOptions { slots: Some(0), ..Default::default() }]);
+    c.nodes[0].shell("echo 1 > ref; filch data put ref; filch submit true").run().ok();
+    until("only the job is stalled", LONG, || {
+        let (_, metrics) = crate::harness::http::open(&c.nodes[0].socket, "/metrics").unwrap();
+        let text = std::io::read_to_string(metrics).unwrap();
+        let line =
+            text.lines().find(|line| line.contains(r#"state="stalled""#)).unwrap_or_default();
+        check(line.ends_with(" 1"), line)
+    });
+}
+
+#[test]
 fn a_directory_stays_until_somebody_removes_it() {
     let c = Cluster::start(2);
     let [a, b] = [&c.nodes[0], &c.nodes[1]];

@@ -78,6 +78,9 @@ pub struct PauseRequest {
 pub struct PauseAnswer {
     /// Number of tasks that go on here.
     pub running: u64,
+    /// True if the node takes no tasks in any case, because it waits until nobody uses its machine.
+    #[serde(default)]
+    pub waits_for_idle: bool,
 }
 
 /// Totals since the start of the process. They never decrease.

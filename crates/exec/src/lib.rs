@@ -10,7 +10,7 @@
 //! - Its program without a shell, stdin from `/dev/null`, stdout and stderr into pipes that are copied to files, signals at their defaults, umask
 //!   022, a session without a terminal.
 //! - This environment and nothing else: `PATH` (of the node), `HOME` and `FILCH_DIR` (its directory), `TMPDIR`,
-//!   `LC_CTYPE=C.UTF-8` (unless the job sets `LANG`), `TZ=UTC`, `PYTHONDONTWRITEBYTECODE=1` if all its changes are outputs; over that, what the job sets; over that:
+//!   `LC_CTYPE=C.UTF-8` (unless the job sets `LANG`), `TZ=UTC`, the node's own list of GPUs if it has one, `PYTHONDONTWRITEBYTECODE=1` if all its changes are outputs; over that, what the job sets; over that:
 //!   - `FILCH_JOB`: the job's id in hex
 //!   - `FILCH_TASK`: the task's index in the job, from 0
 //!   - `FILCH_INDEX`: in an array, the task's *value* (`--array 1-1000` gives 1 to 1000); otherwise its number among
@@ -82,7 +82,7 @@ pub use host::{Host, HostError};
 pub use live::LivePiece;
 pub use memory::{Memory, MemorySource};
 pub use pattern::like_output;
-pub use procs::memory_of_children;
+pub use procs::{memory_of_children, terminals_of_children};
 pub use signals::EndSignal;
 pub use spawner::{boot_id, spawner_main};
 pub use times::StepKey;

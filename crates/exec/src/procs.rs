@@ -11,6 +11,8 @@ pub(crate) struct Proc {
     pub parent: i32,
     pub group: i32,
     pub session: i32,
+    /// Device of its terminal; 0 without one.
+    pub terminal: u64,
     /// Start time in hundredths of a second since boot.
     pub born: u64,
     pub zombie: bool,
@@ -48,8 +50,9 @@ fn parse(pid: i32, stat: &str) -> Option<Proc> {
     let parent = fields.next()?.parse().ok()?;
     let group = fields.next()?.parse().ok()?;
     let session = fields.next()?.parse().ok()?;
-    let born = fields.nth(15)?.parse().ok()?;
-    Some(Proc { pid, parent, group, session, born, zombie: matches!(state, "Z" | "X") })
+    let terminal = fields.next()?.parse::<i32>().ok()?.cast_unsigned().into();
+    let born = fields.nth(14)?.parse().ok()?;
+    Some(Proc { pid, parent, group, session, terminal, born, zombie: matches!(state, "Z" | "X") })
 }
 
 /// Returns the processes that descend from `root`, without `root` itself.
@@ -65,6 +68,14 @@ pub(crate) fn descendants(all: &[Proc], root: u32) -> Vec<&Proc> {
         }
     }
     all.iter().filter(|p| family.contains(&p.parent)).collect()
+}
+
+/// Returns the devices of the terminals that descendants of this process have opened for themselves, as `script` and `expect` do.
+pub fn terminals_of_children() -> Vec<u64> {
+    let terminal = |pid| Some(one(pid)?.terminal);
+    let own = terminal(rustix::process::getpid().as_raw_pid());
+    let all = family(std::process::id()).into_iter().filter_map(terminal);
+    all.filter(|terminal| *terminal != 0 && Some(*terminal) != own).collect()
 }
 
 /// Returns the resident memory in bytes of all processes that this process has started, and of those
@@ -174,7 +185,15 @@ mod tests {
         let odd = "7 (a) b (c) Z 3 4 5 0 -1 0 0 0 0 0 0 0 0 0 20 0 1 0 4242 0 0";
         assert_eq!(
             parse(7, odd),
-            Some(Proc { pid: 7, parent: 3, group: 4, session: 5, born: 4242, zombie: true })
+            Some(Proc {
+                pid: 7,
+                parent: 3,
+                group: 4,
+                session: 5,
+                terminal: 0,
+                born: 4242,
+                zombie: true
+            })
         );
         assert_eq!(parse(7, "garbage"), None);
     }
@@ -197,7 +216,15 @@ mod tests {
 
     #[test]
     fn finds_the_whole_family() {
-        let p = |pid, parent| Proc { pid, parent, group: 0, session: 0, born: 0, zombie: false };
+        let p = |pid, parent| Proc {
+            pid,
+            parent,
+            group: 0,
+            session: 0,
+            terminal: 0,
+            born: 0,
+            zombie: false,
+        };
         let all = [p(9, 5), p(2, 1), p(5, 2), p(7, 1), p(1, 0)];
         let got: Vec<i32> = descendants(&all, 2).iter().map(|p| p.pid).collect();
         assert_eq!(got, [9, 5]);

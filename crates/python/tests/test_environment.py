@@ -273,7 +273,7 @@ class Environment(unittest.TestCase):
         node = nodes.Node(self, "--slots", "1")
         self.project(node, "", "main = int")
         (self.dir / "site-packages/filchtest-1.0.dist-info/INSTALLER").write_text("conda")
-        (self.dir / "site-packages/filchtest.py").write_text("__version__ = 'fork'")
+        (self.dir / "site-packages/filchtest.py").write_text("__version__ = 'fork'  # Bytecode is known by its size and second.")
         self.assertEqual(self.project(node, "", tasks).stdout, "fork 1.0\n")
         # No index has that one, nor filch, and a namesake is not taken.
         wheel(self.dir, "filchplugin", "1.0", "filchtest", "filch")

@@ -200,6 +200,7 @@ mod tests {
             Nodes { on: all(on), not_on: all(not_on) }.allow(&capabilities)
         };
         assert!(nodes(&[], &[]) && nodes(&["gpu", "laptop,tower"], &["laptop"]));
+        assert!(has(&["a,b".to_owned()], "a,b"), "the name of a node may have a comma");
         assert!(!nodes(&["gpu", "laptop"], &[]) && !nodes(&["gpu"], &["laptop", "ssd"]));
     }
 

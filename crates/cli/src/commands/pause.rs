@@ -49,6 +49,9 @@ pub(crate) async fn pause(args: PauseArgs, cx: &mut Context) -> Result<u8, Error
 
 pub(crate) async fn resume(_: ResumeArgs, cx: &mut Context) -> Result<u8, Error> {
     let answer = cx.client.resume().await?;
-    cx.print(&answer, |_| "this machine takes tasks again\n".to_owned())?;
+    cx.print(&answer, |answer| match answer.waits_for_idle {
+        true => "this machine takes tasks when nobody uses it, as --when-idle says\n".to_owned(),
+        false => "this machine takes tasks again\n".to_owned(),
+    })?;
     Ok(0)
 }

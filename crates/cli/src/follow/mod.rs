@@ -394,9 +394,10 @@ impl Following<'_> {
         state: JobState,
         delivery: Option<&Delivery>,
     ) -> u8 {
-        let detail = match state {
-            JobState::Cancelled => self.cx.client.job(&self.job.to_string()).await.ok(),
-            _ => None,
+        let is_cancelled = state == JobState::Cancelled;
+        let detail = match is_cancelled || state == JobState::Failed && counts.succeeded > 0 {
+            true => self.cx.client.job(&self.job.to_string()).await.ok(),
+            false => None,
         };
         let mut code = if let Some(halt) = detail.as_ref().and_then(halted) {
             self.note(format_args!("{HALTED}: {}", words::counts(counts)));
@@ -405,6 +406,7 @@ impl Following<'_> {
             halt
         } else {
             detail
+                .filter(|_| is_cancelled)
                 .and_then(|d| words::in_vain(&d.after))
                 .into_iter()
                 .for_each(|why| self.cx.warn(why));

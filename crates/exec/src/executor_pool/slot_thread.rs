@@ -114,11 +114,7 @@ impl SlotThread {
         let mut began = Instant::now();
         for index in batch.tasks.lo..batch.tasks.hi {
             if self.slot.is_stopped() {
-                return self.recall_and_bounce(
-                    batch,
-                    self.slot.take_from(index),
-                    "stopped".to_owned(),
-                );
+                return self.bounce_from(batch, index, "stopped".to_owned());
             }
             if !self.slot.begin(index, began) {
                 break;
@@ -160,11 +156,7 @@ impl SlotThread {
                 Verdict::Bounced(fault) => {
                     self.not_run(batch, index, &fault, (took, used), now);
                     if fault.lasting {
-                        return self.recall_and_bounce(
-                            batch,
-                            self.slot.take_from(index + 1),
-                            fault.why,
-                        );
+                        return self.bounce_from(batch, index + 1, fault.why);
                     }
                 }
             }
@@ -290,7 +282,12 @@ impl SlotThread {
     }
 
     fn bounce_all(&mut self, batch: &Batch, why: String) {
-        self.recall_and_bounce(batch, self.slot.take_from(batch.tasks.lo), why);
+        self.bounce_from(batch, batch.tasks.lo, why);
+    }
+
+    /// Gives back the tasks of a batch from this one on.
+    fn bounce_from(&mut self, batch: &Batch, first: u32, why: String) {
+        self.recall_and_bounce(batch, self.slot.take_from(first), why);
     }
 
     fn recall_and_bounce(&mut self, batch: &Batch, tasks: Range, why: String) {

@@ -68,7 +68,11 @@ fn environment_is_exact() {
 
 /// A task with GPUs sees those that it was given, by the names that their driver has for them.
 fn gpus_are_named() {
-    let gpus = Gpus { variables: &["CUDA_VISIBLE_DEVICES"], names: vec!["0".into(), "4".into()] };
+    let gpus = Gpus {
+        variables: &["CUDA_VISIBLE_DEVICES"],
+        names: vec!["0".into(), "4".into()],
+        limits: Vec::new(),
+    };
     let w = World::with(|config| config.gpus = gpus);
     let mut step = shell("echo $CUDA_VISIBLE_DEVICES");
     // That of the submitter's shell.

@@ -167,13 +167,16 @@ pub async fn pause(State(app): State<SharedApp>, body: Body) -> Result<Json<Paus
         app.exec.lower();
     }
     let left = if request.now { 0 } else { running.len() as u64 };
-    Ok(Json(PauseAnswer { running: left }))
+    Ok(Json(PauseAnswer { running: left, waits_for_idle: app.owner.is_seen() }))
 }
 
 /// `POST /v1/resume`.
 pub async fn resume(State(app): State<SharedApp>) -> Json<PauseAnswer> {
     app.owner.resume(&app.tools);
-    Json(PauseAnswer { running: app.exec.running().len() as u64 })
+    Json(PauseAnswer {
+        running: app.exec.running().len() as u64,
+        waits_for_idle: app.owner.is_seen(),
+    })
 }
 
 /// `POST /v1/down`.

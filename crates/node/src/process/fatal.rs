@@ -20,7 +20,8 @@ pub fn disk(why: &str) {
 }
 
 /// Ends the process when a file of its data directory is removed or replaced: the system keeps the
-/// ledger of a removed directory as long as it is open, and nobody finds it after that.
+/// ledger of a removed directory as long as it is open, and nobody finds it after that. Also when another node has written
+/// its name into the file.
 pub async fn without(file: PathBuf) {
     const GONE: (u64, u64) = (0, 0);
     let mark = || match std::fs::metadata(&file) {
@@ -30,11 +31,19 @@ pub async fn without(file: PathBuf) {
         Err(_) => None,
     };
     let Some(own) = mark() else { return };
+    let holder = || std::fs::read_to_string(&file).ok().filter(|text| text.ends_with('\n'));
+    let this = holder();
     loop {
         tokio::time::sleep(LOOK).await;
         // It may have been removed before the first look.
         if mark().is_some_and(|now| now != own || now == GONE) {
             disk(&format!("{} was removed or replaced", file.display()));
+        }
+        if let Some(other) = holder().filter(|now| this.as_ref().is_some_and(|this| this != now)) {
+            let (file, other) = (file.display(), other.trim().escape_debug());
+            disk(&format!(
+                "another node ({other}) has taken {file}: locks do not hold between these machines, so give each a data directory of its own"
+            ));
         }
     }
 }

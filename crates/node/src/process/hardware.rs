@@ -46,11 +46,14 @@ impl Hardware {
         labels.extend(
             has_battery(Path::new("/sys/class/power_supply")).then(|| "battery".to_owned()),
         );
+        let limit = |name| Some((name, std::env::var(name).ok()?));
+        let limits = ["CUDA_VISIBLE_DEVICES", "ROCR_VISIBLE_DEVICES"].into_iter();
+        let limits = limits.filter_map(limit).collect();
         let total = MemorySource::default().least().all;
         let gpu_percent = u32::try_from(names.len() * 100).unwrap_or(0);
         Self {
             has: Resources { memory: total, gpu_percent, ..Resources::default() },
-            gpus: Gpus { variables, names },
+            gpus: Gpus { variables, names, limits },
             gpu_memory: memory,
             labels,
         }

@@ -3,6 +3,7 @@
 
 use std::collections::HashSet;
 use std::fs;
+use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use std::process::{Command, Stdio};
 use std::sync::Arc;
@@ -99,6 +100,11 @@ impl Owner {
         self.tell(tools);
     }
 
+    /// Returns true if the node waits until nobody uses the machine.
+    pub fn is_seen(&self) -> bool {
+        self.0.lock().seen.is_some()
+    }
+
     /// Takes no tasks while no member talks to this node. It would take the others for lost, and run all that is left of their jobs once more.
     pub fn on_removal(&self, tools: &Tools) {
         self.change(tools, |state| state.is_removed = true);
@@ -175,7 +181,8 @@ fn used(load: Option<Load>) -> Option<Pause> {
         return Some(Pause::Battery);
     }
     let busy = load.is_some_and(|load| load.cpu_of_others > LITTLE);
-    let typed = typed(Path::new("/dev")).is_some_and(|ago| ago < QUIET);
+    let typed = typed(Path::new("/dev"), &filch_exec::terminals_of_children())
+        .is_some_and(|ago| ago < QUIET);
     (busy || typed || !desktop_is_idle()).then_some(Pause::InUse)
 }
 
@@ -190,12 +197,17 @@ fn on_battery(supplies: &Path) -> bool {
     })
 }
 
-/// Returns the time since somebody typed at a terminal, as `w` shows it.
-fn typed(dev: &Path) -> Option<Duration> {
-    let in_dir = |dir: &Path| fs::read_dir(dir).into_iter().flatten().flatten();
-    let consoles = in_dir(dev).filter(|e| e.file_name().to_string_lossy().starts_with("tty"));
-    let all = consoles.chain(in_dir(&dev.join("pts")).filter(|e| e.file_name() != "ptmx"));
-    let last = all.filter_map(|e| e.metadata().ok()?.accessed().ok()).max()?;
+/// Returns the time since somebody typed at a terminal, as `w` shows it. Serial lines do not count, nor the devices `of_tasks`.
+fn typed(dev: &Path, of_tasks: &[u64]) -> Option<Duration> {
+    let numbered = |dir: &Path, start: &'static str| {
+        fs::read_dir(dir).into_iter().flatten().flatten().filter(move |entry| {
+            let name = entry.file_name();
+            name.to_string_lossy().strip_prefix(start).is_some_and(|n| n.parse::<u32>().is_ok())
+        })
+    };
+    let all = numbered(dev, "tty").chain(numbered(&dev.join("pts"), ""));
+    let all = all.filter_map(|e| e.metadata().ok()).filter(|meta| !of_tasks.contains(&meta.rdev()));
+    let last = all.filter_map(|meta| meta.accessed().ok()).max()?;
     SystemTime::now().duration_since(last).ok()
 }
 
@@ -247,8 +259,10 @@ mod tests {
         assert!(!on_battery(dir.path()));
         fs::write(bat.join("status"), "Discharging\n").unwrap();
         assert!(on_battery(dir.path()));
-        assert_eq!(typed(dir.path()), None);
+        fs::write(dir.path().join("ttyUSB0"), "").unwrap();
+        assert_eq!(typed(dir.path(), &[]), None);
         fs::write(dir.path().join("tty1"), "").unwrap();
-        assert!(typed(dir.path()).unwrap() < QUIET);
+        assert!(typed(dir.path(), &[]).unwrap() < QUIET);
+        assert_eq!(typed(dir.path(), &[0]), None, "a plain file has this number");
     }
 }

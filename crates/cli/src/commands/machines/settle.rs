@@ -330,7 +330,7 @@ fn in_container(node: &NodeInfo) -> Error {
     if is_other_service(node.pid) {
         return Error::usage(
             format!(
-                "the node {} is a service of the machine or one with another name, and would have to start anew without the settings of its unit",
+                "the node {} is a service that this shell cannot start, such as one of the machine, and would have to start anew without the settings of its unit",
                 node.name
             ),
             "to let others in, start that service with `--lan`; to add or remove this machine, stop the service first",

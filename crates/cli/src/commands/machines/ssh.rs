@@ -1,13 +1,15 @@
 //! Commands on other machines, with the person's own ssh: its configuration, keys, jump hosts and ports.
 
 use std::fs::Permissions;
-use std::io::Write;
+use std::io::{Read, Write};
 use std::os::unix::fs::PermissionsExt;
-use std::process::{Command, Output, Stdio};
+use std::process::{Child, Command, Output, Stdio};
+use std::sync::mpsc;
 
 use filch_types::template::push_quoted;
 use tempfile::TempDir;
 
+use super::settle::LONGEST;
 use crate::error::Error;
 use crate::render::words;
 
@@ -66,25 +68,23 @@ impl Ssh {
             host,
             &format!("exec sh -c {}", quoted(&format!("echo {BEGIN}; {script}"))),
         ]);
+        command.stdout(Stdio::piped()).stderr(Stdio::piped());
         command
     }
 
     /// Runs a line of shell on a machine and returns what it prints.
     pub(super) fn run(&self, host: &str, script: &str, input: Stdio) -> Result<String, Error> {
-        let done = self.command(host, script).stdin(input).output();
-        self.said(done)
+        self.said(self.command(host, script).stdin(input).spawn().and_then(finish))
     }
 
     /// The same with bytes for its standard input.
     pub(super) fn write(&self, host: &str, script: &str, input: &[u8]) -> Result<String, Error> {
-        let mut command = self.command(host, script);
-        let mut child =
-            command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn()?;
+        let mut child = self.command(host, script).stdin(Stdio::piped()).spawn()?;
         if let Some(mut stdin) = child.stdin.take() {
             // If it has ended, it says why.
             let _ = stdin.write_all(input);
         }
-        self.said(child.wait_with_output())
+        self.said(finish(child))
     }
 
     fn said(&self, done: std::io::Result<Output>) -> Result<String, Error> {
@@ -112,6 +112,30 @@ impl Ssh {
     }
 }
 
+/// Waits for ssh and returns what it has printed, or fails if that is more than an answer can be.
+fn finish(mut child: Child) -> std::io::Result<Output> {
+    fn read(pipe: Option<impl Read>) -> Option<Vec<u8>> {
+        let mut bytes = Vec::new();
+        pipe?.take(LONGEST).read_to_end(&mut bytes).ok().filter(|len| (*len as u64) < LONGEST)?;
+        Some(bytes)
+    }
+    let (out, err, (tell, told)) = (child.stdout.take(), child.stderr.take(), mpsc::channel());
+    let tell_too = tell.clone();
+    std::thread::spawn(move || tell.send((0, read(out))));
+    std::thread::spawn(move || tell_too.send((1, read(err))));
+    let mut both = [Vec::new(), Vec::new()];
+    for (stream, bytes) in told {
+        let Some(bytes) = bytes else {
+            let status = child.kill().and_then(|()| child.wait())?;
+            let stderr = b"the machine prints without end".to_vec();
+            return Ok(Output { status, stdout: Vec::new(), stderr });
+        };
+        both[stream] = bytes;
+    }
+    let [stdout, stderr] = both;
+    Ok(Output { status: child.wait()?, stdout, stderr })
+}
+
 impl Drop for Ssh {
     fn drop(&mut self) {
         for socket in std::fs::read_dir(self.sockets.path()).into_iter().flatten().flatten() {
@@ -132,5 +156,17 @@ mod tests {
     fn nobody_else_reaches_the_sockets() {
         let ssh = Ssh::new("ssh").unwrap();
         assert_eq!(ssh.sockets.path().metadata().unwrap().permissions().mode() & 0o077, 0);
+    }
+
+    #[test]
+    fn a_machine_that_prints_without_end_is_left() {
+        for line in ["exec yes", "exec yes >&2"] {
+            let mut yes = Command::new("sh");
+            let yes = yes.args(["-c", line]).stdout(Stdio::piped()).stderr(Stdio::piped());
+            assert_eq!(
+                finish(yes.spawn().unwrap()).unwrap().stderr,
+                b"the machine prints without end"
+            );
+        }
     }
 }
