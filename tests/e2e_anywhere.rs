@@ -579,6 +579,22 @@ fn tasks_see_no_gpu_that_their_node_must_not_use() {
     assert_eq!(c.filch(["run", "printenv CUDA_VISIBLE_DEVICES"]).run().ok().text(), "2,3\n");
 }
 
+/// Engines set that variable to `void` in containers that have GPUs.
+#[test]
+fn a_node_in_a_container_has_the_gpus_that_its_driver_shows() {
+    use std::os::unix::fs::PermissionsExt;
+    let dir = tempfile::tempdir().unwrap();
+    let smi = dir.path().join("nvidia-smi");
+    // By another process: one that is forked while this one has the file open would keep it from running.
+    Cmd::new("sh").args(["-c", r#"printf '#!/bin/sh\necho 0, 100\n' > "$0""#]).arg(&smi).run().ok();
+    std::fs::set_permissions(&smi, std::fs::Permissions::from_mode(0o755)).unwrap();
+    let path = format!("PATH={}:{}", dir.path().display(), harness::cmd::path());
+    let wrap = ["env", "NVIDIA_VISIBLE_DEVICES=void", &path].map(Into::into).to_vec();
+    let c = Cluster::of(&[NodeOptions { wrap, ..NodeOptions::default() }]);
+    let done = c.filch(["run", "--gpus", "1", "printenv CUDA_VISIBLE_DEVICES"]).run();
+    assert_eq!(done.ok().text(), "0\n");
+}
+
 #[test]
 fn resume_says_why_a_node_still_takes_no_tasks() {
     let c = Cluster::of(&[NodeOptions { args: vec!["--when-idle".into()], ..Default::default() }]);

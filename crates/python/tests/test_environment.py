@@ -284,13 +284,14 @@ class Environment(unittest.TestCase):
 
     def test_a_package_that_shares_a_directory_or_has_another_version_stays(self):
         own = {"core": "1", "same": "1", "newer": "2"}
-        for name, file in ("core", "ns/__init__.py"), ("addon", "ns/addon.py"), ("same", "same/a.py"), ("newer", "newer.py"):
+        for name, file in ("core", "ns/__init__.py"), ("addon", "ns/addon.py"), ("same", "space/a/__init__.py"), ("beside", "space/b/__init__.py"), ("newer", "newer.py"):
             info = f"{name}-1.dist-info"
             for path, text in (file, ""), (f"{info}/METADATA", f"Name: {name}\nVersion: 1\n"), (f"{info}/RECORD", f"{file},,\n{info}/METADATA,,\n{info}/RECORD,,\n"):
-                (self.dir / path).parent.mkdir(exist_ok=True)
+                (self.dir / path).parent.mkdir(exist_ok=True, parents=True)
                 (self.dir / path).write_text(text)
         _install.trim(str(self.dir), own)
-        self.assertEqual(sorted(os.listdir(self.dir)), ["addon-1.dist-info", "core-1.dist-info", "newer-1.dist-info", "newer.py", "ns"])
+        self.assertEqual(sorted(info.name.partition("-")[0] for info in self.dir.glob("*-info")), ["addon", "beside", "core", "newer"])
+        self.assertEqual([len(os.listdir(self.dir / top)) for top in ("ns", "space")], [2, 1])
 
     def test_a_package_that_needs_filch_or_another_packaging_is_installed_elsewhere(self):
         tasks = """

@@ -2903,6 +2903,27 @@ class Meaning(unittest.TestCase):
             """
             self.check(text.replace("File(__file__)", "File(shelf.__file__)"), "1 1 1 1 1 1 1 1\n" * 4)
 
+    def test_a_file_in_a_variable_stays_a_key_and_has_one_copy(self):
+        with tempfile.TemporaryDirectory() as place:
+            pathlib.Path(place, "shelf.py").write_text("NOW = None\ndef path(): return str(NOW[0])")
+            text = f"""
+                import functools, sys
+                sys.path.insert(0, {place!r})
+                import shelf
+                from filch import Executor, File
+                OWN = File(shelf.__file__)
+                NAMES = {{OWN: "label"}}
+                def look(): return NAMES[OWN]
+                with Executor(1) as pool:
+                    print(*[pool.submit(f).result() for f in (functools.partial(look), look, look)])
+                    paths = set()
+                    for step in range(4):
+                        shelf.NOW = OWN, step
+                        paths.add(pool.submit(shelf.path).result())
+                    print(len(paths))
+            """
+            self.check(text, "label label label\n1\n")
+
     def test_a_returned_file_is_no_memory_of_its_call(self):
         text = """
             from filch import Executor, File

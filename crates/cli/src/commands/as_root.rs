@@ -38,7 +38,7 @@ pub(crate) fn check_owner(path: &Path) -> Result<(), Error> {
         Some(owner) if rustix::process::geteuid().is_root() => Err(Error::usage(
             format!("{} belongs to another user, who would become root by this", there.display()),
             &format!(
-                "give this command as that user (`sudo -H -u '#{owner}' filch …`), or with the home and directories of root"
+                "give this command as that user (`sudo -H -u '#{owner}' filch …`), or give it to root if the node is to run so"
             ),
         )),
         _ => Ok(()),

@@ -3,6 +3,7 @@
 //! GPUs are asked for where their drivers tell: `nvidia-smi` for those of NVIDIA, `/sys/class/kfd` for those of AMD. Nothing is linked or
 //! loaded for it, so one program serves machines with and without them.
 
+use std::collections::BTreeSet;
 use std::fs;
 use std::path::Path;
 use std::process::{Command, Stdio};
@@ -38,7 +39,8 @@ impl Hardware {
                 (&["ROCR_VISIBLE_DEVICES"], amd(Path::new("/sys/class/kfd/kfd/topology/nodes")))
             }
         };
-        let visible = variables.iter().find_map(|name| std::env::var(name).ok());
+        // `NVIDIA_VISIBLE_DEVICES` is for the engine of a container: the driver shows only what that has let in.
+        let visible = variables.first().and_then(|name| std::env::var(name).ok());
         let found = if must_be_named && visible.is_none() { Vec::new() } else { found };
         let (names, memory) = allowed(found, visible);
         let mut labels = vec![std::env::consts::OS.to_owned(), std::env::consts::ARCH.to_owned()];
@@ -47,7 +49,8 @@ impl Hardware {
             has_battery(Path::new("/sys/class/power_supply")).then(|| "battery".to_owned()),
         );
         let limit = |name| Some((name, std::env::var(name).ok()?));
-        let limits = ["CUDA_VISIBLE_DEVICES", "ROCR_VISIBLE_DEVICES"].into_iter();
+        let limits =
+            ["CUDA_VISIBLE_DEVICES", "CUDA_DEVICE_ORDER", "ROCR_VISIBLE_DEVICES"].into_iter();
         let limits = limits.filter_map(limit).collect();
         let total = MemorySource::default().least().all;
         let gpu_percent = u32::try_from(names.len() * 100).unwrap_or(0);
@@ -76,7 +79,10 @@ fn allowed(all: Vec<Gpu>, visible: Option<String>) -> (Vec<String>, u64) {
         false => all.iter().find(|(number, _)| number == name).cloned(),
     };
     let all: Vec<Gpu> = match visible.filter(|list| list != "all") {
-        Some(list) => list.split(',').filter_map(|name| find(name.trim())).collect(),
+        Some(list) => BTreeSet::from_iter(list.split(',').map(str::trim))
+            .into_iter()
+            .filter_map(find)
+            .collect(),
         None => all.clone(),
     };
     let memory = all.iter().map(|(_, memory)| *memory).min().unwrap_or(0);
@@ -162,8 +168,8 @@ mod tests {
             "a batch system gave only this one"
         );
         let named = |list: &str| allowed(two.clone(), Some(list.into())).0.join("+");
-        let lists = ["GPU-8f6d", "", "-1", "void", "1,", "all"];
-        assert_eq!(lists.map(named), ["GPU-8f6d", "", "", "", "1", "0+1"]);
+        let lists = ["GPU-8f6d", "", "-1", "0,0", "1,", "all"];
+        assert_eq!(lists.map(named), ["GPU-8f6d", "", "", "0", "1", "0+1"]);
         let dir = tempfile::tempdir().unwrap();
         put(
             dir.path(),

@@ -156,7 +156,8 @@ class File(os.PathLike[str]):
         return self._path == other._path if isinstance(other, File) else NotImplemented
 
     def __hash__(self) -> int:
-        return hash(self._path)
+        # It stays the same when a worker gives a variable the path of another copy.
+        return hash((self._path.name, self._path.parent.name.rpartition("-")[2]))
 
     def __fspath__(self) -> str:
         return str(self.path)
@@ -402,7 +403,12 @@ def _returned(name: str, directories: list[str], parts: list[tuple[str, bytes | 
     if worker:  # It is a variable, which is hidden so that it is taken for no file of a function, or an argument of another call.
         given = os.path.join(worker.lasting, ".filch-files") if worker.lasting else os.path.abspath("filch-files")
         os.makedirs(given, exist_ok=True)
-        place = tempfile.mkdtemp(prefix="0-", dir=given)  # The form of `Luggage.place`.
+        place = os.path.join(given, f"0-{origin}")  # The form of `Luggage.place`.
+        if not (worker.lasting and origin):
+            place = tempfile.mkdtemp(prefix="0-", dir=given)
+        elif os.path.exists(os.path.join(place, name)):  # One copy is enough.
+            private, parts = (), []
+        os.makedirs(place, 0o700, exist_ok=True)
     else:
         if not _homes or not os.path.isdir(_homes[0]):  # A cleaner of /tmp may have removed it.
             _homes.insert(0, tempfile.mkdtemp(prefix="filch-results-"))

@@ -267,9 +267,10 @@ def install(order: Order, wheels: "str | None", place: str) -> None:
             attempts.insert(0, [*options, "-r", listed("names.txt", names), *same, "--find-links", near, "--no-index"])
         if own and not has_hashes:
             # All of them only if no index has the program's versions: a package that is built needs the real ones.
-            filch, empty = (["--find-links", stand_ins(some, tempfile.mkdtemp(dir=near))] for some in ({"filch": own["filch"]}, own))
+            private = {name: version for name, version in own.items() if name == "filch" or is_private(name)}
+            few, every = (["--find-links", stand_ins(some, tempfile.mkdtemp(dir=near))] for some in (private, own))
             pinned = has_wheels + bool(others)
-            attempts = [*(one + filch for one in attempts[:pinned]), attempts[max(pinned - 1, 0)] + empty, *(one + filch for one in attempts[pinned:]), attempts[-1] + empty]
+            attempts = [*(one + few for one in attempts[:pinned]), attempts[max(pinned - 1, 0)] + every, *(one + few for one in attempts[pinned:]), attempts[-1] + every]
         shutil.rmtree(new, ignore_errors=True)
         for attempt in attempts:
             if pip(attempt):
@@ -294,6 +295,13 @@ def differs(place: str, pins: list) -> bool:
 
     wanted = {plain(pin): pin.partition("==")[2] for pin in pins}
     return any(wanted.get(plain(one.metadata["Name"]), one.version) != one.version for one in distributions(path=[place]))
+
+
+def is_private(name: str) -> bool:
+    """Whether pip or uv have installed a package from a file, a directory or a repository. An index may have another one of that name."""
+    from importlib.metadata import distributions
+
+    return bool(name) and any(one.read_text("direct_url.json") and (one.read_text("INSTALLER") or "").strip() != "conda" for one in distributions(name=name))
 
 
 def needs(name: str) -> list:
@@ -323,14 +331,17 @@ def stand_ins(own: dict, place: str) -> str:
 
 def trim(place: str, own: dict) -> None:
     """Removes the packages that pip has brought along in the program's `own` versions. Those may be others of that name, as of conda or a fork."""
+    import pathlib
     from importlib.metadata import distributions
 
     brought = {plain(one.metadata["Name"]): one for one in distributions(path=[place])}
     files = {name: [os.path.normpath(file) for file in one.files or () if file.parts[0] not in ("..", "/")] for name, one in brought.items()}
-    tops = {name: {file.partition("/")[0] for file in some} - {"bin", "__pycache__"} for name, some in files.items()}
+    places = {name: {str(place) for file in some for place in pathlib.PurePath(file).parents} for name, some in files.items()}
+    packages = {name: {os.path.dirname(file) for file in some if file.endswith("/__init__.py")} for name, some in files.items()}
+    overlap = lambda one, other: packages[one] & places[other] or places[one] & packages[other]
     spare = {name for name, one in brought.items() if own.get(name) == one.version and not one.read_text("direct_url.json")}
-    # Half a directory would hide the other half, or be hidden.
-    while shared := {name for name in spare if any(tops[name] & tops[other] for other in brought.keys() - spare)}:
+    # Half a package would hide the other half, or be hidden.
+    while shared := {name for name in spare if any(overlap(name, other) for other in brought.keys() - spare)}:
         spare -= shared
     for file in [file for name in spare for file in files[name]]:
         with contextlib.suppress(OSError):  # Directories go with their last file.
