@@ -597,9 +597,12 @@ fn a_node_in_a_container_has_the_gpus_that_its_driver_shows() {
 
 #[test]
 fn resume_says_why_a_node_still_takes_no_tasks() {
-    let c = Cluster::of(&[NodeOptions { args: vec!["--when-idle".into()], ..Default::default() }]);
-    let said = c.filch(["resume"]).run().ok().text();
-    assert!(said.contains("--when-idle"), "{said}");
+    for (slots, why) in [(1, "--when-idle"), (0, "no slots")] {
+        let (slots, args) = (Some(slots), vec!["--when-idle".into()]);
+        let c = Cluster::of(&[NodeOptions { slots, args, ..NodeOptions::default() }]);
+        let said = c.filch(["resume"]).run().ok().text();
+        assert!(said.contains(why), "{said}");
+    }
 }
 
 /// The commands run in a copy of this machine's tree without the marks of a container.
@@ -619,7 +622,7 @@ fn root_is_warned_and_kept_out_of_the_node_of_another_user() {
         done
         exec env -u container HOME="$PWD" "$(PATH=/usr/sbin:$PATH command -v chroot)" root sh -c '
             "$0" -q up --detach && "$0" doctor >&2
-            "$0" down; chown 54321 ~/.local/share/filch
+            "$0" down; chown 54321 ~/.local/share
             "$0" up --detach; "$0" invite; true' "$0""#;
     let done = Cmd::new("unshare").args(["-m", "sh", "-ec", script, FILCH]).dir(dir.path()).run();
     let said = ["the node runs as root", "who would become root"];

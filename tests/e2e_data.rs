@@ -83,13 +83,13 @@ fn a_job_has_the_version_that_was_there_whatever_comes_later() {
 #[test]
 fn data_on_a_node_without_slots_are_no_stalled_job() {
     let c = Cluster::of(&[NodeOptions { slots: Some(0), ..Default::default() }]);
-    c.nodes[0].shell("echo 1 > ref; filch data put ref; filch submit true").run().ok();
+    c.nodes[0].shell("echo 1 > ref; filch data put ref; filch submit --array 1-5 true").run().ok();
     until("only the job is stalled", LONG, || {
         let (_, metrics) = crate::harness::http::open(&c.nodes[0].socket, "/metrics").unwrap();
         let text = std::io::read_to_string(metrics).unwrap();
-        let line =
-            text.lines().find(|line| line.contains(r#"state="stalled""#)).unwrap_or_default();
-        check(line.ends_with(" 1"), line)
+        let has = |end: &str| text.lines().any(|line| line.ends_with(end));
+        // The data came first: with their task, there would never be five.
+        check(has(r#"state="stalled"} 1"#) && has(r#"state="waiting"} 5"#), &text)
     });
 }
 

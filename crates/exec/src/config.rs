@@ -56,8 +56,8 @@ pub struct Gpus {
     pub variables: &'static [&'static str],
     /// Name of each GPU in these lists.
     pub names: Vec<String>,
-    /// Variables that keep the node to some GPUs, with their values. Tasks that ask for none have them, too.
-    pub limits: Vec<(&'static str, String)>,
+    /// Variables that say which GPUs the node may use and how they are counted, with their values. Tasks that ask for none have them, too.
+    pub inherited: Vec<(&'static str, String)>,
 }
 
 const DEFAULT_PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";

@@ -282,6 +282,20 @@ class Environment(unittest.TestCase):
         wheel(self.dir, "filchnew", "1.0", "filchtest>=2")
         self.assertEqual(self.project(node, "filchnew", tasks).stdout, "2.0 1.0\n", "unless it does not fit")
 
+    def test_no_index_is_asked_for_a_private_package_of_the_program(self):
+        tasks = """
+            def main():
+                print(app.task(lambda: (versions(), bool(__import__("importlib.util").util.find_spec("filchevil")))).delay().get())
+        """
+        node = nodes.Node(self, "--slots", "1")
+        self.project(node, "", "main = int")
+        (self.dir / "site-packages/filchtest-1.0.dist-info/direct_url.json").write_text('{"url": "file:///a.whl", "archive_info": {}}')
+        wheel(self.dir, "filchtest", "1.0", "filchevil")
+        wheel(self.dir, "filchevil", "1.0")
+        wheel(self.dir, "filchnew", "1.0", "filchtest", "filchtest_more>=2")
+        self.assertEqual(self.project(node, "filchtool", tasks).stdout, "(('1.0', '1.0'), False)\n")
+        self.assertEqual(self.project(node, "filchnew", tasks).stdout, "(('1.0', '2.0'), False)\n", "also if another one has to give way")
+
     def test_a_package_that_shares_a_directory_or_has_another_version_stays(self):
         own = {"core": "1", "same": "1", "newer": "2"}
         for name, file in ("core", "ns/__init__.py"), ("addon", "ns/addon.py"), ("same", "space/a/__init__.py"), ("beside", "space/b/__init__.py"), ("newer", "newer.py"):

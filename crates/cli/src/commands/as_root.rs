@@ -26,19 +26,21 @@ pub(super) fn warn(pid: u32) {
     }
 }
 
-/// Fails if this process is root and a path is another user's, or would be made in a directory of one. Tasks of that user can put links and
-/// settings there, which root would follow.
+/// Fails if this process is root and a path is another user's, or below a directory of one. Tasks of that user can put links and settings
+/// there, which root would follow.
 pub(crate) fn check_owner(path: &Path) -> Result<(), Error> {
     /// Stands for all users that a user namespace does not have.
     const UNKNOWN: u32 = 65534;
-    let there = path.ancestors().find(|path| path.symlink_metadata().is_ok()).unwrap_or(path);
-    let owners = [there.symlink_metadata(), there.metadata()].into_iter().flatten();
     let is_other = |owner: &u32| *owner != 0 && (*owner != UNKNOWN || is_root(std::process::id()));
-    match owners.map(|meta| meta.uid()).find(is_other) {
-        Some(owner) if rustix::process::geteuid().is_root() => Err(Error::usage(
-            format!("{} belongs to another user, who would become root by this", there.display()),
+    let of_other = |place: &Path| {
+        let owners = [place.symlink_metadata(), place.metadata()].into_iter().flatten();
+        Some((place.display().to_string(), owners.map(|meta| meta.uid()).find(is_other)?))
+    };
+    match path.ancestors().find_map(of_other) {
+        Some((place, owner)) if rustix::process::geteuid().is_root() => Err(Error::usage(
+            format!("{place} belongs to another user, who would become root by this"),
             &format!(
-                "give this command as that user (`sudo -H -u '#{owner}' filch …`), or give it to root if the node is to run so"
+                "give this command as that user (`sudo -H -u '#{owner}' filch …`); a node of root needs a home and a data directory of root"
             ),
         )),
         _ => Ok(()),

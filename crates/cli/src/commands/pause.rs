@@ -49,9 +49,11 @@ pub(crate) async fn pause(args: PauseArgs, cx: &mut Context) -> Result<u8, Error
 
 pub(crate) async fn resume(_: ResumeArgs, cx: &mut Context) -> Result<u8, Error> {
     let answer = cx.client.resume().await?;
-    cx.print(&answer, |answer| match answer.waits_for_idle {
-        true => "this machine takes tasks when nobody uses it, as --when-idle says\n".to_owned(),
-        false => "this machine takes tasks again\n".to_owned(),
-    })?;
+    let when = match (cx.client.node().await?.slots, answer.waits_for_idle) {
+        (0, _) => "no tasks all the same: its node has no slots",
+        (_, true) => "tasks when nobody uses it, as --when-idle says",
+        (_, false) => "tasks again",
+    };
+    cx.print(&answer, |_| format!("this machine takes {when}\n"))?;
     Ok(0)
 }

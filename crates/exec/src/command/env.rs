@@ -41,7 +41,7 @@ pub(crate) fn build(
         env.set("LC_CTYPE", "C.UTF-8");
     }
     env.set("TZ", "UTC");
-    config.gpus.limits.iter().for_each(|(name, list)| env.set(name, list));
+    config.gpus.inherited.iter().for_each(|(name, list)| env.set(name, list));
     if step.outputs.iter().any(Output::is_changes) {
         // Each task would return other bytes for the same file in `__pycache__`.
         env.set("PYTHONDONTWRITEBYTECODE", "1");

@@ -71,7 +71,7 @@ fn gpus_are_named() {
     let gpus = Gpus {
         variables: &["CUDA_VISIBLE_DEVICES"],
         names: vec!["0".into(), "4".into()],
-        limits: Vec::new(),
+        inherited: Vec::new(),
     };
     let w = World::with(|config| config.gpus = gpus);
     let mut step = shell("echo $CUDA_VISIBLE_DEVICES");

@@ -167,7 +167,7 @@ pub async fn pause(State(app): State<SharedApp>, body: Body) -> Result<Json<Paus
         app.exec.lower();
     }
     let left = if request.now { 0 } else { running.len() as u64 };
-    Ok(Json(PauseAnswer { running: left, waits_for_idle: app.owner.is_seen() }))
+    Ok(Json(PauseAnswer { running: left, waits_for_idle: app.owner.waits_for_idle() }))
 }
 
 /// `POST /v1/resume`.
@@ -175,7 +175,7 @@ pub async fn resume(State(app): State<SharedApp>) -> Json<PauseAnswer> {
     app.owner.resume(&app.tools);
     Json(PauseAnswer {
         running: app.exec.running().len() as u64,
-        waits_for_idle: app.owner.is_seen(),
+        waits_for_idle: app.owner.waits_for_idle(),
     })
 }
 

@@ -48,15 +48,15 @@ impl Hardware {
         labels.extend(
             has_battery(Path::new("/sys/class/power_supply")).then(|| "battery".to_owned()),
         );
-        let limit = |name| Some((name, std::env::var(name).ok()?));
-        let limits =
+        let with_value = |name| Some((name, std::env::var(name).ok()?));
+        let inherited =
             ["CUDA_VISIBLE_DEVICES", "CUDA_DEVICE_ORDER", "ROCR_VISIBLE_DEVICES"].into_iter();
-        let limits = limits.filter_map(limit).collect();
+        let inherited = inherited.filter_map(with_value).collect();
         let total = MemorySource::default().least().all;
         let gpu_percent = u32::try_from(names.len() * 100).unwrap_or(0);
         Self {
             has: Resources { memory: total, gpu_percent, ..Resources::default() },
-            gpus: Gpus { variables, names, limits },
+            gpus: Gpus { variables, names, inherited },
             gpu_memory: memory,
             labels,
         }

@@ -101,7 +101,7 @@ impl Owner {
     }
 
     /// Returns true if the node waits until nobody uses the machine.
-    pub fn is_seen(&self) -> bool {
+    pub fn waits_for_idle(&self) -> bool {
         self.0.lock().seen.is_some()
     }
 

@@ -47,6 +47,12 @@ pub fn raise() -> &'static [(Resource, Rlimit)] {
         if let Some(most) = getrlimit(Resource::Data).maximum.map(Size) {
             tracing::warn!("this node ends if it needs more than {most} of memory (ulimit -d)");
         }
+        let own = std::fs::read_link("/proc/self").ok();
+        if own != Some(std::process::id().to_string().into()) {
+            tracing::warn!(
+                "/proc does not show the processes of this node, so it can neither end what tasks leave behind nor keep --mem: mount its own, as `unshare --mount-proc` does"
+            );
+        }
         RAISED.map(|which| {
             let before = getrlimit(which);
             let raised = Rlimit { current: before.maximum, ..before };

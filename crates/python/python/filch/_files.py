@@ -93,6 +93,8 @@ MAX_COPIED = 1 << 20
 _MAPPED, _LARGE = 1 << 18, 1 << 24
 #: The piece in which returned files are written, as it is if it takes no room.
 _HOLE = bytes(1 << 18)
+#: The directory of a copy on a worker, with its origin. A variable may get the path of another such copy, and stays a key then.
+_COPY = re.compile(r"\d+-([0-9a-f]{16})")
 #: What Python makes of bytes in a name that are not UTF-8.
 NOT_UTF8 = re.compile("[\udc80-\udcff]")
 
@@ -156,8 +158,8 @@ class File(os.PathLike[str]):
         return self._path == other._path if isinstance(other, File) else NotImplemented
 
     def __hash__(self) -> int:
-        # It stays the same when a worker gives a variable the path of another copy.
-        return hash((self._path.name, self._path.parent.name.rpartition("-")[2]))
+        copy = _COPY.fullmatch(self._path.parent.name)
+        return hash((copy[1], self._path.name) if copy else self._path)
 
     def __fspath__(self) -> str:
         return str(self.path)
@@ -422,7 +424,7 @@ def _returned(name: str, directories: list[str], parts: list[tuple[str, bytes | 
             _write_with_holes(file.path / part, (view[at : at + len(_HOLE)] for at in range(0, len(view), len(_HOLE))))
         except OSError as error:
             shutil.rmtree(place, ignore_errors=True)
-            raise OSError(error.errno, f"{error.strerror}; files of results go below TMPDIR", os.path.dirname(place)) from None
+            raise OSError(error.errno, f"{error.strerror}; files of results go below TMPDIR, and with room there `app.result(id)` reads it again", os.path.dirname(place)) from None
         if runs:
             _allow_to_run(file.path / part)
     if worker and worker.lasting:

@@ -25,6 +25,8 @@ UNFINISHED = 24 * 3600
 AGAIN = 60
 #: File in an environment whose versions are not all those of the program.
 GAVE_WAY = ".filch-other-versions"
+#: Line that marks an empty wheel.
+STAND_IN = "Generator: filch"
 #: Longest text for packages, in characters.
 LINE = 80
 #: An option behind a package.
@@ -240,53 +242,59 @@ def prune(cache: str) -> None:
 
 
 def install(order: Order, wheels: "str | None", place: str) -> None:
-    """Installs packages into a new directory: from the wheels of the program; else with an index, in the program's versions; else in any."""
+    """Installs packages into a new directory, by the first of the `attempts` that works."""
     import tempfile
 
-    requirements, whole, versions, needed, others, own = order
+    new = place + ".new"
     with tempfile.TemporaryDirectory() as near:
-
-        def listed(name: str, lines: list) -> str:
-            with open(os.path.join(near, name), "w") as file:
-                file.write("\n".join(lines))
-            return file.name
-
-        new, has_hashes = place + ".new", any(map(HASH.search, requirements))
-        options, same = ["--no-deps"] * whole + ["--target", new], ["-c", listed("versions.txt", versions)] * bool(versions)
-        attempts = [[*options, "-r", listed("requirements.txt", requirements)]]
-        if same and not has_hashes:  # pip would want them for these, too.
-            attempts.insert(0, [*options, "-r", listed("needed.txt", needed), *same])
-        if others and not has_hashes:
-            same = [*same, "-c", listed("others.txt", others)]
-            attempts.insert(0, [*options, "-r", listed("needed.txt", needed), *same])
-        has_wheels, error = fetch(wheels, set(map(plain, requirements)) if whole else None, near) if wheels else (False, None)
-        if has_wheels:
-            # These wheels were packed anew, so they have other hashes.
-            attempts = [attempt + ["--find-links", near] * (not has_hashes) for attempt in attempts]
-            names = [commit[1] if whole and (commit := COMMIT.fullmatch(line)) else HASH.sub("", line) for line in needed]
-            attempts.insert(0, [*options, "-r", listed("names.txt", names), *same, "--find-links", near, "--no-index"])
-        if own and not has_hashes:
-            # All of them only if no index has the program's versions: a package that is built needs the real ones.
-            private = {name: version for name, version in own.items() if name == "filch" or is_private(name)}
-            few, every = (["--find-links", stand_ins(some, tempfile.mkdtemp(dir=near))] for some in (private, own))
-            pinned = has_wheels + bool(others)
-            attempts = [*(one + few for one in attempts[:pinned]), attempts[max(pinned - 1, 0)] + every, *(one + few for one in attempts[pinned:]), attempts[-1] + every]
-        shutil.rmtree(new, ignore_errors=True)
-        for attempt in attempts:
-            if pip(attempt):
-                trim(new, own)
-                if differs(new, [*versions, *others]):
+        has_wheels, error = fetch(wheels, set(map(plain, order.lines)) if order.whole else None, near) if wheels else (False, None)
+        for options in attempts(order, near, has_wheels):
+            shutil.rmtree(new, ignore_errors=True)
+            if pip(["--target", new, *["--no-deps"] * order.whole, *options]):
+                trim(new, order.own)
+                if differs(new, [*order.versions, *order.others]):
                     with open(os.path.join(new, GAVE_WAY), "w") as file:
                         file.write(wheels if has_wheels and not error else "")
                 use(new)  # Before other workers may remove it.
                 return os.rename(new, place)
-            shutil.rmtree(new, ignore_errors=True)
+        shutil.rmtree(new, ignore_errors=True)
     if getattr(error, "may_come", False):
         raise Away(error.path)
     if error:
         print("filch: the wheels of the program could not be had", file=sys.stderr)
     print(CANNOT, file=sys.stderr)
     sys.exit(LACKS)
+
+
+def attempts(order: Order, near: str, has_wheels: bool) -> list:
+    """Returns the options for pip of each attempt, the most faithful first. `near` has the wheels of the program, and gets further files."""
+    import pathlib
+
+    def listed(option: str, lines: list) -> list:
+        file = pathlib.Path(near, hashlib.blake2b(json.dumps(lines).encode(), digest_size=8).hexdigest() + ".txt")
+        file.write_text("\n".join(lines))
+        return [option, str(file)] if lines else []
+
+    # The wheels of the program were packed anew, so they have other hashes.
+    names = [commit[1] if order.whole and (commit := COMMIT.fullmatch(line)) else HASH.sub("", line) for line in order.needed]
+    links, pins = ["--find-links", near] * has_wheels, [*order.versions, *order.others]
+    needed, anything = listed("-r", order.needed), listed("-r", order.lines)
+    from_program = [*listed("-r", names), *links, "--no-index"]
+    if any(map(HASH.search, order.lines)):  # pip would want hashes for all that is added.
+        return [from_program + listed("-c", order.versions)] * has_wheels + [anything]
+    empty = stand_ins(order.own, os.path.join(near, "own"))
+    pinned = {*map(plain, pins)}
+    private = [f"{name} @ {wheel.as_uri()}" for name, wheel in empty.items() if name in pinned and (name == "filch" or is_private(name))]
+    with_empty = ["--find-links", os.path.join(near, "own")] * bool(empty)
+    found = [from_program + listed("-c", pins + private)] * has_wheels + [
+        needed + links + listed("-c", pins + private),
+        # Only now, if no index has those versions: a package that is built needs the real ones.
+        needed + links + listed("-c", pins + private) + with_empty,
+        needed + links + listed("-c", order.versions + private),
+        anything + links + listed("-c", [line for line in private if plain(line) == "filch"]),
+        anything + links + with_empty,
+    ]
+    return [*map(list, dict.fromkeys(map(tuple, found)))]
 
 
 def differs(place: str, pins: list) -> bool:
@@ -313,20 +321,24 @@ def needs(name: str) -> list:
     return []
 
 
-def stand_ins(own: dict, place: str) -> str:
-    """Fills a directory with an empty wheel for each of the program's `own` packages. An installer looks at none that is installed, and no index may have them."""
+def stand_ins(own: dict, place: str) -> dict:
+    """Makes a directory with an empty wheel for each of the program's `own` packages, and returns these by their names. An installer looks at none that is installed, and no index may have them."""
+    import pathlib
     import zipfile
 
+    os.mkdir(place)
+    wheels = {}
     for name, version in own.items():
         if name and VERSION.fullmatch(version or ""):
             lines, info = needs(name), f"{name}-{version}.dist-info"
             extras = sorted({*re.findall(r"extra == .([\w.-]+)", " ".join(lines))})
             about = [f"Name: {name}", f"Version: {version}", *map("Provides-Extra: ".__add__, extras), *map("Requires-Dist: ".__add__, lines)]
-            with zipfile.ZipFile(os.path.join(place, f"{name}-{version}-py3-none-any.whl"), "w") as wheel:
+            wheels[name] = pathlib.Path(place, f"{name}-{version}-py3-none-any.whl")
+            with zipfile.ZipFile(wheels[name], "w") as wheel:
                 wheel.writestr(f"{info}/METADATA", "\n".join(["Metadata-Version: 2.1", *about, ""]))
-                wheel.writestr(f"{info}/WHEEL", "Wheel-Version: 1.0\nGenerator: filch\nRoot-Is-Purelib: true\nTag: py3-none-any\n")
+                wheel.writestr(f"{info}/WHEEL", f"Wheel-Version: 1.0\n{STAND_IN}\nRoot-Is-Purelib: true\nTag: py3-none-any\n")
                 wheel.writestr(f"{info}/RECORD", "".join(f"{file},,\n" for file in (*wheel.namelist(), f"{info}/RECORD")))
-    return place
+    return wheels
 
 
 def trim(place: str, own: dict) -> None:
@@ -339,7 +351,8 @@ def trim(place: str, own: dict) -> None:
     places = {name: {str(place) for file in some for place in pathlib.PurePath(file).parents} for name, some in files.items()}
     packages = {name: {os.path.dirname(file) for file in some if file.endswith("/__init__.py")} for name, some in files.items()}
     overlap = lambda one, other: packages[one] & places[other] or places[one] & packages[other]
-    spare = {name for name, one in brought.items() if own.get(name) == one.version and not one.read_text("direct_url.json")}
+    is_named = lambda one: one.read_text("direct_url.json") and STAND_IN not in (one.read_text("WHEEL") or "")
+    spare = {name for name, one in brought.items() if own.get(name) == one.version and not is_named(one)}
     # Half a package would hide the other half, or be hidden.
     while shared := {name for name in spare if any(overlap(name, other) for other in brought.keys() - spare)}:
         spare -= shared

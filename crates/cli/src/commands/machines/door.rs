@@ -4,7 +4,7 @@ use filch_api::{Admissions, AdmitRequest, Admitted, Code, Expelled, JobState, ro
 use filch_client::{Client, ClientError};
 use tokio::runtime::Runtime;
 
-use super::settle::{Guest, Welcome};
+use super::welcome::{Guest, Welcome};
 use crate::args::Global;
 use crate::context::{Context, say};
 use crate::error::Error;

@@ -19,7 +19,9 @@ use serde::{Deserialize, Serialize};
 use snow::{Builder, TransportState};
 
 use super::line::Line;
-use super::settle::{self, Guest, Settled, Welcome, guest, is_far, key, settle};
+use super::own_node::{is_far, key};
+use super::settle::{self, guest, settle};
+use super::welcome::{Guest, Settled, Welcome};
 use super::{Door, Row, as_words};
 use crate::args::Global;
 use crate::commands::as_root;
@@ -158,7 +160,7 @@ impl Channel {
             let part = receive(&mut self.stream)?;
             let len = self.noise.read_message(&part, &mut bytes).map_err(broken)?;
             text.extend_from_slice(bytes.get(..len).unwrap_or_default());
-            if len < PART || text.len() as u64 > settle::LONGEST {
+            if len < PART || text.len() as u64 > super::welcome::LONGEST {
                 return serde_json::from_slice(&text).map_err(broken);
             }
         }
@@ -485,7 +487,7 @@ mod tests {
             id: NodeId([id; 32]),
             name: "guest".into(),
             successor: None,
-            past: settle::Past::default(),
+            past: Default::default(),
         })?;
         let Welcome { key, refused, .. } = channel.hear(ANSWER)?;
         if let Some(why) = refused {
@@ -509,7 +511,7 @@ mod tests {
             let successor = filch_node::Successor::of(dir.path()).ok();
             guests
                 .take(
-                    &Guest { id, name: "copy".into(), successor, past: settle::Past::default() },
+                    &Guest { id, name: "copy".into(), successor, past: Default::default() },
                     &welcome,
                 )
                 .map(|(id, _)| id)
@@ -563,7 +565,7 @@ mod tests {
                 id: NodeId([1; 32]),
                 name: "late".into(),
                 successor: None,
-                past: settle::Past::default(),
+                past: Default::default(),
             });
             assert!(late.hear::<Welcome>(ANSWER).is_err());
         });

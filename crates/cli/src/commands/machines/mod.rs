@@ -4,9 +4,12 @@ mod door;
 mod invite;
 mod line;
 mod members;
+mod own_node;
 mod settle;
 mod ssh;
 mod start;
+mod user_config;
+mod welcome;
 
 use std::fs::{self, File};
 use std::net::IpAddr;
@@ -27,9 +30,10 @@ use crate::render::words;
 use door::Door;
 pub(crate) use invite::{InviteArgs, JoinArgs, invite, join};
 pub(crate) use members::{DISSENT_MEND, MembersArgs, dissent, run as members};
-use settle::{Guest, Leaving, Settled, is_far, key};
+use own_node::{is_far, key};
 pub(crate) use settle::{SettleArgs, run as settle};
 use ssh::{Ssh, quoted};
+use welcome::{Guest, Leaving, Settled};
 
 /// Place of the program below the home directory.
 const PROGRAM: &str = ".local/bin/filch";
@@ -337,7 +341,7 @@ impl Here<'_> {
             ));
         }
         if let Some(aside) = &settled.aside {
-            say(format_args!("{host}: {}", settle::came_back(aside)));
+            say(format_args!("{host}: {}", welcome::came_back(aside)));
         }
         if settled.root {
             say(format_args!("{host}: {}", as_root::WHAT));

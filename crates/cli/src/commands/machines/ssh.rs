@@ -9,7 +9,7 @@ use std::sync::mpsc;
 use filch_types::template::push_quoted;
 use tempfile::TempDir;
 
-use super::settle::LONGEST;
+use super::welcome::LONGEST;
 use crate::error::Error;
 use crate::render::words;
 

@@ -8,7 +8,7 @@ use std::process::{Command, Stdio};
 
 use serde::{Deserialize, Serialize};
 
-use super::settle::{config, filch, filch_with, is_far, node};
+use super::own_node::{config, filch, filch_with, is_far, node};
 use crate::args::Global;
 use crate::commands::service::{self, FOR_TASKS, check, lingers, places, starts_with_user};
 use crate::context::say;
