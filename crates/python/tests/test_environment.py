@@ -296,6 +296,18 @@ class Environment(unittest.TestCase):
         self.assertEqual(self.project(node, "filchtool", tasks).stdout, "(('1.0', '1.0'), False)\n")
         self.assertEqual(self.project(node, "filchnew", tasks).stdout, "(('1.0', '2.0'), False)\n", "also if another one has to give way")
 
+    def test_another_machine_gets_the_fork_that_a_new_package_needs(self):
+        tasks = """
+            def main():
+                print(app.task(on="n1")(lambda: __import__("filchtest").__version__).delay().get())
+        """
+        node = self.cluster(None, None)
+        self.project(node, "", "main = int")
+        (self.dir / "site-packages/filchtest-1.0.dist-info/direct_url.json").write_text('{"url": "file:///a.whl", "archive_info": {}}')
+        (self.dir / "site-packages/filchtest.py").write_text("__version__ = 'the fork'")
+        run = self.project(node, "filchtool", tasks, is_far=True)
+        self.assertEqual((run.stdout, "has taken others" in run.stderr), ("the fork\n", False))
+
     def test_a_package_that_shares_a_directory_or_has_another_version_stays(self):
         own = {"core": "1", "same": "1", "newer": "2"}
         for name, file in ("core", "ns/__init__.py"), ("addon", "ns/addon.py"), ("same", "space/a/__init__.py"), ("beside", "space/b/__init__.py"), ("newer", "newer.py"):
@@ -449,7 +461,7 @@ class Environment(unittest.TestCase):
         with mock.patch.object(_install, "parsed", side_effect=ImportError):
             self.assertEqual([*map(_install.is_there, lines)], [True, True, True, False, False])
         with mock.patch.object(_install, "installer", "/bin/false"), mock.patch.dict(os.environ, PATH=""), contextlib.redirect_stderr(io.StringIO()) as said:
-            self.assertFalse(_install.pip([]))
+            self.assertIsNone(_install.command())
         self.assertIn("run `/bin/false -m ensurepip`", said.getvalue())
 
     def test_a_package_from_a_repository_is_not_fetched_again(self):

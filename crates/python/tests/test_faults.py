@@ -589,6 +589,24 @@ class Faults(unittest.TestCase):
             finally:
                 program.kill()
 
+    def test_ctrl_c_under_asyncio_cancels_the_calls_of_an_executor(self):
+        text = """
+            import asyncio, filch, signal, time
+            async def main():
+                with filch.Executor() as pool:
+                    call = asyncio.get_running_loop().run_in_executor(pool, time.sleep, 900)
+                    await asyncio.wrap_future(pool.submit(abs, 1))
+                    signal.raise_signal(signal.SIGINT)
+                    await call
+            signal.signal(signal.SIGINT, signal.default_int_handler)
+            asyncio.run(main())
+            """
+        with self.program(text, nodes.Node(self, "--slots", "2")) as program:
+            try:
+                self.assertIn("KeyboardInterrupt", program.communicate(timeout=nodes.LIMIT)[1])
+            finally:
+                program.kill()
+
     def test_a_call_that_its_node_must_get_again_is_pending(self):
         app = nodes.Node(self, "--slots", "0").app()
         made = app.task(abs).delay(1)

@@ -2920,9 +2920,9 @@ class Meaning(unittest.TestCase):
                     for step in range(4):
                         shelf.NOW = OWN, step
                         paths.add(pool.submit(shelf.path).result())
-                    print(len(paths))
+                    print(len(paths), *pool.map(lambda file: NAMES.get(file), [OWN, File(shelf.__file__)]))
             """
-            self.check(text, "label label label\n1\n")
+            self.check(text, "label label label\n1 label label\n")
 
     def test_a_returned_file_is_no_memory_of_its_call(self):
         text = """

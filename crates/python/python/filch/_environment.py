@@ -19,7 +19,7 @@ from collections.abc import Iterable, Iterator
 from typing import Any, NamedTuple
 
 from . import _imports, errors
-from ._install import allows, is_there, plain
+from ._install import allows, is_private, is_there, plain
 
 #: Packages that each Python has for itself, and this one, which travels.
 _TOOLS = ("pip", "setuptools", "wheel", "uv", "filch")
@@ -96,6 +96,7 @@ def _forget(times: tuple[int | None, ...]) -> None:
     _installed.cache_clear()
     versions.cache_clear()
     _others.cache_clear()
+    _private.cache_clear()
 
 
 @functools.lru_cache(maxsize=1)
@@ -155,7 +156,24 @@ def order(packages: Packages, requirements: Iterable[str]) -> dict[str, Any]:
     is not known, so all others count then, too."""
     lines = tuple(sorted({*packages.wanted, *requirements}))
     named, others = ([pin for pin in pins if all(allows(line, pin) for line in lines)] for pins in (versions(lines), _others(lines)))
-    return {"packages": packages.exact, "wanted": packages.wanted, "requirements": lines, "versions": named, "others": others, "filch": _version() if lines else None}
+    private = {name: one for name, one in _private().items() if all(allows(line, f"{name}=={one[0]}") or is_there(line) for line in lines)} if lines else {}
+    return {"packages": packages.exact, "wanted": packages.wanted, "requirements": lines, "versions": named, "others": others, "private": private, "filch": _version() if lines else None}
+
+
+@functools.lru_cache(maxsize=1)
+def _private() -> dict[str, tuple[str, int]]:
+    """Returns the packages that are from a wheel file or a repository, each with its version and a checksum of where it is from. An index may have
+    others of those names."""
+    from importlib import metadata  # Takes long to import.
+
+    found = {plain(one.metadata["Name"] or ""): one for one in reversed([*metadata.distributions()])}
+    found = {name: one for name, one in sorted(found.items()) if name not in _TOOLS and is_private(name) and is_foreign(one)}
+    return {name: (one.version, zlib.crc32((one.read_text("direct_url.json") or "").encode())) for name, one in found.items()}
+
+
+def brought(lines: tuple[str, ...]) -> set[str]:
+    """Returns the private packages whose wheels other machines may need for some requirements: all, if it is not known what one of these needs."""
+    return set() if all(map(is_there, lines)) else {name for private in _private() for name in _imports.needs(private)}
 
 
 @functools.cache

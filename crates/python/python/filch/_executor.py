@@ -8,6 +8,7 @@ import inspect
 import itertools
 import operator
 import os
+import signal
 import threading
 import time
 import types
@@ -45,6 +46,12 @@ _is_ending = False
 _TASKS = 256
 #: `here` is true in a thread that runs callbacks of a future. It cannot wait for their end.
 _callbacks = threading.local()
+
+
+def _is_interrupt(kind: type[BaseException]) -> bool:
+    """Whether an exception is that of Ctrl-C. From Python 3.11 on, `asyncio.run` cancels its task for that."""
+    runner = getattr(getattr(signal.getsignal(signal.SIGINT), "func", None), "__self__", None)
+    return issubclass(kind, KeyboardInterrupt) or kind.__name__ == "CancelledError" and bool(getattr(runner, "_interrupt_count", 0))
 
 
 class Future(_session.Interruptible):
@@ -272,7 +279,7 @@ class Executor(futures.Executor):
         raise TypeError("functions on workers cannot use a pool, for they would wait for its slots; they can call functions directly")
 
     def __exit__(self, kind, error, trace):
-        if kind is not None and issubclass(kind, KeyboardInterrupt) and not self._app.detached:
+        if kind is not None and _is_interrupt(kind) and not self._app.detached:
             self.shutdown(wait=False, cancel_futures=True)
             _session.interrupt()
         return super().__exit__(kind, error, trace)

@@ -93,7 +93,7 @@ MAX_COPIED = 1 << 20
 _MAPPED, _LARGE = 1 << 18, 1 << 24
 #: The piece in which returned files are written, as it is if it takes no room.
 _HOLE = bytes(1 << 18)
-#: The directory of a copy on a worker, with its origin. A variable may get the path of another such copy, and stays a key then.
+#: The directory of a copy on a worker, with its origin.
 _COPY = re.compile(r"\d+-([0-9a-f]{16})")
 #: What Python makes of bytes in a name that are not UTF-8.
 NOT_UTF8 = re.compile("[\udc80-\udcff]")
@@ -154,12 +154,16 @@ class File(os.PathLike[str]):
     def path(self, path: pathlib.Path) -> None:
         self._path = path
 
+    def _key(self) -> object:
+        """Returns what is the same for all copies of a file on a worker."""
+        copy = _COPY.fullmatch(self._path.parent.name)
+        return (copy[1], self._path.name) if copy else self._path
+
     def __eq__(self, other: object) -> bool:
-        return self._path == other._path if isinstance(other, File) else NotImplemented
+        return self._key() == other._key() if isinstance(other, File) else NotImplemented
 
     def __hash__(self) -> int:
-        copy = _COPY.fullmatch(self._path.parent.name)
-        return hash((copy[1], self._path.name) if copy else self._path)
+        return hash(self._key())
 
     def __fspath__(self) -> str:
         return str(self.path)

@@ -61,6 +61,8 @@ class Order(NamedTuple):
     others: list
     #: Versions of those that functions are to find where they are, by their plain names.
     own: dict
+    #: Version and origin of those that the program has from no index, by their plain names.
+    private: dict
 
 
 def provide(setup: dict, node_python: str, is_here: bool) -> None:
@@ -74,7 +76,7 @@ def provide(setup: dict, node_python: str, is_here: bool) -> None:
     options = [line for line in setup["packages"] if line.startswith("-")]
     lacking = [line for line in setup["packages"] if not is_there(line)]
     if lacking:
-        add(environment(Order(options + lacking, True, [], options + lacking, [], {}), setup["wheels"]))
+        add(environment(Order(options + lacking, True, [], options + lacking, [], {}, {}), setup["wheels"]))
     lines = setup["requirements"]
     if not all(map(is_there, lines)):
         # What is left out must keep its version if another line needs it.
@@ -86,7 +88,7 @@ def provide(setup: dict, node_python: str, is_here: bool) -> None:
         # Those of conda, of a directory or of a repository keep their versions, too.
         others = [f"{name}=={version}" for name, version in own.items() if name not in pinned and VERSION.fullmatch(version or "")]
         others = [pin for pin in others if all(allows(line, pin) for line in lines)] + [pin for pin in setup["others"] if plain(pin) not in own]
-        add(environment(Order(lines, False, setup["versions"], needed, others, own), setup["wheels"]))
+        add(environment(Order(lines, False, setup["versions"], needed, others, own, setup["private"]), setup["wheels"]))
     for name in [name for name in sys.modules if name.partition(".")[0] in ("packaging", "pip")]:
         del sys.modules[name]  # Functions may have got another version.
 
@@ -243,16 +245,17 @@ def prune(cache: str) -> None:
 
 def install(order: Order, wheels: "str | None", place: str) -> None:
     """Installs packages into a new directory, by the first of the `attempts` that works."""
+    import subprocess
     import tempfile
 
-    new = place + ".new"
+    new, (line, env) = place + ".new", command() or ([], {})
     with tempfile.TemporaryDirectory() as near:
         has_wheels, error = fetch(wheels, set(map(plain, order.lines)) if order.whole else None, near) if wheels else (False, None)
-        for options in attempts(order, near, has_wheels):
+        for options in attempts(order, near, has_wheels) if line else ():
             shutil.rmtree(new, ignore_errors=True)
-            if pip(["--target", new, *["--no-deps"] * order.whole, *options]):
+            if not subprocess.run([*line, "--target", new, *["--no-deps"] * order.whole, *options], env=env, stdout=2, stdin=subprocess.DEVNULL).returncode:
                 trim(new, order.own)
-                if differs(new, [*order.versions, *order.others]):
+                if differs(new, order):
                     with open(os.path.join(new, GAVE_WAY), "w") as file:
                         file.write(wheels if has_wheels and not error else "")
                 use(new)  # Before other workers may remove it.
@@ -276,33 +279,33 @@ def attempts(order: Order, near: str, has_wheels: bool) -> list:
         return [option, str(file)] if lines else []
 
     # The wheels of the program were packed anew, so they have other hashes.
-    names = [commit[1] if order.whole and (commit := COMMIT.fullmatch(line)) else HASH.sub("", line) for line in order.needed]
+    packed = {file.name.partition("-")[0]: file for file in pathlib.Path(near).glob("*.whl")}
+    names = [commit[1] if (commit := COMMIT.fullmatch(line)) and plain(line) in packed else HASH.sub("", line) for line in order.needed]
     links, pins = ["--find-links", near] * has_wheels, [*order.versions, *order.others]
-    needed, anything = listed("-r", order.needed), listed("-r", order.lines)
+    anything = listed("-r", order.lines)
     from_program = [*listed("-r", names), *links, "--no-index"]
     if any(map(HASH.search, order.lines)):  # pip would want hashes for all that is added.
         return [from_program + listed("-c", order.versions)] * has_wheels + [anything]
     empty = stand_ins(order.own, os.path.join(near, "own"))
     pinned = {*map(plain, pins)}
     private = [f"{name} @ {wheel.as_uri()}" for name, wheel in empty.items() if name in pinned and (name == "filch" or is_private(name))]
-    with_empty = ["--find-links", os.path.join(near, "own")] * bool(empty)
-    found = [from_program + listed("-c", pins + private)] * has_wheels + [
-        needed + links + listed("-c", pins + private),
-        # Only now, if no index has those versions: a package that is built needs the real ones.
-        needed + links + listed("-c", pins + private) + with_empty,
-        needed + links + listed("-c", order.versions + private),
-        anything + links + listed("-c", [line for line in private if plain(line) == "filch"]),
-        anything + links + with_empty,
-    ]
+    private += [f"{name} @ {wheel.as_uri()}" for name, wheel in packed.items() if name in order.private and name not in map(plain, private)]
+    needed = listed("-r", names)
+    faithful, free = needed + links + listed("-c", pins + private), anything + links + listed("-c", [line for line in private if plain(line) == "filch"])
+    # These count only if no index has those versions: a package that is built needs the real ones.
+    with_empty = ["--find-links", os.path.join(near, "own")] * bool(empty.keys() - {"filch"})
+    found = [from_program + listed("-c", pins + private)] * has_wheels
+    found += [faithful, faithful + with_empty, needed + links + listed("-c", order.versions + private), free, free + with_empty]
     return [*map(list, dict.fromkeys(map(tuple, found)))]
 
 
-def differs(place: str, pins: list) -> bool:
-    """Whether a directory has a package in another version than one of these."""
+def differs(place: str, order: Order) -> bool:
+    """Whether a directory has a package in another version than the program, or that of an index in place of a private one."""
     from importlib.metadata import distributions
 
-    wanted = {plain(pin): pin.partition("==")[2] for pin in pins}
-    return any(wanted.get(plain(one.metadata["Name"]), one.version) != one.version for one in distributions(path=[place]))
+    wanted = {plain(pin): pin.partition("==")[2] for pin in (*order.versions, *order.others)}
+    found = {plain(one.metadata["Name"]): one for one in distributions(path=[place])}
+    return any(wanted.get(name, one.version) != one.version or name in order.private and not one.read_text("direct_url.json") for name, one in found.items())
 
 
 def is_private(name: str) -> bool:
@@ -424,8 +427,8 @@ def sources() -> dict:
     return {}
 
 
-def pip(options: list) -> bool:
-    """Runs uv if it is there, unless only pip is told of an index; else pip. Returns whether the packages are installed."""
+def command() -> "tuple[list, dict] | None":
+    """Returns the line that installs, with its environment: uv if it is there, unless only pip is told of an index; else pip. `None` without both."""
     import subprocess
 
     # A node without any source of packages should say so soon: others may have one.
@@ -435,10 +438,10 @@ def pip(options: list) -> bool:
     has_pip, uv = not told.returncode, shutil.which("uv")
     if not uv and not has_pip:
         print(f"{installer} has no pip to check and install packages, and the node finds no uv: run `{installer} -m ensurepip`, or put uv on the node's PATH", file=sys.stderr)
-        return False
+        return None
     # uv reads none of pip's settings, and would take a package of the same name from PyPI.
     if not any(name.startswith("UV_") and INDEX.search(name) for name in env):
         env.update({"UV_" + name: env["PIP_" + name] for name in ("INDEX_URL", "EXTRA_INDEX_URL") if "PIP_" + name in env})
         uv = None if has_pip and INDEX.search(os.fsdecode(told.stdout)) else uv
     line = [uv, "pip", "install", "--python", installer] if uv else [installer, "-m", "pip", "install", "--no-input"]
-    return not subprocess.run(line + options, env=env, stdout=2, stdin=subprocess.DEVNULL).returncode
+    return line, env

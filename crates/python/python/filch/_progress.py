@@ -110,7 +110,7 @@ class _Bar:
         left = took / max(1, self.done) * (self.total - self.done)
         text = f"[{'#' * full}{'.' * (width - full)}] {self.done}/{self.total}"
         text += f", {self.failed} failed" if self.failed else ""
-        return text + (f", {left:.0f} s left   " if self.done < self.total else f" in {took:.1f} s      ")
+        return text + (f", {left:.0f} s left   " * bool(self.done) if self.done < self.total else f" in {took:.1f} s      ")
 
     def end(self) -> None:
         self.out.write(("\r" if self.live else "") + self.line().rstrip() + "\n")
