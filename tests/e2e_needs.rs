@@ -86,6 +86,48 @@ fn a_paused_machine_takes_no_tasks_and_gives_away_what_it_runs() {
     c.down();
 }
 
+/// Between sessions, most kernels look only at the niceness of the session.
+#[test]
+fn a_pause_lowers_the_session_of_a_task_until_it_ends() {
+    if !std::path::Path::new("/proc/self/autogroup").exists() {
+        let test = "a_pause_lowers_the_session_of_a_task_until_it_ends";
+        return crate::harness::skip(test, "needs a kernel with autogroups");
+    }
+    let c = Cluster::of(&[NodeOptions { slots: Some(1), ..NodeOptions::default() }]);
+    let lowest = "grep -q 'nice 19' /proc/self/autogroup";
+    let line = format!("sleep 1; echo lasts; until {lowest}; do sleep 0.05; done");
+    let mut first = c.filch(["run", "--live", &line]).start();
+    first.until("it lasts", |out, _| out.contains("lasts").then_some(()));
+    c.filch(["pause"]).run().ok();
+    first.wait().ok();
+    c.filch(["resume"]).run().ok();
+    c.filch(["run", &format!("while {lowest}; do sleep 0.05; done")]).run().ok();
+}
+
+#[test]
+fn watch_says_in_a_pipe_that_a_task_waits_no_longer() {
+    let c = Cluster::start(1);
+    c.filch(["pause"]).run().ok();
+    let id = job_id(&c.filch(["submit", "sleep", "600"]).run().ok());
+    let mut watch = c.filch(["watch", &id]).start();
+    watch.until("it waits", |out, _| out.contains("waits").then_some(()));
+    c.filch(["resume"]).run().ok();
+    watch.until("it runs", |out, _| out.lines().any(|line| line.ends_with("0 of 1")).then_some(()));
+}
+
+#[test]
+fn a_task_that_waits_for_a_licence_keeps_no_large_one_from_its_turn() {
+    let config = "resources = { lic = 1 }".to_owned();
+    let c = Cluster::of(&[NodeOptions { slots: Some(8), config, ..NodeOptions::default() }]);
+    let submit = |line: &str| job_id(&c.nodes[0].shell(&format!("filch submit {line}")).run().ok());
+    submit("--resource lic=1 sleep 900");
+    c.nodes[0].runs(1);
+    submit("--priority 1 --resource lic=1 true");
+    submit("--array 1-100000 'sleep 0.$((300 + {} * 97 % 600))'");
+    c.nodes[0].runs(8);
+    c.filch(["run", "--priority", "1", "--cpus", "6", "true"]).run().ok();
+}
+
 /// A short job does not wait until the last task of a long one has begun.
 #[test]
 fn nobody_waits_for_somebody_elses_whole_job() {

@@ -222,10 +222,16 @@ fn is_shared(stdin: (u64, u64)) -> bool {
     for _ in 0..WRAPPERS {
         let Some(parent) = parent_of(&pid) else { return false };
         let theirs = std::fs::metadata(format!("/proc/{parent}/fd/0"));
+        let is_wrapper = command(&parent).ends_with(&own);
+        if is_wrapper && theirs.as_ref().is_err_and(|e| e.kind() == ErrorKind::PermissionDenied) {
+            crate::context::say(
+                "filch: under another user it cannot be seen whether stdin is that of a loop, so it counts as this command's; `< /dev/null` keeps it out",
+            );
+        }
         if !theirs.is_ok_and(|m| (m.dev(), m.ino()) == stdin) {
             return false;
         }
-        if !command(&parent).ends_with(&own) {
+        if !is_wrapper {
             return true;
         }
         pid = parent;

@@ -82,7 +82,7 @@ pub use host::{Host, HostError};
 pub use live::LivePiece;
 pub use memory::{Memory, MemorySource};
 pub use pattern::like_output;
-pub use procs::{memory_of_children, terminals_of_children};
+pub use procs::{memory_of_children, terminals_of_children, ticks_of_family};
 pub use signals::EndSignal;
 pub use spawner::{boot_id, spawner_main};
 pub use times::StepKey;

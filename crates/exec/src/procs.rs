@@ -78,6 +78,23 @@ pub fn terminals_of_children() -> Vec<u64> {
     all.filter(|terminal| *terminal != 0 && Some(*terminal) != own).collect()
 }
 
+/// Returns the processor time of this process and of all its descendants, also those that have ended, in ticks of 10 ms.
+pub fn ticks_of_family() -> u64 {
+    let ticks = |pid: i32| {
+        let stat = read(format!("/proc/{pid}/stat")).ok()?;
+        // utime, stime, cutime and cstime.
+        let times = stat.rsplit_once(')')?.1.split_ascii_whitespace().skip(11).take(4);
+        Some(times.filter_map(|time| time.parse::<u64>().ok()).sum::<u64>())
+    };
+    let own = rustix::process::getpid().as_raw_pid();
+    [own].into_iter().chain(family(std::process::id())).filter_map(ticks).sum()
+}
+
+/// Returns what `ask` finds for a process, or else for one of its threads: the first one may have ended before the others.
+fn of_any_thread(pid: i32, ask: impl Fn(i32) -> Option<u64>) -> Option<u64> {
+    ask(pid).or_else(|| threads(pid).find_map(|thread| ask(thread.as_raw_pid())))
+}
+
 /// Returns the resident memory in bytes of all processes that this process has started, and of those
 /// that they have started.
 pub fn memory_of_children() -> u64 {
@@ -86,7 +103,7 @@ pub fn memory_of_children() -> u64 {
 
 /// Returns the same for another process.
 pub(crate) fn memory_of(root: u32) -> u64 {
-    let kib = |pid: &i32| status(*pid, "VmRSS:");
+    let kib = |pid: &i32| of_any_thread(*pid, |id| status(id, "VmRSS:"));
     family(root).iter().filter_map(kib).sum::<u64>() * 1024
 }
 
@@ -97,7 +114,7 @@ pub(crate) fn own_memory_of_children() -> u64 {
         let line = sizes.lines().find_map(|line| line.strip_prefix("Pss:"))?;
         line.split_ascii_whitespace().next()?.parse::<u64>().ok()
     };
-    let kib = |pid: &i32| pss(pid).or_else(|| status(*pid, "VmRSS:"));
+    let kib = |pid: &i32| of_any_thread(*pid, |id| pss(&id).or_else(|| status(id, "VmRSS:")));
     family(std::process::id()).iter().filter_map(kib).sum::<u64>() * 1024
 }
 

@@ -26,7 +26,7 @@ use crate::submit::{Pending, Submitted, explain_missing_job, submit};
 /// are replaced if -i or -o is given; other words are taken as they are.
 ///
 /// A piped or redirected stdin is read to its end first and becomes the stdin of the command. A
-/// stdin that is shared with a surrounding script or loop is not read (--stdin), nor is a device; to some programs it looks empty then.
+/// stdin that is shared with a surrounding script or loop is not read (--stdin) unless that is of another user, as under sudo; nor is a device: to some programs it looks empty then.
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:

@@ -20,7 +20,7 @@ const PACE: Duration = Duration::from_secs(5);
 
 /// Follow one job until it ends: progress, speed, failures, what runs where
 ///
-/// In a pipe, prints a line every few seconds. `filch wait` prints the results instead, and
+/// In a pipe, prints a line every few seconds if there is news. `filch wait` prints the results instead, and
 /// waits for output files.
 #[derive(Debug, Args)]
 #[command(after_help = "\
@@ -56,7 +56,7 @@ pub(crate) async fn run(args: WatchArgs, cx: &mut Context) -> Result<u8, Error> 
 /// Prints a line now and then until the job ends.
 async fn lines(cx: &Context, job: JobId) -> Result<u8, Error> {
     let mut from = cx.client.overview(true).await?;
-    let (mut told, mut away): (Option<(Instant, u64)>, bool) = (None, false);
+    let (mut told, mut away): (Option<(Instant, _)>, bool) = (None, false);
     loop {
         let next = screen::following(cx, &mut from).await;
         let known = next.map(|next| next.jobs.into_iter().find(|j| j.summary.job == job));
@@ -74,11 +74,12 @@ async fn lines(cx: &Context, job: JobId) -> Result<u8, Error> {
             continue;
         };
         away = false;
-        let (over, done) = (now.summary.state.is_over(), now.summary.counts.done());
-        let due = told.is_none_or(|(at, before)| at.elapsed() >= PACE && before != done);
+        let reason = now.waits.first().map(|wait| wait.reason.clone());
+        let (over, news) = (now.summary.state.is_over(), (now.summary.counts.done(), reason));
+        let due = told.as_ref().is_none_or(|(at, before)| at.elapsed() >= PACE && *before != news);
         if over || due {
             tell(cx, &now)?;
-            told = Some((Instant::now(), done));
+            told = Some((Instant::now(), news));
         }
         if over {
             return Ok(outcome(&cx.client.job(&job.to_string()).await?));

@@ -129,7 +129,8 @@ pub(crate) fn unmet(why: &Unmet) -> String {
         }
         Unmet::Short(Short { resource: name, needs, there }) => {
             let (needs, there) = (resource(name, *needs), resource(name, *there));
-            format!("a task needs {needs}, and the nearest has {there}")
+            let whose = if name == "memory" { " for tasks" } else { "" };
+            format!("a task needs {needs}, and the nearest has {there}{whose}")
         }
     }
 }

@@ -189,8 +189,8 @@ pub(super) struct Slots {
     /// Jobs that this node might run tasks of.
     shares: Shares,
     room: Room,
-    /// The first job in line that found no room, and since when.
-    waits: Option<(JobId, Timestamp)>,
+    /// For each resource that the node has: the first job in line that found no room for want of it, and since when.
+    waits: BTreeMap<String, (JobId, Timestamp)>,
     /// The turn in each slot whose last launch needed a worker.
     turns: BTreeMap<usize, Turn>,
 }
@@ -204,7 +204,7 @@ impl Slots {
             launches: BTreeMap::new(),
             shares: Shares::default(),
             room: Room::new(Resources { cpus: count, ..has }),
-            waits: None,
+            waits: BTreeMap::new(),
             turns: BTreeMap::new(),
         }
     }
@@ -248,17 +248,22 @@ impl Slots {
         let (slot, others) = idle.split_first()?;
         Some((*slot, Some(Box::new(self.room.find(needs, others, others_use, kept)?))))
     }
-    /// Notes that the first job in line finds no room for a task with these needs. Returns whether others have to leave it room by now.
+    /// Returns whether a task with these needs fits if nothing else runs.
+    pub fn could_hold(&self, needs: &Resources, others_use: u64) -> bool {
+        self.room.could_hold(needs, others_use)
+    }
+    /// Notes that the first job in line for `what` finds no room for a task with these needs. Returns whether others have to leave it room by now.
     pub fn finds_none(
         &mut self,
         job: JobId,
+        what: &str,
         needs: &Resources,
-        others_use: u64,
         now: Timestamp,
     ) -> bool {
-        let since = self.waits.filter(|(id, _)| *id == job).map_or(now, |(_, since)| since);
-        self.waits = Some((job, since));
-        self.room.could_hold(needs, others_use) && (needs.is_plain() || gets_room(now.since(since)))
+        let since =
+            self.waits.get(what).filter(|(id, _)| *id == job).map_or(now, |(_, since)| *since);
+        self.waits.insert(what.to_owned(), (job, since));
+        needs.is_plain() || gets_room(now.since(since))
     }
 
     /// Notes a launch in a slot, with its job if that needs a worker.
@@ -348,7 +353,7 @@ impl Slots {
         running.further().iter().for_each(|s| self.taken[*s] += SLOT_DEPTH);
         running.extra.iter().for_each(|extra| self.room.take(extra));
         self.shares.begins(&running.job, running.whole_weight());
-        self.waits = self.waits.filter(|(id, _)| *id != running.job);
+        self.waits.retain(|_, (id, _)| *id != running.job);
         let old = self.launches.insert(launch, running);
         debug_assert!(old.is_none(), "numbers are used once");
     }
@@ -497,8 +502,8 @@ mod tests {
         let plain = Resources::default();
         slots.begin(LaunchId(1), 0, SLOT_DEPTH, None, batch(0, 1));
         assert!(slots.find(&large, 1, 0, None).is_none());
-        assert!(!slots.finds_none(JOB, &large, 0, Timestamp(0)), "small ones go on for a while");
-        assert!(slots.finds_none(JOB, &large, 0, Timestamp(0) + PATIENCE));
+        assert!(!slots.finds_none(JOB, "", &large, Timestamp(0)), "small ones go on for a while");
+        assert!(slots.finds_none(JOB, "", &large, Timestamp(0) + PATIENCE));
         assert!(slots.find(&plain, 1, 0, Some(&large)).is_none());
         slots.get_mut(&LaunchId(1)).expect("it runs").end_up_to(1);
         slots.end(LaunchId(1), Timestamp(9));

@@ -251,6 +251,7 @@ impl Stopper {
         for thread in procs::family(self.spawner).into_iter().flat_map(procs::threads) {
             let _ = setpriority_process(Some(thread), 19);
         }
+        crate::spawner::lower_session(self.spawner);
     }
     /// Returns the resident memory of all processes of the task in bytes.
     pub(crate) fn memory(&self) -> u64 {

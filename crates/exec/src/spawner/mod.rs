@@ -20,6 +20,8 @@ mod session;
 mod supervise;
 mod writers;
 
+pub(crate) use session::lower_session;
+
 use std::fs::File;
 use std::io::{self, Read};
 use std::os::fd::AsFd;

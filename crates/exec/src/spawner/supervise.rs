@@ -485,6 +485,9 @@ impl Supervised<'_> {
 
     /// Returns the end of the task. `note` is a last line for its stderr.
     fn done(&mut self, note: Option<String>) -> io::Result<Done> {
+        if self.stands_back {
+            self.nice.forget();
+        }
         // The system may have ended a part of the task since the last look, and a shell may have gone on without it.
         if self.outgrown.is_none() && self.outgrows().is_some() {
             (self.outgrown, self.end) = (self.outgrows(), Some(Status::Signalled(libc::SIGKILL)));

@@ -56,7 +56,8 @@ async fn slot(app: &App, view: &JobView, waits: &Waits) -> Result<WaitsFor, Fail
     let delay_ms = limits.map_or(0, |limits| limits.delay_ms);
     let is_excluded = |node: &NodeId| view.excluded.iter().any(|excluded| excluded.node == *node);
     let mut steps = view.manifest.iter().flat_map(|m| &m.spec.steps);
-    if let Some(step) = steps.find(|g| !g.resources.is_plain()) {
+    let is_delayed = delay_ms > 0 && !is_any_busy && !waits.fitting.is_empty();
+    if let Some(step) = steps.find(|g| !g.resources.is_plain()).filter(|_| !is_delayed) {
         let nodes = app.names.of(&waits.fitting).await;
         return Ok(WaitsFor::Room { needs: step.resources.clone(), nodes });
     }

@@ -46,10 +46,12 @@ impl JobGauges {
         let is_work = |j: &&JobView| j.state == JobState::Active && j.data.is_none();
         for j in views.iter().filter(is_work).filter(|j| j.steward == me) {
             let c = &j.counts;
+            let limits = j.manifest.as_ref().and_then(|m| m.spec.limits.as_ref());
+            let has_pauses = limits.is_some_and(|limits| limits.delay_ms > 0);
             let state = match (c.running, c.queued + c.leased) {
                 (1.., _) => &mut jobs.running,
-                (0, 1..) => &mut jobs.stalled,
-                (0, 0) => &mut jobs.waiting,
+                (0, 1..) if !has_pauses => &mut jobs.stalled,
+                (0, _) => &mut jobs.waiting,
             };
             *state += 1;
             waiting += c.blocked + c.queued + c.leased.saturating_sub(c.running);

@@ -7,7 +7,7 @@ use filch_types::part::TaskRef;
 use filch_types::ranges::{Range, RangeSet};
 use filch_types::time::Span;
 use filch_types::wire::{JobState, LeaseKind};
-use filch_types::{BlobId, Manifest, NodeId, Resources};
+use filch_types::{BlobId, JobId, Manifest, NodeId, Resources};
 
 use crate::io::{Launch, LaunchId, Output, Part};
 use crate::node::Timer;
@@ -27,20 +27,50 @@ const LONG: Span = Span::millis(200);
 /// Time after which a launch has begun that may take this node down.
 pub const BEGUN: Span = Span(100);
 
-/// Room that tasks leave for the first one in line that found none.
+/// Room that tasks leave for those that are first in line and have found none.
 #[derive(Default)]
 pub struct KeptRoom {
-    /// A task that comes before the others has found no room.
-    somebody_waits: bool,
+    /// True for a job that goes before the line: nobody leaves room for it.
+    is_out_of_line: bool,
+    /// The [`rarest`] needs of the tasks that come before the others and have found no room.
+    awaited: BTreeSet<String>,
     /// The room that others leave, if that is due.
     room: Option<Resources>,
 }
 
 impl KeptRoom {
-    /// Returns that for a job which goes before the line: nobody leaves room for it.
+    /// Returns that for a job which goes before the line.
     pub fn out_of_line() -> Self {
-        Self { somebody_waits: true, room: None }
+        Self { is_out_of_line: true, ..Self::default() }
     }
+
+    /// Notes that a task of a job has found no room. Of those that wait for the same, only the first can have others leave some: one that
+    /// waits for a licence for hours must not take that right from one that needs processors.
+    fn wait(&mut self, job: JobId, needs: &Resources, others: u64, cx: &mut Cx) {
+        let what = rarest(needs);
+        if !self.is_out_of_line
+            && cx.slots.could_hold(needs, others)
+            && self.awaited.insert(what.to_owned())
+            && cx.slots.finds_none(job, what, needs, cx.now)
+        {
+            match &mut self.room {
+                Some(room) => {
+                    needs
+                        .named
+                        .keys()
+                        .for_each(|name| _ = room.named.entry(name.clone()).or_default());
+                    room.give_back(needs);
+                }
+                None => self.room = Some(needs.clone()),
+            }
+        }
+    }
+}
+
+/// Returns the name of what a task needs that others are least likely to have. It is empty for processors and memory.
+fn rarest(needs: &Resources) -> &str {
+    let gpus = if needs.gpu_percent > 0 { "gpu_percent" } else { "" };
+    needs.named.keys().next().map_or(gpus, String::as_str)
 }
 
 /// Returns a number for whoever started a job.
@@ -117,11 +147,7 @@ impl Job {
                 self.launch(place, first.intersect(all), tag, batch, short, cx);
                 return true;
             }
-            // Only who is first in line can have others leave room.
-            let first = !std::mem::replace(&mut kept.somebody_waits, true);
-            if first && cx.slots.finds_none(self.id, &needs, others, cx.now) {
-                kept.room = Some(needs.into_owned());
-            }
+            kept.wait(self.id, &needs, others, cx);
             from = all.hi;
         }
         false

@@ -397,6 +397,10 @@ impl Old {
         notes: &mut Vec<String>,
     ) -> Result<Files, Fail> {
         let Some(dir) = self.directory(request).filter(|_| !self.foreign) else {
+            let has_files = |step: &filch_types::manifest::Step| !step.inputs.is_empty();
+            if request.directory.is_none() && self.manifest.spec.steps.iter().any(has_files) {
+                notes.push("the tasks get the files that they had then; `filch retry --fresh` takes what is there now".into());
+            }
             return Ok(Files::default());
         };
         let (store, incoming, here) = (app.store.clone(), app.incoming.clone(), dir.to_owned());
