@@ -225,7 +225,7 @@ fn is_shared(stdin: (u64, u64)) -> bool {
         let is_wrapper = command(&parent).ends_with(&own);
         if is_wrapper && theirs.as_ref().is_err_and(|e| e.kind() == ErrorKind::PermissionDenied) {
             crate::context::say(
-                "filch: under another user it cannot be seen whether stdin is that of a loop, so it counts as this command's; `< /dev/null` keeps it out",
+                "filch: under another user it cannot be seen whether stdin is that of a loop, so it counts as this command's; `< /dev/null` keeps it out, and `run --stdin` says that it is meant",
             );
         }
         if !theirs.is_ok_and(|m| (m.dev(), m.ino()) == stdin) {

@@ -295,6 +295,19 @@ class Environment(unittest.TestCase):
         wheel(self.dir, "filchnew", "1.0", "filchtest", "filchtest_more>=2")
         self.assertEqual(self.project(node, "filchtool", tasks).stdout, "(('1.0', '1.0'), False)\n")
         self.assertEqual(self.project(node, "filchnew", tasks).stdout, "(('1.0', '2.0'), False)\n", "also if another one has to give way")
+        self.assertEqual(self.project(node, "filchnew\nfilchtest_more", tasks).stdout, "(('1.0', '2.0'), False)\n", "or a named one")
+
+    def test_a_private_package_has_its_extras(self):
+        tasks = """
+            def main():
+                print(app.task(lambda: __import__("filchtest_more").__version__).delay().get())
+        """
+        node = nodes.Node(self, "--slots", "1")
+        self.project(node, "", "main = int")
+        (self.dir / "site-packages/filchtest-1.0.dist-info/direct_url.json").write_text('{"url": "file:///a.whl", "archive_info": {}}')
+        shutil.rmtree(self.dir / "site-packages/filchtest_more-1.0.dist-info")
+        wheel(self.dir, "filchnew", "1.0", "filchtest[more]")
+        self.assertEqual(self.project(node, "filchnew", tasks).stdout, "2.0\n")
 
     def test_another_machine_gets_the_fork_that_a_new_package_needs(self):
         tasks = """

@@ -2924,6 +2924,17 @@ class Meaning(unittest.TestCase):
             """
             self.check(text, "label label label\n1 label label\n")
 
+    def test_other_files_of_the_same_name_are_not_equal(self):
+        text = """
+            import os, tempfile
+            from filch import Executor, File
+            with tempfile.TemporaryDirectory() as place, Executor(1) as pool:
+                both = [File(f"{place}/{n}-0123456789abcdef/out") for n in range(2)]
+                [*map(os.makedirs, both)]
+                print(len(set(both)), pool.submit(lambda files: len(set(files)), both).result())
+        """
+        self.check(text, "2 2\n")
+
     def test_a_returned_file_is_no_memory_of_its_call(self):
         text = """
             from filch import Executor, File

@@ -26,8 +26,11 @@ pub(crate) struct Totals {
     /// Time of all processors, in ticks of 10 ms, and the part of it in which they were busy.
     pub ticks: u64,
     pub busy: u64,
-    /// The part that is no work of other programs: that of this node and its tasks, of interrupts, and of other virtual machines.
-    pub not_of_others: u64,
+    /// The parts in which programs with low priority ran, and none at all: interrupts, and other virtual machines.
+    pub nice: u64,
+    pub of_no_program: u64,
+    /// The part of this node and its tasks, without processes that nobody has waited for.
+    pub own: u64,
     /// Bytes.
     pub disk_read: u64,
     pub disk_written: u64,
@@ -69,7 +72,10 @@ fn load(disk: Option<Space>, before: &Totals, now: &Totals, passed: Duration) ->
     let rate = |before: u64, now: u64| now.saturating_sub(before).saturating_mul(1000) / ms;
     let ticks = now.ticks.saturating_sub(before.ticks).max(1);
     let busy = now.busy.saturating_sub(before.busy).min(ticks);
-    let others = busy.saturating_sub(now.not_of_others.saturating_sub(before.not_of_others));
+    let part = |of: fn(&Totals) -> u64| of(now).saturating_sub(of(before));
+    // Both count too little for tasks: `nice` has no time in the kernel.
+    let others =
+        busy.saturating_sub(part(|t| t.of_no_program) + part(|t| t.own).max(part(|t| t.nice)));
     let share = |part: u64| u16::try_from(part.saturating_mul(1000) / ticks).unwrap_or(1000);
     let memory = MemorySource::default().least();
     let (disk, disk_free) = disk.map_or((0, 0), |disk| (disk.total, disk.free));
@@ -92,7 +98,7 @@ fn load(disk: Option<Space>, before: &Totals, now: &Totals, passed: Duration) ->
 
 fn totals() -> Totals {
     let read = |path| read_to_string(path).unwrap_or_default();
-    let [ticks, busy, of_no_program] = processors(&read("/proc/stat"));
+    let [ticks, busy, nice, of_no_program] = processors(&read("/proc/stat"));
     let paged = read("/proc/vmstat");
     let kib = |name| field(&paged, name).unwrap_or(0).saturating_mul(1024);
     let physical = |name: &str| Path::new("/sys/class/net").join(name).join("device").exists();
@@ -100,7 +106,9 @@ fn totals() -> Totals {
     Totals {
         ticks,
         busy,
-        not_of_others: of_no_program + filch_exec::ticks_of_family(),
+        nice,
+        of_no_program,
+        own: filch_exec::ticks_of_family(),
         disk_read: kib("pgpgin"),
         disk_written: kib("pgpgout"),
         received,
@@ -114,15 +122,15 @@ pub(crate) fn field(text: &str, name: &str) -> Option<u64> {
     lines.find_map(|mut words| (words.next() == Some(name)).then(|| words.next()?.parse().ok())?)
 }
 
-/// Returns the ticks of all processors together, how many of them were busy, and how many of those with no program.
-fn processors(stat: &str) -> [u64; 3] {
+/// Returns the ticks of all processors together, how many of them were busy, and how many of those with low priority and with no program.
+fn processors(stat: &str) -> [u64; 4] {
     let line = stat.lines().next().unwrap_or_default();
     // user nice system idle iowait irq softirq steal; time of guests is part of `user`.
     let ticks: Vec<u64> =
         line.split_whitespace().skip(1).take(8).map(|n| n.parse().unwrap_or(0)).collect();
     let all = ticks.iter().sum();
     let idle: u64 = ticks.iter().skip(3).take(2).sum();
-    [all, all - idle, ticks.iter().skip(5).sum()]
+    [all, all - idle, ticks.get(1).copied().unwrap_or(0), ticks.iter().skip(5).sum()]
 }
 
 /// Returns the bytes that network interfaces have received and sent. Counts only physical ones if
@@ -149,7 +157,7 @@ mod tests {
     #[test]
     fn reads_the_formats_of_the_kernel() {
         let stat = "cpu  10 1 5 100 4 0 2 3 7 0\ncpu0 1 2 3\n";
-        assert_eq!(processors(stat), [125, 21, 5]);
+        assert_eq!(processors(stat), [125, 21, 1, 5]);
         let dev = "Inter-|   Receive                    |  Transmit\n \
             face |bytes packets errs drop fifo frame compressed multicast|bytes packets\n    \
             lo: 999 1 0 0 0 0 0 0 999 1 0 0 0 0 0 0\n  \
@@ -157,7 +165,7 @@ mod tests {
             docker0:5 1 0 0 0 0 0 0 6 1 0 0 0 0 0 0\n";
         assert_eq!(network(dev, |name| name == "eth0"), (100, 30));
         assert_eq!(network(dev, |_| false), (105, 36));
-        assert_eq!(processors(""), [0, 0, 0]);
+        assert_eq!(processors(""), [0; 4]);
     }
 
     #[test]
@@ -171,7 +179,15 @@ mod tests {
 
     #[test]
     fn rates_are_per_second() {
-        let now = Totals { ticks: 200, busy: 50, sent: 3000, ..Totals::default() };
+        let now = Totals {
+            ticks: 200,
+            busy: 50,
+            nice: 10,
+            own: 30,
+            of_no_program: 4,
+            sent: 3000,
+            ..Totals::default()
+        };
         let load = load(
             filch_disk::space(Path::new("/")),
             &Totals::default(),
@@ -179,6 +195,7 @@ mod tests {
             Duration::from_secs(2),
         );
         assert_eq!((load.cpu, load.sent, load.received), (250, 1500, 0));
+        assert_eq!(load.cpu_of_others, 80);
         assert!(load.memory > 0 && load.disk > 0, "{load:?}");
     }
 }

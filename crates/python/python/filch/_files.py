@@ -156,7 +156,7 @@ class File(os.PathLike[str]):
 
     def _key(self) -> object:
         """Returns what is the same for all copies of a file on a worker."""
-        copy = _COPY.fullmatch(self._path.parent.name)
+        copy = self._path.parent.parent.name.endswith("filch-files") and _COPY.fullmatch(self._path.parent.name)
         return (copy[1], self._path.name) if copy else self._path
 
     def __eq__(self, other: object) -> bool:
@@ -212,7 +212,7 @@ class File(os.PathLike[str]):
 
             _filch.refuse_exposed(str(self.path), [part for part, _ in parts if part != "."])
         luggage = travelling.get()
-        origin = [(part, file, _state(file)) for part, file in parts]
+        origin = [(part, file, _state(file)) for part, file in parts] or [os.path.abspath(self.path), *directories]
         if luggage is None:
             make, whole = self._whole(directories, parts, protocol >= 5)
             return make, whole if "filch_worker" in sys.modules else (*whole, _digest(origin))

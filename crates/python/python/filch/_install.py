@@ -25,6 +25,8 @@ UNFINISHED = 24 * 3600
 AGAIN = 60
 #: File in an environment whose versions are not all those of the program.
 GAVE_WAY = ".filch-other-versions"
+#: File in the description of a wheel that the program has packed.
+PACKED = "filch-packed"
 #: Line that marks an empty wheel.
 STAND_IN = "Generator: filch"
 #: Longest text for packages, in characters.
@@ -251,7 +253,7 @@ def install(order: Order, wheels: "str | None", place: str) -> None:
     new, (line, env) = place + ".new", command() or ([], {})
     with tempfile.TemporaryDirectory() as near:
         has_wheels, error = fetch(wheels, set(map(plain, order.lines)) if order.whole else None, near) if wheels else (False, None)
-        for options in attempts(order, near, has_wheels) if line else ():
+        for options in attempts(order, near, has_wheels, line) if line else ():
             shutil.rmtree(new, ignore_errors=True)
             if not subprocess.run([*line, "--target", new, *["--no-deps"] * order.whole, *options], env=env, stdout=2, stdin=subprocess.DEVNULL).returncode:
                 trim(new, order.own)
@@ -269,8 +271,9 @@ def install(order: Order, wheels: "str | None", place: str) -> None:
     sys.exit(LACKS)
 
 
-def attempts(order: Order, near: str, has_wheels: bool) -> list:
-    """Returns the options for pip of each attempt, the most faithful first. `near` has the wheels of the program, and gets further files."""
+def attempts(order: Order, near: str, has_wheels: bool, line: list) -> list:
+    """Returns the options of each attempt for the installer with this `line`, the most faithful first. `near` has the wheels of the program, and
+    gets further files."""
     import pathlib
 
     def listed(option: str, lines: list) -> list:
@@ -278,25 +281,42 @@ def attempts(order: Order, near: str, has_wheels: bool) -> list:
         file.write_text("\n".join(lines))
         return [option, str(file)] if lines else []
 
-    # The wheels of the program were packed anew, so they have other hashes.
     packed = {file.name.partition("-")[0]: file for file in pathlib.Path(near).glob("*.whl")}
-    names = [commit[1] if (commit := COMMIT.fullmatch(line)) and plain(line) in packed else HASH.sub("", line) for line in order.needed]
-    links, pins = ["--find-links", near] * has_wheels, [*order.versions, *order.others]
-    anything = listed("-r", order.lines)
-    from_program = [*listed("-r", names), *links, "--no-index"]
+    is_packed = lambda one: COMMIT.fullmatch(one) and plain(one) in packed
+    # The wheels of the program were packed anew, so they have other hashes.
+    needed = listed("-r", [f"{plain(one)} @ {packed[plain(one)].as_uri()}" if is_packed(one) else HASH.sub("", one) for one in order.needed])
+    links, pins, anything = ["--find-links", near] * has_wheels, [*order.versions, *order.others], listed("-r", order.lines)
+    from_program = [*needed, *links, "--no-index"]
     if any(map(HASH.search, order.lines)):  # pip would want hashes for all that is added.
         return [from_program + listed("-c", order.versions)] * has_wheels + [anything]
-    empty = stand_ins(order.own, os.path.join(near, "own"))
-    pinned = {*map(plain, pins)}
-    private = [f"{name} @ {wheel.as_uri()}" for name, wheel in empty.items() if name in pinned and (name == "filch" or is_private(name))]
-    private += [f"{name} @ {wheel.as_uri()}" for name, wheel in packed.items() if name in order.private and name not in map(plain, private)]
-    needed = listed("-r", names)
-    faithful, free = needed + links + listed("-c", pins + private), anything + links + listed("-c", [line for line in private if plain(line) == "filch"])
+    empty, pinned = stand_ins(order.own, os.path.join(near, "own")), {*map(plain, pins)}
+    wheels = {name: wheel for name, wheel in packed.items() if name in order.private}
+    wheels.update({name: wheel for name, wheel in empty.items() if name in pinned and (name == "filch" or is_private(name))})
+    private = [constraint(name, wheel, line) for name, wheel in wheels.items()]
     # These count only if no index has those versions: a package that is built needs the real ones.
-    with_empty = ["--find-links", os.path.join(near, "own")] * bool(empty.keys() - {"filch"})
-    found = [from_program + listed("-c", pins + private)] * has_wheels
-    found += [faithful, faithful + with_empty, needed + links + listed("-c", order.versions + private), free, free + with_empty]
+    with_empty = ["--find-links", os.path.join(near, "own")] * bool(empty)
+    faithful = needed + links + listed("-c", pins + private)
+    found = [from_program + listed("-c", pins + private)] * has_wheels + [faithful]
+    found += [faithful + with_empty] * bool(empty.keys() - {"filch"})
+    found += [needed + links + listed("-c", order.versions + private), anything + links + listed("-c", private)]
+    # A line may name another place for a private package.
+    found += [needed + links + listed("-c", pins) + with_empty] * bool(wheels.keys() - {"filch"})
+    found += [anything + links + with_empty]
     return [*map(list, dict.fromkeys(map(tuple, found)))]
+
+
+def constraint(name: str, wheel, line: list) -> str:
+    """Returns what makes the installer with this `line` take a wheel, and none of an index."""
+    import subprocess
+    from importlib.metadata import distributions
+
+    one = next(iter(distributions(path=[str(wheel)])))
+    if line[0] == installer and any("extra ==" in need for need in one.requires or ()):
+        # Older ones leave out the extras of a package whose place is given. They may prefer an index that has the same version.
+        check = "import pip, sys; sys.exit(int(pip.__version__.split('.')[0]) < 24)"
+        if subprocess.run([installer, "-c", check], stdin=subprocess.DEVNULL).returncode:
+            return f"--find-links {wheel.as_uri()}\n{name}=={one.version}"
+    return f"{name} @ {wheel.as_uri()}"
 
 
 def differs(place: str, order: Order) -> bool:
@@ -305,7 +325,13 @@ def differs(place: str, order: Order) -> bool:
 
     wanted = {plain(pin): pin.partition("==")[2] for pin in (*order.versions, *order.others)}
     found = {plain(one.metadata["Name"]): one for one in distributions(path=[place])}
-    return any(wanted.get(name, one.version) != one.version or name in order.private and not one.read_text("direct_url.json") for name, one in found.items())
+    private = () if any(map(HASH.search, order.lines)) else order.private  # Hashes allow no other one.
+    return any(wanted.get(name, one.version) != one.version or name in private and not is_from_wheel(one) for name, one in found.items())
+
+
+def is_from_wheel(package) -> bool:
+    """Whether an installed package is from a wheel that the program has packed, or from a place that a line names."""
+    return bool(package.read_text("direct_url.json") or package.read_text(PACKED) is not None)
 
 
 def is_private(name: str) -> bool:

@@ -14,7 +14,7 @@ import zipfile
 from typing import TYPE_CHECKING
 
 from . import _environment, _imports, errors
-from ._install import COMMIT, is_there, plain
+from ._install import COMMIT, PACKED, is_there, plain
 
 if TYPE_CHECKING:
     from importlib.metadata import Distribution
@@ -29,7 +29,7 @@ _PORTABLE = ("any", "manylinux", "musllinux")
 #: The beginning that installers give to scripts; the first form is for long paths.
 _INTERPRETER = re.compile(rb"#!(/bin/sh\n'''exec' .*python.*\n' '''|/.*python.*)\n")
 #: What installers add to the description of a package.
-_ADDED = ("RECORD", "INSTALLER", "REQUESTED", "direct_url.json")
+_ADDED = ("RECORD", "INSTALLER", "REQUESTED", "direct_url.json", PACKED)
 
 
 def job(session: Session, nodes: list[Node], packages: _environment.Packages, requirements: tuple[str, ...]) -> str | None:
@@ -110,6 +110,7 @@ def _write(package: Distribution, path: str) -> bool:
                     wheel.write(source, place)
             except FileNotFoundError:
                 return False
+        wheel.writestr(zipfile.ZipInfo(f"{info}/{PACKED}"), "")
         record = io.StringIO()
         csv.writer(record).writerows((place, "", "") for place in [*wheel.namelist(), f"{info}/RECORD"])
         wheel.writestr(zipfile.ZipInfo(f"{info}/RECORD"), record.getvalue())

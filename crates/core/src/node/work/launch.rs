@@ -67,10 +67,14 @@ impl KeptRoom {
     }
 }
 
-/// Returns the name of what a task needs that others are least likely to have. It is empty for processors and memory.
+/// Returns the name of what a task needs that others are least likely to need.
 fn rarest(needs: &Resources) -> &str {
-    let gpus = if needs.gpu_percent > 0 { "gpu_percent" } else { "" };
-    needs.named.keys().next().map_or(gpus, String::as_str)
+    match needs.named.keys().next() {
+        Some(name) => name,
+        None if needs.gpu_percent > 0 => "gpu_percent",
+        None if needs.memory > 0 => "memory",
+        None => "cpus",
+    }
 }
 
 /// Returns a number for whoever started a job.
