@@ -26,6 +26,9 @@ struct CoreState {
     tables: Vec<(&'static str, usize)>,
 }
 
+/// Least `--delay` with which a job that runs nothing may be well for as long as an alert waits.
+const LONG_DELAY_MS: u32 = 60_000;
+
 /// Active jobs whose tasks this node hands out, so that the sum over all nodes is the cluster.
 #[derive(Debug, Default, PartialEq, Eq)]
 struct JobGauges {
@@ -47,7 +50,7 @@ impl JobGauges {
         for j in views.iter().filter(is_work).filter(|j| j.steward == me) {
             let c = &j.counts;
             let limits = j.manifest.as_ref().and_then(|m| m.spec.limits.as_ref());
-            let has_pauses = limits.is_some_and(|limits| limits.delay_ms > 0);
+            let has_pauses = limits.is_some_and(|limits| limits.delay_ms >= LONG_DELAY_MS);
             let state = match (c.running, c.queued + c.leased) {
                 (1.., _) => &mut jobs.running,
                 (0, 1..) if !has_pauses => &mut jobs.stalled,
