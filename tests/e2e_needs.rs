@@ -128,6 +128,22 @@ fn a_task_that_waits_for_a_licence_keeps_no_large_one_from_its_turn() {
     c.filch(["run", "--priority", "1", "--cpus", "6", "true"]).run().ok();
 }
 
+#[test]
+fn a_job_with_long_pauses_waits_for_its_turn_and_is_not_stalled() {
+    let c = Cluster::of(&[NodeOptions { slots: Some(2), ..NodeOptions::default() }]);
+    let submit = ["submit", "--delay", "1h", "--cpus", "2", "--array", "1-5", "true"];
+    let id = job_id(&c.filch(submit).run().ok());
+    until("four wait for their turn", LONG, || {
+        let said = c.filch(["explain", &id]).run().ok().text();
+        check(said.contains("4 for their turn"), said)
+    });
+    until("the job counts as waiting", LONG, || {
+        let (_, metrics) = crate::harness::http::open(&c.nodes[0].socket, "/metrics").unwrap();
+        let text = std::io::read_to_string(metrics).unwrap();
+        check(text.contains(r#"filch_jobs{state="waiting"} 1"#), &text)
+    });
+}
+
 /// A short job does not wait until the last task of a long one has begun.
 #[test]
 fn nobody_waits_for_somebody_elses_whole_job() {

@@ -4,6 +4,17 @@ use super::transcript;
 use crate::harness::cluster::job_id;
 use crate::harness::{Cluster, LONG, check, until};
 
+/// The page sends such a request.
+#[test]
+fn a_retry_without_a_directory_says_that_its_files_are_the_old_ones() {
+    let c = Cluster::start(1);
+    let n = &c.nodes[0];
+    let id = job_id(&n.shell("echo 1 > notes; filch submit -i notes false").run().ok());
+    n.over(&id, LONG);
+    let said = crate::harness::http::post(&n.socket, &format!("/v1/jobs/{id}/retry"), "").unwrap();
+    assert!(said.contains("the files that they had then"), "{said}");
+}
+
 /// A retry takes the files of tasks that succeeded from the old job.
 #[test]
 fn a_retry_goes_on_where_a_step_failed() {

@@ -171,7 +171,7 @@ def _private() -> dict[str, tuple[str, int]]:
     return {name: (one.version, zlib.crc32((one.read_text("direct_url.json") or "").encode())) for name, one in found.items()}
 
 
-def brought(lines: tuple[str, ...]) -> set[str]:
+def private_for(lines: tuple[str, ...]) -> set[str]:
     """Returns the private packages whose wheels other machines may need for some requirements: all, if it is not known what one of these needs."""
     return set() if all(map(is_there, lines)) else {name for private in _private() for name in _imports.needs(private)}
 

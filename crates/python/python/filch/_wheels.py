@@ -40,7 +40,7 @@ def job(session: Session, nodes: list[Node], packages: _environment.Packages, re
     key = packages, requirements, *_environment.versions((*packages.wanted, *requirements))
     if key not in session.wheels:
         names = set(map(plain, packages.exact)).union(*map(_imports.needs, (*packages.wanted, *requirements)))
-        names |= _environment.brought((*packages.wanted, *requirements))
+        names |= _environment.private_for((*packages.wanted, *requirements))
         names -= {plain(line) for line in (*packages.exact, *packages.wanted, *requirements) if COMMIT.fullmatch(line) and not is_there(line)}
         try:
             session.wheels[key] = _keep(session, _installed(names)) if names else None
