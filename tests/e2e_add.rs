@@ -297,6 +297,7 @@ fn a_machine_joins_by_a_line() {
     wrong.refused(2, &["no invitation"]);
     // A machine whose node could not start is no member, and has not used the line up.
     w.at_machine(1, &["join", &line, "--", "--slot", "1"]).run().refused(2, &["--slot"]);
+    w.filch(&["join", &line]).expect(2).tells(&["this is the machine that invites"]);
     assert!(!w.filch(&["members"]).text().contains("desktop"));
     let joined = w.at_machine(2, &["join", &line, "--", "--slots", "1"]).run().ok();
     assert!(joined.err.contains("attic has joined"), "{joined:?}");

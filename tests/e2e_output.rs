@@ -99,6 +99,18 @@ fn logs_follow_a_task_from_a_node_that_has_nothing_to_do_with_it() {
 }
 
 #[test]
+fn logs_that_follow_have_the_tag_and_say_that_the_task_was_cancelled() {
+    let c = Cluster::start(1);
+    let script = "printf 'one\\ntwo'; sleep 1000 # {}";
+    let id = job_id(&c.filch(["submit", "--", "sh", "-c", script, ":::", "a"]).run().ok());
+    let mut logs = c.filch(["logs", "--follow", "--tag", &id]).start();
+    logs.until("both lines", |out, _| (out == "a\tone\na\ttwo").then_some(()));
+    c.filch(["cancel", &id]).run().ok();
+    assert_eq!(logs.wait().ok().tells(&["task 0 was cancelled"]).text(), "a\tone\na\ttwo\n");
+    c.down();
+}
+
+#[test]
 fn each_attempt_is_shown_and_the_exit_code_is_the_last_ones() {
     let c = one_works();
     let (go, tried) = (c.path("go"), c.path("tried"));

@@ -46,8 +46,8 @@ impl MemorySource {
         let meminfo = read(&self.meminfo);
         let kib = |name| number(&meminfo, name).map(|kib| kib.saturating_mul(1024));
         let machine = kib("MemTotal:").zip(kib("MemAvailable:"));
-        let mut found: Vec<Memory> =
-            machine.into_iter().map(|(all, free)| Memory { all, free }).collect();
+        let machine = machine.map_or_else(without_proc, |(all, free)| Memory { all, free });
+        let mut found = vec![machine];
         let membership = read(&self.membership);
         for (mark, folder, limit, used, total) in VERSIONS {
             let own = membership.lines().find_map(|line| line.split_once(mark));
@@ -55,7 +55,7 @@ impl MemorySource {
                 let dir = self.groups.join(folder).join(dir);
                 let size = |name| read(&dir.join(name)).trim().parse::<u64>().ok();
                 let Some(all) = size(limit) else { continue };
-                if found.first().is_some_and(|machine| all >= machine.all) {
+                if all >= machine.all {
                     continue;
                 }
                 let stat = read(&dir.join("memory.stat"));
@@ -74,6 +74,15 @@ impl MemorySource {
         let least = |of: fn(&Memory) -> u64| found.iter().map(of).min().unwrap_or(0);
         Memory { all: least(|m| m.all), free: least(|m| m.free) }
     }
+}
+
+/// Returns the memory of a machine that hides `/proc/meminfo`, as systemd's `ProcSubset=pid` does. All of it counts as free, because
+/// the kernel does not tell there how much is only used for caches.
+fn without_proc() -> Memory {
+    let info = rustix::system::sysinfo();
+    let all = u128::from(info.totalram) * u128::from(info.mem_unit);
+    let all = u64::try_from(all).unwrap_or(u64::MAX);
+    Memory { all, free: all }
 }
 
 /// Returns the number behind a name at the beginning of a line.
@@ -111,5 +120,8 @@ mod tests {
         assert_eq!(source.least(), Memory { all: 4096, free: 4000 });
         put("memory/pod/memory.limit_in_bytes", "9223372036854771712\n");
         assert_eq!(source.look().len(), 2, "the machine and one group");
+        fs::remove_file(&source.meminfo).unwrap();
+        assert_eq!(source.look()[0], without_proc());
+        assert_eq!(source.look().len(), 2, "a group without a limit is none without the file, too");
     }
 }

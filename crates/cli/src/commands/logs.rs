@@ -11,7 +11,7 @@ use filch_types::JobId;
 use super::{find, find_all, split_call, warn_of_fault};
 use crate::context::Context;
 use crate::error::Error;
-use crate::follow::{Printer, Progress, behind, whole};
+use crate::follow::{Printer, Progress, Tagger, behind, whole};
 use crate::render::words;
 
 /// Time between two attempts to follow a task that has not started.
@@ -42,7 +42,7 @@ pub(crate) struct LogsArgs {
     #[arg(short, long)]
     follow: bool,
     /// Begin each output line with the values of its task and a tab
-    #[arg(long, conflicts_with = "task")]
+    #[arg(long)]
     tag: bool,
 }
 
@@ -163,6 +163,10 @@ async fn of_task(cx: &Context, job: JobId, task: u32, args: &LogsArgs) -> Result
             "job": job.to_string(), "task": task, "stream": stream, "data": filch_api::Data::of(&text),
         }))?;
     }
+    let rows = cx.client.tasks(job, None, task, Some(1)).await.unwrap_or_default().tasks;
+    if rows.first().is_some_and(|row| row.task <= task && row.state == TaskState::Cancelled) {
+        cx.warn(format_args!("task {task} was cancelled: this is what it had written until then"));
+    }
     Ok(())
 }
 
@@ -175,17 +179,21 @@ struct Shown {
     text: Vec<u8>,
     /// True if it goes to stderr.
     aside: bool,
+    /// Puts the values of the task in front of each line.
+    tagger: Option<Tagger>,
 }
 
 impl Shown {
-    fn turn_to(&mut self, attempt: u64, cx: &Context) {
+    fn turn_to(&mut self, attempt: u64, cx: &Context) -> Result<(), Error> {
         if self.attempt == attempt {
-            return;
+            return Ok(());
         }
         if self.bytes > 0 {
+            self.finish()?;
             cx.say("filch: that attempt failed; this is the output of the next one");
         }
-        *self = Self { attempt, aside: self.aside, ..Self::default() };
+        *self = Self { attempt, aside: self.aside, tagger: self.tagger.take(), ..Self::default() };
+        Ok(())
     }
 
     fn add(&mut self, new: &[u8], json: bool) -> Result<(), Error> {
@@ -198,6 +206,22 @@ impl Shown {
             }
             return Ok(());
         }
+        let Some(tagger) = &mut self.tagger else { return self.write(new) };
+        let mut lines = Vec::new();
+        tagger.push(new, &mut lines);
+        self.write(&lines)
+    }
+
+    /// Ends the last line if it has a tag.
+    fn finish(&mut self) -> Result<(), Error> {
+        let mut end = Vec::new();
+        if let Some(tagger) = &mut self.tagger {
+            tagger.finish(&mut end);
+        }
+        self.write(&end)
+    }
+
+    fn write(&self, new: &[u8]) -> Result<(), Error> {
         if self.aside {
             return Ok(std::io::stderr().write_all(new)?);
         }
@@ -215,11 +239,12 @@ async fn one(
     args: &LogsArgs,
     aside: bool,
 ) -> Result<Vec<u8>, Error> {
-    let mut shown = Shown { aside, ..Shown::default() };
+    let mut printer = Printer::new(cx, job, None, args.tag.then(whole), Progress::silent());
+    let mut shown = Shown { aside, tagger: printer.tagger(task, task).await?, ..Shown::default() };
     loop {
         let mut chunks = begun(cx, job, task, args).await?;
         let (running, ended) = (chunks.attempt(), chunks.result());
-        shown.turn_to(running.or(ended).unwrap_or_default(), cx);
+        shown.turn_to(running.or(ended).unwrap_or_default(), cx)?;
         let mut skip = shown.bytes;
         loop {
             match chunks.next().await {
@@ -232,6 +257,7 @@ async fn one(
             }
         }
         if !args.follow || running.is_none() {
+            shown.finish()?;
             return Ok(shown.text);
         }
         tokio::time::sleep(AGAIN).await;

@@ -43,6 +43,7 @@ pub(crate) use print::{INSTALL, Printer, behind};
 pub(crate) use progress::Progress;
 use running::Shown;
 pub(crate) use running::{Flow, Running};
+pub(crate) use tag::Tagger;
 
 #[derive(Debug, Default)]
 pub(crate) struct Options {

@@ -346,7 +346,7 @@ impl<'a> Printer<'a> {
     }
 
     /// Returns what puts the tag in front of the lines of a task, if there is one.
-    async fn tagger(&mut self, task: u32, number: u32) -> Result<Option<Tagger>, Error> {
+    pub(crate) async fn tagger(&mut self, task: u32, number: u32) -> Result<Option<Tagger>, Error> {
         let Some(tag) = self.tag.clone() else { return Ok(None) };
         let values = self.values_of(task).await?;
         let index = self.values.as_ref().map_or(number, |v| v.number(task));

@@ -1,7 +1,7 @@
 //! `--tag`: puts the values of the task in front of every line of its output.
 
 /// Puts a prefix in front of every line, over several chunks.
-pub(super) struct Tagger {
+pub(crate) struct Tagger {
     prefix: Vec<u8>,
     at_start: bool,
 }
@@ -12,7 +12,7 @@ impl Tagger {
         prefix.push(b'\t');
         Self { prefix, at_start: true }
     }
-    pub(super) fn push(&mut self, chunk: &[u8], out: &mut Vec<u8>) {
+    pub(crate) fn push(&mut self, chunk: &[u8], out: &mut Vec<u8>) {
         for line in chunk.split_inclusive(|b| *b == b'\n') {
             if self.at_start {
                 out.extend_from_slice(&self.prefix);
@@ -22,7 +22,7 @@ impl Tagger {
         }
     }
     /// Ends the last line, so that the output of the next task begins on a new one.
-    pub(super) fn finish(&mut self, out: &mut Vec<u8>) {
+    pub(crate) fn finish(&mut self, out: &mut Vec<u8>) {
         if !std::mem::replace(&mut self.at_start, true) {
             out.push(b'\n');
         }

@@ -93,6 +93,11 @@ impl Guard {
                 None => host,
             };
         hosts.insert(host.clone());
+        // Browsers leave out the usual port: 80, or 443 of a proxy with TLS.
+        let short = |host: &String| {
+            Some(host.strip_suffix(":80").or(host.strip_suffix(":443"))?.to_owned())
+        };
+        hosts.extend(hosts.iter().filter_map(short).collect::<Vec<_>>());
         let folder = format!("/{:016x}", u64::from_le_bytes(random()?));
         let (tickets, sessions) = (Mutex::default(), Mutex::default());
         Ok(Self { hosts, host, folder, cookie: format!("filch-{port}"), tickets, sessions })
@@ -233,6 +238,14 @@ mod tests {
             request = request.header(*name, *value);
         }
         request.body(Body::empty()).unwrap()
+    }
+
+    #[test]
+    fn the_usual_port_may_be_left_out() {
+        let guard = Guard::new(([127, 0, 0, 1], 80).into(), &["desktop.lan:443".into()]).unwrap();
+        let passes = |host| guard.objection(&request("GET", "/", &[("host", host)])).is_none();
+        assert!(["127.0.0.1", "127.0.0.1:80", "localhost", "desktop.lan"].into_iter().all(passes));
+        assert!(!["evil.example", "desktop.lan:8470"].into_iter().any(passes));
     }
 
     #[test]

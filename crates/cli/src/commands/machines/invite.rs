@@ -224,6 +224,11 @@ pub(crate) fn invite(args: &InviteArgs, global: &Global) -> Result<u8, Error> {
         ))?;
     }
     let welcome = |guest: &Guest| {
+        if guest.id == node.id {
+            return Err(refusal(
+                "this is the machine that invites, or has a copy of its data directory: the line is for another one",
+            ));
+        }
         // Who was removed may know the line.
         if door.members()?.removals != members.removals {
             return Err(refusal("a member was removed since this invitation was made"));
