@@ -825,6 +825,19 @@ class Same(Ways):
         """
         self.prints(text, "done\n")
 
+    def test_a_disabled_logger_is_silent_until_it_is_enabled(self):
+        text = """
+            import logging
+            sys.stderr = sys.stdout
+            log = logging.getLogger("app"); log.disabled = True
+            def work(): log.warning("noise"); logging.getLogger("app.part").warning("part")
+            call(work)
+            log.disabled = False
+            def later(): log.warning("again")
+            call(later)
+        """
+        self.prints(text, "part\nagain\n")
+
     def test_a_call_that_runs_late_has_the_settings_of_its_time(self):
         text = """
             import os, pathlib, time, filch, settings

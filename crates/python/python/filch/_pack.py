@@ -613,24 +613,27 @@ def _start_method() -> str | None:
     return method if method and method in processes.get_all_start_methods()[1:] else None  # Not that of joblib's own workers.
 
 
-#: Loggers of installed packages that are or were quieter than the rest, and those below them with a level of their own.
+#: Loggers that are or were disabled, those of installed packages that are or were quieter than the rest, and those below with a level of their own.
 _silenced: set[str] = set()
 
 
-def _loggers() -> list[tuple[str, int, bool]]:
-    """Returns the loggers that the program has set up, of installed packages only the `_silenced`: name, level, and whether it has a handler."""
-    found = [("", logging.root.level, False)] * (logging.root.level != logging.WARNING)
+def _loggers() -> list[tuple[str, int, bool, bool]]:
+    """Returns the loggers that the program has set up, of installed packages only the `_silenced`: name, level, whether it has a handler, and
+    whether it is disabled."""
+    found = [("", logging.root.level, False, False)] * (logging.root.level != logging.WARNING)
     for name, logger in sorted(logging.root.manager.loggerDict.copy().items()):
         file = getattr(sys.modules.get(name.partition(".")[0]), "__file__", None)
+        if getattr(logger, "disabled", False):
+            _silenced.add(name)
         if isinstance(logger, logging.Logger) and (not file or is_own(file) or name in sys.stdlib_module_names):
             writes = any(not isinstance(one, logging.NullHandler) for one in logger.handlers)
-            if logger.level or writes:
-                found.append((name, logger.level, writes))
+            if logger.level or writes or name in _silenced:
+                found.append((name, logger.level, writes, logger.disabled))
             _tell_of_filters(logger)
         elif type(logger) is logging.Logger:  # One of another class must be made by its package.
             if name in _silenced or logger.level > logging.root.level or logger.level and any(name.startswith(one + ".") for one in _silenced.copy()):
                 _silenced.add(name)
-                found.append((name, logger.level, False))
+                found.append((name, logger.level, False, logger.disabled))
     _tell_of_filters(logging.root)
     return found
 

@@ -69,7 +69,7 @@ def bequest() -> tuple:
     worker = sys.modules.get("filch_worker")
     settings = worker.functions.settings if worker and worker.functions else {}
     level = logging.root.level if logging and logging.root.handlers else None
-    loggers = [(name, int(logging.getLogger(name).level), bool(handler)) for name, handler in sorted(worker.loggers.items())] if worker else []
+    loggers = [(name, int(logging.getLogger(name).level), bool(handler), logging.getLogger(name).disabled) for name, handler in sorted(worker.loggers.items())] if worker else []
     variables = vars(sys.modules["__main__"])
     anchor = types.FunctionType((lambda: None).__code__, variables)  # It shares its variables with the other functions there, too.
     lines = {name: entry for name, entry in list(linecache.cache.items()) if entry[1:2] == (None,)}

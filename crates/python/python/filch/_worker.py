@@ -311,8 +311,8 @@ loggers: dict = {}
 root_level = None
 
 
-def set_logger(name: str, level: int, writes: bool) -> None:
-    """Gives a logger the level that it has in the program. If it writes there, it writes to stderr here."""
+def set_logger(name: str, level: int, writes: bool, disabled: "bool | None" = None) -> None:
+    """Gives a logger the level that it has in the program, and disables it if it is so there. If it writes there, it writes to stderr here."""
     import logging
 
     global root_level
@@ -322,6 +322,8 @@ def set_logger(name: str, level: int, writes: bool) -> None:
         root_level = level
     logger = logging.getLogger(name)
     logger.setLevel(level)
+    if disabled is not None:
+        logger.disabled = disabled
     loggers.setdefault(name)
     above = logger
     while above and all(isinstance(one, logging.NullHandler) for one in above.handlers):
@@ -333,10 +335,10 @@ def set_logger(name: str, level: int, writes: bool) -> None:
 
 def log_without_handlers(wanted: list) -> None:
     """Does what `set_logger` does, but so that `if not log.handlers:` still adds the real handler. A logger writes to stderr until then."""
-    for name, level, _ in wanted:
-        set_logger(name, level, False)
+    for name, level, _, disabled in wanted:
+        set_logger(name, level, False, disabled)
     logging = sys.modules.get("logging")
-    if (writers := [logging.Filter(name) for name, _, writes in wanted if writes]) and logging.lastResort:
+    if (writers := [logging.Filter(name) for name, _, writes, _ in wanted if writes]) and logging.lastResort:
         logging.lastResort.setLevel(logging.NOTSET)
         logging.lastResort.addFilter(lambda line: line.levelno >= logging.WARNING or any(one.filter(line) for one in writers))
 
