@@ -15,6 +15,7 @@ pub(crate) struct Proc {
     pub terminal: u64,
     /// Start time in hundredths of a second since boot.
     pub born: u64,
+    /// True if all its threads have ended. Linux calls it so as soon as the first one has.
     pub zombie: bool,
 }
 
@@ -51,8 +52,10 @@ fn parse(pid: i32, stat: &str) -> Option<Proc> {
     let group = fields.next()?.parse().ok()?;
     let session = fields.next()?.parse().ok()?;
     let terminal = fields.next()?.parse::<i32>().ok()?.cast_unsigned().into();
-    let born = fields.nth(14)?.parse().ok()?;
-    Some(Proc { pid, parent, group, session, terminal, born, zombie: matches!(state, "Z" | "X") })
+    let threads: u64 = fields.nth(12)?.parse().ok()?;
+    let born = fields.nth(1)?.parse().ok()?;
+    let zombie = matches!(state, "Z" | "X") && threads <= 1;
+    Some(Proc { pid, parent, group, session, terminal, born, zombie })
 }
 
 /// Returns the processes that descend from `root`, without `root` itself.
@@ -91,7 +94,7 @@ pub fn ticks_of_family() -> u64 {
 }
 
 /// Returns what `ask` finds for a process, or else for one of its threads: the first one may have ended before the others.
-fn of_any_thread(pid: i32, ask: impl Fn(i32) -> Option<u64>) -> Option<u64> {
+fn of_any_thread<T>(pid: i32, ask: impl Fn(i32) -> Option<T>) -> Option<T> {
     ask(pid).or_else(|| threads(pid).find_map(|thread| ask(thread.as_raw_pid())))
 }
 
@@ -185,7 +188,8 @@ pub(crate) fn name(pid: i32) -> String {
 /// Returns true if the environment that the process was started with has an entry that begins like
 /// this.
 pub(crate) fn environ_has(pid: i32, prefixes: &[Vec<u8>]) -> bool {
-    let Ok(environ) = fs::read(format!("/proc/{pid}/environ")) else { return false };
+    let of = |id| fs::read(format!("/proc/{id}/environ")).ok().filter(|bytes| !bytes.is_empty());
+    let Some(environ) = of_any_thread(pid, of) else { return false };
     environ.split(|b| *b == 0).any(|entry| prefixes.iter().any(|p| entry.starts_with(p)))
 }
 
@@ -213,6 +217,25 @@ mod tests {
             })
         );
         assert_eq!(parse(7, "garbage"), None);
+    }
+
+    #[test]
+    fn a_process_lives_on_without_its_first_thread() {
+        let script = "import ctypes, sys, threading
+def stay():
+    while ') Z' not in open('/proc/self/stat').read(): pass
+    print(flush=True); sys.stdin.read()
+threading.Thread(target=stay).start(); ctypes.CDLL(None).pthread_exit(None)";
+        let mut python = std::process::Command::new("python3");
+        python.args(["-c", script]).env("A_MARK", "x");
+        python.stdin(std::process::Stdio::piped()).stdout(std::process::Stdio::piped());
+        let Ok(mut child) = python.spawn() else { return eprintln!("SKIP: there is no python3") };
+        std::io::Read::read_exact(child.stdout.as_mut().unwrap(), &mut [0]).unwrap();
+        let pid = child.id().cast_signed();
+        let (found, is_marked) = (one(pid).unwrap(), environ_has(pid, &[b"A_MARK=".to_vec()]));
+        let memory = of_any_thread(pid, |id| status(id, "VmRSS:"));
+        child.kill().and_then(|()| child.wait()).unwrap();
+        assert!(!found.zombie && is_marked && memory > Some(0), "{found:?} {is_marked} {memory:?}");
     }
 
     #[test]
