@@ -820,7 +820,7 @@ fn variables_go_along_wherever_the_command_or_its_script_is() {
 #[test]
 fn a_line_names_the_variables_that_only_a_script_asks_for() {
     let c = Cluster::start(1);
-    let line = r#"export A=a B=b TOKEN=t; echo 'echo $A $B $TOKEN' > s.sh; filch run --env B 'sh s.sh $A'"#;
+    let line = r#"export A=a B=b TOKEN=t; echo 'echo $A $B $TOKEN' > s.sh; filch run -q --env B 'sh s.sh $A'"#;
     c.nodes[0].shell(line).run().ok().tells(&["the tasks get your $TOKEN, named by a script"]);
     c.down();
 }

@@ -473,6 +473,19 @@ fn damage_rows(n: &Node, text: &[u8]) {
 }
 
 #[test]
+fn wait_fails_if_the_node_has_lost_where_the_files_go() {
+    let mut c = Cluster::start(1);
+    let submit = "filch submit --output-dir forgotten -o out 'echo new > out'";
+    let job = job_id(&c.nodes[0].shell(submit).run().ok());
+    c.filch(["wait", &job]).run().ok();
+    c.nodes[0].down();
+    damage_rows(&c.nodes[0], b"/forgotten");
+    c.nodes[0].restart();
+    c.filch(["wait", "-q", &job]).run().expect(4).tells(&["where they go", "filch fetch"]);
+    c.down();
+}
+
+#[test]
 fn a_result_that_only_an_absent_keeper_has_is_waited_for() {
     let mut c = Cluster::start(2);
     let submit = "filch submit -o out 'echo a result of its own | tee out'";

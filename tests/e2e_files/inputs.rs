@@ -340,6 +340,10 @@ fn a_link_of_another_user_sends_nothing_private() {
     // The link is the input itself, in a directory where others write.
     let itself = "mkdir -m 777 in; ln -s ../home in/x; chown -h 54321 in/x; filch run -i in/x true";
     c.nodes[0].shell(itself).run().expect(2).tells(&["is private, and a link of another user"]);
+    for source in ["--csv in/x/key", "--from-json in/x/key", "-a in/x/key"] {
+        let values = c.nodes[0].shell(&format!("filch map {source} echo")).run();
+        values.expect(2).tells(&["is private, and a link of another user"]);
+    }
     // With an access list, the bits of the group are only the limit for those whom it names.
     c.nodes[0].shell("touch named; chown :65534 named").run().ok();
     for (user, code) in [(7u32, 2), (65534, 0)] {

@@ -48,6 +48,12 @@ fn no_commands_are_taken_from_a_log_that_a_stranger_has_put_there() {
     let line = "mkdir -m 1777 tmp; filch map -q --joblog tmp/log false ::: a; chown 54321 tmp/log
         filch map --joblog tmp/log --retry-failed";
     c.nodes[0].shell(line).run().expect(2).tells(&["it belongs to another user"]);
+    let resume = "filch map --joblog tmp/log --resume false ::: a";
+    c.nodes[0].shell(resume).run().expect(2).tells(&["it belongs to another user"]);
+    // Nor does a stranger's file get an output.
+    let results = "echo theirs > tmp/a; chown 54321 tmp/a; umask 77
+        filch map -q --results 'tmp/{}' echo ::: a; stat -c '%u %a' tmp/a; cat tmp/a";
+    assert_eq!(c.nodes[0].shell(results).run().ok().text(), "0 600\na\n");
     c.down();
 }
 

@@ -226,6 +226,18 @@ fn a_sparse_file_in_a_directory_comes_back_sparse() {
     assert!(back.len() == 20 << 20 && back.blocks() < 2048, "{back:?}");
 }
 
+#[test]
+fn a_sparse_file_on_stdin_is_kept_sparse() {
+    let c = Cluster::start(1);
+    let n = &c.nodes[0];
+    let line = format!(
+        "truncate -s 20M s; echo x >> s; truncate -s 40M s; [ \"$(filch run cksum < s)\" = \"$(cksum < s)\" ] && du -sk {}/blobs",
+        n.data().display()
+    );
+    let kept = n.shell(&line).run().ok().text();
+    assert!(kept.split('\t').next().unwrap().parse::<u32>().unwrap() < 20_000, "{kept}");
+}
+
 /// Half of a disk takes minutes to read, even as a hole.
 #[test]
 fn a_cancel_frees_a_slot_that_reads_long_outputs() {

@@ -76,7 +76,8 @@ async fn kept_here_only(cx: &Context) -> String {
     // A replica hears late of the other copies.
     let has_owner = |job: &JobSummary| nodes.nodes.iter().any(|n| n.alive && n.id == job.owner.id);
     let here = |job: &&JobSummary| {
-        job.copies <= 1 && (job.role == Role::Owner || job.role == Role::Replica && !has_owner(job))
+        let is_keeper = job.role == Role::Owner || job.role == Role::Replica && !has_owner(job);
+        is_keeper && job.copies <= 1 && (job.counts.waiting > 0 || job.counts.running > 0)
     };
     let ids: Vec<String> = list.jobs.iter().filter(here).map(|job| job.job.short()).collect();
     match &ids[..] {

@@ -130,8 +130,8 @@ impl<'a> Review<'a> {
         let new: Vec<_> = all.filter(|name| self.variables.insert((*name).clone())).collect();
         let Some(first) = new.first() else { return };
         let names: Vec<String> = new.iter().map(|name| format!("${name}")).collect();
-        self.cx.say(format_args!(
-            "filch: the tasks get your {}, named by a script or a value; `env -u {first} filch …` keeps one here",
+        self.cx.warn(format_args!(
+            "filch: the tasks get your {}, named by a script or a value; `env -u {first} filch …` keeps one here, and `--env {first}` says that it is meant",
             names.join(", ")
         ));
     }

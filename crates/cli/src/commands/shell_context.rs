@@ -64,24 +64,32 @@ fn shell_of(path: &OsStr) -> &'static str {
     }
 }
 
-/// Returns the place of the word that a shell in a command runs as code: the one after `-c`.
-pub(crate) fn code_at(words: &[impl AsRef<str>]) -> Option<usize> {
+/// Returns the places of the words that shells in a command run as code: the first behind the options of each one that has `-c`.
+pub(crate) fn code_at(words: &[impl AsRef<str>]) -> Vec<usize> {
     let is_shell =
         |word: &str| matches!(word.rsplit('/').next(), Some("sh" | "bash" | "dash" | "zsh"));
-    let (mut is_option, mut has_argument) = (false, false);
-    for (word, next) in words.iter().map(AsRef::as_ref).zip(1..) {
+    let (mut is_option, mut has_argument, mut has_code) = (false, false, false);
+    let mut found = Vec::new();
+    for (at, word) in words.iter().map(AsRef::as_ref).enumerate() {
         if std::mem::take(&mut has_argument) {
             continue;
         }
         // Options of the shell end at its script.
         match word.strip_prefix(['-', '+']).filter(|_| is_option) {
             Some(long) if long.starts_with('-') => {}
-            Some(letters) if letters.contains('c') => return Some(next),
-            Some(letters) => has_argument = letters.ends_with(['o', 'O']),
-            None => is_option = is_shell(word),
+            Some(letters) => {
+                has_code |= letters.contains('c');
+                has_argument = letters.ends_with(['o', 'O']);
+            }
+            None => {
+                found.extend(std::mem::take(&mut has_code).then_some(at));
+                is_option = is_shell(word);
+            }
         }
     }
-    None
+    // A value is added to such a command.
+    found.extend(has_code.then_some(words.len()));
+    found
 }
 
 /// Returns a warning if values go into the text of `sh -c` as they are, and one of them is more to that shell than a word.
@@ -97,7 +105,12 @@ pub(crate) fn value_as_code(plan: &Plan) -> Option<String> {
         }
         _ => return None,
     };
-    let text = argv.get(code_at(&argv.iter().map(Template::to_string).collect::<Vec<_>>())?)?;
+    let places = code_at(&argv.iter().map(Template::to_string).collect::<Vec<_>>());
+    places.into_iter().find_map(|at| value_in_code(plan, argv.get(at)?))
+}
+
+/// Returns that warning for the text of one shell.
+fn value_in_code(plan: &Plan, text: &Template) -> Option<String> {
     let is_odd =
         |path: &&Template| shell::is_line(&path.expand_path(&template::Context::default()));
     let mut odd = plan.earlier_paths().iter().filter(is_odd).map(Template::to_string);
@@ -413,9 +426,11 @@ mod tests {
     #[test]
     fn only_the_c_of_a_shell_is_followed_by_code() {
         let at = |line: &str| code_at(&line.split(' ').collect::<Vec<_>>());
-        assert_eq!(at("nice /bin/bash --norc -eo pipefail -pc x"), Some(6));
-        assert_eq!(at("sh t.sh | sh -ce x"), Some(5));
-        assert_eq!([at("bash t.sh -c x"), at("sh t.sh | grep -c x")], [None, None]);
+        assert_eq!(at("nice /bin/bash --norc -eo pipefail -pc x"), [6]);
+        assert_eq!(at("sh t.sh | sh -ce x"), [5]);
+        assert_eq!([at("sh -c -- x"), at("bash -c -e x"), at("bash -e -c")], [[3]; 3]);
+        assert_eq!(at("sh -c true sh -co errexit x"), [2, 6]);
+        assert!(at("bash t.sh -c x").is_empty() && at("sh t.sh | grep -c x").is_empty());
     }
 
     #[test]

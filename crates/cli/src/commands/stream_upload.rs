@@ -13,6 +13,7 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use filch_client::api::{Code, FilePart, IngestedFile, StoredBlob};
 use filch_client::{Client, ClientError, KeptPiece};
+use filch_disk::write_sparse_at;
 use filch_types::Load;
 use futures::future::BoxFuture;
 use rustix::fs::{AtFlags, CWD, linkat};
@@ -316,7 +317,7 @@ pub(crate) async fn store(
         }
     }
     let spool = Spool::find(client, false).await;
-    let Some(mut file) = spool.file()? else {
+    let Some(file) = spool.file()? else {
         let (to, all) = channel(1);
         tokio::spawn(async move {
             let mut next = Some(Ok(held.into()));
@@ -329,17 +330,19 @@ pub(crate) async fn store(
         return Ok((client.put_stream(all).await?, None));
     };
     let write = move || {
-        file.write_all(&held)?;
-        let mut unchecked = 0;
+        write_sparse_at(&file, &held, 0)?;
+        let (mut unchecked, mut len) = (0, held.len() as u64);
         while let Some(chunk) = bytes.blocking_recv() {
             let chunk = chunk?;
-            file.write_all(&chunk)?;
+            write_sparse_at(&file, &chunk, len)?;
+            len += chunk.len() as u64;
             unchecked += chunk.len();
             if unchecked >= CHECKED {
                 unchecked = 0;
                 leave_room(&file)?;
             }
         }
+        file.set_len(len)?;
         Ok(file)
     };
     let written = tokio::task::spawn_blocking(write).await.map_err(io::Error::from)?;

@@ -113,10 +113,19 @@ fn open_beside(path: &Path) -> io::Result<File> {
     with_whole_lines(to, path)
 }
 
+/// Refuses a file that anybody could have put there: a log says which tasks need not run, and which commands run again.
+fn own(file: File, path: &Path) -> io::Result<File> {
+    let meta = file.metadata()?;
+    if meta.is_file() {
+        filch_api::paths::refuse_planted(path, &meta, rustix::process::geteuid().as_raw())?;
+    }
+    Ok(file)
+}
+
 /// Returns the content of such a file; nothing if it cannot be read.
 fn read_beside(path: &Path) -> String {
     let file = OpenOptions::new().read(true).custom_flags(BESIDE).open(path);
-    file.and_then(io::read_to_string).unwrap_or_default()
+    file.and_then(|file| io::read_to_string(own(file, path)?)).unwrap_or_default()
 }
 
 /// Returns this command's stdout or stderr if a path leads there, as `/dev/stdout` does. To open it anew would overwrite what it has.
@@ -242,7 +251,10 @@ impl Joblog {
     pub(crate) fn read(path: &Path) -> Result<Logged, Error> {
         let bad = |why: &dyn std::fmt::Display| {
             let why = format!("--joblog: cannot read {}: {why}", path.display());
-            Error::usage(why, "nothing was sent; give the log of the job that you continue")
+            Error::usage(
+                why,
+                "nothing was sent; give the log of the job that you continue, or your own copy of it",
+            )
         };
         if path.metadata().is_ok_and(|meta| meta.file_type().is_fifo()) {
             return Err(bad(&"it is a pipe"));
@@ -250,7 +262,7 @@ impl Joblog {
         let mut logged = Logged::default();
         let mut file = match File::open(path) {
             Err(e) if e.kind() == io::ErrorKind::NotFound => return Ok(logged),
-            other => BufReader::new(other.map_err(|e| bad(&e))?),
+            other => BufReader::new(other.and_then(|file| own(file, path)).map_err(|e| bad(&e))?),
         };
         let (mut line, mut first) = (Vec::new(), true);
         while file.read_until(b'\n', &mut line).map_err(|e| bad(&e))? > 0 {
@@ -274,14 +286,7 @@ impl Joblog {
         let mut commands: BTreeMap<u32, Vec<u8>> =
             failed.map(|(task, _)| (task, Vec::new())).collect();
         // A log that can't be opened has no failed tasks.
-        let file = File::open(path).ok();
-        if let Some(file) = &file {
-            let me = rustix::process::geteuid().as_raw();
-            filch_api::paths::refuse_planted(path, &file.metadata()?, me).map_err(|e| {
-                let why = format!("--retry-failed: {}: {e}", path.display());
-                Error::usage(why, "if you trust the commands in it, give a copy of your own")
-            })?;
-        }
+        let file = File::open(path).ok().map(|file| own(file, path)).transpose()?;
         for line in file.into_iter().flat_map(|file| BufReader::new(file).split(b'\n')) {
             let line = line?;
             let mut columns = line.splitn(9, |byte| *byte == b'\t');

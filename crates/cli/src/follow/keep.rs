@@ -11,7 +11,7 @@ use filch_client::Values;
 use filch_disk::{Spelling, links};
 use filch_types::template::{Context as Placeholders, Part, Template};
 use filch_types::{JobId, text};
-use rustix::fs::{FileType, Mode, OFlags, fstat, mkdirat, openat};
+use rustix::fs::{AtFlags, FileType, Mode, OFlags, Stat, fstat, mkdirat, openat, statat, unlinkat};
 use rustix::io::Errno;
 
 use super::Unshown;
@@ -226,7 +226,16 @@ impl ResultsDir {
                     .or_else(|e| if e == Errno::EXIST { Ok(()) } else { Err(e) })?;
                 at = openat(&at, part, dir | OFlags::NOFOLLOW, all)?;
             }
-            let new = OFlags::WRONLY | OFlags::CREATE | OFlags::TRUNC | OFlags::CLOEXEC;
+            let mut new = OFlags::WRONLY | OFlags::CREATE | OFlags::TRUNC | OFlags::CLOEXEC;
+            // Its owner could read the output, whatever the umask is.
+            let is_foreign = |old: Stat| {
+                old.st_uid != rustix::process::geteuid().as_raw()
+                    && FileType::from_raw_mode(old.st_mode) == FileType::RegularFile
+            };
+            if statat(&at, name, AtFlags::SYMLINK_NOFOLLOW).is_ok_and(is_foreign) {
+                unlinkat(&at, name, AtFlags::empty())?;
+                new |= OFlags::EXCL;
+            }
             let file =
                 openat(&at, name, new | OFlags::NOFOLLOW | OFlags::NONBLOCK, Mode::from(0o666))?;
             match FileType::from_raw_mode(fstat(&file)?.st_mode) {

@@ -5,6 +5,7 @@ use std::io::{BufRead, BufReader, Read};
 use std::path::Path;
 
 use bytes::Bytes;
+use filch_disk::links;
 use filch_types::{limits, text};
 use regex::Regex;
 
@@ -133,9 +134,13 @@ pub(crate) fn open(path: &Path) -> Result<Box<dyn Read + Send>, PlanError> {
     Ok(Box::new(open_file(path)?))
 }
 
-/// Opens a file that is not stdin.
+/// Opens a file that is not stdin. What it has goes to other machines, so it is refused if another user has chosen a private one.
 pub(crate) fn open_file(path: &Path) -> Result<File, PlanError> {
-    let file = File::open(&*text::to_path(&path.to_string_lossy()));
+    let at = text::to_path(&path.to_string_lossy()).into_owned();
+    let file = File::open(&at).and_then(|file| match links::exposes(&at, links::Among::Planted)? {
+        true => Err(std::io::Error::other(format!("it {}", links::EXPOSED))),
+        false => Ok(file),
+    });
     file.map_err(|source| PlanError::Read { path: path.to_owned(), source })
 }
 
