@@ -194,17 +194,17 @@ impl Index {
         })
     }
 
-    /// Returns the blobs that this job holds, each with the number of jobs that hold it.
-    pub(crate) fn held(&self, job: JobId) -> Result<Vec<(BlobId, usize)>, redb::Error> {
+    /// Returns the blobs that this job holds.
+    pub(crate) fn held(&self, job: JobId) -> Result<Vec<BlobId>, redb::Error> {
         self.read(|txn| {
-            let (holds, holders) = (txn.open_table(HOLDS)?, txn.open_table(HOLDERS)?);
-            let mut held = Vec::new();
-            for row in holds.range(all_of(&job.0))? {
-                let id = BlobId(*row?.0.value().1);
-                held.push((id, holders.range(all_of(&id.0))?.count()));
-            }
-            Ok(held)
+            let holds = txn.open_table(HOLDS)?;
+            holds.range(all_of(&job.0))?.map(|row| Ok(BlobId(*row?.0.value().1))).collect()
         })
+    }
+
+    /// Returns how many jobs hold a blob, but counts no further than `most`: all calls of a program hold the files of its workers.
+    pub(crate) fn holders(&self, id: BlobId, most: usize) -> Result<usize, redb::Error> {
+        self.read(|txn| Ok(txn.open_table(HOLDERS)?.range(all_of(&id.0))?.take(most).count()))
     }
 
     /// Returns the jobs that hold blobs.

@@ -106,7 +106,7 @@ impl BlobStore {
             return Ok(());
         }
         let held = self.inner.index.held(job).map_err(|e| self.inner.index_error(&e))?;
-        let mut held: HashSet<BlobId> = held.into_iter().map(|(id, _)| id).collect();
+        let mut held: HashSet<BlobId> = held.into_iter().collect();
         held.extend(pending_holds(&self.inner.state(), |other| other == job));
         // They are copied before the sync, which is for all blobs and must not fail because of one.
         for id in lent.into_keys().filter(|id| held.contains(id)) {
@@ -246,7 +246,7 @@ impl Inner {
         for (id, take) in theirs {
             let Some(entry) = self.locate(id) else { continue };
             if take == Take::Lend && entry.len > AWAITED {
-                self.damaged(id, &entry);
+                self.lose(id, &entry, source);
             } else if let Err(error) = self.bring_in(id, &entry) {
                 let path = source.path.display();
                 tracing::warn!(%error, %path, "a part of a file is lost if somebody changes it now");
@@ -315,18 +315,33 @@ impl Inner {
     /// Copies a lent blob into the store. One that was changed is dropped as damaged. Returns an error if
     /// the disk is full.
     pub(crate) fn bring_in(&self, id: BlobId, entry: &Entry) -> io::Result<()> {
-        let Some(lent) = self.state().lent.get(&id).cloned() else { return Ok(()) };
+        let lent = self.state().lent.get(&id).cloned();
+        lent.map_or(Ok(()), |lent| self.bring_in_from(id, entry, &lent))
+    }
+
+    /// Drops a blob if it is still in this file, and returns whether it was. Another thread may have copied it and let a writer go on.
+    fn lose(&self, id: BlobId, entry: &Entry, source: &Arc<Source>) -> bool {
+        let state = self.state();
+        let is_there = state.lent.get(&id).is_some_and(|now| Arc::ptr_eq(&now.source, source));
+        if is_there {
+            self.damaged_in(state, id, entry);
+        }
+        is_there
+    }
+
+    /// Does the work of [`Self::bring_in`], with the place where the blob was when it began.
+    fn bring_in_from(&self, id: BlobId, entry: &Entry, lent: &Lent) -> io::Result<()> {
         let temp = Temp { path: self.layout.temp() };
         let copy = create_new(&temp.path)?;
         match hash_large(lent.span(Some(&copy)), io::sink()) {
             Ok(found) if found == id => {}
             Err(e) if filch_disk::is_full(&e) => return Err(e),
-            found => {
+            found if self.lose(id, entry, &lent.source) => {
                 let path = lent.source.path.display();
                 tracing::warn!(blob = %id, %path, ?found, "a file was changed while a job needed it");
-                self.damaged(id, entry);
                 return Ok(());
             }
+            _ => return self.bring_in(id, entry),
         }
         let mut state = self.state();
         if state.lent.contains_key(&id) {
@@ -451,4 +466,31 @@ fn open_regular(path: &Path) -> io::Result<File> {
 fn parse(note: &Path) -> Option<(BlobId, u64, u64)> {
     let mut parts = note.file_name()?.to_str()?.split('.');
     Some((parts.next()?.parse().ok()?, parts.next()?.parse().ok()?, parts.next()?.parse().ok()?))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::Options;
+    use crate::pieces::Bytes;
+
+    #[test]
+    fn who_reads_a_file_too_late_leaves_the_copy_of_another_thread() {
+        let dir = tempfile::tempdir().unwrap();
+        let store = BlobStore::open(&dir.path().join("store"), Options::default()).unwrap();
+        // A child of another test could inherit a file that this process writes, and then it could not be guarded.
+        let path = dir.path().join("input");
+        let made = std::process::Command::new("truncate").arg("-s5M").arg(&path).status();
+        assert!(made.unwrap().success());
+        let id = store.put_file(&path, Take::Lend).unwrap().id;
+        let (inner, entry) = (&store.inner, store.inner.locate(id).unwrap());
+        let Some(lent) = inner.state().lent.get(&id).cloned() else {
+            return eprintln!("SKIP: this file system cannot guard a file");
+        };
+        // This waits until the store has its copy.
+        std::fs::write(&path, "other").unwrap();
+        inner.bring_in_from(id, &entry, &lent).unwrap();
+        inner.rebuild(id, &entry, &Bytes::Lent(lent)).unwrap();
+        assert!(store.read(id, u64::MAX).unwrap() == vec![0; 5 << 20]);
+    }
 }

@@ -303,7 +303,12 @@ impl Inner {
     }
 
     /// Rebuilds the inner nodes of a large blob, which checks all its bytes.
-    fn rebuild(&self, id: BlobId, entry: &Entry, data: &Bytes) -> Result<File, ReadError> {
+    pub(crate) fn rebuild(
+        &self,
+        id: BlobId,
+        entry: &Entry,
+        data: &Bytes,
+    ) -> Result<File, ReadError> {
         let temp = Temp { path: self.layout.temp() };
         let io = |e| ReadError::io(&temp.path, e);
         let fresh = create_new(&temp.path).map_err(io)?;
@@ -317,6 +322,7 @@ impl Inner {
                 std::fs::rename(&temp.path, self.layout.outboard(id)).map_err(io)?;
                 Ok(fresh)
             }
+            _ if self.has_moved(id, data) => self.rebuild(id, entry, &self.open_bytes(id, entry)?),
             Ok(_) => Err(self.damaged(id, entry)),
             Err(e) if e.kind() == io::ErrorKind::UnexpectedEof => Err(self.damaged(id, entry)),
             Err(e) => Err(self.failed_read(id, entry, &temp.path, e)),

@@ -46,7 +46,7 @@ impl BlobStore {
             let Some(store) = inner.upgrade().map(|inner| Self { inner }) else { return false };
             let pending = pending_holds(&store.inner.state(), |j| j == job);
             let Ok(held) = store.inner.index.held(job) else { return true };
-            !held.into_iter().map(|(id, _)| id).chain(pending).all(|id| store.has(id))
+            !held.into_iter().chain(pending).all(|id| store.has(id))
         }
     }
 

@@ -1,6 +1,6 @@
 //! Room on the disk: refuses writes when there is too little, and asks for more.
 
-use std::collections::HashMap;
+use std::collections::hash_map::{Entry, HashMap};
 use std::io;
 use std::path::Path;
 use std::sync::atomic::Ordering::Relaxed;
@@ -46,13 +46,17 @@ impl BlobStore {
     pub fn sizes(&self, jobs: &[JobId]) -> Result<Vec<u64>, PutError> {
         // Number of other jobs that still hold each blob.
         let mut holders: HashMap<BlobId, usize> = HashMap::new();
+        let (index, failed) = (&self.inner.index, |e| self.inner.index_error(&e));
         let mut sizes = Vec::with_capacity(jobs.len());
         for job in jobs {
             let mut bytes = 0;
-            for (blob, all) in
-                self.inner.index.held(*job).map_err(|e| self.inner.index_error(&e))?
-            {
-                let left = holders.entry(blob).or_insert(all);
+            for blob in index.held(*job).map_err(failed)? {
+                let left = match holders.entry(blob) {
+                    Entry::Occupied(known) => known.into_mut(),
+                    Entry::Vacant(new) => {
+                        new.insert(index.holders(blob, jobs.len() + 1).map_err(failed)?)
+                    }
+                };
                 *left = left.saturating_sub(1);
                 if *left == 0 {
                     bytes += self.len(blob).unwrap_or(0);

@@ -275,7 +275,16 @@ impl Inner {
 
     /// Drops a damaged blob unless it was replaced meanwhile. Returns the error to report.
     pub(crate) fn damaged(&self, id: BlobId, entry: &Entry) -> ReadError {
-        let mut state = self.state();
+        self.damaged_in(self.state(), id, entry)
+    }
+
+    /// As `damaged` for a caller that has locked the state.
+    pub(crate) fn damaged_in(
+        &self,
+        mut state: MutexGuard<'_, State>,
+        id: BlobId,
+        entry: &Entry,
+    ) -> ReadError {
         let same = |e: &Entry| (e.place, e.len) == (entry.place, entry.len);
         if self.locate_in(&state, id).as_ref().is_some_and(same) {
             tracing::warn!(blob = %id, len = entry.len, "a blob is damaged and is dropped");
