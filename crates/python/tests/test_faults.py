@@ -138,6 +138,23 @@ class Faults(unittest.TestCase):
         long = app.task(os.urandom)
         self.assertEqual([len(long.delay(8 << 20).get(nodes.LIMIT)) for _ in range(9)], [8 << 20] * 9)
 
+    def test_earlier_calls_make_room_for_a_large_variable(self):
+        if subprocess.run(["unshare", "-rm", "true"], capture_output=True).returncode:
+            self.skipTest("needs user namespaces")
+        text = """if True:
+            import filch, os
+            def size(): return len(weights)
+            with filch.Executor() as pool:
+                for _ in range(9):
+                    weights = os.urandom(24 << 20)
+                    print(pool.submit(size).result() >> 20)
+        """
+        with tempfile.TemporaryDirectory(prefix="fn") as place:
+            small = ["unshare", "-rm", "sh", "-c", 'mount -t tmpfs -o size=220m,mode=700 small "$0" && exec "$@"', place]
+            alone = {"PATH": os.environ["PATH"], "HOME": place, "TMPDIR": place}
+            done = subprocess.run([*small, sys.executable, "-c", text], capture_output=True, text=True, timeout=3 * nodes.LIMIT, env=alone)
+        self.assertEqual(done.stdout, "24\n" * 9, done.stderr)
+
     def test_zeros_of_results_take_no_room_of_the_node_when_they_are_changed(self):
         if subprocess.run(["unshare", "-rm", "true"], capture_output=True).returncode:
             self.skipTest("needs user namespaces")

@@ -23,14 +23,18 @@ const LOOK: Duration = Duration::from_millis(200);
 const LONGEST: Duration = Duration::from_secs(1);
 /// Maximum number of sets of files below `call/` that are kept for one worker.
 const CALLS: usize = 8;
+/// Number of the last sets that stay whatever their size is: those of the task that runs, and of one that was sent ahead.
+const CALLS_IN_USE: usize = 2;
+/// The others stay as long as all take less than this part of the disk.
+const CALLS_SHARE: u64 = 20;
 
 pub(super) struct Worker {
     pub key: WorkerKind,
     pub process: Process,
     pub greeted: bool,
     has_answered: bool,
-    /// Directories with files below `call/`, the newest one last.
-    calls: VecDeque<PathBuf>,
+    /// Directories with files below `call/`, each with its bytes, the newest one last.
+    calls: VecDeque<(PathBuf, u64)>,
     /// Memory after the first task, and the time of the last check.
     memory: Option<(u64, Instant)>,
     /// True if the memory has grown too much.
@@ -258,20 +262,32 @@ impl Worker {
             );
         }
         let dir = self.process.home.root.join(format!("call-{}", BlobId::of(&all)));
-        if let Some(at) = self.calls.iter().position(|known| *known == dir) {
+        let bytes = files.iter().fold(0, |sum, file| file.len.saturating_add(sum));
+        if let Some(at) = self.calls.iter().position(|(known, _)| *known == dir) {
             self.calls.remove(at);
         } else {
-            if self.calls.len() >= CALLS
-                && let Some(old) = self.calls.pop_front()
-                && let Err(e) = crate::dirs::remove_tree(&old)
-            {
-                tracing::debug!(error = %e, "cannot remove the files of an earlier call");
-            }
+            self.remove_old_calls(bytes);
             for file in files {
                 put(file, file.path.strip_prefix(CALL).unwrap_or(&file.path), &dir, info)?;
             }
         }
-        self.calls.push_back(dir.clone());
+        self.calls.push_back((dir.clone(), bytes));
         Ok(Some(dir))
+    }
+
+    /// Removes the oldest directories of calls, before one with `new` bytes comes.
+    fn remove_old_calls(&mut self, new: u64) {
+        let disk = filch_disk::space(&self.process.home.root).map_or(0, |disk| disk.total);
+        let is_much = |calls: &VecDeque<(PathBuf, u64)>| {
+            let all = calls.iter().fold(new, |sum, (_, bytes)| sum.saturating_add(*bytes));
+            calls.len() >= CALLS || calls.len() > CALLS_IN_USE && all > disk / CALLS_SHARE
+        };
+        while is_much(&self.calls)
+            && let Some((old, _)) = self.calls.pop_front()
+        {
+            if let Err(e) = crate::dirs::remove_tree(&old) {
+                tracing::debug!(error = %e, "cannot remove the files of an earlier call");
+            }
+        }
     }
 }

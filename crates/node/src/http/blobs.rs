@@ -4,7 +4,7 @@ use std::io::{Read, Write};
 use std::time::{Duration, Instant};
 
 use axum::Json;
-use axum::body::Body;
+use axum::body::{Body, HttpBody};
 use axum::extract::{Path, State};
 use axum::http::header;
 use axum::response::{IntoResponse, Response};
@@ -32,6 +32,15 @@ const CHUNK: usize = 128 * 1024;
 
 /// `PUT /v1/blobs`.
 pub async fn put_blob(State(app): State<SharedApp>, body: Body) -> Result<Json<StoredBlob>, Fail> {
+    // For a stream without a known end, finished jobs would go in vain.
+    if let Some(len) = body.size_hint().exact().filter(|len| *len > SMALL as u64) {
+        let store = app.store.clone();
+        let lacks =
+            store.space().is_some_and(|space| space.free < len.saturating_add(store.reserve()));
+        if lacks {
+            tokio::task::spawn_blocking(move || store.ask_for_room(len)).await.map_err(internal)?;
+        }
+    }
     let mut body = body.into_data_stream();
     let mut small: Vec<u8> = Vec::new();
     let broken = |e: axum::Error| fail(Code::BadRequest, e);

@@ -96,7 +96,9 @@ fn ingest(
             Problem::new(Code::FileUnreadable).detail(format_args!("{path}: not a regular file"))
         );
     }
-    if !matches!(take, Take::Copy | Take::Lend) {
+    if !matches!(take, Take::Copy | Take::Lend) && room(store, incoming).is_err() {
+        // The file is on this disk already, so finished jobs need only give back the reserve.
+        store.ask_for_room(0);
         room(store, incoming)?;
     }
     // The node can read the file but may not own it. On the node that runs the task, it belongs to

@@ -8,6 +8,7 @@ import base64
 import collections
 import contextlib
 import copy
+import errno
 import functools
 import importlib
 import itertools
@@ -647,15 +648,13 @@ class Session:
     def _file(self, data: list[Any]) -> str:
         """Writes packed arguments into a file that the node can take. By its name, it outlasts a restart of the node."""
         incoming = self.native.incoming()
-        file, path = tempfile.mkstemp(prefix=f"call-{os.getpid()}-", dir=incoming if os.access(incoming, os.W_OK) else None)
-        try:
-            _worker.write(data, file)
-        except BaseException as error:
-            os.unlink(path)
-            if isinstance(error, OSError):
-                error.filename = os.path.dirname(path)
-            raise
-        return path
+        if os.access(incoming, os.W_OK):
+            try:
+                return _file_in(incoming, data)
+            except OSError as error:  # For a file from elsewhere the node makes room.
+                if error.errno != errno.ENOSPC:
+                    raise
+        return _file_in(None, data)
 
     def see_off(self, is_interrupted: bool = False) -> None:
         """Waits until the end of this program would lose no call. After Ctrl-C, only detached ones count."""
@@ -1363,3 +1362,16 @@ def _before_fork() -> None:
 
 _forked: list[Any] = []
 os.register_at_fork(before=_before_fork, after_in_child=_after_fork)
+
+
+def _file_in(directory: str | None, data: list[Any]) -> str:
+    """Writes packed arguments into a new file, without a `directory` into a temporary one. Returns its path."""
+    file, path = tempfile.mkstemp(prefix=f"call-{os.getpid()}-", dir=directory)
+    try:
+        _worker.write(data, file)
+    except BaseException as error:
+        os.unlink(path)
+        if isinstance(error, OSError):
+            error.filename = os.path.dirname(path)
+        raise
+    return path
