@@ -252,6 +252,18 @@ FILES = {
         numbers, data, words = np.zeros(200_000), bytearray(2_000_000), [0] * 700_000
         def first(): return float(numbers[0]), data[0], words[0]
     """,
+    "first_seed.py": """
+        import random, statistics
+        random.seed(42)
+        def by_library(): return statistics.NormalDist().samples(1)
+        FIRST = by_library()
+        random.seed(42)
+    """,
+    "then_draws.py": """
+        import first_seed, random
+        NUMBER = random.random()
+        def get(): return NUMBER
+    """,
     "box.py": """
         class Box:
             def __init__(self): self.items = {}
@@ -824,6 +836,28 @@ class Same(Ways):
             call(work)
         """
         self.prints(text, "done\n")
+
+    def test_what_an_initializer_writes_for_one_call_only_is_said(self):
+        text = NOTES + """
+            import os, tempfile
+            def unpack(): open("rules", "w").close()
+            def apart(): os.chdir(tempfile.mkdtemp()); unpack()
+            def has(_): return os.path.exists("rules")
+            said = notes(lambda: [*Pool(1, initializer=unpack).map(has, range(3))])
+            print("the initializer has written 'rules'" in said, "has()" in said)
+            print(repr(notes(lambda: print([*Pool(1, initializer=apart).map(has, range(3))]))))
+        """
+        self.prints(text, "True False\n[True, True, True]\n''\n")
+
+    def test_a_seed_at_the_top_of_a_module_serves_imports_but_no_library_in_a_call(self):
+        text = """
+            import first_seed, then_draws
+            def drawn(): return first_seed.by_library(), then_draws.get()
+            one, other = [Pool(1, initializer=start).submit(drawn).result() for start in (int, str)]
+            print(one[0] != other[0], one[1] == other[1] == then_draws.get())
+            with Pool(1) as pool: print(pool.submit(first_seed.by_library).result() != first_seed.FIRST, pool.submit(then_draws.get).result() == then_draws.get())
+        """
+        self.prints(text, "True True\nTrue True\n")
 
     def test_a_disabled_logger_is_silent_until_it_is_enabled(self):
         text = """

@@ -31,6 +31,9 @@ of_call: dict = {}
 of_initializer: set = set()
 #: While one is being imported: what is to be put back.
 around: "Surroundings | None" = None
+#: The state in which imports that may seed have left `random`. Further imports go on from there, as in the program. Calls do not: each worker would
+#: draw the same numbers, while a process that is forked gets others.
+of_imports = None
 
 
 def begin() -> None:
@@ -226,6 +229,9 @@ class Surroundings:
         seeded = [(sys.modules[name], *methods) for name, methods in STATES.items() if name in sys.modules]
         seeded = [one for one in seeded if given.initializer or id(one[0]) in drawing]
         self.states = [(getattr(module, write), getattr(module, read)()) for module, read, write in seeded]
+        self.random = sys.modules["random"].getstate() if "random" in sys.modules else None
+        if of_imports and self.random:
+            sys.modules["random"].setstate(of_imports)
         #: Whether the generators are put back, too. Other threads may draw meanwhile, so not without need.
         self.may_seed = False
         #: The directories in which the program has these modules.
@@ -243,6 +249,10 @@ class Surroundings:
 
     def put_back(self) -> None:
         """Makes all that what it was."""
+        global of_imports
+        if (self.may_seed or of_imports) and (random := sys.modules.get("random")):
+            of_imports = random.getstate()
+            random.setstate(self.random) if self.random else random.seed()
         for name, value in touched().items():  # The import has set it in the program, too: what that sends next counts, also a default.
             if value != self.numbers.get(name):
                 sys.modules["filch_worker"].functions.settings.setdefault(name, value)

@@ -34,9 +34,9 @@ def _of_sklearn(sklearn: Any) -> Options:
 
 
 def _of_matplotlib(matplotlib: Any) -> Options:
-    """Leaves out where figures are shown. The usual way to read `rcParams` would choose a backend."""
+    """Leaves out where figures are shown, but not a backend that decides the format of their files. The usual way to read `rcParams` would choose a backend."""
     for name, value in dict.items(matplotlib.rcParams):
-        if not name.startswith(("backend", "interactive")):
+        if not name.startswith(("backend", "interactive")) or name == "backend" and str(value).lower() in ("svg", "pdf", "ps", "pgf"):
             yield name, value, dict.get(matplotlib.rcParamsDefault, name)
 
 

@@ -572,8 +572,9 @@ class Functions:
             caches, variables = {cache: cache.cache_info()[:2] for cache in filch_main.caches()}, dict(os.environ)
             filch_main.note_given()
             log_without_handlers(head["loggers"])
-            references, logged_before = filch_main.references(), levels()
+            references, logged_before, there = filch_main.references(), levels(), written(directory)
             finished(first, args, {})
+            tell_of_passing(directory, there)
             self.levels = levels().items() - {"": 30, **logged_before}.items()  # WARNING, if it is the first to import `logging`.
             filch_main.tell_of_copies(references)
             filch_main.tell_of_singletons()
@@ -619,6 +620,14 @@ class Functions:
                     if name in self.settings or not is_untouched(name, value):
                         SETTINGS[name][1](sys.modules[name], value)
                 self.settings[name] = value
+
+
+def tell_of_passing(directory: str, before: list) -> None:
+    """Notes what the initializer has written into the directory of the first call, so that the function is not said to have done it."""
+    if names := {*written(directory)}.difference(before):
+        text = "the initializer has written %r into the directory of one call, so later calls lack it: let it write below tempfile.mkdtemp(), or os.chdir() there first"
+        notes.append(text % min(names))
+        passed.update(os.path.join(os.path.realpath(directory), name) for name in names)
 
 
 def choose(directory: str) -> None:
