@@ -473,7 +473,7 @@ fn damage_rows(n: &Node, text: &[u8]) {
 }
 
 #[test]
-fn wait_fails_if_the_node_has_lost_where_the_files_go() {
+fn wait_warns_if_the_node_has_lost_where_the_files_go() {
     let mut c = Cluster::start(1);
     let submit = "filch submit --output-dir forgotten -o out 'echo new > out'";
     let job = job_id(&c.nodes[0].shell(submit).run().ok());
@@ -481,7 +481,7 @@ fn wait_fails_if_the_node_has_lost_where_the_files_go() {
     c.nodes[0].down();
     damage_rows(&c.nodes[0], b"/forgotten");
     c.nodes[0].restart();
-    c.filch(["wait", "-q", &job]).run().expect(4).tells(&["where they go", "filch fetch"]);
+    c.filch(["wait", "-q", &job]).run().ok().tells(&["not delivered here", "filch fetch"]);
     c.down();
 }
 

@@ -48,8 +48,12 @@ fn no_commands_are_taken_from_a_log_that_a_stranger_has_put_there() {
     let line = "mkdir -m 1777 tmp; filch map -q --joblog tmp/log false ::: a; chown 54321 tmp/log
         filch map --joblog tmp/log --retry-failed";
     c.nodes[0].shell(line).run().expect(2).tells(&["it belongs to another user"]);
-    let resume = "filch map --joblog tmp/log --resume false ::: a";
-    c.nodes[0].shell(resume).run().expect(2).tells(&["it belongs to another user"]);
+    for how in ["--resume", ""] {
+        let line = format!("filch map --joblog tmp/log {how} false ::: a");
+        c.nodes[0].shell(&line).run().expect(2).tells(&["it belongs to another user"]);
+    }
+    let of_team = "mkdir -m 2775 tmp/team; mv tmp/log tmp/team; filch map --joblog tmp/team/log --resume false ::: a";
+    assert!(!c.nodes[0].shell(of_team).run().err.contains("another user"));
     // Nor does a stranger's file get an output.
     let results = "echo theirs > tmp/a; chown 54321 tmp/a; umask 77
         filch map -q --results 'tmp/{}' echo ::: a; stat -c '%u %a' tmp/a; cat tmp/a";

@@ -46,7 +46,7 @@ pub(crate) struct Source {
 /// A part of a file outside the store that is a blob at the moment.
 #[derive(Clone, Debug)]
 pub(crate) struct Lent {
-    source: Arc<Source>,
+    pub source: Arc<Source>,
     pub at: u64,
     pub len: u64,
     take: Take,
@@ -128,6 +128,11 @@ impl BlobStore {
 }
 
 impl State {
+    /// Returns true if a blob is still read from this file.
+    pub(crate) fn is_in(&self, id: BlobId, source: &Arc<Source>) -> bool {
+        self.lent.get(&id).is_some_and(|now| Arc::ptr_eq(&now.source, source))
+    }
+
     /// Returns a lent blob that the next sync has to make durable.
     pub(crate) fn due_lent(&self) -> Option<(BlobId, Entry)> {
         let mut lent = self.lent.keys().filter(|id| !self.is_late(**id));
@@ -322,7 +327,7 @@ impl Inner {
     /// Drops a blob if it is still in this file, and returns whether it was. Another thread may have copied it and let a writer go on.
     fn lose(&self, id: BlobId, entry: &Entry, source: &Arc<Source>) -> bool {
         let state = self.state();
-        let is_there = state.lent.get(&id).is_some_and(|now| Arc::ptr_eq(&now.source, source));
+        let is_there = state.is_in(id, source);
         if is_there {
             self.damaged_in(state, id, entry);
         }

@@ -288,8 +288,8 @@ impl Inner {
     /// Returns true if these bytes are in somebody's file, and those of the blob were copied since: that file
     /// may have changed.
     pub(crate) fn has_moved(&self, id: BlobId, bytes: &Bytes) -> bool {
-        let here = matches!(bytes, Bytes::Lent(_)) && !self.state().lent.contains_key(&id);
-        here && self.locate(id).is_some()
+        matches!(bytes, Bytes::Lent(lent) if !self.state().is_in(id, &lent.source))
+            && self.locate(id).is_some()
     }
 
     /// Opens the file of a large blob. One that is in somebody's file is copied.

@@ -43,7 +43,7 @@ pub(crate) struct Global {
     /// Write results as JSON, one object a line
     #[arg(long, global = true)]
     pub(crate) json: bool,
-    /// Print only results and errors
+    /// Print only results, errors and warnings
     #[arg(short, long, global = true)]
     pub(crate) quiet: bool,
     /// The node's socket [default: in --data-dir, else $FILCH_SOCKET, else in the data directory]

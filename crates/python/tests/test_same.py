@@ -866,11 +866,14 @@ class Same(Ways):
             log = logging.getLogger("app"); log.disabled = True
             def work(): log.warning("noise"); logging.getLogger("app.part").warning("part")
             call(work)
+            def enable(): log.disabled = False
+            def own(): log.warning("own")
+            with Pool(1, initializer=enable) as pool: pool.submit(own).result()
             log.disabled = False
             def later(): log.warning("again")
             call(later)
         """
-        self.prints(text, "part\nagain\n")
+        self.prints(text, "part\nown\nagain\n")
 
     def test_a_call_that_runs_late_has_the_settings_of_its_time(self):
         text = """

@@ -206,7 +206,7 @@ impl Planner {
         let words: Vec<&str> = self.words.iter().flat_map(|word| word.split(' ')).collect();
         let code = match words.first() {
             Some(&"eval") => 1,
-            _ => shell_context::code_at(&words).first().copied().unwrap_or(0),
+            _ => shell_context::code_at(&words).unwrap_or(0),
         };
         let is_value = |word: &&str| word.trim_matches(['"', '\'']) == "{}";
         self.args.task.options.is_command() && words.get(code).is_none_or(is_value)

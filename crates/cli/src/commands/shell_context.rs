@@ -64,49 +64,51 @@ fn shell_of(path: &OsStr) -> &'static str {
     }
 }
 
-/// Returns the places of the words that shells in a command run as code: the first behind the options of each one that has `-c`.
-pub(crate) fn code_at(words: &[impl AsRef<str>]) -> Vec<usize> {
+/// Returns the place of the word that a shell in a command runs as code: the first one behind options that have `-c`.
+pub(crate) fn code_at(words: &[impl AsRef<str>]) -> Option<usize> {
     let is_shell =
         |word: &str| matches!(word.rsplit('/').next(), Some("sh" | "bash" | "dash" | "zsh"));
     let (mut is_option, mut has_argument, mut has_code) = (false, false, false);
-    let mut found = Vec::new();
     for (at, word) in words.iter().map(AsRef::as_ref).enumerate() {
         if std::mem::take(&mut has_argument) {
             continue;
         }
         // Options of the shell end at its script.
         match word.strip_prefix(['-', '+']).filter(|_| is_option) {
-            Some(long) if long.starts_with('-') => {}
+            Some(long) if long.starts_with('-') => {
+                has_argument = matches!(long, "-rcfile" | "-init-file")
+            }
             Some(letters) => {
                 has_code |= letters.contains('c');
                 has_argument = letters.ends_with(['o', 'O']);
             }
-            None => {
-                found.extend(std::mem::take(&mut has_code).then_some(at));
-                is_option = is_shell(word);
-            }
+            None if has_code => return Some(at),
+            None => is_option = is_shell(word),
         }
     }
     // A value is added to such a command.
-    found.extend(has_code.then_some(words.len()));
-    found
+    has_code.then_some(words.len())
 }
 
 /// Returns a warning if values go into the text of `sh -c` as they are, and one of them is more to that shell than a word.
 pub(crate) fn value_as_code(plan: &Plan) -> Option<String> {
-    let argv = match &plan.step().program {
-        Program::Command { argv } => argv.clone(),
+    let commands: Vec<Vec<Template>> = match &plan.step().program {
+        Program::Command { argv } => vec![argv.clone()],
         Program::Shell { line, .. } => {
             let path = |name: &str| {
                 let (_, value) = plan.step().env.iter().find(|(known, _)| known == name)?;
                 name.starts_with(shell::PASTED).then(|| value.clone())
             };
-            shell::words(line, &path).into_iter().map(|word| word.text).collect()
+            let words = shell::words(line, &path);
+            let commands = words.chunk_by(|_, next| !next.is_program);
+            commands.map(|words| words.iter().map(|word| word.text.clone()).collect()).collect()
         }
         _ => return None,
     };
-    let places = code_at(&argv.iter().map(Template::to_string).collect::<Vec<_>>());
-    places.into_iter().find_map(|at| value_in_code(plan, argv.get(at)?))
+    commands.iter().find_map(|argv| {
+        let at = code_at(&argv.iter().map(Template::to_string).collect::<Vec<_>>())?;
+        value_in_code(plan, argv.get(at)?)
+    })
 }
 
 /// Returns that warning for the text of one shell.
@@ -426,11 +428,11 @@ mod tests {
     #[test]
     fn only_the_c_of_a_shell_is_followed_by_code() {
         let at = |line: &str| code_at(&line.split(' ').collect::<Vec<_>>());
-        assert_eq!(at("nice /bin/bash --norc -eo pipefail -pc x"), [6]);
-        assert_eq!(at("sh t.sh | sh -ce x"), [5]);
-        assert_eq!([at("sh -c -- x"), at("bash -c -e x"), at("bash -e -c")], [[3]; 3]);
-        assert_eq!(at("sh -c true sh -co errexit x"), [2, 6]);
-        assert!(at("bash t.sh -c x").is_empty() && at("sh t.sh | grep -c x").is_empty());
+        assert_eq!(at("nice /bin/bash --norc -eo pipefail -pc x"), Some(6));
+        assert_eq!(at("sh t.sh | sh -ce x"), Some(5));
+        assert_eq!([at("sh -c -- x"), at("bash -c -e x"), at("bash -e -c")], [Some(3); 3]);
+        assert_eq!(at("bash --rcfile rc -c x"), Some(4));
+        assert_eq!([at("bash t.sh -c x"), at("sh t.sh | grep -c x")], [None, None]);
     }
 
     #[test]

@@ -4,14 +4,14 @@ use std::collections::{HashSet, VecDeque};
 use std::time::Duration;
 
 use clap::Args;
-use filch_api::{JobState, Role};
+use filch_api::Role;
 use filch_types::JobId;
 use filch_types::manifest::Step;
 
 use super::{find_all, is_call, split_call, warn_not_final};
 use crate::context::Context;
 use crate::error::Error;
-use crate::follow::{Options, code, follow, outcome, undelivered, whole};
+use crate::follow::{Options, code, follow, outcome, whole};
 use crate::render::words;
 
 /// Wait for jobs to end and print their results like `filch map`
@@ -72,7 +72,7 @@ pub(crate) async fn run(args: WaitArgs, cx: &mut Context) -> Result<u8, Error> {
             if cx.signals.is_ending() {
                 return Ok(worst);
             }
-            worst = worst.max(say_files(cx, job).await);
+            say_files(cx, job).await;
             warn_not_final(cx, job).await;
             seen.insert(job);
             // The program may have made further calls meanwhile.
@@ -88,22 +88,19 @@ pub(crate) async fn run(args: WaitArgs, cx: &mut Context) -> Result<u8, Error> {
     Ok(worst)
 }
 
-/// Says how output files arrive here, if this node does not deliver them, and returns an exit code. On the node that took the job, the next
-/// command of a script counts on them. The results are printed, so a node that is gone by now is no error.
-async fn say_files(cx: &Context, job: JobId) -> u8 {
-    let Ok(job) = cx.client.job(&job.to_string()).await else { return 0 };
+/// Says how output files arrive here, if only the node that took the job delivers them. The results
+/// are printed, so a node that is gone by now is no error.
+pub(super) async fn say_files(cx: &Context, job: JobId) {
+    let Ok(job) = cx.client.job(&job.to_string()).await else { return };
     // Files that only later steps need stay in the cluster.
     let comes_back = |step: &Step| !step.outputs.is_empty() && !step.internal;
     let writes = job.spec.is_some_and(|spec| spec.steps.iter().any(comes_back));
     if writes && job.complete && job.delivery.is_none() {
-        if job.summary.role == Role::Owner && job.summary.state == JobState::Succeeded {
-            cx.warn(undelivered(job.summary.job));
-            return code::INFRASTRUCTURE;
-        }
         let id = job.summary.job.short();
-        cx.say(format_args!("the output files are not delivered here: `filch fetch {id}` does it"));
+        let text = format!("the output files are not delivered here: `filch fetch {id}` does it");
+        // On the node that took the job, the next command of a script may count on them.
+        if job.summary.role == Role::Owner { cx.warn(text) } else { cx.say(text) }
     }
-    0
 }
 
 /// Returns the exit code for the present state of the job, without waiting.

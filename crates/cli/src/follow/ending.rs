@@ -28,7 +28,7 @@ const CLASHES: &str = "give the files of each task names of their own, for examp
 pub(crate) fn undelivered(job: JobId) -> String {
     let job = job.short();
     format!(
-        "output files are missing: the node does not know where they go, or no longer; `filch fetch {job}` writes them"
+        "output files are missing: the node no longer knew that they go here; `filch fetch {job}` writes them"
     )
 }
 

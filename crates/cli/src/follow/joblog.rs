@@ -110,14 +110,22 @@ fn mark(log: &Path) -> PathBuf {
 /// Opens a file beside a log to add to it.
 fn open_beside(path: &Path) -> io::Result<File> {
     let to = OpenOptions::new().create(true).append(true).custom_flags(BESIDE).open(path)?;
-    with_whole_lines(to, path)
+    with_whole_lines(own(to, path)?, path)
 }
 
-/// Refuses a file that anybody could have put there: a log says which tasks need not run, and which commands run again.
+/// Refuses a stranger's file in a directory like `/tmp`, as Linux does with `fs.protected_regular`: a log shows the commands, and says which need not run.
 fn own(file: File, path: &Path) -> io::Result<File> {
+    const STICKY_AND_OPEN: u32 = 0o1002;
     let meta = file.metadata()?;
-    if meta.is_file() {
-        filch_api::paths::refuse_planted(path, &meta, rustix::process::geteuid().as_raw())?;
+    let is_open = |dir: std::fs::Metadata| {
+        dir.mode() & STICKY_AND_OPEN == STICKY_AND_OPEN && dir.uid() != meta.uid()
+    };
+    let dir = path.canonicalize().and_then(|path| path.parent().unwrap_or(&path).metadata());
+    if meta.is_file()
+        && ![0, rustix::process::geteuid().as_raw()].contains(&meta.uid())
+        && dir.is_ok_and(is_open)
+    {
+        return Err(io::Error::other("it belongs to another user, and anybody can write there"));
     }
     Ok(file)
 }
@@ -146,7 +154,7 @@ fn write_beside(path: &Path, text: &str) -> io::Result<()> {
 
 /// Opens a log to add lines to it. A file that does not begin like a log keeps its last line, whole or not.
 fn open_at_end(path: &Path) -> io::Result<File> {
-    let mut to = create(path, OFlags::APPEND)?;
+    let mut to = create(path)?;
     let meta = to.metadata()?;
     if meta.is_file() && meta.len() > 0 {
         let (from, mut first, mut last) = (File::open(path)?, [0; 8], [0]);
@@ -160,8 +168,11 @@ fn open_at_end(path: &Path) -> io::Result<File> {
 }
 
 /// Opens a log for writing, and makes it if there is none.
-fn create(path: &Path, flags: OFlags) -> io::Result<File> {
-    filch_disk::links::open(path, flags | OFlags::WRONLY | OFlags::CREATE).map(File::from)
+fn create(path: &Path) -> io::Result<File> {
+    own(
+        filch_disk::links::open(path, OFlags::APPEND | OFlags::WRONLY | OFlags::CREATE)?.into(),
+        path,
+    )
 }
 
 /// Cuts off an incomplete last line.
@@ -224,7 +235,7 @@ impl Joblog {
             // A command that is refused leaves the old log as it is.
             filch_disk::links::real(path).map_err(|e| bad(path, e))?;
             check_room(path).map_err(|e| bad(&beside(path), e))?;
-            create(path, OFlags::TRUNC).map_err(|e| bad(path, e))?;
+            create(path).and_then(|file| file.set_len(0)).map_err(|e| bad(path, e))?;
         }
         // Further jobs of the command add their lines at the same time.
         let mut to = stream.map_or_else(|| open_at_end(path), Ok).map_err(|e| bad(path, e))?;
@@ -251,10 +262,7 @@ impl Joblog {
     pub(crate) fn read(path: &Path) -> Result<Logged, Error> {
         let bad = |why: &dyn std::fmt::Display| {
             let why = format!("--joblog: cannot read {}: {why}", path.display());
-            Error::usage(
-                why,
-                "nothing was sent; give the log of the job that you continue, or your own copy of it",
-            )
+            Error::usage(why, "nothing was sent; give the log of the job that you continue")
         };
         if path.metadata().is_ok_and(|meta| meta.file_type().is_fifo()) {
             return Err(bad(&"it is a pipe"));
@@ -286,7 +294,14 @@ impl Joblog {
         let mut commands: BTreeMap<u32, Vec<u8>> =
             failed.map(|(task, _)| (task, Vec::new())).collect();
         // A log that can't be opened has no failed tasks.
-        let file = File::open(path).ok().map(|file| own(file, path)).transpose()?;
+        let file = File::open(path).ok();
+        if let Some(file) = &file {
+            let me = rustix::process::geteuid().as_raw();
+            filch_api::paths::refuse_planted(path, &file.metadata()?, me).map_err(|e| {
+                let why = format!("--retry-failed: {}: {e}", path.display());
+                Error::usage(why, "if you trust the commands in it, give a copy of your own")
+            })?;
+        }
         for line in file.into_iter().flat_map(|file| BufReader::new(file).split(b'\n')) {
             let line = line?;
             let mut columns = line.splitn(9, |byte| *byte == b'\t');

@@ -233,7 +233,7 @@ impl ResultsDir {
                     && FileType::from_raw_mode(old.st_mode) == FileType::RegularFile
             };
             if statat(&at, name, AtFlags::SYMLINK_NOFOLLOW).is_ok_and(is_foreign) {
-                unlinkat(&at, name, AtFlags::empty())?;
+                unlinkat(&at, name, AtFlags::empty()).map_err(|_| Errno::EXIST)?;
                 new |= OFlags::EXCL;
             }
             let file =
@@ -247,6 +247,7 @@ impl ResultsDir {
             Errno::LOOP | Errno::NOTDIR => {
                 std::io::Error::other("a symbolic link or a file is in the way")
             }
+            Errno::EXIST => std::io::Error::other("a file of another user is in the way"),
             Errno::NXIO => std::io::Error::other("a named pipe or a socket is in the way"),
             e => e.into(),
         })

@@ -71,7 +71,7 @@ pub(crate) fn load(path: &Path, args: &TaskArgs) -> Result<StepsPlan, Error> {
         let message = format!("{} is longer than 16 MiB", path.display());
         return Err(Error::usage(message, "put long lists of values into files of their own"));
     }
-    let source = std::fs::read_to_string(path).map_err(read)?;
+    let source = crate::plan::open_to_send(path).and_then(std::io::read_to_string).map_err(read)?;
     let json = path.extension().is_some_and(|e| e == "json");
     let name = path.file_stem().map(|s| s.to_string_lossy().into_owned()).unwrap_or_default();
     plan(&source, json, &name, args).map_err(|e| error(path, e))

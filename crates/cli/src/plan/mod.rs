@@ -25,7 +25,7 @@ pub(crate) use names::Names;
 pub(crate) use pieces::{Begun, Cut, Piece, Pieces, size};
 pub(crate) use portions::Portions;
 pub(crate) use preview::preview;
-pub(crate) use read::{Reading, boundary, delimiter};
+pub(crate) use read::{Reading, boundary, delimiter, open_to_send};
 pub(crate) use sources::{Kind, Results, Source, matches, split};
 pub(crate) use table::{Chunk, Numbering, Table};
 

@@ -134,14 +134,19 @@ pub(crate) fn open(path: &Path) -> Result<Box<dyn Read + Send>, PlanError> {
     Ok(Box::new(open_file(path)?))
 }
 
-/// Opens a file that is not stdin. What it has goes to other machines, so it is refused if another user has chosen a private one.
+/// Opens a file that is not stdin.
 pub(crate) fn open_file(path: &Path) -> Result<File, PlanError> {
-    let at = text::to_path(&path.to_string_lossy()).into_owned();
-    let file = File::open(&at).and_then(|file| match links::exposes(&at, links::Among::Planted)? {
+    let file = open_to_send(&text::to_path(&path.to_string_lossy()));
+    file.map_err(|source| PlanError::Read { path: path.to_owned(), source })
+}
+
+/// Opens a file whose content goes to other machines, unless another user has chosen a private one.
+pub(crate) fn open_to_send(path: &Path) -> std::io::Result<File> {
+    let file = File::open(path)?;
+    match links::exposes(path, links::Among::Planted)? {
         true => Err(std::io::Error::other(format!("it {}", links::EXPOSED))),
         false => Ok(file),
-    });
-    file.map_err(|source| PlanError::Read { path: path.to_owned(), source })
+    }
 }
 
 /// Calls `take` for every value, without its delimiter. The last one needs none.

@@ -36,7 +36,9 @@ def _of_sklearn(sklearn: Any) -> Options:
 def _of_matplotlib(matplotlib: Any) -> Options:
     """Leaves out where figures are shown, but not a backend that decides the format of their files. The usual way to read `rcParams` would choose a backend."""
     for name, value in dict.items(matplotlib.rcParams):
-        if not name.startswith(("backend", "interactive")) or name == "backend" and str(value).lower() in ("svg", "pdf", "ps", "pgf"):
+        if name == "backend" and str(value).lower() in ("svg", "pdf", "ps", "pgf"):
+            yield name, value, None  # pyplot makes it the default, too.
+        elif not name.startswith(("backend", "interactive")):
             yield name, value, dict.get(matplotlib.rcParamsDefault, name)
 
 

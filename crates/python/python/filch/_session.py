@@ -652,7 +652,7 @@ class Session:
             try:
                 return _file_in(incoming, data)
             except OSError as error:  # For a file from elsewhere the node makes room.
-                if error.errno != errno.ENOSPC:
+                if error.errno not in (errno.ENOSPC, errno.EDQUOT):
                     raise
         return _file_in(None, data)
 

@@ -309,6 +309,8 @@ def is_untouched(name: str, value) -> bool:
 loggers: dict = {}
 #: The level that the root logger was given last. What a function has made of it since stays: a second `basicConfig` would do nothing.
 root_level = None
+#: The loggers that the program had disabled when it told of them last. What an initializer or a function has made of them since stays.
+disabled_loggers: set = set()
 
 
 def set_logger(name: str, level: int, writes: bool, disabled: "bool | None" = None) -> None:
@@ -322,8 +324,9 @@ def set_logger(name: str, level: int, writes: bool, disabled: "bool | None" = No
         root_level = level
     logger = logging.getLogger(name)
     logger.setLevel(level)
-    if disabled is not None:
+    if disabled not in (None, name in disabled_loggers):
         logger.disabled = disabled
+        disabled_loggers.symmetric_difference_update([name])
     loggers.setdefault(name)
     above = logger
     while above and all(isinstance(one, logging.NullHandler) for one in above.handlers):
