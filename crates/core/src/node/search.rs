@@ -416,8 +416,7 @@ impl Node {
     /// Checks at once all jobs stewarded here that wait for `other`, which has ended.
     pub(super) fn job_ended(&mut self, other: JobId) {
         self.at_busy(|job, cx| {
-            if job.stewardship.is_steward() && job.facts.fold().awaited().open().any(|o| o == other)
-            {
+            if job.stewardship.is_steward() && job.facts.fold().awaited().is_open(other) {
                 cx.timers.sooner(Timer::After(job.id), cx.now);
             }
         });

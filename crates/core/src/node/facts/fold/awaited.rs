@@ -1,6 +1,6 @@
 //! Other jobs that a job waits for. None of its tasks starts before all of them have succeeded.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use filch_types::wire::JobState;
 use filch_types::{FactId, JobId};
@@ -9,27 +9,29 @@ use filch_types::{FactId, JobId};
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Awaited {
     jobs: Vec<JobId>,
-    /// Ends with the facts that say so.
-    ended: BTreeSet<(JobId, JobState, FactId)>,
+    /// Ends of each, with the facts that say so.
+    ended: BTreeMap<JobId, BTreeSet<(JobState, FactId)>>,
 }
 
 impl Awaited {
     pub fn new(jobs: &[JobId]) -> Self {
-        Self { jobs: jobs.to_vec(), ended: BTreeSet::new() }
+        Self { jobs: jobs.to_vec(), ended: BTreeMap::new() }
     }
     /// Adds the end of an awaited job.
     pub fn hear(&mut self, fact: FactId, job: JobId, state: JobState) {
         if self.jobs.contains(&job) && state != JobState::Active {
-            self.ended.insert((job, state, fact));
+            self.ended.entry(job).or_default().insert((state, fact));
         }
     }
     /// Adds all ends known to `other`.
     pub fn hear_all(&mut self, other: &Self) {
-        self.ended.extend(&other.ended);
+        for (job, ends) in &other.ended {
+            self.ended.entry(*job).or_default().extend(ends);
+        }
     }
     /// Returns the facts that contain ends.
     pub fn facts(&self) -> impl Iterator<Item = &FactId> {
-        self.ended.iter().map(|(_, _, fact)| fact)
+        self.ended.values().flatten().map(|(_, fact)| fact)
     }
     /// Returns whether the job waits for no other.
     pub fn is_empty(&self) -> bool {
@@ -39,7 +41,7 @@ impl Awaited {
     /// deleted. Success then loses, so that a cancelled job stays cancelled.
     pub fn iter(&self) -> impl Iterator<Item = (JobId, Option<JobState>)> + '_ {
         let end = |job: &JobId| {
-            let said = self.ended.iter().filter(|(j, ..)| j == job).map(|(_, state, _)| *state);
+            let said = self.ended.get(job).into_iter().flatten().map(|(state, _)| *state);
             said.max_by_key(|state| (*state != JobState::Succeeded, *state))
         };
         self.jobs.iter().map(move |job| (*job, end(job)))
@@ -48,12 +50,16 @@ impl Awaited {
     pub fn open(&self) -> impl Iterator<Item = JobId> + '_ {
         self.iter().filter(|(_, end)| end.is_none()).map(|(job, _)| job)
     }
+    /// Returns whether a job is one of those.
+    pub fn is_open(&self, job: JobId) -> bool {
+        self.jobs.contains(&job) && !self.ended.contains_key(&job)
+    }
     /// Returns whether all have succeeded.
     pub fn all_succeeded(&self) -> bool {
         self.iter().all(|(_, end)| end == Some(JobState::Succeeded))
     }
     /// Returns whether one of them ended without success: the waiting job is then cancelled.
     pub fn in_vain(&self) -> bool {
-        self.ended.iter().any(|(_, state, _)| *state != JobState::Succeeded)
+        self.ended.values().flatten().any(|(state, _)| *state != JobState::Succeeded)
     }
 }
