@@ -25,8 +25,8 @@ use crate::store::{BlobStore, Inner, Take};
 /// Time between two looks for somebody who waits to write to a file with lent parts: at first, and after `CALM`.
 const LOOK: (Duration, Duration) = (Duration::from_millis(50), Duration::from_millis(500));
 const CALM: Duration = Duration::from_secs(60);
-/// Maximum length of a file that is copied while somebody waits, in bytes. Other nodes have longer ones, too.
-const AWAITED: u64 = 1 << 30;
+/// Length in bytes above which a file is copied for somebody who waits only if the disk has room for it.
+const LONG: u64 = 1 << 30;
 /// Minimum length of a file that is lent as a whole, in bytes. Shorter ones are copied in no time.
 pub(crate) const LEAST: u64 = 4 << 20;
 /// Maximum number of files that are open for this.
@@ -250,8 +250,10 @@ impl Inner {
         };
         for (id, take) in theirs {
             let Some(entry) = self.locate(id) else { continue };
-            if take == Take::Lend && entry.len > AWAITED {
-                self.lose(id, &entry, source);
+            if take == Take::Lend && entry.len > LONG {
+                if self.copy_if_room(id).is_err() {
+                    self.lose(id, &entry, source);
+                }
             } else if let Err(error) = self.bring_in(id, &entry) {
                 let path = source.path.display();
                 tracing::warn!(%error, %path, "a part of a file is lost if somebody changes it now");
@@ -266,6 +268,12 @@ impl Inner {
         let id = self.hash_new(&outboard, lent.span(None), &lent.source.path, &|| false)?;
         self.relieve()?;
         self.drop_if_damaged(id);
+        // A job must not depend on a file that it has not named. Without room for a copy, it does.
+        let is_twin = |old: &Lent| old.source.id != lent.source.id && old.take == Take::Lend;
+        let has_twin = self.state().lent.get(&id).is_some_and(is_twin);
+        if has_twin && let Err(error) = self.copy_if_room(id) {
+            tracing::debug!(%error, "a blob stays in another file with the same bytes");
+        }
         let mut state = self.state();
         // Looked at under the lock, so that what is lent is copied before somebody may write.
         if !lent.source.file.is_unchanged() {

@@ -55,6 +55,27 @@ fn a_part_of_a_file_is_read_where_it_is() {
 }
 
 #[test]
+fn an_input_does_not_depend_on_an_earlier_file_with_its_bytes() {
+    let it = Fixture::new();
+    let put = |name| it.store.put_file(&closed_file(&it, name, &bytes(1, LARGE)), Take::Lend);
+    let id = put("first").unwrap().id;
+    assert!(it.store.is_lent(id));
+    assert_eq!(put("second").unwrap().id, id);
+    assert!(!it.store.is_lent(id) && it.large(id).exists());
+}
+
+#[test]
+fn an_input_of_more_than_a_gigabyte_is_copied_for_a_writer_too() {
+    let it = Fixture::new();
+    let path = closed_file(&it, "long", b"begin");
+    let made = std::process::Command::new("truncate").arg("-s1025M").arg(&path).status();
+    assert!(made.unwrap().success());
+    let id = it.store.put_file(&path, Take::Lend).unwrap().id;
+    std::fs::write(&path, "other").unwrap();
+    assert_eq!(it.large(id).metadata().unwrap().len(), 1025 << 20);
+}
+
+#[test]
 fn who_writes_to_the_file_waits_for_the_copy() {
     let it = Fixture::new();
     let (path, blob) = lend(&it);
