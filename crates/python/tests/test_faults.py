@@ -138,9 +138,47 @@ class Faults(unittest.TestCase):
         long = app.task(os.urandom)
         self.assertEqual([len(long.delay(8 << 20).get(nodes.LIMIT)) for _ in range(9)], [8 << 20] * 9)
 
-    def test_earlier_calls_make_room_for_a_large_variable(self):
+    def on_small_disk(self, text, expected):
+        """Runs a program whose private node has 220 MB, and little shared memory."""
         if subprocess.run(["unshare", "-rm", "true"], capture_output=True).returncode:
             self.skipTest("needs user namespaces")
+        with tempfile.TemporaryDirectory(prefix="fn") as place:
+            mounts = 'mount -t tmpfs -o size=220m,mode=700 small "$0" && mount -t tmpfs -o size=4m small /dev/shm && exec "$@"'
+            alone = {"PATH": os.environ["PATH"], "HOME": place, "TMPDIR": place}
+            line = ["unshare", "-rm", "sh", "-c", mounts, place, sys.executable, "-c", text]
+            done = subprocess.run(line, capture_output=True, text=True, timeout=3 * nodes.LIMIT, env=alone)
+        self.assertEqual(done.stdout, expected, done.stderr)
+
+    def test_arrays_that_the_program_keeps_leave_room_on_the_disk(self):
+        text = """if True:
+            import filch, numpy
+            with filch.Executor() as pool:
+                print(sum([one[-1] for one in [pool.submit(numpy.full, 3 << 20, n).result() for n in range(1, 13)]]))
+        """
+        self.on_small_disk(text, "78\n")
+
+    def test_files_of_earlier_closures_leave_a_worker(self):
+        text = """if True:
+            import filch, os, pathlib
+            path = pathlib.Path.home() / "in"
+            def copies(file): return pool.submit(lambda: len(os.listdir(file.path.parent.parent))).result()
+            def next_one(): path.write_bytes(os.urandom(8 << 20)); return copies(filch.File(path))
+            with filch.Executor(1) as pool: print(max(next_one() for _ in range(12)) < 11)
+        """
+        self.on_small_disk(text, "True\n")
+
+    def test_output_that_finds_no_room_is_not_lost_in_silence(self):
+        text = """if True:
+            import filch, os, sys
+            def full(): sys.stdout.write("lost"); os.environ["LOG"] = str(os.dup(1)); os.dup2(os.open("/dev/full", os.O_WRONLY), 1)
+            def back(): os.dup2(int(os.environ.get("LOG", 1)), 1); print("next")
+            with filch.Executor(1) as pool:
+                print(pool.submit(full).exception().errno, flush=True)
+                pool.submit(back).result()
+        """
+        self.on_small_disk(text, "28\nnext\n")
+
+    def test_earlier_calls_make_room_for_a_large_variable(self):
         text = """if True:
             import filch, os
             def size(): return len(weights)
@@ -149,11 +187,7 @@ class Faults(unittest.TestCase):
                     weights = os.urandom(24 << 20)
                     print(pool.submit(size).result() >> 20)
         """
-        with tempfile.TemporaryDirectory(prefix="fn") as place:
-            small = ["unshare", "-rm", "sh", "-c", 'mount -t tmpfs -o size=220m,mode=700 small "$0" && exec "$@"', place]
-            alone = {"PATH": os.environ["PATH"], "HOME": place, "TMPDIR": place}
-            done = subprocess.run([*small, sys.executable, "-c", text], capture_output=True, text=True, timeout=3 * nodes.LIMIT, env=alone)
-        self.assertEqual(done.stdout, "24\n" * 9, done.stderr)
+        self.on_small_disk(text, "24\n" * 9)
 
     def test_zeros_of_results_take_no_room_of_the_node_when_they_are_changed(self):
         if subprocess.run(["unshare", "-rm", "true"], capture_output=True).returncode:

@@ -16,7 +16,7 @@ import shutil
 import sys
 import tempfile
 import weakref
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from typing import Any
 
 
@@ -404,6 +404,25 @@ def _remove_unasked(path: pathlib.Path, place: str) -> None:
         shutil.rmtree(place, ignore_errors=True)
 
 
+#: On a worker: the directories of files in variables and closures, the oldest first, each with its bytes and the objects that name it.
+_kept: dict[str, tuple[int, list[Callable[[], object]]]] = {}
+#: Those that no object names any more stay as long as they take less than this part of the disk: a function may have kept a path.
+_SHARE = 20
+
+
+def _keep(place: str, file: File, size: int, is_for_good: bool) -> None:
+    """Notes that a `File` names a directory on this worker, and removes old ones. What an initializer has got `is_for_good`."""
+    size, users = _kept.pop(place, (size, []))
+    _kept[place] = size, [*(user for user in users if user()), (lambda: file) if is_for_good else weakref.ref(file)]
+    unused = [old for old, (_, users) in _kept.items() if not any(user() for user in users)]
+    over = sum(_kept[old][0] for old in unused) - shutil.disk_usage(place).total // _SHARE
+    for old in unused:
+        if over <= 0:
+            break
+        over -= _kept.pop(old)[0]
+        shutil.rmtree(old, ignore_errors=True)
+
+
 def _returned(name: str, directories: list[str], parts: list[tuple[str, bytes | memoryview, bool]], private: tuple[str, ...] = (), origin: str = "") -> File:
     worker = sys.modules.get("filch_worker")
     if worker:  # It is a variable, which is hidden so that it is taken for no file of a function, or an argument of another call.
@@ -432,6 +451,7 @@ def _returned(name: str, directories: list[str], parts: list[tuple[str, bytes | 
         if runs:
             _allow_to_run(file.path / part)
     if worker and worker.lasting:
+        _keep(place, file, sum(len(contents) for _, contents, _ in parts), is_for_good=bool(worker.functions and worker.functions.initializer))
         for other in _copies_of(origin, name):
             other._path = file._path
     if not worker:

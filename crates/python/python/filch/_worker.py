@@ -923,13 +923,21 @@ def copied(file, size: int):
     return whole
 
 
+def is_much_mapped(file) -> bool:
+    """Whether a file is better read than mapped. One that is mapped keeps its room when the node removes it, so a third of the room stays."""
+    if not 0 < len(mapped) < MAX_MAPPED:
+        return bool(mapped)
+    disk = os.fstatvfs(file.fileno())
+    return 0 < disk.f_blocks and sum(len(one() or b"") for one in mapped.keyrefs()) > 2 * disk.f_bavail * disk.f_frsize
+
+
 def read(path: str, last: bool = False):
     """Returns the value that is packed in a file. Changes of its arrays stay in this process. `last`: the file retires when the value is not
     used any more."""
     with open(path, "rb") as file:
         size = os.fstat(file.fileno()).st_size
         # In a file system in memory, a mapped hole takes room when it is touched, and without any that is a SIGBUS.
-        if len(mapped) >= MAX_MAPPED or size and file.raw.seek(0, os.SEEK_HOLE) < size and is_in_memory(file):
+        if is_much_mapped(file) or size and file.raw.seek(0, os.SEEK_HOLE) < size and is_in_memory(file):
             whole = copied(file.raw, size)
             if last:
                 retire(path)
@@ -1350,11 +1358,34 @@ def stdout_of_c():
     try:
         import ctypes
 
-        libc = ctypes.CDLL(None)
+        libc = ctypes.CDLL(None, use_errno=True)
         stream = ctypes.c_void_p.in_dll(libc, "__stdoutp" if sys.platform == "darwin" else "stdout")
-        return types.SimpleNamespace(flush=functools.partial(libc.fflush, stream))
     except (ImportError, OSError, ValueError):
         return None
+
+    def flush() -> None:
+        if libc.fflush(stream):
+            raise OSError(ctypes.get_errno(), os.strerror(ctypes.get_errno()))
+
+    return types.SimpleNamespace(flush=flush, fileno=lambda: 1)
+
+
+def drop_unwritten(stream, error: Exception) -> bool:
+    """Whether this error of a flush means that the log of a call had no room. Then empties the stream, or the rest would come with the next call."""
+    try:
+        if error.errno not in (errno.ENOSPC, errno.EDQUOT) or (number := stream.fileno()) not in (1, 2):
+            return False
+    except Exception:
+        return False
+    log = os.dup(number)
+    with open(os.devnull, "wb") as nothing:
+        os.dup2(nothing.fileno(), number)
+    try:
+        stream.flush()
+    finally:
+        os.dup2(log, number)
+        os.close(log)
+    return True
 
 
 def serve(tasks, answers, functions, main, memory) -> None:
@@ -1426,8 +1457,9 @@ def serve(tasks, answers, functions, main, memory) -> None:
         for stream in (sys.stdout, sys.stderr, sys.__stdout__, sys.__stderr__, of_c):
             try:
                 stream.flush()
-            except Exception:
-                pass
+            except Exception as error:
+                if drop_unwritten(stream, error) and "error" not in answer:
+                    parts, answer = [dumps(described(error, dumps, function))], {"ok": False, "error": "what it has printed is lost: %s" % error}
         try:
             printed = b"[%d,%d]" % (os.lseek(1, 0, os.SEEK_END), os.lseek(2, 0, os.SEEK_END))  # Faster than `fstat`.
         except OSError:  # The function has closed one of them.
