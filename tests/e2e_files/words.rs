@@ -11,6 +11,7 @@ fn a_value_that_a_shell_would_run_is_named() {
     assert!(warns("filch map -- env bash -ec 'echo {}' ::: 'a;true'"));
     assert!(!warns("filch map -- sh -c 'echo $1' _ {} ::: 'a;true'"));
     assert!(warns(r#"filch map "sh -c true; sh -c 'echo {}'" ::: 'a;true'"#));
+    assert!(warns(r#"filch map -- sh -c 'exec "$@"' _ sh -c 'echo {}' ::: 'a;true'"#));
     assert!(!warns("filch map -- sh -c 'echo $2' sh -c x{} ::: 'a;true'"));
     assert!(!warns("filch map 'echo {}' ::: 'a;true'"));
     let step = "[step.s]\nvalues = ['a;true']\nrun = ['sh', '-c', 'echo {}']";

@@ -233,8 +233,16 @@ impl Inner {
                 state.sources.iter().filter_map(Weak::upgrade).collect()
             };
             for source in sources.iter().filter(|source| !source.file.is_unchanged()) {
-                inner.bring_in_all(source);
-                source.file.release();
+                let (store, own) = (inner.clone(), source.clone());
+                let copy = move || {
+                    store.bring_in_all(&own);
+                    own.file.release();
+                };
+                // Those who want to write to other files must not wait for a long one.
+                let is_long = source.file.file().metadata().is_ok_and(|meta| meta.len() > LONG);
+                if !is_long || std::thread::Builder::new().spawn(copy.clone()).is_err() {
+                    copy();
+                }
                 inner.state().sources.retain(|other| other.as_ptr() != Arc::as_ptr(source));
             }
         };

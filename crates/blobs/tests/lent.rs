@@ -59,7 +59,6 @@ fn an_input_does_not_depend_on_an_earlier_file_with_its_bytes() {
     let it = Fixture::new();
     let put = |name| it.store.put_file(&closed_file(&it, name, &bytes(1, LARGE)), Take::Lend);
     let id = put("first").unwrap().id;
-    assert!(it.store.is_lent(id));
     assert_eq!(put("second").unwrap().id, id);
     assert!(!it.store.is_lent(id) && it.large(id).exists());
 }

@@ -64,7 +64,7 @@ fn shell_of(path: &OsStr) -> &'static str {
     }
 }
 
-/// Returns the place of the word that a shell in a command runs as code: the first one behind options that have `-c`.
+/// Returns the place of the first word that a shell in a command runs as code: the one behind options that have `-c`.
 pub(crate) fn code_at(words: &[impl AsRef<str>]) -> Option<usize> {
     let is_shell =
         |word: &str| matches!(word.rsplit('/').next(), Some("sh" | "bash" | "dash" | "zsh"));
@@ -106,8 +106,11 @@ pub(crate) fn value_as_code(plan: &Plan) -> Option<String> {
         _ => return None,
     };
     commands.iter().find_map(|argv| {
-        let at = code_at(&argv.iter().map(Template::to_string).collect::<Vec<_>>())?;
-        value_in_code(plan, argv.get(at)?)
+        let words: Vec<String> = argv.iter().map(Template::to_string).collect();
+        // The word behind the code is its `$0`. Further ones may start another shell, as those of `find -exec` do.
+        let next = |at: &usize| Some(at + 2 + code_at(words.get(at + 2..)?)?);
+        std::iter::successors(code_at(&words), next)
+            .find_map(|at| value_in_code(plan, argv.get(at)?))
     })
 }
 

@@ -130,6 +130,17 @@ fn own(file: File, path: &Path) -> io::Result<File> {
     Ok(file)
 }
 
+/// Refuses more for a log that is believed: also a stranger's link or directory below such a place, unless that is of a group of this user.
+fn trusted(file: File, path: &Path) -> io::Result<File> {
+    let groups = [rustix::process::getgroups()?, vec![rustix::process::getegid()]].concat();
+    let dir = std::path::absolute(path)?.with_file_name(".").metadata()?;
+    if dir.mode() & 0o002 != 0 || groups.iter().all(|group| group.as_raw() != dir.gid()) {
+        let me = rustix::process::geteuid().as_raw();
+        filch_api::paths::refuse_planted(path, &file.metadata()?, me)?;
+    }
+    own(file, path)
+}
+
 /// Returns the content of such a file; nothing if it cannot be read.
 fn read_beside(path: &Path) -> String {
     let file = OpenOptions::new().read(true).custom_flags(BESIDE).open(path);
@@ -270,7 +281,9 @@ impl Joblog {
         let mut logged = Logged::default();
         let mut file = match File::open(path) {
             Err(e) if e.kind() == io::ErrorKind::NotFound => return Ok(logged),
-            other => BufReader::new(other.and_then(|file| own(file, path)).map_err(|e| bad(&e))?),
+            other => {
+                BufReader::new(other.and_then(|file| trusted(file, path)).map_err(|e| bad(&e))?)
+            }
         };
         let (mut line, mut first) = (Vec::new(), true);
         while file.read_until(b'\n', &mut line).map_err(|e| bad(&e))? > 0 {

@@ -408,12 +408,19 @@ def _remove_unasked(path: pathlib.Path, place: str) -> None:
 _kept: dict[str, tuple[int, list[Callable[[], object]]]] = {}
 #: Those that no object names any more stay as long as they take less than this part of the disk: a function may have kept a path.
 _SHARE = 20
+#: Bytes that have come since they were looked at, and those after which that is due. A file counts as at least a block.
+_new_bytes, _DUE, _BLOCK = 0, 1 << 20, 4096
 
 
 def _keep(place: str, file: File, size: int, is_for_good: bool) -> None:
     """Notes that a `File` names a directory on this worker, and removes old ones. What an initializer has got `is_for_good`."""
-    size, users = _kept.pop(place, (size, []))
+    global _new_bytes
+    size, users = _kept.pop(place, (max(size, _BLOCK), []))
     _kept[place] = size, [*(user for user in users if user()), (lambda: file) if is_for_good else weakref.ref(file)]
+    _new_bytes += size
+    if _new_bytes < _DUE:
+        return
+    _new_bytes = 0
     unused = [old for old, (_, users) in _kept.items() if not any(user() for user in users)]
     over = sum(_kept[old][0] for old in unused) - shutil.disk_usage(place).total // _SHARE
     for old in unused:

@@ -309,8 +309,8 @@ def is_untouched(name: str, value) -> bool:
 loggers: dict = {}
 #: The level that the root logger was given last. What a function has made of it since stays: a second `basicConfig` would do nothing.
 root_level = None
-#: The loggers that the program had disabled when it told of them last. What an initializer or a function has made of them since stays.
-disabled_loggers: set = set()
+#: The loggers that the initializer has disabled or enabled. They stay so.
+switched_loggers: set = set()
 
 
 def set_logger(name: str, level: int, writes: bool, disabled: "bool | None" = None) -> None:
@@ -324,9 +324,8 @@ def set_logger(name: str, level: int, writes: bool, disabled: "bool | None" = No
         root_level = level
     logger = logging.getLogger(name)
     logger.setLevel(level)
-    if disabled not in (None, name in disabled_loggers):
+    if disabled is not None and name not in switched_loggers:
         logger.disabled = disabled
-        disabled_loggers.symmetric_difference_update([name])
     loggers.setdefault(name)
     above = logger
     while above and all(isinstance(one, logging.NullHandler) for one in above.handlers):
@@ -392,6 +391,12 @@ def levels() -> dict:
     root = getattr(sys.modules.get("logging"), "root", None)
     loggers = {"": root, **root.manager.loggerDict} if root else {}
     return {name: logger.level for name, logger in loggers.items() if getattr(logger, "level", 0)}
+
+
+def disabled_loggers() -> set:
+    """Returns the names of the loggers that are disabled."""
+    root = getattr(sys.modules.get("logging"), "root", None)
+    return {name for name, logger in root.manager.loggerDict.copy().items() if getattr(logger, "disabled", False)} if root else set()
 
 
 class Functions:
@@ -575,8 +580,9 @@ class Functions:
             caches, variables = {cache: cache.cache_info()[:2] for cache in filch_main.caches()}, dict(os.environ)
             filch_main.note_given()
             log_without_handlers(head["loggers"])
-            references, logged_before, there = filch_main.references(), levels(), written(directory)
+            references, logged_before, there, disabled = filch_main.references(), levels(), written(directory), disabled_loggers()
             finished(first, args, {})
+            switched_loggers.update(disabled ^ disabled_loggers())
             tell_of_passing(directory, there)
             self.levels = levels().items() - {"": 30, **logged_before}.items()  # WARNING, if it is the first to import `logging`.
             filch_main.tell_of_copies(references)
@@ -1382,6 +1388,8 @@ def drop_unwritten(stream, error: Exception) -> bool:
         os.dup2(nothing.fileno(), number)
     try:
         stream.flush()
+    except Exception:  # It writes to another file, too.
+        return False
     finally:
         os.dup2(log, number)
         os.close(log)
