@@ -496,6 +496,7 @@ mod tests {
     use crate::pieces::Bytes;
 
     #[test]
+    #[expect(clippy::print_stderr, reason = "it says why it is skipped")]
     fn who_reads_a_file_too_late_leaves_the_copy_of_another_thread() {
         let dir = tempfile::tempdir().unwrap();
         let store = BlobStore::open(&dir.path().join("store"), Options::default()).unwrap();

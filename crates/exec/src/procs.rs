@@ -220,6 +220,7 @@ mod tests {
     }
 
     #[test]
+    #[expect(clippy::print_stderr, reason = "it says why it is skipped")]
     fn a_process_lives_on_without_its_first_thread() {
         let script = "import ctypes, sys, threading
 def stay():
