@@ -162,6 +162,12 @@ fn damage(user: &User, host: usize, seed: u64, dice: &mut Dice, older: &mut Hash
             .map(|other| top.join(format!("n{other}/data")))
             .any(|data| data.join(place(path)).exists())
     };
+    // A node that sees no other one accepts a job with one copy. Workers drop theirs, and the owner may have edited the file.
+    let is_edited = |path: &PathBuf| {
+        let is_large = |meta: std::fs::Metadata| super::work::LARGE.contains(&meta.len());
+        host < super::USERS && path.metadata().is_ok_and(is_large)
+    };
+    let large = large.filter(|path| !is_edited(path));
     let mut files: Vec<PathBuf> = large.filter(here).filter(elsewhere).collect();
     if host as u64 == seed % super::NODES as u64 {
         files.extend(list(blobs.join("packs")).map(|f| f.path()));

@@ -45,6 +45,9 @@ fn files(dice: &mut Dice) -> Line {
     line
 }
 
+/// Lengths of the files of [`large`], in bytes.
+pub const LARGE: std::ops::Range<u64> = 9_000_000..12_000_000;
+
 /// Tasks read a file that stays where its owner has it, and that nodes pass on to each other. The owner may write to it meanwhile.
 fn large(dice: &mut Dice) -> Line {
     let (last, tasks) = (dice.between(1_300_000, 1_600_000), dice.between(2, 8));

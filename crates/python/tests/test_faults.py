@@ -153,9 +153,9 @@ class Faults(unittest.TestCase):
         text = """if True:
             import filch, numpy
             with filch.Executor() as pool:
-                print(sum([one[-1] for one in [pool.submit(numpy.full, 3 << 20, n).result() for n in range(1, 13)]]))
+                print(sum([one[-1] for one in [pool.submit(numpy.full, 1 << 19, n).result() for n in range(1, 61)]]))
         """
-        self.on_small_disk(text, "78\n")
+        self.on_small_disk(text, "1830\n")
 
     def test_files_of_earlier_closures_leave_a_worker(self):
         text = """if True:
