@@ -40,6 +40,24 @@ fn an_input_that_does_not_fit_is_refused() {
 }
 
 #[test]
+fn an_edited_input_without_room_is_no_copy() {
+    if !possible("an_edited_input_without_room_is_no_copy") {
+        return;
+    }
+    let idle = NodeOptions { slots: Some(0), ..NodeOptions::default() };
+    let c = Cluster::of(&[NodeOptions { slots: Some(0), ..small(32) }, idle]);
+    let n = &c.nodes[0];
+    n.shell("head -c 40M /dev/urandom > big; filch submit -i big 'wc -c big'").run().ok();
+    assert!(n.filch(["ls"]).run().ok().text().contains(" 2/2 "));
+    n.shell("echo other > big").run().ok();
+    until("one copy is left", LONG, || {
+        let shown = n.filch(["ls"]).run().ok().text();
+        check(shown.contains(" 1/2 "), shown)
+    });
+    c.down();
+}
+
+#[test]
 fn a_disk_without_programs_is_named() {
     if !possible("a_disk_without_programs_is_named") {
         return;

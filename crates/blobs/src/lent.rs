@@ -25,7 +25,7 @@ use crate::store::{BlobStore, Inner, Take};
 /// Time between two looks for somebody who waits to write to a file with lent parts: at first, and after `CALM`.
 const LOOK: (Duration, Duration) = (Duration::from_millis(50), Duration::from_millis(500));
 const CALM: Duration = Duration::from_secs(60);
-/// Length in bytes above which a file is copied for somebody who waits only if the disk has room for it.
+/// Length in bytes above which a file is copied for somebody who waits by a thread of its own.
 const LONG: u64 = 1 << 30;
 /// Minimum length of a file that is lent as a whole, in bytes. Shorter ones are copied in no time.
 pub(crate) const LEAST: u64 = 4 << 20;
@@ -249,7 +249,8 @@ impl Inner {
         std::thread::Builder::new().name("lent".into()).spawn(work).map(drop)
     }
 
-    /// Copies all blobs that are still in one file.
+    /// Copies all blobs that are still in one file. Without room, an input is dropped, so that it no longer counts as a copy. A piece stays:
+    /// there may be no other copy, and the writer may only add to the file.
     fn bring_in_all(&self, source: &Arc<Source>) {
         let theirs: Vec<(BlobId, Take)> = {
             let state = self.state();
@@ -258,12 +259,14 @@ impl Inner {
         };
         for (id, take) in theirs {
             let Some(entry) = self.locate(id) else { continue };
-            if take == Take::Lend && entry.len > LONG {
-                if self.copy_if_room(id).is_err() {
-                    self.lose(id, &entry, source);
+            let path = source.path.display();
+            if take == Take::Lend {
+                if let Err(error) = self.copy_if_room(id)
+                    && self.lose(id, &entry, source)
+                {
+                    tracing::warn!(%error, %path, "somebody writes to an input, and this node cannot copy it");
                 }
             } else if let Err(error) = self.bring_in(id, &entry) {
-                let path = source.path.display();
                 tracing::warn!(%error, %path, "a part of a file is lost if somebody changes it now");
             }
         }

@@ -30,7 +30,10 @@ pub(super) fn path(data_dir: &Path) -> PathBuf {
 /// filch has made it.
 pub(super) fn start(format: LogFormat, node: &str, file: Option<PathBuf>) {
     let filter = EnvFilter::try_from_env(LOG_VAR).unwrap_or_else(|_| {
-        EnvFilter::new("info,libp2p=warn,libp2p_kad=error,multistream_select=warn")
+        // Gossip warns of each message that it drops, and nothing depends on one.
+        EnvFilter::new(
+            "info,libp2p=warn,libp2p_kad=error,libp2p_gossipsub=error,multistream_select=warn",
+        )
     });
     let bounded = std::sync::Arc::new(Bounded::new(Hurried::new(io::stderr()), file, MAX));
     let builder = tracing_subscriber::fmt()
