@@ -56,6 +56,8 @@ fn no_commands_are_taken_from_a_log_that_a_stranger_has_put_there() {
     assert!(!c.nodes[0].shell(of_team).run().err.contains("another user"));
     let theirs = "chown 54321:54321 tmp/team; filch map --joblog tmp/team/log --resume false ::: a";
     c.nodes[0].shell(theirs).run().expect(2).tells(&["it belongs to another user"]);
+    let pipe = "mkfifo tmp/pipe; chown 54321 tmp/pipe; filch map --joblog tmp/pipe true ::: a";
+    c.nodes[0].shell(pipe).run().expect(2).tells(&["it belongs to another user"]);
     // Nor does a stranger's file get an output.
     let results = "echo theirs > tmp/a; chown 54321 tmp/a; umask 77
         filch map -q --results 'tmp/{}' echo ::: a; stat -c '%u %a' tmp/a; cat tmp/a";
