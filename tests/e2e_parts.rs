@@ -215,6 +215,36 @@ fn tasks_of_a_retry_do_not_replace_each_other_after_a_restart() {
 }
 
 #[test]
+fn a_retry_leaves_the_file_of_a_task_of_a_last_step() {
+    let c = Cluster::start(1);
+    let (n, ok) = (&c.nodes[0], c.path("ok"));
+    let steps = format!(
+        "step.first = {{ run = 'echo first > out/note', output = 'out/' }}
+        step.last = {{ after = 'first', values = ['1', '2'], output = 'out/', run = 'test {{}} = 1 -o -e {} || exit; echo {{}} > out/log; test {{}} = 1 || echo last > out/note' }}",
+        ok.display()
+    );
+    std::fs::write(n.work().join("j.toml"), steps).unwrap();
+    let job = job_id(&n.filch(["submit", "j.toml"]).run().ok());
+    n.filch(["wait", &job]).run().expect(1);
+    std::fs::write(ok, "").unwrap();
+    n.filch(["retry", &job]).run().expect(4).tells(&["`out/log` is of another task"]);
+    assert_eq!(n.shell("cat out/log out/log.* out/note*").run().ok().text(), "1\n2\nlast\n");
+    c.down();
+}
+
+#[test]
+fn a_file_that_changes_between_two_parts_is_named() {
+    let c = Cluster::start(1);
+    let line = "echo old > table; : > got
+        { echo 1; until test -s got; do sleep 0.05; done; echo new > table; echo 2; } |
+        filch map -q 'cat table # {}' > got; cat got";
+    let done = c.nodes[0].shell(line).run().ok();
+    assert_eq!(done.text(), "old\nnew\n");
+    done.tells(&["`table` has changed while values arrive"]);
+    c.down();
+}
+
+#[test]
 fn on_another_node_too_a_retry_leaves_the_file_of_a_task_that_has_succeeded() {
     let c = Cluster::start(2);
     let (owner, other, ok) = (&c.nodes[0], &c.nodes[1], c.path("ok"));

@@ -1,4 +1,4 @@
-//! What has changed since the job that `--resume` finds in a log: its tasks then run anew.
+//! What has changed since the job that `--resume` finds in a log, whose tasks then run anew, and between the parts of slow input.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Component, Path, PathBuf};
@@ -8,14 +8,44 @@ use filch_client::{Plan, Rows, Values};
 use filch_disk::links;
 use filch_types::manifest::{InFile, Step};
 use filch_types::template::{Template, is_wild};
-use filch_types::{BlobId, Output, text};
+use filch_types::{BlobId, JobId, Output, text};
 
 use super::data;
 use super::job_args::JobArgs;
 use crate::context::Context;
 use crate::error::Error;
 use crate::plan::{Names, split};
+use crate::render::words::tame;
 use crate::submit::{utf8, working_dir};
+
+/// Files that all tasks of a command get, as its first part had them. Each part reads them anew.
+#[derive(Default)]
+pub(super) struct SharedFiles {
+    first: Option<Vec<InFile>>,
+    has_warned: bool,
+}
+
+impl SharedFiles {
+    /// Warns once if this part has one of them with other contents.
+    pub(super) async fn compare(&mut self, cx: &Context, part: JobId) {
+        if self.has_warned || self.first.as_ref().is_some_and(Vec::is_empty) {
+            return;
+        }
+        let Ok(detail) = cx.client.job(&part.to_string()).await else { return };
+        let steps = detail.spec.into_iter().flat_map(|spec| spec.steps);
+        let now: Vec<InFile> = steps.flat_map(|step| step.inputs).collect();
+        let first = self.first.get_or_insert_with(|| now.clone());
+        let was: BTreeMap<&str, BlobId> = first.iter().map(|f| (f.path.as_str(), f.blob)).collect();
+        let differs = |file: &&InFile| was.get(file.path.as_str()).is_some_and(|b| *b != file.blob);
+        if let Some(file) = now.iter().find(differs) {
+            self.has_warned = true;
+            cx.warn(format_args!(
+                "filch: `{}` has changed while values arrive: the tasks from here on get it as it is now",
+                tame(&file.path, 200)
+            ));
+        }
+    }
+}
 
 /// Returns which of these tasks of an earlier job would get other files or variables now, after the first
 /// that differs. A file that a job has written here, or that is gone, is no change. With --collect only the single files of a task count,

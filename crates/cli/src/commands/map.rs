@@ -9,6 +9,7 @@ use futures::stream::FuturesUnordered;
 use futures::{FutureExt, StreamExt};
 use tokio::sync::mpsc::{Receiver, Sender, channel};
 
+use super::changed::SharedFiles;
 use super::job_args::JobArgs;
 use super::output_args::OutputArgs;
 use super::planner::Planner;
@@ -127,7 +128,7 @@ async fn send(
     after: Vec<JobId>,
     to: Sender<Sent>,
 ) -> Result<(), Error> {
-    let mut next = Some(first);
+    let (mut next, mut shared) = (Some(first), SharedFiles::default());
     while let Some((plan, names)) = next {
         let continued = planner.args.task.limited_with.is_some();
         let options = Options { continued, ..output.options(&names, continued, &planner.args)? };
@@ -145,6 +146,9 @@ async fn send(
         if to.send((submitted, options, std::mem::take(&mut planner.room))).await.is_err() {
             cx.client.cancel(id).await?;
             break;
+        }
+        if continued || planner.has_more() {
+            shared.compare(cx, id).await;
         }
         next = output.next(cx, planner).await?;
         next.iter().try_for_each(|(plan, _)| review.check(std::slice::from_ref(plan)))?;

@@ -1,6 +1,6 @@
 //! Notices when two tasks of a job make the same file with different contents.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 
 use filch_types::manifest::EdgeKind;
 use filch_types::{BlobId, JobId, Manifest};
@@ -73,6 +73,21 @@ impl Makers {
 
 fn short(id: BlobId) -> Key {
     id.0.first_chunk().copied().unwrap_or_default()
+}
+
+/// Returns true if a step whose files come back waits for that of this task, also by way of further steps.
+pub(super) fn may_be_replaced(manifest: &Manifest, task: u32) -> bool {
+    let Some((first, ..)) = manifest.spec.locate(task) else { return false };
+    let mut before = HashSet::from([first]);
+    for (at, step) in manifest.spec.steps.iter().enumerate().skip(first + 1) {
+        if step.needs.iter().any(|edge| before.contains(&edge.step.into())) {
+            if !step.outputs.is_empty() && !step.internal {
+                return true;
+            }
+            before.insert(at);
+        }
+    }
+    false
 }
 
 /// Returns whether a task starts only when another one has succeeded, also by way of further steps.

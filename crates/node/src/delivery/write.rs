@@ -8,6 +8,7 @@ use filch_types::result::OutFile;
 use filch_types::{JobId, Manifest, NodeId, text};
 
 use super::collect::{self, Left};
+use super::makers::may_be_replaced;
 use super::sent::Got;
 use super::target::{DeliverError, Lasting, Target};
 use super::{Destination, Makers, trees};
@@ -211,7 +212,7 @@ fn write_all(
     let mut declarations = Checker::new(manifest, &*tools.host);
     for of_task in files.chunk_by(|a, b| a.task == b.task) {
         let Some(first) = of_task.first() else { continue };
-        target.begin_task(first.has_succeeded && manifest.spec.steps.len() == 1);
+        target.begin_task(first.has_succeeded && !may_be_replaced(manifest, first.task));
         match declarations.declared(first.task) {
             Ok(declared) => {
                 let from = TaskOutputs {

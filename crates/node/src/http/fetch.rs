@@ -11,6 +11,7 @@ use filch_api::{Code, Delivery, FetchLine, FetchRequest, routes};
 use filch_core::Event;
 use filch_core::view::JobView;
 use filch_types::ranges::Range;
+use filch_types::wire::JobState;
 use filch_types::{JobId, Manifest};
 use futures::{Stream, StreamExt, TryStreamExt, stream};
 use tokio::sync::broadcast::error::RecvError;
@@ -131,7 +132,11 @@ async fn write(
         Some(file) => stream::iter([Ok(vec![file])]).left_stream(),
         None => results(app, view.job, manifest.spec.total()).right_stream(),
     });
-    while let Some(mut files) = batches.try_next().await? {
+    loop {
+        let next = batches.try_next().await;
+        // A deleted job has no more results, and lacks those that were about to be read.
+        check_not_deleted(app, view.job).await?;
+        let Some(mut files) = next? else { break };
         files.retain(|left| all || manifest.spec.delivers(left.task));
         let blobs: Vec<_> = files.iter().filter_map(|left| left.file.content.blob()).collect();
         let beat = Duration::from_millis(routes::HEARTBEAT_MS);
@@ -158,6 +163,8 @@ async fn write(
         return Err(input::not_fetched(app, "output files", &why).await.into());
     }
     absent?;
+    // This node may have dropped its copy meanwhile.
+    check_results(app, &view, manifest).await?;
     let is_home = app.deliveries.destination(view.job).is_some_and(|own| own.dir == to.dir);
     if is_home && view.state.is_over() && done.view().failed == 0 {
         app.deliveries.made_up_for(view.job, &done);
@@ -168,6 +175,14 @@ async fn write(
         app.keeper.fetched(view.job);
     }
     Ok(done)
+}
+
+async fn check_not_deleted(app: &App, job: JobId) -> Result<(), Fail> {
+    match input::known_job(app, job).await?.state {
+        JobState::Deleted => Err(fail(Code::JobDeleted, format_args!("`{}`", job.short()))
+            .hint("it went while its files were written, so some may be missing")),
+        _ => Ok(()),
+    }
 }
 
 /// Fails if final results of a job that has ended are not here, as after damage to the ledger.
