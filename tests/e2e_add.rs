@@ -823,9 +823,15 @@ fn a_removed_machine_does_not_run_the_rest_of_a_job_once_more() {
         ran.display()
     );
     let job = job_id(&w.filch(&["submit", "--array", "1-200", &task]).ok());
+    let (invites, line) = invite_at(&w, 1);
     w.filch(&["remove", "desktop"]).ok();
     let own = || w.at_machine(1, &["nodes"]).run().ok().text();
     until("it has paused", LONG, || check(own().contains("paused"), own()));
+    w.at_machine(2, &["join", &line]).run().tells(&["removed from its cluster meanwhile"]);
+    drop(invites);
+    let mut waits = w.at_machine(1, &["wait", &job]).start();
+    waits.until("the reason", |_, err| err.contains("removed from the cluster").then_some(()));
+    drop(waits);
     fs::write(go, "").unwrap();
     w.filch(&["wait", &job]).ok();
     let this = w.at_machine(1, &["nodes", "--this", "--json"]).run().ok().json();

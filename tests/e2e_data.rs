@@ -145,6 +145,16 @@ fn each_copy_that_a_put_names_is_one() {
         &c.nodes[0],
         &[("seq 900000 > big", ""), (&put(1), "1\n"), (&put(2), "2\n"), (&put(2), "")],
     );
+    let usual = "filch data put few | cut -d, -f2 | cut -d' ' -f2";
+    transcript(
+        &c.nodes[0],
+        &[
+            ("echo > few; filch data put few --copies 1 >/dev/null", ""),
+            (usual, "2\n"),
+            (usual, ""),
+        ],
+    );
+    c.nodes[0].bash("filch data put <(seq 3) --name x").run().expect(2).tells(&["is a pipe"]);
     transcript(&c.nodes[0], &[("seq 900001 > big", ""), (&put(2), "2\n")]);
     c.nodes.iter_mut().for_each(Node::kill);
     std::fs::remove_file(c.nodes[0].work().join("big")).unwrap();

@@ -41,6 +41,7 @@ mod web;
 pub use cluster_key::ClusterKey;
 pub use config::{Config, Settings, TimingSettings};
 pub use error::UpError;
+pub use filch_core::DEFAULT_COPIES;
 pub use filch_disk::ends_with_process;
 pub use filch_exec::{
     Divisible, DivisibleKind, FunctionCx, Functions, Kinds, Progress, Reduce, UNDECLARED,

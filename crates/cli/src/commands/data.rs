@@ -262,6 +262,10 @@ async fn put(
         let what = format!("the cluster has {} versions of data, and takes no more", before.total);
         return Err(Error::failed(what, "remove old ones: `filch data rm NAME@VERSION`"));
     }
+    if Path::new(&path).metadata().is_ok_and(|meta| !meta.is_file() && !meta.is_dir()) {
+        let what = format!("`{}` is a pipe or a device", tame(&path, 200));
+        return Err(Error::usage(what, "write it to a file, and put that"));
+    }
     let end = if Path::new(&path).is_dir() { "/" } else { "" };
     let mut file = read(cx, format!("{path}{end}")).await?;
     let (newest, only) = (before.all.first(), before.named("").len() == 1);
@@ -284,7 +288,7 @@ async fn put(
         // Only here a copy was checked.
         && known.as_ref().is_some_and(|(_, nodes)| nodes.contains(&me))
         // A put that was interrupted, or had fewer copies, is none to rely on.
-        && job.copies >= copies.unwrap_or(job.want_copies)
+        && job.copies >= wanted(copies, cx).await?
     {
         cx.say(format_args!("{name} has not changed since version {}", data.version));
         cx.print(job, |_| String::new())?;
@@ -317,6 +321,12 @@ async fn put(
         format!("{}@{}: {size}, {copies}\n", data.name, data.version)
     })?;
     Ok(0)
+}
+
+/// Returns how many copies a put would make now.
+async fn wanted(copies: Option<u8>, cx: &Context) -> Result<u8, Error> {
+    let alive = cx.client.nodes().await?.nodes.iter().filter(|node| node.alive).count();
+    Ok(copies.unwrap_or(u8::try_from(alive).unwrap_or(u8::MAX).min(filch_node::DEFAULT_COPIES)))
 }
 
 /// Returns false if a blob of this node cannot be read to its end. The node drops a damaged one.

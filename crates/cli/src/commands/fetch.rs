@@ -58,7 +58,8 @@ impl FetchArgs {
 async fn say_more(cx: &Context, detail: JobDetail, all: bool, none: bool) {
     let (job, counts) = (detail.summary.job.short(), detail.summary.counts);
     for (count, how) in [(counts.failed, "failed"), (counts.cancelled, "cancelled")] {
-        if count > 0 {
+        // Named data are the input of their job.
+        if count > 0 && detail.summary.data.is_none() {
             cx.warn(format_args!(
                 "filch: {count} of {} {how}: their files may be missing here, or be older ones; `filch show {job} --tasks` lists them",
                 words::count(counts.total, "task")

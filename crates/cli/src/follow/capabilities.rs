@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use filch_api::{JobDetail, JobState, Member};
+use filch_api::{JobDetail, JobState, Member, MemberList};
 use filch_client::ClientError;
 use filch_types::JobId;
 use filch_types::manifest::Step;
@@ -16,6 +16,9 @@ use crate::render::words::{self, tame};
 
 /// Time after which a job without a running task is checked.
 pub(crate) const LOOK: Duration = Duration::from_secs(1);
+
+/// Time after the loss of a node at which it is checked again. A removed node hears of that when it connects anew.
+pub(crate) const LOOK_AGAIN: Duration = Duration::from_secs(10);
 
 /// Offer of a node that runs programs.
 const COMMAND: &str = "command";
@@ -52,13 +55,21 @@ pub(crate) async fn look_at_needs(cx: &Context, job: JobId) -> Option<String> {
     if choosy { wanting(cx, &detail).await.ok()? } else { None }
 }
 
-/// Returns a text about a job of which no task has started because no node can run it.
+/// Returns a text about a job of which no task has started because no node can run it, or which waits because this node was removed.
 pub(crate) async fn wanting(cx: &Context, job: &JobDetail) -> Result<Option<String>, ClientError> {
+    // Named data are there whether or not their task runs.
+    if job.summary.state != JobState::Active || job.summary.data.is_some() {
+        return Ok(None);
+    }
+    let MemberList { nodes, strangers, .. } = cx.client.nodes().await?;
+    let takes_tasks = |n: &Member| n.alive && n.load.is_none_or(|load| load.pause.is_none());
+    if strangers.iter().any(|member| member.outside) && !nodes.iter().any(takes_tasks) {
+        return Ok(words::strangers(&strangers));
+    }
     let needs = waiting_for(job);
     if needs.is_empty() {
         return Ok(None);
     }
-    let nodes = cx.client.nodes().await?.nodes;
     let capable = nodes.iter().filter(|n| n.alive && n.slots > 0);
     let capable: Vec<_> = capable
         .map(|n| Candidate { capabilities: &n.capabilities, has: &n.has, load: n.load })
@@ -88,7 +99,7 @@ pub(crate) async fn wanting(cx: &Context, job: &JobDetail) -> Result<Option<Stri
 /// Returns what the tasks of a job need from a node, if none of them has started.
 fn waiting_for(job: &JobDetail) -> Vec<String> {
     let counts = &job.summary.counts;
-    if job.summary.state != JobState::Active || counts.waiting < counts.total {
+    if counts.waiting < counts.total {
         return Vec::new();
     }
     let steps = job.spec.iter().flat_map(|spec| &spec.steps);

@@ -178,6 +178,13 @@ fn unknown() -> Error {
     )
 }
 
+/// Returns which member refuses this machine, if one does.
+fn why_outside(door: &Door) -> Result<Option<String>, Error> {
+    let mut refusing = door.runtime.block_on(door.client.nodes())?.strangers;
+    refusing.retain(|member| member.outside);
+    Ok(words::strangers(&refusing))
+}
+
 pub(crate) fn invite(args: &InviteArgs, global: &Global) -> Result<u8, Error> {
     let Settled { node, opened, .. } = settle(None, &[], global)?;
     if opened && !global.quiet {
@@ -191,9 +198,8 @@ pub(crate) fn invite(args: &InviteArgs, global: &Global) -> Result<u8, Error> {
         let hint = "run `filch invite` on one that `filch members` lists without that";
         return Err(Error::usage("this machine may not let others in", hint));
     }
-    let mut refusing = door.runtime.block_on(door.client.nodes())?.strangers;
-    refusing.retain(|member| member.outside);
-    if let Some(refusal) = words::strangers(&refusing) {
+    let refused = why_outside(&door)?;
+    if let Some(refusal) = &refused {
         say(format_args!("whom this machine lets in may be no member: {refusal}"));
     }
     let listener = TcpListener::bind("[::]:0").or_else(|_| TcpListener::bind("0.0.0.0:0"))?;
@@ -232,6 +238,9 @@ pub(crate) fn invite(args: &InviteArgs, global: &Global) -> Result<u8, Error> {
         // Who was removed may know the line.
         if door.members()?.removals != members.removals {
             return Err(refusal("a member was removed since this invitation was made"));
+        }
+        if refused.is_none() && why_outside(&door)?.is_some() {
+            return Err(refusal("the machine that invites was removed from its cluster meanwhile"));
         }
         door.admit(guest, &key, bootstrap.clone())
     };
