@@ -935,14 +935,47 @@ class Same(Ways):
             said, go = queue.Queue(), os.path.abspath("go")
             def held():
                 while not os.path.exists(go): time.sleep(0.01)
+            def block():
+                with type(first_pool)() as other: other.submit(abs, 1)
+            one = lambda: first_pool.submit(abs, 1)
+            ways = lambda: one().result(), lambda: one().result(60), lambda: one().exception(), lambda: list(first_pool.map(abs, [1], timeout=60)), block
             def then(_):
-                try: first_pool.submit(abs, 1).result()
-                except RuntimeError as error: said.put(str(error))
+                for way in ways:
+                    try: said.put(repr(way()))
+                    except Exception as error: said.put(str(error))
             first_pool.submit(held).add_done_callback(then)
             open(go, "w").close()
-            print(said.get()[:22])
+            for _ in ways: print(said.get()[:22])
         """
-        self.prints(text, "a callback cannot wait\n")
+        self.prints(text, "a callback cannot wait\n" * 5)
+
+    def test_a_callback_that_blocks_all_results_is_named(self):
+        text = """
+            import concurrent.futures, io, os, time
+            go, sys.stderr = os.path.abspath("go"), io.StringIO()
+            def held():
+                while not os.path.exists(go): time.sleep(0.01)
+            told = concurrent.futures.Future()
+            def then(_): concurrent.futures.wait([first_pool.submit(abs, 1), told], return_when="FIRST_COMPLETED")
+            first_pool.submit(held).add_done_callback(then)
+            open(go, "w").close()
+            while "the callback then() waits" not in sys.stderr.getvalue(): time.sleep(0.05)
+            told.set_result(None)
+            print("named")
+        """
+        self.prints(text, "named\n")
+
+    def test_no_name_outlasts_its_call_in_a_batch(self):
+        text = """
+            import os, time
+            def count(n):
+                os.makedirs(".data", exist_ok=True)
+                open(f".data/{n}", "w").close()
+                time.sleep(0.001)
+                return len(os.listdir(".data"))
+            print(max(first_pool.map(count, range(20), chunksize=10)))
+        """
+        self.assertEqual(self.run_program(text, "filch", FILCH_SOCKET=str(self.node.socket)), "1\n")
 
     def test_a_module_is_as_it_was_imported(self):
         text = """

@@ -189,6 +189,8 @@ def _checked(
             _worker.tell(f"env[{name!r}] keeps its {{%}}, which only commands replace: use gpus=1, or read os.environ['FILCH_SLOT'] in the function")
     if not hasattr(retries, "__index__") or not 0 <= retries <= _MAX_RETRIES:
         raise ValueError(f"retries={retries!r}: expected a number from 0 to {_MAX_RETRIES}")
+    if not -(2**15) <= int(priority) < 2**15:
+        raise ValueError(f"priority={priority!r}: expected a number from -32768 to 32767")
     if copies is not None and (not hasattr(copies, "__index__") or not 1 <= copies <= _MAX_COPIES):
         raise ValueError(f"copies={copies!r}: expected a number from 1 to {_MAX_COPIES}")
     if timeout is not None and not float(timeout) > 0:

@@ -74,12 +74,6 @@ class Future(_session.Interruptible):
             self._ended(self)
             self._ended, self._done_callbacks = lambda _: None, []  # They would keep an executor open that the program has dropped.
 
-    def result(self, timeout: float | None = None) -> Any:
-        """Waits for the value. A callback cannot."""
-        if timeout is None and self._state != "FINISHED" and not self.done():
-            _session.refuse_in_callback()
-        return super().result(timeout)
-
     def cancel(self) -> bool:
         """Cancels the call if no worker has begun it. Returns whether it is cancelled."""
         return super().cancel() or not self.done() and self.withdraw is not None and self.withdraw()
@@ -237,8 +231,11 @@ class Executor(futures.Executor):
                     future.set_running_or_notify_cancel()
 
     def _wait(self) -> None:
-        """Waits until all calls have ended, and what is called then. The thread that hands out results cannot, as when it collects garbage."""
-        if not getattr(_callbacks, "here", False) and not _session.is_in_callback():
+        """Waits until all calls have ended, and what is called then. The thread that hands out results cannot."""
+        if _session.is_in_callback():
+            if not all(future.done() for future in list(self._open)):
+                _session.refuse_in_callback()
+        elif not getattr(_callbacks, "here", False):
             with _session.waiting(), self._lock:
                 self._fewer_open.wait_for(lambda: not self._open)
 

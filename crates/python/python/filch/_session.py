@@ -183,6 +183,8 @@ class Interruptible(Future):
     def exception(self, timeout: float | None = None) -> BaseException | None:
         if self.done():
             return super().exception()
+        if timeout is None or timeout > 0:
+            refuse_in_callback()
         with waiting():
             return super().exception(timeout)
 

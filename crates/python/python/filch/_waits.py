@@ -1,14 +1,16 @@
-"""Tells a program why its calls wait: no machine can run one, or other jobs have the slots."""
+"""Tells a program why its calls wait: no machine can run one, other jobs have the slots, or a callback does not return."""
 
 from __future__ import annotations
 
 import json
 import sys
 import time
+import traceback
 from collections.abc import Iterator
+from types import FrameType
 from typing import TYPE_CHECKING
 
-from . import _output, errors
+from . import _output, _worker, errors
 
 if TYPE_CHECKING:
     from ._session import Session
@@ -25,9 +27,13 @@ def watch(session: Session) -> None:
     """Shows each reason once for calls that were open at two looks in a row, and looks for nodes that will need wheels. Ends with the session."""
     before: set[str] = set()
     told: set[str] = set()
-    pause, count = _PAUSE[0], 0
+    pause, count, blocked = _PAUSE[0], 0, None
     while not session.over:
         time.sleep(pause)
+        last_blocked, blocked = blocked, _blocked_callback(session)
+        if blocked and blocked is last_blocked:
+            name = blocked.f_code.co_name
+            _worker.tell(f"the callback {name}() waits, and no results arrive until it returns: if it waits for a call, give that call a callback instead")
         try:
             if session.owes_wheels and not session.others_have_come:
                 session.others_have_come = any(name != session.native.name for name, *_ in session.native.nodes())
@@ -47,6 +53,15 @@ def watch(session: Session) -> None:
                 _output.show(f"filch: calls of this program wait: {error}\n", sys.stderr)
             continue
         pause, told = (min(2 * pause, _PAUSE[1]), told) if old else (_PAUSE[0], set())
+
+
+def _blocked_callback(session: Session) -> FrameType | None:
+    """Returns the frame of a callback that holds up open calls while it waits for another thread, as in `concurrent.futures.wait`."""
+    frame = sys._current_frames().get(session.listener.ident)
+    if not frame or frame.f_globals.get("__name__") != "threading" or not session.open(1):
+        return None
+    stack = [one for one, _ in traceback.walk_stack(frame)]
+    return next((one for one, caller in zip(stack, stack[1:]) if caller.f_code.co_name == "_invoke_callbacks"), None)
 
 
 def _reasons(session: Session, own: set[str], is_still: bool) -> Iterator[tuple[str, str]]:

@@ -128,6 +128,8 @@ tell = notes.append
 cancelled: set = set()
 #: Real paths of the files that the running function has given to calls of its own.
 passed: set = set()
+#: Names in the directory of the running task that are not of its function.
+inputs = ("filch-files",)
 #: Results of other calls that the arguments name: values, or (job, first task, task after the last one).
 asked: list = []
 
@@ -1149,6 +1151,8 @@ def end_child(error: BaseException) -> None:
 
 def call(function, given, directory: str, dumps, draw):
     """Calls the function as the data says. That has a number if the function draws random numbers, which `draw` makes follow from it."""
+    global inputs
+    inputs = ("filch-files", ".data") if os.access(directory + "/.data", os.F_OK) else ("filch-files",)
     if chosen:
         os.chdir(chosen)
     if isinstance(given, list):
@@ -1247,7 +1251,7 @@ def removed(name: str, names: list) -> str:
 
 def written(directory: str) -> list:
     """Returns what a function has made in the directory of its call."""
-    return [name for name in os.listdir(directory) if name not in ("filch-files", ".data")]
+    return [name for name in os.listdir(directory) if name not in inputs]
 
 
 def unseen(directory: str, names: list) -> list:
