@@ -215,12 +215,13 @@ fn tasks_of_a_retry_do_not_replace_each_other_after_a_restart() {
 }
 
 #[test]
-fn a_retry_leaves_the_file_of_a_task_of_a_last_step() {
+fn a_retry_leaves_a_file_that_no_later_step_may_replace() {
     let c = Cluster::start(1);
     let (n, ok) = (&c.nodes[0], c.path("ok"));
     let steps = format!(
         "step.first = {{ run = 'echo first > out/note', output = 'out/' }}
-        step.last = {{ after = 'first', values = ['1', '2'], output = 'out/', run = 'test {{}} = 1 -o -e {} || exit; echo {{}} > out/log; test {{}} = 1 || echo last > out/note' }}",
+        step.last = {{ after = 'first', values = ['1', '2'], output = 'out/', run = 'test {{}} = 1 -o -e {} || exit; echo {{}} > out/log; test {{}} = 1 || echo last > out/note' }}
+        step.report = {{ after = 'last', run = 'echo > report', output = 'report' }}",
         ok.display()
     );
     std::fs::write(n.work().join("j.toml"), steps).unwrap();
@@ -236,11 +237,11 @@ fn a_retry_leaves_the_file_of_a_task_of_a_last_step() {
 fn a_file_that_changes_between_two_parts_is_named() {
     let c = Cluster::start(1);
     let line = "echo old > table; : > got
-        { echo 1; until test -s got; do sleep 0.05; done; echo new > table; echo 2; } |
-        filch map -q 'cat table # {}' > got; cat got";
+        { echo 1; until test -s got; do sleep 0.05; done; echo new > table; : > more; echo 2; } |
+        filch map -q -i '?more' 'cat table # {}' > got; cat got";
     let done = c.nodes[0].shell(line).run().ok();
     assert_eq!(done.text(), "old\nnew\n");
-    done.tells(&["`table` has changed while values arrive"]);
+    done.tells(&["`table` has changed while values arrive", "`more` has changed"]);
     c.down();
 }
 

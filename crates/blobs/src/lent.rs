@@ -7,6 +7,7 @@ use std::io;
 use std::os::fd::AsRawFd;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicI64, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
@@ -25,7 +26,7 @@ use crate::store::{BlobStore, Inner, Take};
 /// Time between two looks for somebody who waits to write to a file with lent parts: at first, and after `CALM`.
 const LOOK: (Duration, Duration) = (Duration::from_millis(50), Duration::from_millis(500));
 const CALM: Duration = Duration::from_secs(60);
-/// Length in bytes above which a file is copied for somebody who waits by a thread of its own.
+/// Length in bytes above which a file is copied for somebody who waits only if the disk has room for it.
 const LONG: u64 = 1 << 30;
 /// Minimum length of a file that is lent as a whole, in bytes. Shorter ones are copied in no time.
 pub(crate) const LEAST: u64 = 4 << 20;
@@ -41,6 +42,8 @@ pub(crate) struct Source {
     id: (u64, u64),
     /// Path that the file had when it was opened.
     path: PathBuf,
+    /// Time of its last change, in nanoseconds, when it was last read without a guard.
+    checked: AtomicI64,
 }
 
 /// A part of a file outside the store that is a blob at the moment.
@@ -114,6 +117,25 @@ impl BlobStore {
         }
         let target = self.inner.state().seq;
         Ok(self.inner.flush_to(target)?)
+    }
+
+    /// Drops inputs that had no room here when somebody wrote to their files, and have other bytes now. Else they would go on counting as copies.
+    /// Reads each file once after each change.
+    pub fn check_lent(&self) {
+        let mut all = self.inner.state().lent.clone();
+        all.retain(|_, lent| lent.take == Take::Lend && !lent.source.file.is_unchanged());
+        for (id, lent) in all {
+            let (Ok(meta), Some(entry)) = (lent.file().metadata(), self.inner.locate(id)) else {
+                continue;
+            };
+            let changed = meta.ctime().wrapping_mul(1_000_000_000).wrapping_add(meta.ctime_nsec());
+            if entry.len <= LONG
+                && lent.source.checked.swap(changed, Ordering::Relaxed) != changed
+                && hash_large(lent.span(None), io::sink()).ok() != Some(id)
+            {
+                self.inner.lose(id, &entry, &lent.source);
+            }
+        }
     }
 
     /// Returns true if blobs are gone since the last process that used the store, because their files were changed or removed.
@@ -209,7 +231,12 @@ impl Inner {
         if path.metadata().map(|m| (m.dev(), m.ino()))? != id {
             return Err(io::Error::other("the file has no path any more"));
         }
-        let source = Arc::new(Source { file: Guarded::new(file.try_clone()?)?, id, path });
+        let source = Arc::new(Source {
+            file: Guarded::new(file.try_clone()?)?,
+            id,
+            path,
+            checked: 0.into(),
+        });
         // The thread runs as long as there are sources.
         if state.sources.is_empty() {
             self.give_way()?;
@@ -249,18 +276,18 @@ impl Inner {
         std::thread::Builder::new().name("lent".into()).spawn(work).map(drop)
     }
 
-    /// Copies all blobs that are still in one file. Without room, an input is dropped, so that it no longer counts as a copy. A piece stays:
-    /// there may be no other copy, and the writer may only add to the file.
+    /// Copies all blobs that are still in one file. Without room they stay there, for the writer may only add to it, and [are checked](BlobStore::check_lent).
+    /// A long one is dropped: it would be read again and again for that.
     fn bring_in_all(&self, source: &Arc<Source>) {
         let theirs: Vec<(BlobId, Take)> = {
             let state = self.state();
             let theirs = state.lent.iter().filter(|(_, lent)| Arc::ptr_eq(&lent.source, source));
             theirs.map(|(id, lent)| (*id, lent.take)).collect()
         };
+        let path = source.path.display();
         for (id, take) in theirs {
             let Some(entry) = self.locate(id) else { continue };
-            let path = source.path.display();
-            if take == Take::Lend {
+            if take == Take::Lend && entry.len > LONG {
                 if let Err(error) = self.copy_if_room(id)
                     && self.lose(id, &entry, source)
                 {

@@ -931,12 +931,14 @@ class Same(Ways):
 
     def test_a_callback_that_waits_for_a_call_is_refused(self):
         text = """
-            import os, queue, time
+            import io, os, queue, time
             said, go = queue.Queue(), os.path.abspath("go")
             def held():
                 while not os.path.exists(go): time.sleep(0.01)
             def block():
+                sys.stderr = io.StringIO()
                 with type(first_pool)() as other: other.submit(abs, 1)
+                raise Exception(sys.stderr.getvalue().removeprefix("filch: "))
             one = lambda: first_pool.submit(abs, 1)
             ways = lambda: one().result(), lambda: one().result(60), lambda: one().exception(), lambda: list(first_pool.map(abs, [1], timeout=60)), block
             def then(_):
@@ -959,7 +961,7 @@ class Same(Ways):
             def then(_): concurrent.futures.wait([first_pool.submit(abs, 1), told], return_when="FIRST_COMPLETED")
             first_pool.submit(held).add_done_callback(then)
             open(go, "w").close()
-            while "the callback then() waits" not in sys.stderr.getvalue(): time.sleep(0.05)
+            while "the callback then() has run" not in sys.stderr.getvalue(): time.sleep(0.05)
             told.set_result(None)
             print("named")
         """

@@ -18,32 +18,34 @@ use crate::plan::{Names, split};
 use crate::render::words::tame;
 use crate::submit::{utf8, working_dir};
 
-/// Files that all tasks of a command get, as its first part had them. Each part reads them anew.
+/// Files that all tasks of a command get, as its last part had them. Each part reads them anew.
 #[derive(Default)]
 pub(super) struct SharedFiles {
-    first: Option<Vec<InFile>>,
-    has_warned: bool,
+    last: Option<BTreeSet<(String, BlobId)>>,
+    named: BTreeSet<String>,
 }
 
 impl SharedFiles {
-    /// Warns once if this part has one of them with other contents.
+    /// Number of files that are named, each once.
+    const NAMED: usize = 8;
+
+    /// Warns of those that are other ones in this part, new or gone.
     pub(super) async fn compare(&mut self, cx: &Context, part: JobId) {
-        if self.has_warned || self.first.as_ref().is_some_and(Vec::is_empty) {
+        let Some(spec) = cx.client.job(&part.to_string()).await.ok().and_then(|job| job.spec)
+        else {
             return;
+        };
+        let inputs = spec.steps.into_iter().flat_map(|step| step.inputs);
+        let now: BTreeSet<_> = inputs.map(|file| (file.path, file.blob)).collect();
+        for (path, _) in self.last.iter().flat_map(|last| last.symmetric_difference(&now)) {
+            if self.named.len() < Self::NAMED && self.named.insert(path.clone()) {
+                cx.warn(format_args!(
+                    "filch: `{}` has changed while values arrive: the tasks from here on find it as it is now",
+                    tame(path, 200)
+                ));
+            }
         }
-        let Ok(detail) = cx.client.job(&part.to_string()).await else { return };
-        let steps = detail.spec.into_iter().flat_map(|spec| spec.steps);
-        let now: Vec<InFile> = steps.flat_map(|step| step.inputs).collect();
-        let first = self.first.get_or_insert_with(|| now.clone());
-        let was: BTreeMap<&str, BlobId> = first.iter().map(|f| (f.path.as_str(), f.blob)).collect();
-        let differs = |file: &&InFile| was.get(file.path.as_str()).is_some_and(|b| *b != file.blob);
-        if let Some(file) = now.iter().find(differs) {
-            self.has_warned = true;
-            cx.warn(format_args!(
-                "filch: `{}` has changed while values arrive: the tasks from here on get it as it is now",
-                tame(&file.path, 200)
-            ));
-        }
+        self.last = Some(now);
     }
 }
 

@@ -8,9 +8,10 @@ use std::pin::pin;
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
-use filch_api::{IngestedFile, JobSummary, NodeRef, SubmitRequest};
+use filch_api::{IngestedFile, JobSummary, Member, NodeRef, SubmitRequest};
 use filch_client::{Client, ClientError, Version, Versions};
 use filch_types::manifest::{DATA_DIR, InFile, JobSpec, NamedData, Program, Step};
+use filch_types::usage::Load;
 use filch_types::{BlobId, JobId, NodeId, limits};
 use tokio::signal::unix::{SignalKind, signal};
 
@@ -286,9 +287,10 @@ async fn put(
         // A node that is away may have a later version.
         && before.away.is_empty()
         // Only here a copy was checked.
-        && known.as_ref().is_some_and(|(_, nodes)| nodes.contains(&me))
+        && let Some((_, holders)) = known.as_ref().filter(|(_, nodes)| nodes.contains(&me))
         // A put that was interrupted, or had fewer copies, is none to rely on.
-        && job.copies >= wanted(copies, cx).await?
+        && job.copies >= copies.unwrap_or(job.want_copies)
+        && (copies.is_some() || has_usual_copies(job, holders, cx).await?)
     {
         cx.say(format_args!("{name} has not changed since version {}", data.version));
         cx.print(job, |_| String::new())?;
@@ -323,10 +325,20 @@ async fn put(
     Ok(0)
 }
 
-/// Returns how many copies a put would make now.
-async fn wanted(copies: Option<u8>, cx: &Context) -> Result<u8, Error> {
-    let alive = cx.client.nodes().await?.nodes.iter().filter(|node| node.alive).count();
-    Ok(copies.unwrap_or(u8::try_from(alive).unwrap_or(u8::MAX).min(filch_node::DEFAULT_COPIES)))
+/// Returns true if a version has as many copies as a put without `--copies` would make now, for nodes may have come since. One that is short of room
+/// does not count: each put would add a version, but no copy.
+async fn has_usual_copies(
+    job: &JobSummary,
+    holders: &[NodeId],
+    cx: &Context,
+) -> Result<bool, Error> {
+    let need = job.data.as_ref().map_or(0, |data| data.bytes.saturating_mul(2));
+    let has_room = |load: Load| load.disk_free > need.saturating_add(Load::kept_free(load.disk));
+    let could_keep = |node: &Member| {
+        node.alive && !holders.contains(&node.id) && node.load.is_some_and(has_room)
+    };
+    Ok(job.copies >= filch_node::DEFAULT_COPIES
+        || !cx.client.nodes().await?.nodes.iter().any(could_keep))
 }
 
 /// Returns false if a blob of this node cannot be read to its end. The node drops a damaged one.

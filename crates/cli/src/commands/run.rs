@@ -7,6 +7,7 @@ use clap::Args;
 use filch_api::{Delivery, JobState, TaskCause, TaskResult, TaskState};
 use filch_client::{Follow, Plan, Stage, Stdin, Update, Updates, Values};
 use filch_types::JobId;
+use tokio::time::{Instant, sleep_until};
 
 use super::task_args::TaskArgs;
 use crate::context::{Context, close_line};
@@ -120,11 +121,11 @@ async fn to_its_end(
     cx.signals.watch(job, false)?;
     let mut left = std::pin::pin!(cx.signals.left());
     let mut printer = Printer::new(cx, job, Some(values), None, Progress::silent());
-    let mut look = std::pin::pin!(tokio::time::sleep(capabilities::LOOK));
+    let mut look = Some(Instant::now() + capabilities::LOOK);
     let wanted = live_streams(args, cx);
     let mut live = Running::alone(&cx.client, job, wanted);
     let mut unread = std::pin::pin!(hangup::reader_gone());
-    let (mut exit, mut faults, mut looked) = (None, Faults::default(), false);
+    let (mut exit, mut faults) = (None, Faults::default());
     let code = loop {
         let update = tokio::select! {
             code = &mut left => return Ok(code),
@@ -142,8 +143,8 @@ async fn to_its_end(
                 }
                 continue;
             }
-            () = &mut look, if !looked => {
-                looked = true;
+            () = sleep_until(look.unwrap_or_else(Instant::now)), if look.is_some() => {
+                look = None;
                 capabilities::look(cx, job).await.iter().for_each(|why| cx.warn(format_args!("filch: {why}")));
                 continue;
             }
@@ -157,6 +158,7 @@ async fn to_its_end(
             live = Running::alone(&cx.client, job, wanted);
         }
         update.iter().for_each(|update| faults.tell(cx, update));
+        look = update.as_ref().and_then(capabilities::next_look).or(look);
         match update {
             Some(Update::Result(result)) => {
                 match print(&mut printer, &mut live, &result, cx.json).await {

@@ -5,10 +5,11 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use filch_api::{JobDetail, JobState, Member, MemberList};
-use filch_client::ClientError;
+use filch_client::{ClientError, Update};
 use filch_types::JobId;
 use filch_types::manifest::Step;
 use filch_types::resources::{Candidate, unmet};
+use tokio::time::Instant;
 
 use crate::context::Context;
 use crate::error::Error;
@@ -18,7 +19,7 @@ use crate::render::words::{self, tame};
 pub(crate) const LOOK: Duration = Duration::from_secs(1);
 
 /// Time after the loss of a node at which it is checked again. A removed node hears of that when it connects anew.
-pub(crate) const LOOK_AGAIN: Duration = Duration::from_secs(10);
+const LOOK_AGAIN: Duration = Duration::from_secs(10);
 
 /// Offer of a node that runs programs.
 const COMMAND: &str = "command";
@@ -40,6 +41,12 @@ pub(crate) async fn check(
     }
     cx.say(format_args!("filch: {why}; the job waits for a node that has it"));
     Ok(())
+}
+
+/// Returns when a job is checked again because of this update.
+pub(crate) fn next_look(update: &Update) -> Option<Instant> {
+    matches!(update, Update::Nodes { gone, .. } if !gone.is_empty())
+        .then(|| Instant::now() + LOOK_AGAIN)
 }
 
 /// Returns the reason if no node can run the job; `None` if that is unknown.

@@ -204,9 +204,7 @@ impl Following<'_> {
                     // Results that arrived together are written together.
                     let mut next = Some(*update);
                     while let Some(update) = next {
-                        if matches!(&update, Update::Nodes { gone, .. } if !gone.is_empty()) {
-                            self.look = Some(Instant::now() + capabilities::LOOK_AGAIN);
-                        }
+                        self.look = capabilities::next_look(&update).or(self.look);
                         if let Some(job) = self.successor(&update).await? {
                             updates.restart(job).await?;
                         } else if let Some(code) = self.update(update).await? {

@@ -3,7 +3,8 @@
 use std::collections::{HashMap, HashSet};
 
 use filch_types::manifest::EdgeKind;
-use filch_types::{BlobId, JobId, Manifest};
+use filch_types::template::{Part, is_wild};
+use filch_types::{BlobId, JobId, Manifest, Output};
 use parking_lot::Mutex;
 
 use super::Shared;
@@ -75,19 +76,31 @@ fn short(id: BlobId) -> Key {
     id.0.first_chunk().copied().unwrap_or_default()
 }
 
-/// Returns true if a step whose files come back waits for that of this task, also by way of further steps.
+/// Returns true if a step that may bring back the same files waits for that of this task, also by way of further steps.
 pub(super) fn may_be_replaced(manifest: &Manifest, task: u32) -> bool {
-    let Some((first, ..)) = manifest.spec.locate(task) else { return false };
+    let Some((first, own, _)) = manifest.spec.locate(task) else { return false };
+    let meets = |later: &Output| {
+        let (later, mut own) = (beginning(later), own.outputs.iter().map(beginning));
+        own.any(|own| own.starts_with(later) || later.starts_with(own))
+    };
     let mut before = HashSet::from([first]);
     for (at, step) in manifest.spec.steps.iter().enumerate().skip(first + 1) {
         if step.needs.iter().any(|edge| before.contains(&edge.step.into())) {
-            if !step.outputs.is_empty() && !step.internal {
+            if !step.internal && step.outputs.iter().any(meets) {
                 return true;
             }
             before.insert(at);
         }
     }
     false
+}
+
+/// Returns the text with which all paths of an output begin. It is empty if that is not plain.
+fn beginning(output: &Output) -> &str {
+    let Some(Part::Text(text)) = output.path.0.first() else { return "" };
+    let text = text.split(is_wild).next().unwrap_or_default();
+    let is_plain = !text.contains("//") && !text.split('/').any(|name| matches!(name, "." | ".."));
+    if is_plain { text } else { "" }
 }
 
 /// Returns whether a task starts only when another one has succeeded, also by way of further steps.

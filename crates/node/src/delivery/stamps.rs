@@ -39,7 +39,7 @@ pub(super) enum Worth {
     /// Nothing that a retry should keep.
     #[default]
     Draft,
-    /// The task has succeeded, and none that waits for it brings files back: a retry or a later part of its job has only unrelated ones.
+    /// The task has succeeded, and none that waits for it may bring the same files back: a retry or a later part of its job has only unrelated ones.
     Final,
     /// The task has removed an input, of which this may be all that is left.
     Remains,

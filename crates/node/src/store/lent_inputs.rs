@@ -19,6 +19,10 @@ pub async fn watch(tools: Arc<Tools>) {
         if !tools.store.has_lent() {
             continue;
         }
+        let store = tools.store.clone();
+        if let Err(error) = tokio::task::spawn_blocking(move || store.check_lent()).await {
+            tracing::warn!(%error, "inputs whose files were written to are not checked");
+        }
         own_removed(&tools).await;
         let me = tools.net.id();
         let alone = move |n: &filch_core::Node| -> Vec<JobId> {

@@ -9,6 +9,7 @@ import itertools
 import operator
 import os
 import signal
+import sys
 import threading
 import time
 import types
@@ -208,6 +209,8 @@ class Executor(futures.Executor):
             pending = list(self._open)
         if cancel_futures:
             self._drop(pending)
+        elif wait and _session.is_in_callback() and sys.exc_info()[0] is not GeneratorExit and not all(future.done() for future in pending):
+            _worker.tell("a callback cannot wait for the calls of an Executor, so it has gone on before their end: give them callbacks, too")
         if wait:
             self._wait()
 
@@ -231,11 +234,8 @@ class Executor(futures.Executor):
                     future.set_running_or_notify_cancel()
 
     def _wait(self) -> None:
-        """Waits until all calls have ended, and what is called then. The thread that hands out results cannot."""
-        if _session.is_in_callback():
-            if not all(future.done() for future in list(self._open)):
-                _session.refuse_in_callback()
-        elif not getattr(_callbacks, "here", False):
+        """Waits until all calls have ended, and what is called then. The thread that hands out results cannot, as when it collects garbage."""
+        if not getattr(_callbacks, "here", False) and not _session.is_in_callback():
             with _session.waiting(), self._lock:
                 self._fewer_open.wait_for(lambda: not self._open)
 

@@ -33,7 +33,7 @@ def watch(session: Session) -> None:
         last_blocked, blocked = blocked, _blocked_callback(session)
         if blocked and blocked is last_blocked:
             name = blocked.f_code.co_name
-            _worker.tell(f"the callback {name}() waits, and no results arrive until it returns: if it waits for a call, give that call a callback instead")
+            _worker.tell(f"the callback {name}() has run for seconds, and no results arrive until it returns: if it waits for a call, give that call a callback instead")
         try:
             if session.owes_wheels and not session.others_have_come:
                 session.others_have_come = any(name != session.native.name for name, *_ in session.native.nodes())
@@ -56,12 +56,13 @@ def watch(session: Session) -> None:
 
 
 def _blocked_callback(session: Session) -> FrameType | None:
-    """Returns the frame of a callback that holds up open calls while it waits for another thread, as in `concurrent.futures.wait`."""
+    """Returns the frame of a callback that holds up open calls."""
     frame = sys._current_frames().get(session.listener.ident)
-    if not frame or frame.f_globals.get("__name__") != "threading" or not session.open(1):
+    if not frame or not session.open(1):
         return None
     stack = [one for one, _ in traceback.walk_stack(frame)]
-    return next((one for one, caller in zip(stack, stack[1:]) if caller.f_code.co_name == "_invoke_callbacks"), None)
+    called = (one for one, caller in zip(stack, stack[1:]) if caller.f_code.co_name == "_invoke_callbacks")
+    return next((one for one in called if not str(one.f_globals.get("__name__")).startswith(("filch.", "concurrent."))), None)
 
 
 def _reasons(session: Session, own: set[str], is_still: bool) -> Iterator[tuple[str, str]]:
