@@ -14,6 +14,15 @@ fn a_copy_of_a_directory_is_not_the_shared_one() {
 }
 
 #[test]
+fn a_program_without_a_shell_knows_its_directory() {
+    let c = Cluster::start(1);
+    let line = r#"test "$(filch map --here printenv ::: PWD)" = "$(pwd -P)"
+        echo $?; mkdir deep; filch run --wd ./deep -- printenv PWD | grep -c '[^.]/deep$'"#;
+    assert_eq!(c.nodes[0].shell(line).run().ok().text(), "0\n1\n");
+    c.down();
+}
+
+#[test]
 fn tasks_that_hold_all_slots_run_tasks_of_their_own() {
     let c = Cluster::start(1);
     let node = &c.nodes[0];

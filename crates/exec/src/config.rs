@@ -1,5 +1,6 @@
 //! The configuration of an executor.
 
+use std::collections::BTreeMap;
 use std::ffi::OsString;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -26,6 +27,8 @@ pub struct ExecConfig {
     pub cpus_per_slot: u32,
     /// Environment variables that choose the GPUs of a task, and what they call each GPU.
     pub gpus: Gpus,
+    /// Amount of each named resource that the node has, such as licences.
+    pub named: BTreeMap<String, u32>,
     /// Program and arguments that lead to [`crate::spawner_main`], such as `[current_exe,
     /// "__spawner"]`. If empty, command tasks cannot run.
     pub spawner: Vec<OsString>,
@@ -38,6 +41,8 @@ pub struct ExecConfig {
     pub rest: Duration,
     /// Time without tasks after which a slot ends its worker.
     pub worker_rest: Duration,
+    /// Time that the start of a worker may take before it counts for the time limit of a task.
+    pub worker_start: Duration,
     /// Growth of a worker's memory since its first task, in bytes, beyond which it is replaced before
     /// the next task.
     pub worker_growth: u64,
@@ -77,11 +82,13 @@ impl ExecConfig {
             slots,
             cpus_per_slot: 1,
             gpus: Gpus::default(),
+            named: BTreeMap::new(),
             spawner: Vec::new(),
             socket: PathBuf::new(),
             path: tasks_path(),
             rest: Duration::from_secs(10),
             worker_rest: Duration::from_secs(60),
+            worker_start: Duration::from_secs(60),
             worker_growth: 1024 * 1024 * 1024,
             memory: MemorySource::default(),
             limits: Vec::new(),

@@ -23,6 +23,11 @@ impl Control<'_> {
     pub fn is_late(&self) -> bool {
         self.deadline.is_some_and(|d| Instant::now() >= d)
     }
+    /// Gives the task so much more time than its limit, in place of what it was given before. Returns the deadline then.
+    pub(crate) fn extend(&self, more: Duration) -> Option<Instant> {
+        self.slot.extend(more);
+        self.deadline?.checked_add(more)
+    }
     /// Sleeps for a time, or until the task is stopped or its time limit passes. Returns true if
     /// the whole time passed.
     pub fn sleep(&self, time: Duration) -> bool {

@@ -12,6 +12,7 @@ use crate::config::ExecConfig;
 use crate::control::Control;
 use crate::dirs::Workspace;
 use crate::host::{Host, HostError};
+use crate::scarce::Scarce;
 use crate::task::Task;
 
 /// A kind of task that this node can run. For each program the first executor in the registry that
@@ -52,6 +53,7 @@ pub struct SlotInfo {
     pub config: Arc<ExecConfig>,
     /// The node's blob store.
     pub host: Arc<dyn Host>,
+    pub(crate) scarce: Arc<Scarce>,
 }
 
 /// One attempt at one task.

@@ -9,7 +9,7 @@
 //!   its declared outputs go to. A second private directory for temporary files. Both are gone after the attempt.
 //! - Its program without a shell, stdin from `/dev/null`, stdout and stderr into pipes that are copied to files, signals at their defaults, umask
 //!   022, a session without a terminal.
-//! - This environment and nothing else: `PATH` (of the node), `HOME` and `FILCH_DIR` (its directory), `TMPDIR`,
+//! - This environment and nothing else: `PATH` (of the node), `HOME` and `FILCH_DIR` (its directory), `PWD`, `TMPDIR`,
 //!   `LC_CTYPE=C.UTF-8` (unless the job sets `LANG`), `TZ=UTC`, the node's own list of GPUs if it has one, `PYTHONDONTWRITEBYTECODE=1` if all its changes are outputs; over that, what the job sets; over that:
 //!   - `FILCH_JOB`: the job's id in hex
 //!   - `FILCH_TASK`: the task's index in the job, from 0
@@ -57,6 +57,7 @@ mod pattern;
 mod procs;
 mod report_thread;
 mod result_buffer;
+mod scarce;
 mod shortage;
 mod signals;
 mod slot;

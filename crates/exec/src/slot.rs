@@ -42,6 +42,8 @@ struct Current {
     live: Option<Live>,
     /// Time limit in percent of the median of this step.
     percent: Option<(u32, StepKey)>,
+    /// Time that does not count for that limit.
+    extension: Duration,
     /// True if the task has reached that limit.
     overdue: bool,
     /// Bytes of memory that the task had when it was ended because the machine had no more.
@@ -177,6 +179,7 @@ impl Slot {
                     since: Instant::now(),
                     live: None,
                     percent: None,
+                    extension: Duration::ZERO,
                     overdue: false,
                     outgrown: None,
                     asks: None,
@@ -234,7 +237,7 @@ impl Slot {
     pub(crate) fn begin(&self, index: u32, now: Instant) -> bool {
         let mut inner = lock(&self.inner);
         let Some(c) = inner.current.as_mut().filter(|c| index <= c.last) else { return false };
-        (c.index, c.since, c.live) = (index, now, None);
+        (c.index, c.since, c.live, c.extension) = (index, now, None, Duration::ZERO);
         (c.percent, c.overdue, c.outgrown) = (None, false, None);
         true
     }
@@ -252,13 +255,26 @@ impl Slot {
         }
     }
 
+    /// Sets the time that does not count for such a limit.
+    pub(crate) fn extend(&self, extension: Duration) {
+        if let Some(c) = &mut lock(&self.inner).current {
+            c.extension = extension;
+        }
+    }
+
+    /// Returns the time since the running task has begun.
+    pub(crate) fn elapsed(&self) -> Duration {
+        lock(&self.inner).current.as_ref().map(|c| c.since.elapsed()).unwrap_or_default()
+    }
+
     /// Ends the running task if it has such a limit and reached it. Returns true if it may still reach
     /// it.
     pub(crate) fn look_at_limit(&self, times: &Times) -> bool {
         let mut inner = lock(&self.inner);
         let Some(c) = inner.current.as_ref() else { return false };
         let Some((percent, step)) = c.percent else { return false };
-        let late = times.limit(step, percent).is_some_and(|limit| c.since.elapsed() >= limit);
+        let took = c.since.elapsed().saturating_sub(c.extension);
+        let late = times.limit(step, percent).is_some_and(|limit| took >= limit);
         let Some(interrupt) = inner.interrupt.clone().filter(|_| late) else { return true };
         if let Some(c) = &mut inner.current {
             (c.percent, c.overdue) = (None, true);

@@ -1,8 +1,8 @@
 //! The environment of a command task, as documented for the crate.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
-use filch_types::manifest::DATA_DIR;
+use filch_types::manifest::{DATA_DIR, Program};
 use filch_types::output::Output;
 use filch_types::text;
 
@@ -35,6 +35,15 @@ pub(crate) fn build(
     let mut env = Environment::new();
     env.set("PATH", &config.path);
     env.set("HOME", dir);
+    // Makefiles take it for granted: without it, `$(PWD)/build` is `/build`.
+    match attempt.task.workdir(paths)? {
+        // The tasks of a worker have other directories than it has.
+        _ if matches!(step.program, Program::Worker { .. }) && !step.launch.is_in_place() => {}
+        Some(other) => {
+            env.set("PWD", PathBuf::from_iter(dir.join(text::to_path(&other)).components()))
+        }
+        None => env.set("PWD", dir),
+    }
     env.set("TMPDIR", temp);
     if !step.env.iter().any(|(name, _)| name == "LANG") {
         // With `LANG`, each program would read ten files about other things than characters.

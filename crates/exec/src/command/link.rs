@@ -258,6 +258,11 @@ impl Stopper {
         procs::memory_of(self.spawner)
     }
 
+    /// Returns true if no process of the task is left.
+    pub(crate) fn has_ended(&self) -> bool {
+        procs::family(self.spawner).is_empty()
+    }
+
     /// Ends the task: first with SIGTERM, then after `grace_ms` with SIGKILL. Without `grace_ms`
     /// the task's own time applies. Does not block.
     pub(crate) fn stop(&self, grace_ms: Option<u32>) {

@@ -88,6 +88,7 @@ impl CommandRunner {
     fn attempt(&mut self, attempt: &mut Attempt<'_>) -> Result<Outcome, Stop> {
         self.shortages = filch_disk::shortages();
         let paths = attempt.task.paths()?;
+        let _held = self.info.scarce.take(&attempt.task.step.resources, attempt.gpus);
         let run = self.prepare(attempt, &paths)?;
         let done = match self.execute(attempt, run)? {
             FromSpawner::Done(done) => done,

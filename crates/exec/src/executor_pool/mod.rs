@@ -25,6 +25,7 @@ use crate::live::{self, LivePiece};
 use crate::lock::lock;
 use crate::report_thread::ReportThread;
 use crate::result_buffer::Sink;
+use crate::scarce::Scarce;
 use crate::shortage;
 use crate::slot::{Ask, Queued, Slot};
 use crate::slot_history::since_zero;
@@ -43,6 +44,7 @@ struct Shared {
     slots: Vec<Arc<Slot>>,
     report_thread: ReportThread,
     times: Times,
+    scarce: Arc<Scarce>,
     reuse: bool,
     journal: Journal,
     /// Time from which [`Activity`] counts.
@@ -105,6 +107,7 @@ impl Exec {
         let slots = (0..config.slots).map(|n| Arc::new(Slot::new(n))).collect::<Vec<_>>();
         let executors = registry(&config, functions);
         let shared = Arc::new(Shared {
+            scarce: Arc::new(Scarce::new(config.named.clone())),
             config,
             host,
             executors,

@@ -43,6 +43,7 @@ impl SlotThread {
             dir: dir.clone(),
             config: shared.config.clone(),
             host: shared.host.clone(),
+            scarce: shared.scarce.clone(),
         };
         let workspace = Workspace::new(dir, trash, shared.reuse);
         let mut runners = Vec::new();

@@ -489,8 +489,10 @@ impl Supervised<'_> {
             self.nice.forget();
         }
         // The system may have ended a part of the task since the last look, and a shell may have gone on without it.
-        if self.outgrown.is_none() && self.outgrows().is_some() {
-            (self.outgrown, self.end) = (self.outgrows(), Some(Status::Signalled(libc::SIGKILL)));
+        // Or the program had ended well, and what was ended still wrote its results.
+        self.outgrown = self.outgrown.or_else(|| self.outgrows());
+        if self.outgrown.is_some() {
+            self.end = Some(Status::Signalled(libc::SIGKILL));
         }
         if !self.logs.finish()? {
             self.ended = Some(Ended::Full);

@@ -28,6 +28,7 @@ use crate::executor_pool::clip;
 use crate::host::Host;
 use crate::output_capture::{CapturedOutput, unread};
 use crate::outputs;
+use crate::scarce::Held;
 use crate::spawner::proto::{Input, Raw, Run};
 use crate::stage_inputs;
 use crate::stop::Stop;
@@ -44,6 +45,8 @@ const CALL: &str = "call/";
 const OF_TASK: [&str; 4] = ["FILCH_JOB", "FILCH_TASK", "FILCH_INDEX", "FILCH_ATTEMPT"];
 /// Line for a task whose output may lack something.
 const EMPTIED: &str = "filch: in a worker, `> /dev/stdout` and `> /dev/stderr` erase what was printed before, maybe by another task: write `>>`\n";
+/// Line for a task whose worker was still starting.
+const NO_GREETING: &str = "filch: the worker has not greeted, though its start has had a minute more than the time limit: give a longer --timeout\n";
 
 pub(crate) struct WorkerExecutor {
     /// Versions of Python that this node has.
@@ -141,6 +144,7 @@ impl Runner for WorkerRunner {
             self.info.host.lacked_room(left_by_quota);
         }
         attempt.workspace.clean();
+        self.worker.iter().for_each(Worker::rest);
         let program = &attempt.task.step.program;
         verdict.map_or_else(|stop| stop.verdict(program), Verdict::Done)
     }
@@ -245,11 +249,13 @@ impl WorkerRunner {
             && !worker.has_grown(self.info.config.worker_growth)
             && !worker.process.was_lowered()
             && !worker.process.is_gone()
+            && worker.held.as_ref().is_none_or(Held::resume)
         {
             return Ok(());
         }
         // The old worker must end first, because both may need the same memory.
         self.worker = None;
+        let held = self.info.scarce.take(&key.resources, &key.gpus);
         let lasting = |e| Fault::lasting(format!("cannot make a worker's directory: {e}"));
         attempt.workspace.remove_strays();
         let home = Home::make(&self.info.dir).map_err(lasting)?;
@@ -284,7 +290,7 @@ impl WorkerRunner {
             grace_ms: attempt.task.step.limits.grace_ms,
         };
         let process = Process::start(&self.info, home, run)?;
-        self.worker = Some(Worker::new(key, process));
+        self.worker = Some(Worker::new(key, process, held));
         Ok(())
     }
 
@@ -318,7 +324,7 @@ impl WorkerRunner {
         if !answer.ok && !answer.later {
             self.check_room(attempt, answer.error.as_deref().unwrap_or_default().as_bytes())?;
         }
-        let mut output = self.output()?;
+        let mut output = self.output("")?;
         if answer.later {
             let why = answer.error.as_deref().map_or("its worker says that it must wait", clip);
             return Err(Stop::Later(why.to_owned()));
@@ -344,8 +350,10 @@ impl WorkerRunner {
 
     /// Returns the result of a task during which the worker ended, with the output until then.
     fn broken(&mut self, cause: Cause, attempt: &Attempt<'_>) -> Result<Outcome, Stop> {
-        let output = self.output()?;
-        let had_no_task = self.worker.take().is_some_and(|worker| !worker.greeted);
+        let had_no_task = self.worker.as_ref().is_some_and(|worker| !worker.greeted);
+        let note = if had_no_task && cause == Cause::TimedOut { NO_GREETING } else { "" };
+        let output = self.output(note)?;
+        self.worker = None;
         if let Content::Inline(said) = &output.stderr.kept
             && cause != Cause::TimedOut
         {
@@ -362,16 +370,17 @@ impl WorkerRunner {
         Ok(Outcome::Failed(cause, output))
     }
 
-    /// Returns what the task wrote to stdout and stderr.
-    fn output(&mut self) -> Result<TaskOutput, Fault> {
+    /// Returns what the task wrote to stdout and stderr, with a `note` behind it.
+    fn output(&mut self, note: &str) -> Result<TaskOutput, Fault> {
         let mut output = TaskOutput::default();
         let Some(worker) = &mut self.worker else { return Ok(output) };
         let host = &*self.info.host;
         let (stdout, lost_out) = worker.process.stdout.take().map_err(unread)?;
         output.stdout = stdout.keep(host, &output)?;
         let (mut stderr, lost_err) = worker.process.stderr.take().map_err(unread)?;
-        if let (CapturedOutput::Bytes(text), true) = (&mut stderr, lost_out || lost_err) {
-            text.extend_from_slice(EMPTIED.as_bytes());
+        if let CapturedOutput::Bytes(text) = &mut stderr {
+            let emptied = if lost_out || lost_err { EMPTIED } else { "" };
+            text.extend(emptied.bytes().chain(note.bytes()));
         }
         output.stderr = stderr.keep(host, &output)?;
         Ok(output)

@@ -14,6 +14,7 @@ use super::process::{Event, Process};
 use super::{CALL, WorkerKind, put};
 use crate::executor::{Attempt, Fault, SlotInfo};
 use crate::executor_pool::clip;
+use crate::scarce::Held;
 use crate::spawner::proto::{FromSpawner, Status};
 use crate::stop::Stop;
 
@@ -31,6 +32,8 @@ const CALLS_SHARE: u64 = 20;
 pub(super) struct Worker {
     pub key: WorkerKind,
     pub process: Process,
+    /// Its GPUs and licences. They are given back after the end of the process, which is dropped first.
+    pub held: Option<Held>,
     pub greeted: bool,
     has_answered: bool,
     /// Directories with files below `call/`, each with its bytes, the newest one last.
@@ -59,10 +62,11 @@ pub(super) enum Reply {
 }
 
 impl Worker {
-    pub(super) fn new(key: WorkerKind, process: Process) -> Self {
+    pub(super) fn new(key: WorkerKind, process: Process, held: Option<Held>) -> Self {
         Self {
             key,
             process,
+            held,
             greeted: false,
             has_answered: false,
             calls: VecDeque::new(),
@@ -76,6 +80,15 @@ impl Worker {
         }
     }
 
+    /// Lets others have what it holds, unless it has its next task already.
+    pub(super) fn rest(&self) {
+        if let Some(held) =
+            self.held.as_ref().filter(|_| self.begun.is_none() && self.ahead.is_none())
+        {
+            held.rest(self.process.interrupt());
+        }
+    }
+
     /// Sends a task and waits for the answer, up to the time limit of the task. Then the next task begins
     /// at once, if there is one.
     pub(super) fn ask(
@@ -85,7 +98,9 @@ impl Worker {
         info: &SlotInfo,
     ) -> Result<Reply, Stop> {
         let began = Instant::now();
-        let mut until = attempt.control.deadline;
+        let start = info.config.worker_start;
+        let mut until =
+            if self.greeted { attempt.control.deadline } else { attempt.control.extend(start) };
         // Time to make the next task ready, afterwards to look at the memory.
         let mut wake = began + next::BUSY;
         let mut prepared = false;
@@ -98,7 +113,10 @@ impl Worker {
             // Nothing is sent before the worker's greeting.
             let to_send = if self.greeted { &mut frame } else { &mut nothing };
             let first = until.is_none_or(|until| wake < until);
-            match self.process.next(to_send, if first { Some(wake) } else { until })? {
+            let event = self.process.next(to_send, if first { Some(wake) } else { until })?;
+            // With a limit in percent, another thread stops the worker. What it answers then may be half a result.
+            late |= attempt.control.slot.is_overdue();
+            match event {
                 Event::Late if first && !prepared => {
                     prepared = true;
                     wake = began + PACE;
@@ -115,7 +133,10 @@ impl Worker {
                     wake = Instant::now() + began.elapsed().min(LONGEST);
                 }
                 Event::Answer(_, _) if late || confused.is_some() => self.process.check()?,
-                Event::Answer(answer, _) if !self.greeted => confused = self.greet(&answer),
+                Event::Answer(answer, _) if !self.greeted => {
+                    confused = self.greet(&answer);
+                    until = attempt.control.extend(attempt.control.slot.elapsed().min(start));
+                }
                 Event::Answer(..) if self.has_sent_too_much() => {
                     confused = Some("the worker sent more than `len` says: count bytes".to_owned());
                 }

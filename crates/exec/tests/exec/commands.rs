@@ -42,7 +42,7 @@ fn environment_is_exact() {
             && temp.starts_with(work.to_str().unwrap())
             && home != temp
     );
-    assert_eq!(env.remove("FILCH_DIR"), Some(home));
+    assert_eq!((env.remove("FILCH_DIR"), env.remove("PWD")), (Some(home), Some(home)));
     let id = job().to_string();
     let want = BTreeMap::from([
         ("PATH", "/usr/local/bin:/usr/bin:/bin"),
@@ -102,6 +102,10 @@ fn a_limit_on_memory_holds() {
     let outcome = w.one(&g.job());
     assert_eq!(cause(&outcome), &Cause::Signal(9));
     assert!(w.stderr(&outcome).contains("its limit is 60 MB (--mem)"), "{outcome:?}");
+    // Also if the program has ended well, and another process is still to write the result.
+    let mut g = shell("(sleep 0.2; x=$(head -c 90000000 /dev/zero | tr '\\0' a); sleep 600) &");
+    g.resources.memory = 60 << 20;
+    assert_eq!(cause(&w.one(&g.job())), &Cause::Signal(9));
 }
 
 fn cause(outcome: &Outcome) -> &Cause {

@@ -4,11 +4,12 @@ use std::collections::BTreeSet;
 use std::path::Path;
 use std::time::Duration;
 
+use filch_exec::Batch;
 use filch_types::items::Item;
-use filch_types::manifest::{Program, Step};
+use filch_types::manifest::{Program, Step, Timeout};
 use filch_types::ranges::Range;
 use filch_types::template::Template;
-use filch_types::{Cause, Outcome};
+use filch_types::{Cause, Outcome, Resources};
 
 use crate::world::{self, With, World};
 
@@ -31,6 +32,9 @@ tests![
     output_that_is_opened_anew_stays_apart,
     files_of_calls_differ_by_their_names,
     the_time_limit_is_the_tasks,
+    the_start_of_a_worker_has_a_time_of_its_own,
+    an_answer_after_a_limit_in_percent_is_no_result,
+    an_idle_worker_leaves_its_gpu_and_its_licence_to_a_task,
     what_breaks_the_protocol_fails_with_a_reason,
     a_result_that_is_longer_than_its_length_fails_its_own_task,
     files_are_the_tasks_own,
@@ -211,6 +215,54 @@ fn the_time_limit_is_the_tasks() {
     let all: Vec<Outcome> = w.run(&step.job()).into_iter().map(|r| r.unwrap()).collect();
     assert!(matches!(all[1], Outcome::Failed(Cause::TimedOut, _)), "{:?}", all[1]);
     assert!(all[0].is_success() && all[2].is_success(), "{all:?}");
+}
+
+fn the_start_of_a_worker_has_a_time_of_its_own() {
+    let job = |w: &World, script: &str, ms| {
+        worker(script).items(&w.store, &tasks(&["echo 1"])).limits(ms, 0).job()
+    };
+    let mut w = World::new();
+    assert!(w.one(&job(&w, &format!("sleep 5{SHELL}"), 5000)).is_success());
+    let mut w = World::with(|c| c.worker_start = Duration::from_millis(10));
+    let outcome = w.one(&job(&w, "sleep 600", 10));
+    assert!(matches!(outcome, Outcome::Failed(Cause::TimedOut, _)), "{outcome:?}");
+    assert!(w.stderr(&outcome).contains("has not greeted"), "{outcome:?}");
+}
+
+fn an_answer_after_a_limit_in_percent_is_no_result() {
+    let mut w = World::new();
+    let script = format!("trap : TERM{SHELL}");
+    let mut step = worker(&script).items(&w.store, &tasks(&["trap : TERM; sleep 5; echo half"]));
+    (step.limits.timeout, step.limits.grace_ms) = (Some(Timeout::Percent(300)), 1000);
+    w.exec.set_median((world::job(), 0), Duration::from_millis(100));
+    let outcome = w.one(&step.job());
+    assert!(matches!(outcome, Outcome::Failed(Cause::TimedOut, _)), "{outcome:?}");
+}
+
+fn an_idle_worker_leaves_its_gpu_and_its_licence_to_a_task() {
+    let gpu = Resources { gpu_percent: 50, ..Resources::default() };
+    let licence = Resources { named: [("licence".into(), 1)].into(), ..Resources::default() };
+    for resources in [gpu, licence] {
+        let w = World::with(|c| {
+            (c.slots, c.worker_rest) = (3, Duration::from_secs(3600));
+            c.named.insert("licence".into(), 2);
+        });
+        let mut launch = 0;
+        let mut run = |slot, step: Step| {
+            launch += 1;
+            let (job, tasks) =
+                (Step { resources: resources.clone(), ..step }.job(), Range::new(0, 1));
+            let gpus = Vec::from_iter((resources.gpu_percent > 0).then_some(0));
+            w.exec.start(Batch { slot, gpus, ..world::batch(launch, &job, tasks) });
+            w.gather(&[(launch, tasks)]).remove(&launch).unwrap().remove(0).unwrap()
+        };
+        let pid = || worker(SHELL).items(&w.store, &tasks(&["echo $$"]));
+        let pids = [0, 1, 0, 1].map(|slot| value(&w, &run(slot, pid())));
+        assert_eq!(pids[..2], pids[2..], "there is enough for two");
+        let count = format!("ls -d /proc/{} /proc/{} | wc -l", pids[0], pids[1]);
+        assert_eq!(w.stdout(&run(2, world::shell(&count))), "1\n");
+        assert!(run(0, pid()).is_success() && run(1, pid()).is_success());
+    }
 }
 
 fn what_breaks_the_protocol_fails_with_a_reason() {

@@ -189,6 +189,7 @@ fn start_exec(
     exec.limits = rlimits::raise().to_vec();
     rlimits::check_files(config.slots);
     exec.gpus = hardware.gpus.clone();
+    exec.named.clone_from(&config.resources);
     let functions = allowed(config.registry.clone(), config.functions.as_deref())?;
     let report = Box::new(move |report| {
         stats.tasks.note(&report);
