@@ -36,6 +36,8 @@ pub(crate) struct Printer<'a> {
     out: Vec<u8>,
     err: Vec<u8>,
     failures: u64,
+    /// Number of those that no line has told of.
+    untold: u64,
     /// True if stdout and stderr are both terminals: then they share lines.
     one_screen: bool,
     /// True if the hint about missing programs was given.
@@ -75,6 +77,7 @@ impl<'a> Printer<'a> {
             out: Vec::new(),
             err: Vec::new(),
             failures: 0,
+            untold: 0,
             one_screen,
             hinted: false,
             claimed: false,
@@ -282,8 +285,8 @@ impl<'a> Printer<'a> {
             let line = words::visible_json(json!({ "end": end }).to_string()) + "\n";
             self.out.extend_from_slice(line.as_bytes());
         }
-        if self.failures > TOLD {
-            let more = words::count(self.failures - TOLD, "more failure");
+        if self.untold > 0 {
+            let more = words::count(self.untold, "more failure");
             self.line(&more);
         }
         Ok(())
@@ -378,6 +381,7 @@ impl<'a> Printer<'a> {
     async fn failure(&mut self, r: &TaskResult) -> Result<(), Error> {
         self.failures += u64::from(r.count);
         if self.failures > TOLD {
+            self.untold += u64::from(r.count);
             return Ok(());
         }
         let label = words::tame(&self.values().await?.label(r.task), 80);
