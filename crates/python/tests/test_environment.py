@@ -576,6 +576,17 @@ class Environment(unittest.TestCase):
             self.assertTrue(node.app().task(dumps).delay().get(LIMIT))
         self.assertIn(f"has cloudpickle {cloudpickle.__version__}, this program 0.1", said.getvalue())
 
+    def test_another_version_is_said_for_an_argument_too(self):
+        text = """if True:
+            import filch, packaging.version, sys
+            packaging.__version__ = "0.1"
+            with filch.Executor(1) as pool:
+                print(pool.submit(str, 1).result(), file=sys.stderr)
+                print(pool.submit(str, packaging.version.Version("2")).result(), file=sys.stderr)
+        """
+        said = subprocess.run([sys.executable, "-c", text], capture_output=True, text=True, timeout=120).stderr
+        self.assertRegex(said, r"^1\nfilch: \S+ has packaging [\d.]+, this program 0.1: .*\n2\n$")
+
 
 if __name__ == "__main__":
     unittest.main()

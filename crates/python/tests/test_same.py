@@ -967,6 +967,33 @@ class Same(Ways):
         """
         self.prints(text, "named\n")
 
+    def test_results_arrive_whatever_a_callback_raises(self):
+        text = """
+            import asyncio, os, time
+            go = os.path.abspath("go")
+            def held():
+                while not os.path.exists(go): time.sleep(0.01)
+            def then(_): raise asyncio.CancelledError
+            first = first_pool.submit(held)
+            for callback in then, sys.exit, lambda _: print("next"): first.add_done_callback(callback)
+            open(go, "w").close()
+            first.result()
+            print(first_pool.submit(abs, -1).result(60))
+        """
+        self.prints(text, "next\n1\n")
+
+    def test_workers_keep_no_mock(self):
+        text = """
+            import pathlib
+            from unittest import mock
+            pathlib.Path("store.py").write_text("import json, threading\\nlock = threading.Lock()\\ndef kinds(): return type(json).__name__, type(lock).__name__")
+            import store
+            def kinds(): return store.kinds()
+            with mock.patch("store.json", 1), mock.patch("store.lock", 2): print(call(kinds))
+            print({call(kinds) for _ in range(8)})
+        """
+        self.prints(text, "('int', 'int')\n{('module', 'lock')}\n")
+
     def test_no_name_outlasts_its_call_in_a_batch(self):
         text = """
             import os, time

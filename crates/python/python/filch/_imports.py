@@ -147,6 +147,8 @@ def advice(name: str) -> str:
     packages = ", ".join(f'"{name}"' for name in sorted(using or lacking))
     if not here and module not in sys.modules and module not in known:
         return f"your program lacks this module, and so does the Python of this worker: install it for your program, or add requirements=[{packages}] to the task or the Executor"
+    if "setuptools" in lacking or module == "distutils":
+        return 'the node lacks this module of setuptools, which environment="same" leaves out: add requirements=["setuptools"]'
     if any(_is_of_conda(name) for name in lacking):
         return f'the node lacks this module, and packages of conda do not travel, also with environment="same": install it there, or add requirements=[{packages}]'
     return (

@@ -65,7 +65,7 @@ def dumps(value: Any, what: str, uses: _pickler.Uses | None = None) -> bytes:
         elif name and isinstance(error, ImportError):
             hint = f". If only workers have that, import {name!r} inside of the function"
         elif name == "get_ipython":
-            hint = ". It has a line with `%` or `!`, which only the notebook can run: use Python, such as `subprocess.run`"
+            hint = ". It has a line with `%`, `!` or `get_ipython()`, which only the notebook can run: use Python, such as `subprocess.run`"
         elif name:
             hint = f". It is in the global variable {name!r}: set that in a function that runs on the worker, such as an initializer, and leave it None here. Or import it from a module"
         raise TypeError(f"{what} cannot be sent to a worker: {error}{hint}") from error
@@ -118,6 +118,14 @@ def _needs(uses: _pickler.Uses) -> tuple[dict, list, dict, dict]:
     """Returns what code needs that is no function of a task: variables of modules, the modules of its pickle, settings, variables of the environment."""
     imported, texts = uses.imported(_names_in_unimported), [uses.texts, _surroundings.for_shells(*uses.texts), *map(_words, uses.sources().values())]
     return imported, [*uses.modules], uses.named_settings(), _surroundings.variables(name for name in os.environ if any(name in words for words in texts))
+
+
+@functools.lru_cache(maxsize=1)
+def _packages(modules: int) -> dict[str, str]:
+    """Returns the versions of all imported packages, for those whose objects are only in arguments. `modules`: how many are imported."""
+    tops = {name: one for name, one in sys.modules.copy().items() if type(name) is str and "." not in name and name not in sys.stdlib_module_names}
+    found = {name: vars(one).get("__version__") for name, one in tops.items() if type(one) is types.ModuleType and name not in ("filch", "cloudpickle")}
+    return {name: version for name, version in sorted(found.items()) if type(version) is str and name != "__main__" and not _imports.has(name)}
 
 
 def _names_in_unimported(name: str) -> list[_names.Names]:
@@ -598,7 +606,7 @@ def head(private: bool, env: Mapping[str, str], words: frozenset[str]) -> Callab
         return {
             "argv": sys.argv, "environment": environment, "env": dict(env), "zone": zone,
             "near": _surroundings.near(), "above": _surroundings.near(".."),
-            "umask": _surroundings.umask(), "settings": uses.settings, "versions": uses.versions(),
+            "umask": _surroundings.umask(), "settings": uses.settings, "versions": uses.versions(), "packages": _packages(len(sys.modules)),
             "options": _options.changed() if _options.expected.get() else {},
             "past": _imports.past(), "start": _start_method(), "loggers": _loggers(), "withheld": sorted(_surroundings.variables(os.environ).keys() - environment.keys() - env.keys()),
         }

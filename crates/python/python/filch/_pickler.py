@@ -238,8 +238,8 @@ _USUAL: dict[str, Callable[[Any], bool]] = {
 }
 #: Those whose settings have gone to workers. From then on they go with every function, which would else find those of another.
 _sent_settings: set[str] = set()
-#: Variables of modules whose changes have travelled.
-_sent_changes: set[tuple[str, str]] = set()
+#: Variables of modules whose changes have travelled, with the `id` of the last value.
+_sent_changes: dict[tuple[str, str], int] = {}
 #: The variables of the environment, in the form that is compared most quickly.
 _ENVIRONMENT = getattr(os.environ, "_data", os.environ)
 
@@ -506,6 +506,8 @@ class Uses:
                     found.setdefault(place, {})[name] = self._of_lazy(name, source)
                     continue
                 if isinstance(value, types.ModuleType):
+                    if (place, name) in _sent_changes:  # Such as a mock, which workers must not keep.
+                        found.setdefault(place, {})[name] = 0, None
                     self.note_modules(value.__name__)
                     # The functions of a package may name its modules without an import.
                     if value.__name__ != f"{place}.{name}" or place in self.modules:
@@ -537,10 +539,12 @@ class Uses:
                     try:
                         packed = dumps(sent, uses=self, shared=filter(is_random, known.inside.parts()))
                         found.setdefault(place, {})[name] = known.version, packed
-                        _sent_changes.add((place, name))
+                        _sent_changes[place, name] = id(value)
                         if not known.inside.large:
                             self.pickled[_changed(place, name)] = None
                     except Exception as error:
+                        if _sent_changes.get((place, name), id(value)) != id(value):  # Workers must not keep another object.
+                            found.setdefault(place, {})[name] = 0, None
                         if is_race(error):
                             _worker.tell(f"{place}.{name} changes while it is sent, so workers lack what this program has set in it: pass a copy as an argument")
                         elif _imports.was_code(place, name):

@@ -27,6 +27,7 @@ import traceback
 import weakref
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from concurrent.futures import CancelledError, Future, wait
+from concurrent.futures._base import LOGGER
 from typing import Any
 
 from . import _copies, _failures, _files, _graph, _install, _nested, _output, _surroundings, _waits, _worker, errors
@@ -179,6 +180,16 @@ class Pending:
 
 class Interruptible(Future):
     """A future whose waits are those of `waiting`."""
+
+    def _invoke_callbacks(self) -> None:
+        """Whatever one raises, such as `asyncio.CancelledError`, the thread that hands out results goes on."""
+        if not is_in_callback():
+            return super()._invoke_callbacks()  # type: ignore[misc]
+        for callback in self._done_callbacks:  # type: ignore[attr-defined]
+            try:
+                callback(self)
+            except BaseException:
+                LOGGER.exception("exception calling callback for %r", self)
 
     def exception(self, timeout: float | None = None) -> BaseException | None:
         if self.done():
@@ -1020,7 +1031,7 @@ class Session:
         while True:
             try:
                 return self._hear(news)
-            except (Exception, SystemExit):
+            except BaseException:
                 _output.show(traceback.format_exc(), sys.stderr)
 
     def _next_news(self) -> list[tuple]:

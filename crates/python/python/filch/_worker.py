@@ -67,6 +67,8 @@ serving = os.getpid()
 before_result = None
 #: Functions that are kept unpickled.
 KEPT = 32
+#: Bytes at the beginning of a call's arguments in which the names of packages are looked for.
+SEARCHED = 64 * 1024
 #: Bytes of earlier versions of one function that are kept. Each has its own copy of a variable that has changed.
 OUTDATED = 1 << 25
 #: The files of the function that runs, and what is known of its surroundings.
@@ -431,6 +433,8 @@ class Functions:
         self.versions = {}
         #: Those that were compared, with their names.
         self.compared = set()
+        #: The versions of all its packages; those that are imported here in other ones; how many modules there were when that was found.
+        self.packages, self.differing, self.modules = {}, {}, 0
         #: Options that the caller has set in libraries. They are compared after the first call that has the library.
         self.options = {}
         first = os.path.join(home, "initializer")
@@ -525,6 +529,25 @@ class Functions:
         self.added = settings, environment
         self.versions = {**self.versions, **dict(versions.items() - self.compared)}
 
+    def add_passed(self, task: dict, data: bytes, lacking: str = "") -> None:
+        """Adds the packages to `versions` that have another version here, if the arguments have their objects or a module of theirs is `lacking`."""
+        if self.modules != len(sys.modules):
+            self.modules = len(sys.modules)
+            loaded = {name: version for name, version in self.packages.items() - self.compared if type(sys.modules.get(name)) is types.ModuleType}
+            self.differing = {name: version for name, version in loaded.items() if vars(sys.modules[name]).get("__version__", version) != version}
+        if self.differing:
+            if path := task.get("file") or data and shared(data):
+                try:
+                    with open(path, "rb") as file:
+                        data = file.read(SEARCHED)
+                except OSError:
+                    pass
+            for name in list(self.differing):
+                marks = name.encode() + b".", pickle.SHORT_BINUNICODE + bytes([len(name) % 256]) + name.encode()
+                if name == lacking.partition(".")[0] or any(data.find(mark, 0, SEARCHED) >= 0 for mark in marks):
+                    version = self.differing.pop(name)
+                    self.versions = {**self.versions, **dict({(name, version)} - self.compared)}
+
     def compare(self) -> None:
         """Notes which packages that a function has used have another version here."""
         for name, version in self.versions.items():
@@ -553,6 +576,8 @@ class Functions:
         import filch_again
         import filch_main
 
+        if head["packages"] != self.packages:
+            self.packages, self.modules = head["packages"], 0
         filch_again.past, filch_again.of_call = head["past"], head["imported"]
         if sys.modules["__main__"].__spec__ is None:  # No function of the program itself has come so far.
             sys.modules["__main__"].__spec__ = filch_main.Started()
@@ -1431,6 +1456,7 @@ def serve(tasks, answers, functions, main, memory) -> None:
             main.earlier_attempts = task["attempt"] - 1 if task["attempt"] > 1 and os.path.exists(task["call"] + "/retries") else 0
             given = read(task["file"]) if "file" in task else unpack(data)
             parts = pack_result(call(function, given, task["dir"], dumps, draw), dumps)
+            functions.add_passed(task, data)
             if functions.versions:
                 functions.compare()
             if functions.options:
@@ -1455,6 +1481,8 @@ def serve(tasks, answers, functions, main, memory) -> None:
                 parts, kind = [error.packed], ""
                 answer["later"] = error.may_come and given is None
             else:
+                functions.add_passed(task, data, str(error.name) if isinstance(error, ImportError) else "")
+                functions.compare()
                 parts, kind = [dumps(logged(described(hinted(error), dumps, function, *(given or ())[:2])))], type(error).__name__ + ": "
             why = (kind + text_of(error))[:400].encode(errors="backslashreplace").decode()  # The node takes no surrogates.
             answer.update(ok=False, error=why + MISSING * isinstance(error, ModuleNotFoundError))
