@@ -4,6 +4,7 @@
 //! until it ends. So a worker without a task is ended as soon as another process needs what it has.
 
 use std::collections::BTreeMap;
+use std::fs::File;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
@@ -11,11 +12,10 @@ use filch_types::Resources;
 
 use crate::command::link::Stopper;
 use crate::lock::lock;
+use crate::worker::FAREWELL;
 
 /// Hundredths of a whole GPU.
 const WHOLE: u32 = 100;
-/// Time between SIGTERM and SIGKILL for a worker that makes way, in milliseconds.
-const GRACE_MS: u32 = 2000;
 /// Longest wait for such workers, and the time between two looks.
 const PATIENCE: Duration = Duration::from_secs(10);
 const LOOK: Duration = Duration::from_millis(5);
@@ -29,8 +29,10 @@ enum Kind {
 
 enum State {
     Busy,
-    Idle(Stopper),
-    Ending(Stopper),
+    /// A worker without a task since that time, with its input. It ends when that is closed.
+    Idle(Stopper, Instant, Option<File>),
+    /// Its input was closed at that time.
+    Ending(Stopper, Instant),
 }
 
 struct Holder {
@@ -86,46 +88,60 @@ impl Scarce {
         Some(Held { of: self.clone(), id })
     }
 
-    /// Ends an idle worker if more of a kind is in use than there is. Returns true as long as that is worth waiting for.
+    /// Ends the worker that has been idle longest if more of a kind is in use than there is. Returns true as long as that is worth waiting for.
     fn frees(&self, kind: &Kind) -> bool {
         let there = match kind {
             Kind::Gpu(_) => WHOLE,
             Kind::Named(name) => self.named.get(name).copied().unwrap_or(0),
         };
         let all = &mut lock(&self.holders).all;
-        all.retain(|_, one| !matches!(&one.state, State::Ending(worker) if worker.has_ended()));
+        all.retain(|_, one| !matches!(&one.state, State::Ending(worker, _) if worker.has_ended()));
         let used: u64 =
             all.values().filter_map(|one| one.has.get(kind)).map(|n| u64::from(*n)).sum();
         if used <= there.into() {
             return false;
         }
-        let mut others: Vec<_> =
-            all.values_mut().filter(|one| one.has.contains_key(kind)).collect();
-        others.iter().any(|one| matches!(one.state, State::Ending(_)))
-            || others.iter_mut().any(|one| {
-                let State::Idle(worker) = &one.state else { return false };
-                worker.stop(Some(GRACE_MS));
-                one.state = State::Ending(worker.clone());
-                true
-            })
+        let mut longest: Option<(Instant, &mut Holder)> = None;
+        for one in all.values_mut().filter(|one| one.has.contains_key(kind)) {
+            match one.state {
+                State::Ending(ref worker, since) => {
+                    if since.elapsed() >= FAREWELL {
+                        worker.stop(Some(0));
+                    }
+                    return true;
+                }
+                State::Idle(_, since, _) if longest.as_ref().is_none_or(|(at, _)| since < *at) => {
+                    longest = Some((since, one));
+                }
+                _ => {}
+            }
+        }
+        let Some((_, one)) = longest else { return false };
+        if let State::Idle(worker, ..) = &one.state {
+            one.state = State::Ending(worker.clone(), Instant::now());
+        }
+        true
     }
 }
 
 impl Held {
-    /// Notes that the worker has no task, so that it may be ended.
-    pub(crate) fn rest(&self, worker: Stopper) {
+    /// Notes that the worker has no task, and takes its input, by which it may be ended.
+    pub(crate) fn rest(&self, worker: Stopper, input: &mut Option<File>) {
         let mut holders = lock(&self.of.holders);
         if let Some(Holder { state: state @ State::Busy, .. }) = holders.all.get_mut(&self.id) {
-            *state = State::Idle(worker);
+            *state = State::Idle(worker, Instant::now(), input.take());
         }
     }
 
-    /// Notes that the worker gets another task. Returns false if it has had to make way.
-    pub(crate) fn resume(&self) -> bool {
+    /// Gives the worker its input back. Returns false if it has had to make way.
+    pub(crate) fn resume(&self, input: &mut Option<File>) -> bool {
         let mut holders = lock(&self.of.holders);
-        let own = holders.all.get_mut(&self.id);
-        let own = own.filter(|own| !matches!(own.state, State::Ending(_)));
-        own.map(|own| own.state = State::Busy).is_some()
+        let Some(own) = holders.all.get_mut(&self.id) else { return false };
+        if let State::Idle(_, _, kept) = &mut own.state {
+            *input = kept.take();
+            own.state = State::Busy;
+        }
+        matches!(own.state, State::Busy)
     }
 }
 

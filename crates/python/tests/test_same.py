@@ -986,13 +986,21 @@ class Same(Ways):
         text = """
             import pathlib
             from unittest import mock
-            pathlib.Path("store.py").write_text("import json, threading\\nlock = threading.Lock()\\ndef kinds(): return type(json).__name__, type(lock).__name__")
+            pathlib.Path("store.py").write_text("import json, threading\\nlock = threading.Lock()\\ndef kinds(): return type(json).__name__, type(lock).__name__, callable(open)")
             import store
             def kinds(): return store.kinds()
-            with mock.patch("store.json", 1), mock.patch("store.lock", 2): print(call(kinds))
+            with mock.patch("store.json", 1), mock.patch("store.lock", 2), mock.patch("store.open", 3): print(call(kinds))
             print({call(kinds) for _ in range(8)})
         """
-        self.prints(text, "('int', 'int')\n{('module', 'lock')}\n")
+        self.prints(text, "('int', 'int', False)\n{('module', 'lock', True)}\n")
+
+    def test_programs_that_a_function_starts_know_their_directory(self):
+        text = """
+            import os, subprocess
+            def knows(): return os.path.samefile(subprocess.check_output(["printenv", "PWD"]).strip(), ".")
+            print(call(knows))
+        """
+        self.prints(text, "True\n")
 
     def test_no_name_outlasts_its_call_in_a_batch(self):
         text = """

@@ -1,6 +1,8 @@
 //! Room for tasks on this node: processors, memory, GPUs and other resources. Nothing is promised twice.
 
-use filch_types::Resources;
+use std::collections::BTreeMap;
+
+use filch_types::{JobId, Resources};
 
 /// Hundredths of a whole GPU.
 const WHOLE: u32 = 100;
@@ -22,13 +24,16 @@ pub(super) struct Room {
     free: Resources,
     /// Free hundredths of each GPU.
     gpus: Vec<u32>,
+    /// Workers with GPUs or named resources that may still be there, by their slots, each with its last job. To give these to another process
+    /// ends the worker, whose start may take minutes.
+    warm: BTreeMap<usize, (JobId, Extra)>,
 }
 
 impl Room {
     /// Creates the room of a node that has these resources.
     pub fn new(has: Resources) -> Self {
         let gpus = vec![WHOLE; (has.gpu_percent / WHOLE) as usize];
-        Self { free: has.clone(), has, gpus }
+        Self { free: has.clone(), has, gpus, warm: BTreeMap::new() }
     }
 
     /// Returns everything that the node has.
@@ -72,11 +77,15 @@ impl Room {
         Some(Extra { slots, gpus: self.find_gpus(needs.gpu_percent)?, needs: needs.clone() })
     }
 
-    /// Returns GPUs of which so many hundredths are free: for a part of one the fullest that has room.
+    /// Returns GPUs of which so many hundredths are free: for a part of one the fullest that has room. Those without a worker come first.
     fn find_gpus(&self, percent: u32) -> Option<Vec<u16>> {
-        let free = self.gpus.iter().enumerate().map(|(n, free)| (n as u16, *free));
+        if percent == 0 {
+            return Some(Vec::new());
+        }
+        let mut free: Vec<_> = (0..).zip(self.gpus.iter().copied()).collect();
+        free.sort_by_key(|(n, _)| self.warm.values().any(|(_, warm)| warm.gpus.contains(n)));
+        let free = free.into_iter();
         match percent {
-            0 => Some(Vec::new()),
             1..WHOLE => free
                 .filter(|(_, free)| *free >= percent)
                 .min_by_key(|(_, free)| *free)
@@ -87,6 +96,32 @@ impl Room {
                 Some(whole.collect::<Vec<_>>()).filter(|gpus| gpus.len() == wanted)
             }
         }
+    }
+
+    /// Returns one of the `idle` slots whose worker has had the same needs, if possible for this job, with its GPUs, if those are free.
+    pub fn warm(&self, job: JobId, needs: &Resources, idle: &[usize]) -> Option<(usize, &[u16])> {
+        let part = needs.gpu_percent.min(WHOLE);
+        let fits = |slot: &usize, warm: &Extra| {
+            let is_free =
+                |n: &u16| self.gpus.get(usize::from(*n)).is_some_and(|free| *free >= part);
+            idle.contains(slot) && warm.needs == *needs && warm.gpus.iter().all(is_free)
+        };
+        let all = self.warm.iter().filter(|(slot, (_, warm))| fits(slot, warm));
+        let (slot, (_, warm)) = all.min_by_key(|(_, (last, _))| *last != job)?;
+        Some((*slot, &warm.gpus))
+    }
+
+    /// Notes a launch in a slot, with its job if that needs a worker.
+    pub fn note_worker(&mut self, slot: usize, job: Option<JobId>, extra: Option<&Extra>) {
+        let whole = extra.filter(|extra| extra.needs.gpu_percent >= WHOLE);
+        if let Some(taken) = whole {
+            self.warm.retain(|_, (_, warm)| !warm.gpus.iter().any(|n| taken.gpus.contains(n)));
+        }
+        let Some(job) = job else { return };
+        match extra.filter(|extra| !extra.gpus.is_empty() || !extra.needs.named.is_empty()) {
+            Some(extra) => self.warm.insert(slot, (job, extra.clone())),
+            None => self.warm.remove(&slot),
+        };
     }
 
     /// Takes what a launch gets.
@@ -107,6 +142,18 @@ impl Room {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_worker_keeps_its_slot_and_its_gpu_while_others_are_free() {
+        let (mut room, job) = (Room::new(gpus(200)), JobId([1; 32]));
+        let first = room.find(&gpus(100), &[], 0, None).unwrap();
+        room.note_worker(2, Some(job), Some(&first));
+        assert_eq!(room.find(&gpus(100), &[], 0, None).unwrap().gpus, [1]);
+        assert_eq!(room.warm(JobId([2; 32]), &gpus(100), &[0, 2]), Some((2, &[0][..])));
+        assert_eq!(room.warm(job, &gpus(100), &[0, 1]), None, "its slot is busy");
+        room.note_worker(0, None, Some(&first));
+        assert_eq!(room.warm(job, &gpus(100), &[2]), None, "a command has had its GPU");
+    }
 
     fn gpus(gpu_percent: u32) -> Resources {
         Resources { gpu_percent, ..Resources::default() }

@@ -233,10 +233,10 @@ impl Slots {
         (0..self.taken.len()).min_by_key(|s| self.taken[*s]).filter(|s| self.taken[*s] < depth)
     }
     /// Returns a slot for a task with these needs, and what it gets besides, if there is room now. `others_use` are the bytes of memory that
-    /// other programs have, and `kept` is what must stay free for a task that waits.
+    /// other programs have, and `kept` is what must stay free for a task that waits. `worker` is its job if that needs one.
     pub fn find(
         &self,
-        needs: &Resources,
+        (needs, worker): (&Resources, Option<JobId>),
         depth: u8,
         others_use: u64,
         kept: Option<&Resources>,
@@ -244,9 +244,13 @@ impl Slots {
         if needs.is_plain() && kept.is_none() {
             return self.emptiest(depth).map(|slot| (slot, None));
         }
-        let idle: Vec<usize> = (0..self.len()).filter(|s| self.taken[*s] == 0).collect();
+        let mut idle: Vec<usize> = (0..self.len()).filter(|s| self.taken[*s] == 0).collect();
+        let warm = worker.and_then(|job| self.room.warm(job, needs, &idle));
+        idle.sort_by_key(|slot| warm.is_none_or(|(warm, _)| warm != *slot));
         let (slot, others) = idle.split_first()?;
-        Some((*slot, Some(Box::new(self.room.find(needs, others, others_use, kept)?))))
+        let mut extra = self.room.find(needs, others, others_use, kept)?;
+        warm.iter().for_each(|(_, gpus)| extra.gpus = gpus.to_vec());
+        Some((*slot, Some(Box::new(extra))))
     }
     /// Returns whether a task with these needs fits if nothing else runs.
     pub fn could_hold(&self, needs: &Resources, others_use: u64) -> bool {
@@ -267,7 +271,13 @@ impl Slots {
     }
 
     /// Notes a launch in a slot, with its job if that needs a worker.
-    pub fn note_turn(&mut self, slot: usize, job: Option<JobId>, now: Timestamp) {
+    pub fn note_turn(
+        &mut self,
+        (slot, extra): (usize, Option<&Extra>),
+        job: Option<JobId>,
+        now: Timestamp,
+    ) {
+        self.room.note_worker(slot, job, extra);
         let before = self.turns.remove(&slot);
         self.turns.extend(job.map(|job| (slot, Turn::after(before, job, now))));
     }
@@ -501,13 +511,13 @@ mod tests {
             (Slots::new(2, Resources::default()), Resources { cpus: 2, ..Resources::default() });
         let plain = Resources::default();
         slots.begin(LaunchId(1), 0, SLOT_DEPTH, None, batch(0, 1));
-        assert!(slots.find(&large, 1, 0, None).is_none());
+        assert!(slots.find((&large, None), 1, 0, None).is_none());
         assert!(!slots.finds_none(JOB, "", &large, Timestamp(0)), "small ones go on for a while");
         assert!(slots.finds_none(JOB, "", &large, Timestamp(0) + PATIENCE));
-        assert!(slots.find(&plain, 1, 0, Some(&large)).is_none());
+        assert!(slots.find((&plain, None), 1, 0, Some(&large)).is_none());
         slots.get_mut(&LaunchId(1)).expect("it runs").end_up_to(1);
         slots.end(LaunchId(1), Timestamp(9));
-        let (slot, extra) = slots.find(&large, 1, 0, None).expect("both are free");
+        let (slot, extra) = slots.find((&large, None), 1, 0, None).expect("both are free");
         slots.begin(LaunchId(2), slot, SLOT_DEPTH, extra, batch(1, 2));
         assert_eq!((slots.idle(), slots.emptiest(SLOT_DEPTH)), (0, None));
         slots.get_mut(&LaunchId(2)).expect("it runs").end_up_to(2);

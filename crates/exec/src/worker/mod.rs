@@ -28,12 +28,12 @@ use crate::executor_pool::clip;
 use crate::host::Host;
 use crate::output_capture::{CapturedOutput, unread};
 use crate::outputs;
-use crate::scarce::Held;
 use crate::spawner::proto::{Input, Raw, Run};
 use crate::stage_inputs;
 use crate::stop::Stop;
 use crate::task::Paths;
 use frames::{Answer, TaskFrame};
+pub(crate) use process::FAREWELL;
 use process::{Home, Process};
 use running::{Reply, Worker};
 
@@ -144,7 +144,7 @@ impl Runner for WorkerRunner {
             self.info.host.lacked_room(left_by_quota);
         }
         attempt.workspace.clean();
-        self.worker.iter().for_each(Worker::rest);
+        self.worker.iter_mut().for_each(Worker::rest);
         let program = &attempt.task.step.program;
         verdict.map_or_else(|stop| stop.verdict(program), Verdict::Done)
     }
@@ -244,12 +244,12 @@ impl WorkerRunner {
         // Somebody may have changed the script, or replaced the directory, before this command.
         let is_new = key.launch.is_in_place() && !self.served.contains(&attempt.first);
         if let Some(worker) = &mut self.worker
+            && worker.resume()
             && !is_new
             && worker.key == key
             && !worker.has_grown(self.info.config.worker_growth)
             && !worker.process.was_lowered()
             && !worker.process.is_gone()
-            && worker.held.as_ref().is_none_or(Held::resume)
         {
             return Ok(());
         }

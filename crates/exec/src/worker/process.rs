@@ -23,7 +23,7 @@ use crate::spawner::proto::{FromSpawner, Input, Run};
 use crate::spawner::record;
 
 /// Time in which a worker must end after its last task. Then it is killed.
-const FAREWELL: Duration = Duration::from_secs(2);
+pub(crate) const FAREWELL: Duration = Duration::from_secs(2);
 /// Number of bytes that are read at a time.
 const CHUNK: usize = 64 * 1024;
 
@@ -77,7 +77,7 @@ pub(super) struct Process {
     link: Link,
     serial: u64,
     /// Input of the worker. It is closed to end the worker.
-    tasks: Option<File>,
+    pub tasks: Option<File>,
     answers: File,
     incoming: Incoming,
     pub stdout: Output,

@@ -33,7 +33,7 @@ pub(super) struct Worker {
     pub key: WorkerKind,
     pub process: Process,
     /// Its GPUs and licences. They are given back after the end of the process, which is dropped first.
-    pub held: Option<Held>,
+    held: Option<Held>,
     pub greeted: bool,
     has_answered: bool,
     /// Directories with files below `call/`, each with its bytes, the newest one last.
@@ -61,6 +61,13 @@ pub(super) enum Reply {
     Unread,
 }
 
+impl Drop for Worker {
+    /// Takes its input back, so that the process closes it.
+    fn drop(&mut self) {
+        self.resume();
+    }
+}
+
 impl Worker {
     pub(super) fn new(key: WorkerKind, process: Process, held: Option<Held>) -> Self {
         Self {
@@ -81,12 +88,17 @@ impl Worker {
     }
 
     /// Lets others have what it holds, unless it has its next task already.
-    pub(super) fn rest(&self) {
+    pub(super) fn rest(&mut self) {
         if let Some(held) =
             self.held.as_ref().filter(|_| self.begun.is_none() && self.ahead.is_none())
         {
-            held.rest(self.process.interrupt());
+            held.rest(self.process.interrupt(), &mut self.process.tasks);
         }
+    }
+
+    /// Takes that back. Returns false if it has had to make way.
+    pub(super) fn resume(&mut self) -> bool {
+        self.held.as_ref().is_none_or(|held| held.resume(&mut self.process.tasks))
     }
 
     /// Sends a task and waits for the answer, up to the time limit of the task. Then the next task begins

@@ -256,11 +256,14 @@ fn an_idle_worker_leaves_its_gpu_and_its_licence_to_a_task() {
             w.exec.start(Batch { slot, gpus, ..world::batch(launch, &job, tasks) });
             w.gather(&[(launch, tasks)]).remove(&launch).unwrap().remove(0).unwrap()
         };
-        let pid = || worker(SHELL).items(&w.store, &tasks(&["echo $$"]));
+        let ends = tempfile::NamedTempFile::new().unwrap();
+        let script = format!("{SHELL}echo >> {}", ends.path().display());
+        let pid = || worker(&script).items(&w.store, &tasks(&["echo $$"]));
         let pids = [0, 1, 0, 1].map(|slot| value(&w, &run(slot, pid())));
         assert_eq!(pids[..2], pids[2..], "there is enough for two");
         let count = format!("ls -d /proc/{} /proc/{} | wc -l", pids[0], pids[1]);
         assert_eq!(w.stdout(&run(2, world::shell(&count))), "1\n");
+        assert_eq!(std::fs::read(&ends).unwrap(), b"\n", "it has ended by itself");
         assert!(run(0, pid()).is_success() && run(1, pid()).is_success());
     }
 }

@@ -493,6 +493,10 @@ class Uses:
                 self._need_those_imported_later()
                 for module in near:
                     self._watch_classes(module)
+                    for place, name in list(_sent_changes):  # A patch of `open` ends with `del`.
+                        if place == module.__name__ and name not in vars(module):
+                            found.setdefault(place, {})[name] = 0, None
+                            self._checks.append((vars(module), name, None))
                     if missing := self.names & _imports.to_come(module):
                         self._checks += [(vars(module), name, None) for name in missing]
                         self._missing.append((vars(module), missing))

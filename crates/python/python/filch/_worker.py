@@ -1180,6 +1180,8 @@ def call(function, given, directory: str, dumps, draw):
     inputs = ("filch-files", ".data") if os.access(directory + "/.data", os.F_OK) else ("filch-files",)
     if chosen:
         os.chdir(chosen)
+    if "PWD" not in functions.environment:  # Only for programs that it starts, such as make. The function itself may mean that of its program.
+        os.putenv("PWD", chosen or directory)
     if isinstance(given, list):
         return call_each(function, given, directory, dumps, draw)
     args, kwargs, *number = given

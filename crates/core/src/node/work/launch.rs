@@ -145,9 +145,10 @@ impl Job {
                 continue;
             }
             let (needs, others) = (self.needs_of(n, step, cx), cx.memory_of_others());
-            if let Some(place) = cx.slots.find(&needs, depth, others, kept.room.as_ref()) {
-                let has_worker = matches!(step.program, Program::Worker { .. });
-                cx.slots.note_turn(place.0, has_worker.then_some(self.id), cx.now);
+            let worker = matches!(step.program, Program::Worker { .. }).then_some(self.id);
+            if let Some(place) = cx.slots.find((&needs, worker), depth, others, kept.room.as_ref())
+            {
+                cx.slots.note_turn((place.0, place.1.as_deref()), worker, cx.now);
                 self.launch(place, first.intersect(all), tag, batch, short, cx);
                 return true;
             }
