@@ -334,9 +334,8 @@ async fn has_usual_copies(
 ) -> Result<bool, Error> {
     let need = job.data.as_ref().map_or(0, |data| data.bytes.saturating_mul(2));
     let has_room = |load: Load| load.disk_free > need.saturating_add(Load::kept_free(load.disk));
-    let could_keep = |node: &Member| {
-        node.alive && !holders.contains(&node.id) && node.load.is_some_and(has_room)
-    };
+    let could_keep =
+        |node: &Member| node.alive && !holders.contains(&node.id) && node.load.is_none_or(has_room);
     Ok(job.copies >= filch_node::DEFAULT_COPIES
         || !cx.client.nodes().await?.nodes.iter().any(could_keep))
 }
