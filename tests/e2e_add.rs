@@ -517,6 +517,9 @@ fn a_guest_of_a_removed_machine_brings_nothing_of_it_along() {
     };
     join(&w, 1);
     w.filch(&["remove", "--force", "desktop"]).ok();
+    // An invitation that is older than this knowledge would end with it.
+    let told = || w.at_machine(1, &["nodes"]).run().ok().err;
+    until("it knows of its removal", LONG, || check(told().contains("refuses this node"), told()));
     let (invites, line) = invite_at(&w, 1);
     w.at_machine(2, &["join", &line]).run().ok();
     invites.wait().ok();
