@@ -2447,6 +2447,20 @@ class Meaning(unittest.TestCase):
         self.assertEqual([name for name, *_ in said], [f"filch: {name}()" for name in "some all exists walk listed is_dir found read far".split()])
         self.assertIn("'data/*.csv', which is not there: functions run in a directory of their own. Pass filch.File('data')", said[0][1])
 
+    def test_a_function_may_remove_its_directory(self):
+        done = self.run_program(
+            """
+            import filch, os, time
+            def tidy(n):
+                os.rmdir(os.getcwd())
+                time.sleep(0.01)
+                return bytes(n)
+            with filch.Executor(1) as pool:
+                print(len(pool.submit(tidy, 5_000_000).result()), [*map(len, pool.map(tidy, range(4), chunksize=4))])
+            """
+        )
+        self.assertEqual((done.stdout, done.stderr), ("5000000 [0, 1, 2, 3]\n", ""))
+
     def test_a_call_that_the_private_node_cannot_run_ends(self):
         done = self.run_program(
             """

@@ -1245,11 +1245,11 @@ def clear(directory: str) -> list:
     if chosen:
         os.chdir(chosen)
         return []
-    if os.stat(".").st_mtime_ns == CLEARED:  # Then the last call is still there, and has made nothing.
+    if (here := os.stat(".")).st_mtime_ns == CLEARED and here.st_nlink:  # Then the last call is still there, and has made nothing.
         return []
+    names = written(directory)
     os.chdir(directory)
     # Not by relative paths: a thread that a call has left may go to any other directory meanwhile.
-    names = written(directory)
     for name in names:
         import shutil
 
@@ -1277,8 +1277,12 @@ def removed(name: str, names: list) -> str:
 
 
 def written(directory: str) -> list:
-    """Returns what a function has made in the directory of its call."""
-    return [name for name in os.listdir(directory) if name not in inputs]
+    """Returns what a function has made in the directory of its call. If it has removed that, makes it again."""
+    try:
+        return [name for name in os.listdir(directory) if name not in inputs]
+    except FileNotFoundError:
+        os.mkdir(directory, 0o700)
+        return []
 
 
 def unseen(directory: str, names: list) -> list:
