@@ -5,7 +5,7 @@ use filch_types::JobSpec;
 use filch_types::manifest::Program;
 use filch_types::wire::JobState;
 
-use crate::common::{World, id, ok, spec};
+use crate::common::{World, config, id, ok, spec};
 
 #[test]
 fn three_nodes_share_a_job_and_each_task_runs_once() {
@@ -59,6 +59,72 @@ fn a_job_with_workers_leaves_its_slots_to_a_task_that_needs_them_all() {
         w.launched.iter().any(|(_, launch)| launch.job == wide)
     });
     assert!(began);
+}
+
+/// Each task of another job on the GPU ends the worker, which then loads its model again.
+#[test]
+fn a_worker_keeps_its_gpu_for_as_long_as_its_start_took() {
+    for (slots, other_has_worker, owner) in
+        [(1, false, 1), (3, false, 1), (3, false, 2), (3, true, 2)]
+    {
+        let mut node = config(1, slots);
+        node.has.gpu_percent = 100;
+        let (mut w, mut other) = (World::with_configs(vec![node, config(2, 0)]), spec(300));
+        other.steps[0].resources.gpu_percent = 100;
+        let mut calls = other.clone();
+        calls.steps[0].program = Program::Worker { argv: vec!["python".into()], args: Vec::new() };
+        if other_has_worker {
+            other = calls.clone();
+        }
+        other.steps[0].resources.cpus = slots;
+        let jobs = [w.submit(1, other), w.submit(owner, calls)];
+        let mut turns = Vec::new();
+        while let Some((_, launch)) = w.launched.front() {
+            let is_new = turns.last() != Some(&launch.job);
+            let loads = is_new && (other_has_worker || launch.job == jobs[1]);
+            let ms = if loads { 31_000 } else { 1000 };
+            turns.extend(is_new.then_some(launch.job));
+            w.pass_ms(ms);
+            w.finish_one(1000 * ms, ok());
+        }
+        w.pass_ms(1000);
+        assert!(jobs.iter().all(|job| w.node(1).job(*job).unwrap().state == JobState::Succeeded));
+        let starts = turns.iter().filter(|job| **job == jobs[1]).count();
+        assert!((3..=11).contains(&starts), "{starts} starts: {slots} slots, owner {owner}");
+    }
+}
+
+/// Such a job has no task queued when one ends, and the job that has waited has one.
+#[test]
+fn a_job_with_long_tasks_gets_what_its_priority_and_its_share_say() {
+    let cases = [(100, 4, 1), (100, 4, 2), (0, 1, 1), (0, 1, 2)];
+    for ((gpu_percent, slots, owner), at_once) in
+        cases.into_iter().flat_map(|c| [(c, None), (c, Some(1))])
+    {
+        let order = |priority, second_ms| {
+            let mut node = config(1, slots);
+            node.has.gpu_percent = 100;
+            let (mut w, mut spec) = (World::with_configs(vec![node, config(2, 0)]), spec(30));
+            spec.steps[0].resources.gpu_percent = gpu_percent;
+            w.submit(1, spec.clone());
+            spec.limits.get_or_insert_default().at_once = at_once;
+            let second = w.submit(owner, JobSpec { priority, ..spec });
+            let mut order = String::new();
+            while let Some((_, launch)) = w.launched.front() {
+                let (ms, sign) = if launch.job == second { (second_ms, 'b') } else { (9000, 'a') };
+                order.push(sign);
+                w.pass_ms(ms);
+                w.finish_one(1000 * ms, ok());
+                w.pass_ms(100);
+            }
+            assert_eq!(order.len(), 60);
+            order
+        };
+        let (urgent, shorter) = (order(10, 3000), order(0, 1500));
+        assert!(urgent.contains(&"b".repeat(30)), "{urgent}: {slots} slots, owner {owner}");
+        let others = shorter.trim_end_matches('a').matches('a').count();
+        assert!((3..=7).contains(&others), "{shorter}: {slots} slots, owner {owner}");
+    }
 }
 
 #[test]

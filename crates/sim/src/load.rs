@@ -55,6 +55,13 @@ fn step(seed: u64, job: usize, g: usize, plan: &StepPlan, work: &Work, known: &m
         mode: Default::default(),
         moved: false,
     });
+    // Workers with GPUs or licences have turns, in which other jobs wait.
+    let is_scarce = plan.resources.gpu_percent > 0 || !plan.resources.named.is_empty();
+    let program = if is_scarce && (job + g) % 3 != 2 {
+        Program::Worker { argv: vec![FUNCTION.into()], args: Vec::new() }
+    } else {
+        program(work)
+    };
     Step {
         name: format!("g{g}"),
         tasks,
@@ -67,7 +74,7 @@ fn step(seed: u64, job: usize, g: usize, plan: &StepPlan, work: &Work, known: &m
             .iter()
             .map(|&(step, kind)| Edge { step, kind, files: work.fed })
             .collect(),
-        ..Step::new(program(work))
+        ..Step::new(program)
     }
 }
 

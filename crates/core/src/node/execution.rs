@@ -1,5 +1,7 @@
 //! Work of all jobs in the slots of this node: what starts next, what is asked for, and what the executor reports.
 
+use std::cmp::Reverse;
+
 use filch_types::manifest::Step;
 use filch_types::time::Span;
 use filch_types::usage::Pause;
@@ -50,6 +52,10 @@ pub(super) struct WorkSearch {
 }
 
 impl WorkSearch {
+    /// Begins a look for work for so many slots.
+    pub fn new(slots: u64, all: Survey) -> Self {
+        Self { slots, all, served: 0, wake: None }
+    }
     /// Returns for how many slots a job should have work here, which fills `own` of them: its share, and what others leave.
     pub fn part(&self, priority: i16, own: u64) -> u64 {
         let spare = self.slots.saturating_sub(self.all.filled);
@@ -106,7 +112,10 @@ impl Node {
         let (mut passed, mut wake) = (0, None::<Timestamp>);
         let ids = self.cx.slots.line(LOOK, |id| {
             let Some(job) = self.jobs.get(id) else { return false };
-            let wants = passed >= PASSED || job.has_work() || job.may_get_work(&self.cx);
+            let wants = passed >= PASSED
+                || job.has_work()
+                || job.may_get_work(&self.cx)
+                || job.awaits_limit(&self.cx);
             if !wants {
                 passed += 1;
                 let next = Some(job.asks_next()).filter(|next| *next > self.cx.now);
@@ -123,13 +132,21 @@ impl Node {
     /// Starts queued tasks while there is room, each time of the first job in line that has one which fits.
     fn fill_slots(&mut self) {
         while let Some(slot) = self.cx.slots.emptiest(SLOT_DEPTH) {
-            let (line, mut kept) = (self.line(), KeptRoom::default());
+            let (mut line, mut kept) = (self.line(), KeptRoom::default());
+            let turns = self.cx.slots.scarce_turns(self.cx.now);
+            if !turns.is_empty() {
+                let priority = |id: &JobId| self.jobs.get(id).map(|j| j.manifest.spec.priority);
+                line.sort_by_key(|id| Reverse((priority(id), turns.contains(id))));
+            }
             if self.continue_turn(slot, &line) {
                 continue;
             }
-            let begun = line.into_iter().any(|id| {
-                let job = self.jobs.get_mut(&id);
-                job.is_some_and(|job| job.launch_next(&mut kept, &mut self.cx))
+            let begun = line.iter().any(|id| {
+                let Some(job) = self.jobs.get_mut(id) else { return false };
+                if line.last() != Some(id) {
+                    job.keep_room_for_next(&mut kept, &mut self.cx);
+                }
+                job.launch_next(&mut kept, &mut self.cx)
             });
             if !begun {
                 return;
@@ -172,7 +189,7 @@ impl Node {
         if self.cx.waits_for_room() {
             return false;
         }
-        let mut look = WorkSearch { slots, all, served: 0, wake: None };
+        let mut look = WorkSearch::new(slots, all);
         let mut asked = false;
         for id in ids {
             let Some(job) = self.jobs.get_mut(id) else { continue };

@@ -14,7 +14,15 @@ pub(super) struct Extra {
     pub slots: Vec<usize>,
     /// Numbers of its GPUs.
     pub gpus: Vec<u16>,
-    needs: Resources,
+    /// What each of its tasks needs.
+    pub needs: Resources,
+}
+
+impl Extra {
+    /// Returns whether this has GPUs or named resources, which a worker keeps between its tasks.
+    pub fn is_scarce(&self) -> bool {
+        !self.gpus.is_empty() || !self.needs.named.is_empty()
+    }
 }
 
 /// See the module.
@@ -77,7 +85,8 @@ impl Room {
         Some(Extra { slots, gpus: self.find_gpus(needs.gpu_percent)?, needs: needs.clone() })
     }
 
-    /// Returns GPUs of which so many hundredths are free: for a part of one the fullest that has room. Those without a worker come first.
+    /// Returns GPUs of which so many hundredths are free: for a part of one the fullest that has room. Among equals, those without a
+    /// worker come first.
     fn find_gpus(&self, percent: u32) -> Option<Vec<u16>> {
         if percent == 0 {
             return Some(Vec::new());
@@ -118,7 +127,7 @@ impl Room {
             self.warm.retain(|_, (_, warm)| !warm.gpus.iter().any(|n| taken.gpus.contains(n)));
         }
         let Some(job) = job else { return };
-        match extra.filter(|extra| !extra.gpus.is_empty() || !extra.needs.named.is_empty()) {
+        match extra.filter(|extra| extra.is_scarce()) {
             Some(extra) => self.warm.insert(slot, (job, extra.clone())),
             None => self.warm.remove(&slot),
         };

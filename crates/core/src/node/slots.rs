@@ -93,6 +93,10 @@ impl RunningBatch {
     pub fn since(&self) -> Timestamp {
         self.since
     }
+    /// Returns what each task needs, if that is more than a slot.
+    pub fn needs(&self) -> Option<&Resources> {
+        self.extra.as_ref().map(|extra| &extra.needs).filter(|needs| !needs.is_plain())
+    }
     /// Returns whether the inputs are still on their way.
     pub fn is_staging(&self) -> bool {
         self.staging.is_some()
@@ -279,11 +283,21 @@ impl Slots {
     ) {
         self.room.note_worker(slot, job, extra);
         let before = self.turns.remove(&slot);
-        self.turns.extend(job.map(|job| (slot, Turn::after(before, job, now))));
+        let is_scarce = extra.is_some_and(Extra::is_scarce);
+        if is_scarce {
+            // This may end idle workers of other jobs. Their next start begins a new turn.
+            self.turns.retain(|at, t| !t.is_scarce || self.taken[*at] > 0 || Some(t.job) == job);
+        }
+        self.turns.extend(job.map(|job| (slot, Turn::after(before, job, is_scarce, now))));
     }
     /// Returns the job whose [`Turn`] in a slot goes on.
     pub fn whose_turn(&self, slot: usize, now: Timestamp) -> Option<JobId> {
         self.turns.get(&slot).filter(|turn| turn.lasts(now)).map(|turn| turn.job)
+    }
+    /// Returns the jobs whose [`Turn`] goes on, and whose worker waits for a task with its GPUs or named resources.
+    pub fn scarce_turns(&self, now: Timestamp) -> Vec<JobId> {
+        let idle = self.turns.iter().filter(|(at, turn)| turn.is_scarce && self.taken[**at] == 0);
+        idle.filter(|(_, turn)| turn.lasts(now)).map(|(_, turn)| turn.job).collect()
     }
 
     /// Returns how long every slot has been busy with what it executes; zero if one is free.
@@ -403,6 +417,9 @@ impl Slots {
         l.extra.iter().for_each(|extra| self.room.give_back(extra));
         let time = now.since(l.since).0.saturating_mul(1 + l.further().len() as u64);
         self.shares.ended(&l.job, l.whole_weight(), time);
+        if let Some(turn) = self.turns.get_mut(&l.slot).filter(|turn| turn.job == l.job) {
+            turn.launch_ended(now);
+        }
         // The next one of the slot begins only now.
         if let Some(next) = self.launches.values_mut().find(|next| next.slot == l.slot) {
             next.since = now;
@@ -494,6 +511,18 @@ mod tests {
         assert_eq!(launch.give_back(Range::new(3, 9)), Range::new(3, 9));
         assert!(launch.report(Range::new(0, 3), 1), "these had begun");
         assert!(slots.end(LaunchId(1), Timestamp(900)).is_some());
+    }
+
+    #[test]
+    fn the_turn_of_a_worker_ends_also_if_it_gets_no_second_task() {
+        let gpu = Resources { gpu_percent: 100, ..Resources::default() };
+        let (mut slots, at) = (Slots::new(2, gpu.clone()), |s| Timestamp(0) + Span::secs(s));
+        let (slot, extra) = slots.find((&gpu, Some(JOB)), 1, 0, None).expect("it is free");
+        slots.note_turn((slot, extra.as_deref()), Some(JOB), at(0));
+        slots.begin(LaunchId(1), slot, SLOT_DEPTH, extra, batch(0, 1));
+        slots.get_mut(&LaunchId(1)).expect("it runs").end_up_to(1);
+        slots.end(LaunchId(1), at(10));
+        assert_eq!([19, 20].map(|s| slots.scarce_turns(at(s)).len()), [1, 0]);
     }
 
     #[test]

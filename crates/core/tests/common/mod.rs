@@ -181,10 +181,15 @@ impl World {
 
     /// The same with a number of slots for each node.
     pub fn with_slots(slots: &[u16]) -> Self {
-        let n = slots.len() as u8;
+        Self::with_configs((1..).zip(slots).map(|(n, slots)| config(n, *slots)).collect())
+    }
+
+    /// The same with all settings of each node.
+    pub fn with_configs(configs: Vec<Config>) -> Self {
+        let n = configs.len() as u8;
         let mut w = World { now: Timestamp(1_000_000), ..Self::default() };
-        for (i, &slots) in (1..).zip(slots) {
-            let node = Node::new(config(i, slots), Box::new(Simulated(id(i))), [i; 32], w.now);
+        for (i, config) in (1..).zip(configs) {
+            let node = Node::new(config, Box::new(Simulated(id(i))), [i; 32], w.now);
             w.nodes.insert(id(i), node);
             w.disks.insert(id(i), vec![]);
         }

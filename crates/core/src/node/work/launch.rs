@@ -7,13 +7,13 @@ use filch_types::part::TaskRef;
 use filch_types::ranges::{Range, RangeSet};
 use filch_types::time::Span;
 use filch_types::wire::{JobState, LeaseKind};
-use filch_types::{BlobId, JobId, Manifest, NodeId, Resources};
+use filch_types::{BlobId, JobId, Manifest, NodeId, Resources, Timestamp};
 
 use crate::io::{Launch, LaunchId, Output, Part};
 use crate::node::Timer;
 use crate::node::cx::Cx;
 use crate::node::divide::Division;
-use crate::node::execution::Survey;
+use crate::node::execution::{Survey, WorkSearch};
 use crate::node::job::{Job, Tag};
 use crate::node::room::Extra;
 use crate::node::slots::RunningBatch;
@@ -26,6 +26,11 @@ pub const SLOT_DEPTH: u8 = 2;
 const LONG: Span = Span::millis(200);
 /// Time after which a launch has begun that may take this node down.
 pub const BEGUN: Span = Span(100);
+
+/// Longest time for which others leave the room of a launch that has ended to the next task of its job. A mere slot waits for at most a
+/// [`PART`] of the time that the launch took, and not at all after one of less than [`LONG`].
+const NEXT: Span = Span::millis(250);
+const PART: u64 = 10;
 
 /// Room that tasks leave for those that are first in line and have found none.
 #[derive(Default)]
@@ -53,17 +58,15 @@ impl KeptRoom {
             && self.awaited.insert(what.to_owned())
             && cx.slots.finds_none(job, what, needs, cx.now)
         {
-            match &mut self.room {
-                Some(room) => {
-                    needs
-                        .named
-                        .keys()
-                        .for_each(|name| _ = room.named.entry(name.clone()).or_default());
-                    room.give_back(needs);
-                }
-                None => self.room = Some(needs.clone()),
-            }
+            self.keep(needs);
         }
+    }
+
+    /// Has others leave room for a task with these needs.
+    fn keep(&mut self, needs: &Resources) {
+        let Some(room) = &mut self.room else { return self.room = Some(needs.clone()) };
+        needs.named.keys().for_each(|name| _ = room.named.entry(name.clone()).or_default());
+        room.give_back(needs);
     }
 }
 
@@ -116,6 +119,43 @@ impl Job {
             all.compete(priority);
         }
         all.filled += here;
+    }
+
+    /// Notes the room of a launch that has ended.
+    pub(super) fn note_vacated(&mut self, ended: &RunningBatch, cx: &Cx) {
+        let took = cx.now.since(ended.since());
+        self.work.vacated = match ended.needs() {
+            Some(needs) => Some(Box::new((cx.now + NEXT, needs.clone()))),
+            None if took < LONG || ended.division().is_some() => None,
+            None => Some(Box::new((cx.now + NEXT.min(Span(took.0 / PART)), Resources::default()))),
+        };
+    }
+
+    /// Asks for the next task if one has just ended and none is queued, and has the jobs behind this one leave its room until the answer.
+    /// Long tasks are asked for one by one, so a job that has waited with a queued one would else get every second turn, whatever its
+    /// priority and its share.
+    pub fn keep_room_for_next(&mut self, kept: &mut KeptRoom, cx: &mut Cx) {
+        if self.vacated(cx).is_some() && !cx.waits_for_room() {
+            self.seek(&mut WorkSearch::new(self.work.running.len() + 1, Survey::default()), cx);
+        }
+        match self.vacated(cx).filter(|_| self.work.asking || self.awaits_limit(cx)) {
+            Some((until, needs)) => {
+                kept.keep(needs);
+                cx.timers.sooner(Timer::Seek, *until);
+            }
+            None => self.work.vacated = None,
+        }
+    }
+
+    /// Returns whether the next task may be about to come though the steward has none now: for a limit such as `-j`, the one that has
+    /// just ended counts until its result is there.
+    pub fn awaits_limit(&self, cx: &Cx) -> bool {
+        self.vacated(cx).is_some() && self.manifest.spec.is_one_by_one()
+    }
+
+    /// Returns the room of a task that has just ended, and until when it may be kept, unless the next one is queued.
+    fn vacated(&self, cx: &Cx) -> Option<&(Timestamp, Resources)> {
+        self.work.vacated.as_deref().filter(|room| cx.now < room.0 && self.work.queue.is_empty())
     }
 
     /// Launches queued tasks of one step, if there is room. Returns whether it did.

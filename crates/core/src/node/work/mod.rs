@@ -21,7 +21,7 @@ use std::collections::{BTreeSet, VecDeque};
 use filch_types::ranges::{Range, RangeMap, RangeSet};
 use filch_types::time::Span;
 use filch_types::wire::{Given, LeaseRun};
-use filch_types::{Epoch, JobSpec, Manifest, NodeId, ResultRun, Timestamp};
+use filch_types::{Epoch, JobSpec, Manifest, NodeId, Resources, ResultRun, Timestamp};
 
 use crate::io::LaunchId;
 use crate::node::cx::Cx;
@@ -84,6 +84,8 @@ pub(crate) struct Work {
     /// Tasks of the job that fit on this node at once.
     at_once: u64,
     memory: Memory,
+    /// What the last launch that has ended had, and until when others may leave that to the next task.
+    vacated: Option<Box<(Timestamp, Resources)>>,
 }
 
 impl Work {

@@ -39,6 +39,7 @@ impl Job {
         }
         let known = self.work.launches.remove(&launch);
         debug_assert!(known, "a job knows its launches");
+        self.note_vacated(&l, cx);
         if cx.is_draining() {
             self.flush_result_batch(cx);
             self.flush_parts(cx);
