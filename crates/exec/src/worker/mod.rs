@@ -118,6 +118,14 @@ struct WorkerRunner {
     served: VecDeque<JobId>,
 }
 
+impl Drop for WorkerRunner {
+    /// Removes the worker's copies of inputs and data, which may be of a job that is deleted.
+    fn drop(&mut self) {
+        self.worker = None;
+        let _ = crate::dirs::remove_tree(&self.info.dir.join(HOME));
+    }
+}
+
 impl Runner for WorkerRunner {
     fn run(&mut self, attempt: &mut Attempt<'_>) -> Verdict {
         self.shortages = filch_disk::shortages();

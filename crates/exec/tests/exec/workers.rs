@@ -341,6 +341,10 @@ fn an_idle_worker_ends() {
     let outcome = w.one(&worker(SHELL).items(&w.store, &tasks(&["echo $$"])).job());
     let process = format!("/proc/{}", value(&w, &outcome));
     world::eventually("the worker ends", || !Path::new(&process).exists());
+    let outcome = w.one(&worker(SHELL).items(&w.store, &tasks(&["readlink /proc/$$/cwd"])).job());
+    let dir = value(&w, &outcome);
+    assert!(dir.ends_with("worker/work"), "{dir}");
+    world::eventually("its directory goes", || !Path::new(&dir).exists());
 }
 
 fn an_idle_worker_leaves_its_memory_to_a_task() {
