@@ -2447,6 +2447,11 @@ class Meaning(unittest.TestCase):
         self.assertEqual([name for name, *_ in said], [f"filch: {name}()" for name in "some all exists walk listed is_dir found read far".split()])
         self.assertIn("'data/*.csv', which is not there: functions run in a directory of their own. Pass filch.File('data')", said[0][1])
 
+    def test_detached_calls_on_a_private_node_are_said_to_end_with_it(self):
+        done = self.run_program("import filch; print(filch.Filch(detached=True).task(abs).delay(-1).get())")
+        self.assertEqual(done.stdout, "1\n", done.stderr)
+        self.assertIn("end with this program, for no node runs here", done.stderr)
+
     def test_a_function_may_remove_its_directory(self):
         done = self.run_program(
             """

@@ -359,6 +359,8 @@ class Task(_habits.OfTasks, Generic[P, R]):
         options = self.options
         has_come, nodes = session.others_have_come, self.app.nodes()
         python, private, given = _python(nodes), session.private is not None, tuple(self._given.values())
+        if private and self.app.detached and not _nested.worker:
+            _output.tell("detached calls and their results end with this program, for no node runs here: start `filch up` before it")
         if _nested.worker:
             (files, uses), data = _nested.passed_on(self), None
         else:
