@@ -735,7 +735,9 @@ fn up_and_doctor_say_that_members_are_root() {
     let plain = NodeOptions::default();
     let mut c = Cluster::of(&[NodeOptions { wrap: wrap.map(Into::into).to_vec(), ..plain }]);
     let (n, warning) = (&mut c.nodes[0], "everybody who has the cluster key is root");
-    assert!(std::fs::read_to_string(&n.log).unwrap().contains(warning));
+    // The node may answer before it has printed this.
+    let said = || std::fs::read_to_string(&n.log).unwrap();
+    until("the warning", LONG, || check(said().contains(warning), said()));
     let found = n.filch(["doctor"]).run().text();
     assert!(found.contains(warning), "{found}");
     n.down();
@@ -1075,7 +1077,7 @@ fn a_retry_says_which_files_have_gone_to_another_machine() {
     std::fs::write(c.path("go1"), "").unwrap();
     theirs.filch(["retry", &job]).run().expect(1);
     std::fs::write(c.path("go2"), "").unwrap();
-    mine.filch(["retry", &job]).run().ok().tells(&["1 task again", "go to another machine"]);
+    mine.filch(["retry", &job]).run().ok().tells(&["1 task again", "do not go to this machine"]);
     c.down();
 }
 

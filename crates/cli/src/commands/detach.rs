@@ -29,6 +29,23 @@ const LOOK: Duration = Duration::from_millis(10);
 /// Number of bytes at the end of the log that are searched for the error of a failed start.
 const SHOWN: u64 = 4096;
 
+/// Returns the error for a node that has the socket already.
+fn taken(node: &filch_api::NodeInfo, config: &Config) -> Error {
+    let (state, hint) = if node.draining {
+        (
+            "still shutting down",
+            "start the new one when it has ended; `filch down` ends its tasks at once",
+        )
+    } else {
+        (
+            "already running",
+            "use it, end it with `filch down`, or give the new one another --data-dir",
+        )
+    };
+    let (name, pid, socket) = (&node.name, node.pid, config.socket.display());
+    Error::usage(format!("a node is {state} here: {name} (process {pid}) on {socket}"), hint)
+}
+
 /// Starts the node and returns when it answers. If it does not start, returns its last messages.
 pub(super) fn up(config: &Config, global: &Global) -> Result<u8, Error> {
     let client = Client::new(&config.socket);
@@ -36,15 +53,7 @@ pub(super) fn up(config: &Config, global: &Global) -> Result<u8, Error> {
         tokio::runtime::Builder::new_current_thread().enable_io().enable_time().build()?;
     runtime.spawn(crate::find_node::warn_if_stopped(config.socket.clone()));
     if let Ok(node) = runtime.block_on(client.node()) {
-        return Err(Error::usage(
-            format!(
-                "a node is already running here: {} (process {}) on {}",
-                node.name,
-                node.pid,
-                config.socket.display()
-            ),
-            "use it, end it with `filch down`, or give the new one another --data-dir",
-        ));
+        return Err(taken(&node, config));
     }
     // This must happen before the log is created in the directory.
     filch_node::check_ours(&config.data_dir)?;

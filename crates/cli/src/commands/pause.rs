@@ -49,7 +49,9 @@ pub(crate) async fn pause(args: PauseArgs, cx: &mut Context) -> Result<u8, Error
 
 pub(crate) async fn resume(_: ResumeArgs, cx: &mut Context) -> Result<u8, Error> {
     let answer = cx.client.resume().await?;
-    let when = match (cx.client.node().await?.slots, answer.waits_for_idle) {
+    let node = cx.client.node().await?;
+    let when = match (node.slots, answer.waits_for_idle) {
+        _ if node.draining => "no tasks all the same: its node is shutting down",
         (0, _) => "no tasks all the same: its node has no slots",
         (_, true) => "tasks when nobody uses it, as --when-idle says",
         (_, false) => "tasks again",

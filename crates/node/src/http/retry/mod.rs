@@ -71,6 +71,14 @@ pub async fn retry(
                 )
             }));
             let mut submit = old.request(&app, request, nonce, &files).await?;
+            if submit.deliver_to.is_none()
+                && submit.spec.steps.iter().any(|g| !g.outputs.is_empty())
+            {
+                notes.push(
+                    "its output files go to no directory: `filch fetch` with its id writes them"
+                        .into(),
+                );
+            }
             submit.spec.after = awaited(&app, &old.manifest.spec, &old.view).await?;
             return submit::answer(app, submit, notes).await;
         };
@@ -81,7 +89,7 @@ pub async fn retry(
         if !is_own && may_have_files && manifest.spec.steps.iter().any(|g| !g.outputs.is_empty()) {
             let job = job.short();
             elsewhere.push(format!(
-                "the files of job {job} go to another machine; `filch fetch {job}` writes them here"
+                "the files of job {job} do not go to this machine; `filch fetch {job}` writes them here"
             ));
         }
         let note = match view.state {
