@@ -128,6 +128,23 @@ fn a_job_with_long_tasks_gets_what_its_priority_and_its_share_say() {
 }
 
 #[test]
+fn others_get_the_gpu_in_the_pauses_of_a_job_with_a_delay() {
+    let mut node = config(1, 2);
+    node.has.gpu_percent = 100;
+    let (mut w, mut spec) = (World::with_configs(vec![node]), spec(100));
+    spec.steps[0].resources.gpu_percent = 100;
+    let mut urgent = JobSpec { priority: 1, ..spec.clone() };
+    urgent.limits.get_or_insert_default().delay_ms = 200;
+    w.submit(1, urgent);
+    let other = w.submit(1, spec);
+    for _ in 0..500 {
+        w.pass_ms(10);
+        w.finish_one(10_000, ok());
+    }
+    assert_eq!(w.executed.keys().filter(|(job, _)| *job == other).count(), 100);
+}
+
+#[test]
 fn short_tasks_do_not_wait_behind_a_long_one() {
     let mut w = World::new(1, 2);
     w.submit(1, spec(1));

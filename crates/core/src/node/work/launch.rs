@@ -148,9 +148,12 @@ impl Job {
     }
 
     /// Returns whether the next task may be about to come though the steward has none now: for a limit such as `-j`, the one that has
-    /// just ended counts until its result is there.
+    /// just ended counts until its result is there. The pauses of a job with a delay are for others.
     pub fn awaits_limit(&self, cx: &Cx) -> bool {
-        self.vacated(cx).is_some() && self.manifest.spec.is_one_by_one()
+        let spec = &self.manifest.spec;
+        self.vacated(cx).is_some()
+            && spec.is_one_by_one()
+            && spec.limits.as_ref().is_some_and(|limits| limits.delay_ms == 0)
     }
 
     /// Returns the room of a task that has just ended, and until when it may be kept, unless the next one is queued.

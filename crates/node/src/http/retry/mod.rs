@@ -71,14 +71,7 @@ pub async fn retry(
                 )
             }));
             let mut submit = old.request(&app, request, nonce, &files).await?;
-            if submit.deliver_to.is_none()
-                && submit.spec.steps.iter().any(|g| !g.outputs.is_empty())
-            {
-                notes.push(
-                    "its output files go to no directory: `filch fetch` with its id writes them"
-                        .into(),
-                );
-            }
+            notes.extend(undelivered(&submit));
             submit.spec.after = awaited(&app, &old.manifest.spec, &old.view).await?;
             return submit::answer(app, submit, notes).await;
         };
@@ -110,6 +103,13 @@ pub async fn retry(
             lines.now(&last).await
         }));
     }
+}
+
+/// Returns a note if a retry has output files and no directory for them, as on the page of a node that did not take the old job.
+fn undelivered(submit: &SubmitRequest) -> Option<String> {
+    let has_outputs = submit.spec.steps.iter().any(|g| !g.outputs.is_empty());
+    let note = "its output files go to no directory: `filch fetch` with its id writes them";
+    (has_outputs && submit.deliver_to.is_none()).then(|| note.to_owned())
 }
 
 /// Returns the job that is to be repeated. If its results have not come for want of room, the error does not make the client wait.
