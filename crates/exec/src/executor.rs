@@ -36,7 +36,7 @@ pub trait Runner {
     fn recall(&mut self) -> bool {
         false
     }
-    /// Returns how long the slot can be idle before this runner is dropped. `usual` is the setting
+    /// Returns how long this runner can be without a task before it is dropped. `usual` is the setting
     /// of the node.
     fn rest(&self, usual: Duration) -> Duration {
         usual

@@ -30,6 +30,8 @@ pub(super) struct SlotThread {
     info: SlotInfo,
     workspace: Workspace,
     runners: Vec<Option<Box<dyn Runner>>>,
+    /// For each runner, the time at which its last task ended.
+    last_used: Vec<Instant>,
     /// The items around those of the last batch.
     block: Option<ItemBlock>,
 }
@@ -48,28 +50,22 @@ impl SlotThread {
         let workspace = Workspace::new(dir, trash, shared.reuse);
         let mut runners = Vec::new();
         runners.resize_with(shared.executors.len(), || None);
-        Self { shared, slot, info, workspace, runners, block: None }
+        let last_used = vec![Instant::now(); runners.len()];
+        Self { shared, slot, info, workspace, runners, last_used, block: None }
     }
 
     pub(super) fn run(mut self) {
-        let mut idle = Duration::ZERO;
         loop {
-            let limit = self.first_rest();
-            match self.slot.next(limit.map(|l| l.saturating_sub(idle))) {
+            let limit = (0..self.runners.len()).filter_map(|which| self.time_left(which)).min();
+            match self.slot.next(limit) {
                 Next::Batch(batch) => {
                     self.batch(&batch);
                     self.shared.journal.ended(self.slot.number);
-                    idle = Duration::ZERO;
                 }
                 Next::Rest => {
-                    // Spawners and workers are processes that take megabytes of memory.
-                    idle = limit.unwrap_or(idle);
                     self.block = None;
-                    let usual = self.shared.config.rest;
                     self.workspace.inputs.keep_only(std::iter::empty());
-                    for runner in &mut self.runners {
-                        runner.take_if(|r| r.rest(usual) <= idle);
-                    }
+                    self.drop_unused(None);
                 }
                 Next::Shed => self.runners.fill_with(|| None),
                 Next::Recall => self.recall(),
@@ -88,10 +84,19 @@ impl SlotThread {
         }
     }
 
-    /// Returns the time that the slot may be idle until the first of its runners is dropped; `None`
-    /// without any.
-    fn first_rest(&self) -> Option<Duration> {
-        self.runners.iter().flatten().map(|r| r.rest(self.shared.config.rest)).min()
+    /// Returns the time until a runner has had no task for too long; `None` if the slot does not have it.
+    fn time_left(&self, which: usize) -> Option<Duration> {
+        let rest = self.runners[which].as_ref()?.rest(self.shared.config.rest);
+        Some(rest.saturating_sub(self.last_used[which].elapsed()))
+    }
+
+    /// Drops the runners whose time is over, but for one that is `needed` now. Spawners and workers are processes that take memory.
+    fn drop_unused(&mut self, needed: Option<usize>) {
+        for which in 0..self.runners.len() {
+            if Some(which) != needed && self.time_left(which) == Some(Duration::ZERO) {
+                self.runners[which] = None;
+            }
+        }
     }
 
     fn batch(&mut self, batch: &Batch) {
@@ -110,6 +115,7 @@ impl SlotThread {
         if divisible {
             self.slot.open_asks();
         }
+        self.drop_unused(Some(which));
         // Functions run thousands of tasks in a batch.
         let noted = batch.tasks.len() == 1 || !matches!(program, Program::Function { .. });
         let mut began = Instant::now();
@@ -141,7 +147,7 @@ impl SlotThread {
             let now = Instant::now();
             let took = now.saturating_duration_since(began);
             self.track(batch.job, index, (began, now), &verdict);
-            began = now;
+            (began, self.last_used[which]) = (now, now);
             match verdict {
                 // The result of a stopped task may be incomplete.
                 _ if self.slot.is_stopped() => {

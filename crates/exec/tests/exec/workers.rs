@@ -39,6 +39,7 @@ tests![
     a_result_that_is_longer_than_its_length_fails_its_own_task,
     files_are_the_tasks_own,
     an_idle_worker_ends,
+    an_idle_worker_ends_while_its_slot_runs_commands,
     an_idle_worker_leaves_its_memory_to_a_task,
     a_worker_that_grows_is_replaced,
     a_worker_with_the_lowest_priority_is_replaced,
@@ -345,6 +346,16 @@ fn an_idle_worker_ends() {
     let dir = value(&w, &outcome);
     assert!(dir.ends_with("worker/work"), "{dir}");
     world::eventually("its directory goes", || !Path::new(&dir).exists());
+}
+
+fn an_idle_worker_ends_while_its_slot_runs_commands() {
+    let mut w = World::with(|c| (c.slots, c.worker_rest) = (1, Duration::from_secs(1)));
+    let outcome = w.one(&worker(SHELL).items(&w.store, &tasks(&["echo $$"])).job());
+    let process = format!("/proc/{}", value(&w, &outcome));
+    world::eventually("the worker ends", || {
+        w.one(&world::shell("true").job());
+        !Path::new(&process).exists()
+    });
 }
 
 fn an_idle_worker_leaves_its_memory_to_a_task() {
