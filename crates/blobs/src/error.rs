@@ -50,8 +50,11 @@ pub enum PutError {
     /// The path leads to a directory, a device or something else that is not a regular file.
     #[error("{} is not a regular file", path.display())]
     NotAFile { path: PathBuf },
-    /// The file was changed while it was read.
-    #[error("{} changed while it was read", path.display())]
+    /// The file was changed while it was read, or does not have the size that the system gives for it.
+    #[error(
+        "{} changed while it was read, or its size is made up, as in /proc: give filch a copy of it",
+        path.display()
+    )]
     Changed { path: PathBuf },
     /// The system returned an error about the source or the store.
     #[error("{}: {source}", path.display())]
