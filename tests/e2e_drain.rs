@@ -116,3 +116,32 @@ fn no_time_is_too_long_for_the_clock() {
     c.nodes[0].shell(line).run().ok();
     assert!(c.nodes[0].ended().success());
 }
+
+#[test]
+fn a_node_that_shuts_down_says_so_and_a_second_down_costs_no_task() {
+    let mut c = Cluster::start(1);
+    let (ran, hold) = (c.path("ran"), c.path("ran.hold"));
+    std::fs::write(&hold, "").unwrap();
+    let n = &mut c.nodes[0];
+    let id = job_id(&n.submit(1, "0", &ran, "out").run().ok());
+    n.runs(1);
+    let downs = [&["down", "--grace", "1h"][..], &["down"]].map(|args| {
+        let mut down = n.filch(args).start();
+        down.until("it waits", |_, said| said.contains("waiting for 1 task").then_some(()));
+        down
+    });
+    for command in ["pause", "resume"] {
+        let said = n.filch([command]).run().ok().text();
+        assert!(said.contains("its node is shutting down"), "{said}");
+    }
+    n.filch(["up", "--detach"]).run().refused(2, &["still shutting down", "--grace 0s"]);
+    std::fs::remove_file(hold).unwrap();
+    for down in downs {
+        down.wait().ok();
+    }
+    assert!(n.ended().success());
+    n.restart();
+    n.succeeded(&id, LONG);
+    assert_eq!(std::fs::read_to_string(ran).unwrap(), "1\n", "the task ran once");
+    c.down();
+}

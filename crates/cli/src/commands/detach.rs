@@ -34,7 +34,7 @@ fn taken(node: &filch_api::NodeInfo, config: &Config) -> Error {
     let (state, hint) = if node.draining {
         (
             "still shutting down",
-            "start the new one when it has ended; `filch down` ends its tasks at once",
+            "`filch down` waits until it has ended; with `--grace 0s` it ends its tasks at once",
         )
     } else {
         (

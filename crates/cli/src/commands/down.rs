@@ -20,7 +20,8 @@ const LOOK: Duration = Duration::from_millis(20);
 /// Shut down the node on this machine
 ///
 /// The node takes no new tasks and returns those that have not started. Running tasks can go on
-/// until the grace period ends. The node then hands over its results.
+/// until the grace period ends. The node then hands over its results. If the node is shutting down
+/// already, the command waits for it; --grace then counts from now.
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:

@@ -108,7 +108,7 @@ impl Home {
         std::thread::Builder::new().name("filch-parent".into()).spawn(|| {
             let mut bytes = [0; 64];
             while matches!(std::io::stdin().read(&mut bytes), Ok(1..)) {}
-            // The second request ends running tasks at once.
+            // The second signal ends running tasks at once.
             for _ in 0..2 {
                 let _ = kill_process(getpid(), Signal::TERM);
                 std::thread::sleep(std::time::Duration::from_millis(50));

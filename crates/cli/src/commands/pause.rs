@@ -35,9 +35,14 @@ pub(crate) struct ResumeArgs {}
 pub(crate) async fn pause(args: PauseArgs, cx: &mut Context) -> Result<u8, Error> {
     let for_ms = args.time.map(|t| u64::try_from(t.as_millis()).unwrap_or(u64::MAX));
     let answer = cx.client.pause(&PauseRequest { for_ms, now: args.now }).await?;
+    let until = match for_ms {
+        _ if cx.client.node().await.is_ok_and(|node| node.draining) => {
+            "anyway: its node is shutting down".into()
+        }
+        Some(ms) => format!("for {}", words::span(ms)),
+        None => "until `filch resume`".into(),
+    };
     cx.print(&answer, |a| {
-        let until =
-            for_ms.map_or("until `filch resume`".into(), |ms| format!("for {}", words::span(ms)));
         let rest = match a.running {
             0 => String::new(),
             n => format!("; {} to come to an end, at lowest priority", words::count(n, "task")),

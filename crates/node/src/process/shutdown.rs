@@ -1,55 +1,79 @@
 //! Requests to shut the node down, from a signal or from the API, and the time that running tasks
 //! still get.
 
-use std::sync::Arc;
 use std::time::Duration;
 
-use parking_lot::Mutex;
-use tokio_util::sync::CancellationToken;
+use tokio::sync::watch;
+use tokio::time::timeout;
 
 /// State of the shutdown.
 #[derive(Clone)]
 pub struct Down {
-    asked: CancellationToken,
-    /// Cancelled by the second request: running tasks get no more time.
-    hurry: CancellationToken,
-    grace: Arc<Mutex<Duration>>,
+    /// Time that running tasks get from the last change on; `None` until the first request.
+    grace: watch::Sender<Option<Duration>>,
+    usual: Duration,
 }
 
 impl Down {
-    /// Makes the state of a node that nobody has asked to shut down. Running tasks get `grace`
-    /// unless a request changes it.
-    pub fn new(grace: Duration) -> Self {
-        Self {
-            asked: CancellationToken::new(),
-            hurry: CancellationToken::new(),
-            grace: Arc::new(Mutex::new(grace)),
-        }
+    /// Makes the state of a node that nobody has asked to shut down. Running tasks get `usual`
+    /// unless a request names another time.
+    pub fn new(usual: Duration) -> Self {
+        Self { grace: watch::Sender::new(None), usual }
     }
-    /// Asks the node to shut down. A second call ends running tasks at once.
+
+    /// Asks the node to shut down. Running tasks get `grace` from now on. Without it, a second request changes nothing.
     pub fn ask(&self, grace: Option<Duration>) {
-        if self.asked.is_cancelled() {
-            self.hurry.cancel();
-        }
-        if let Some(grace) = grace {
-            *self.grace.lock() = grace;
-        }
-        self.asked.cancel();
+        self.grace.send_if_modified(|old| {
+            let is_new = grace.is_some() || old.is_none();
+            *old = grace.or(*old).or(Some(self.usual));
+            is_new
+        });
     }
+
     /// Returns true if the node was asked to shut down.
     pub fn asked(&self) -> bool {
-        self.asked.is_cancelled()
+        self.grace.borrow().is_some()
     }
+
     /// Waits until the node is asked to shut down.
     pub async fn wait(&self) {
-        self.asked.cancelled().await;
+        let _ = self.grace.subscribe().wait_for(Option::is_some).await;
     }
-    /// Waits until the node is asked a second time.
-    pub async fn hurry(&self) {
-        self.hurry.cancelled().await;
+
+    /// Waits until the time for running tasks is over. It counts from the call, or from a later request that names one.
+    pub async fn grace_ends(&self) {
+        self.wait().await;
+        let mut changes = self.grace.subscribe();
+        loop {
+            let grace = changes.borrow_and_update().unwrap_or_default();
+            if timeout(grace, changes.changed()).await.is_err() {
+                return;
+            }
+        }
     }
-    /// Returns the time that running tasks get.
-    pub fn grace(&self) -> Duration {
-        *self.grace.lock()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Returns the seconds that tasks get if a second request comes 4 s after the first.
+    async fn seconds(first: Option<u64>, second: Option<u64>) -> u64 {
+        let (down, began) = (Down::new(Duration::from_secs(10)), tokio::time::Instant::now());
+        down.ask(first.map(Duration::from_secs));
+        let again = async {
+            tokio::time::sleep(Duration::from_secs(4)).await;
+            down.ask(second.map(Duration::from_secs));
+        };
+        tokio::join!(down.grace_ends(), again);
+        began.elapsed().as_secs()
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn only_a_request_that_names_a_time_moves_the_end() {
+        assert_eq!(seconds(None, None).await, 10);
+        assert_eq!(seconds(Some(3600), None).await, 3600);
+        assert_eq!(seconds(None, Some(3600)).await, 3604);
+        assert_eq!(seconds(Some(3600), Some(0)).await, 4);
     }
 }

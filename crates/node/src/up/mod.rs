@@ -66,7 +66,7 @@ impl std::fmt::Display for Ready {
 }
 
 /// Runs a node until it is told to shut down by an [`EndSignal`] or `POST /v1/down`. A
-/// second request ends running tasks at once. Blocks. Calls `ready` once, when clients can connect.
+/// signal during the shutdown ends running tasks at once. Blocks. Calls `ready` once, when clients can connect.
 /// The process is to end when it returns.
 pub fn up(config: Config, ready: impl FnOnce(&Ready)) -> Result<(), UpError> {
     crate::process::huge_pages::small();
@@ -113,7 +113,7 @@ fn signals(down: Down) -> std::io::Result<()> {
         while let Some(signal) = caught.read_u8().await.ok().and_then(EndSignal::from_byte) {
             if !signal.of_task {
                 // Before the log line: its reader may be gone.
-                down.ask(None);
+                down.ask(down.asked().then_some(Duration::ZERO));
                 tracing::info!(signal = signal.name, "shutting down");
             } else if warned.is_none_or(|at| at.elapsed().as_secs() > 0) {
                 warned = Some(Instant::now());
@@ -155,8 +155,7 @@ impl RunningNode {
         self.tools.inbox.push(Input::Drain);
         tokio::select! {
             () = self.drained.cancelled() => {}
-            () = tokio::time::sleep(self.down.grace()) => tracing::info!("the grace period is over"),
-            () = self.down.hurry() => tracing::info!("second request: running tasks are ended now"),
+            () = self.down.grace_ends() => tracing::info!("the grace period is over"),
         }
         self.end().await;
     }
