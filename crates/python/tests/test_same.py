@@ -1738,6 +1738,66 @@ class Same(Ways):
         self.assertEqual(len({float(line) for line in printed.split()}), 2)
         self.prints(text, printed)
 
+    def test_forked_processes_have_their_own_classes_also_if_these_were_sent_before(self):
+        text = """
+            import enum, multiprocessing
+            tenant = None
+            class Size(enum.Enum): S = 1
+            class Model:
+                rate = 0
+                def who(self): return tenant
+            def local():
+                class Local(Model): pass
+                return Local
+            made = local()()
+            def look(one): return Model.rate, tenant, Model().who(), one.who(), isinstance(one, Model), Size.S, Model()
+            def show():
+                *seen, size, model = call(look, made)
+                print(*seen, size is Size.S, type(model) is Model, flush=True)
+            def child(name):
+                global tenant
+                tenant = Model.rate = name
+                show()
+            for name in "ab":
+                show()
+                process = multiprocessing.get_context("fork").Process(target=child, args=(name,))
+                process.start(), process.join()
+            show()
+        """
+        first = "0 None None None True True True\n"
+        self.prints(text, first + "".join(f"{name} {name} {name} {name} True True True\n{first}" for name in "ab"))
+
+    def test_map_unpickles_each_argument_once(self):
+        text = """
+            import depot, itertools, threading
+            class Bad(Exception):
+                def __init__(self, why): super().__init__("bad: " + why)
+            class Price:
+                def __init__(self): self.cents, self.seen = 2, []
+                def __setstate__(self, state): vars(self).update(state, cents=state["cents"] * 100, lock=threading.Lock())
+            def look(price, n): price.seen.append(n); return price.cents, len(price.seen)
+            with Pool() as pool:
+                print(set(pool.map(str, [Bad("x") for _ in range(300)])), set(pool.map(look, itertools.repeat(Price()), range(300))))
+                depot.DB = "live"
+                print({db for db, _ in pool.map(depot.Client.where, [depot.Client() for _ in range(300)], range(300))})
+        """
+        self.prints(text, "{'bad: bad: x'} {(200, 1)}\n{'live'}\n")
+
+    def test_a_weak_set_has_its_members(self):
+        text = """
+            import weakref
+            class Sensor:
+                all = weakref.WeakSet()
+                def __init__(self, value): self.value = value; Sensor.all.add(self); seen.add(self)
+            seen = weakref.WeakSet()
+            sensors = [Sensor(n) for n in range(4)]
+            def total(): return sum(one.value for one in Sensor.all), len(seen)
+            print(call(total))
+            sensors.pop()
+            print(call(total))
+        """
+        self.prints(text, "(6, 4)\n(3, 3)\n")
+
     def test_a_spawned_process_opens_its_own_file_and_follows_the_seed(self):
         text = """
             import multiprocessing, os, random

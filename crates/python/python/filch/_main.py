@@ -789,11 +789,19 @@ def of_enumeration(value) -> tuple | None:
     return cloudpickle._make_skeleton_enum, cloudpickle._enum_getnewargs(value), state, None, None, cloudpickle._class_setstate
 
 
+#: In a forked process of a program: the ids that cloudpickle had given to classes before the fork, and those under which these travel now.
+#: A class has the variables of one process, so a worker needs one for each.
+renamed: dict = {}
+
+
 def beginning(cls: type, reduced: tuple) -> tuple:
     """Returns what `begun` needs, from what cloudpickle makes of a class. That leaves out `__qualname__`, `__slots__`, and the aliases of an enumeration."""
     from cloudpickle import cloudpickle
 
     make, args = reduced[:2]
+    if args[-2] in renamed:
+        args = *args[:-2], renamed[args[-2]], args[-1]
+        cloudpickle._DYNAMIC_CLASS_TRACKER_BY_ID[args[-2]] = cls
     if type(cls).__name__ == "_TypedDictMeta" and dict in args[2]:  # It adds that base itself, and refuses to be given it.
         args = *args[:2], (), *args[3:]
     if make is cloudpickle._make_skeleton_class and types.FunctionType not in map(type, args[2]):
@@ -967,12 +975,16 @@ def settle_class(cls: type, state: tuple) -> None:
     _set(take_class, cls, *state)
 
 
+#: The process of the program from which a class has arrived.
+senders: "weakref.WeakKeyDictionary[type, str]" = weakref.WeakKeyDictionary()
+
+
 def take_class(cls: type, state: tuple, variables: dict, name: str, version: int) -> None:
     """Gives a class its attributes, unless it is here in this version."""
     known, key = variables[STATE][1], (name,)
     if known.get(key) != (version, cls):
         refill(cls, state)
-        known[key] = version, cls
+        known[key], senders[cls] = (version, cls), variables[STATE][2]
     if "." not in name:
         take(variables, {name: version}, {name: cls})
 
@@ -1032,13 +1044,14 @@ def at(file: str, name: str):
 
 
 def known_class(where: tuple, tracked: str) -> "type | None":
-    """Returns a class of a result if it is here. If another run of the program has sent it, that is the one of its name, as with pickle."""
+    """Returns a class of a result if it is here. If another run or process of the program has sent it, that is the one of its name, as with pickle."""
     from cloudpickle import cloudpickle
 
     known = cloudpickle._DYNAMIC_CLASS_TRACKER_BY_ID.get(tracked)
-    if known is not None and known not in stand_ins:
-        return known
     found = at(*where)
+    is_of_another = all(isinstance(one, type) and one in senders for one in (known, found)) and senders[known] != senders[found]
+    if known is not None and known not in stand_ins and not is_of_another:
+        return known
     return found if isinstance(found, type) and found.__module__.endswith("main__") else known
 
 
@@ -1274,12 +1287,14 @@ class Frozen:
     #: What is beside the pickle that a thread reads.
     reading = _thread._local()
 
-    def __init__(self, value, is_argument: bool = False):
+    def __init__(self, value, is_argument: bool = False, names_all: bool = False):
+        """With `names_all`, also classes and functions that can be imported are beside it."""
         self.beside: list = []
         try:
-            self.data = pickle.dumps(value, 5, buffer_callback=refuse_read_only)
-            if b"_main__" not in self.data and not (is_argument and (b"filch" in self.data or b"object" in self.data)):
-                return
+            if not names_all:
+                self.data = pickle.dumps(value, 5, buffer_callback=refuse_read_only)
+                if b"_main__" not in self.data and not (is_argument and (b"filch" in self.data or b"object" in self.data)):
+                    return
         except Exception:
             pass
         with io.BytesIO() as file:

@@ -745,6 +745,8 @@ def _after_fork() -> None:
     _histories.clear()
     _seeds.clear()
     _states.clear()
+    if "filch_worker" not in sys.modules:  # There, classes have the variables of the process that has sent them.
+        _main.renamed.update({old: f"{old}-{program()}" for old in list(cloudpickle._DYNAMIC_CLASS_TRACKER_BY_CLASS.values())})
     _descent += (_forking.pop(threading.get_ident(), None) or os.urandom(8),)  # Servers in C, such as uWSGI, announce no fork.
 
 
@@ -869,6 +871,8 @@ class Pickler(cloudpickle.Pickler):
             return _text_file(obj)
         if self.is_of_call and _main.is_read_only(obj) and id(obj) not in self.shared:
             return _main.writable(obj)
+        if kind is weakref.WeakSet:  # What keeps its members alive may not travel.
+            return kind, (members := list(obj),), {"_members": members}
         if isinstance(obj, Future):
             raise TypeError("a future cannot travel. A result that is still to come can: pass what `f.delay(…)` returns, or wait with `.result()`")
         if (kind.__module__, kind.__name__) == ("filch._app", "Task"):
