@@ -423,3 +423,26 @@ fn stored_files_that_were_removed_while_no_node_ran_are_fetched_again() {
     assert!(c.nodes[1].shell(&read).run().ok().text().ends_with("6291456\n"));
     c.down();
 }
+
+#[test]
+fn a_keeper_that_has_missed_a_removal_does_not_use_that_version() {
+    let mut c = Cluster::start(3);
+    for round in 0..4 {
+        let put =
+            format!("for n in kept removed; do echo $n > x{round}; filch data put x{round}; done");
+        c.nodes[0].shell(&put).run().ok();
+        c.nodes[2].down();
+        c.filch(["data", "rm", &format!("x{round}@2")]).run().ok();
+        c.nodes[..2].iter_mut().for_each(crate::harness::Node::down);
+        c.nodes[2].restart();
+        c.nodes[..2].iter_mut().for_each(crate::harness::Node::start);
+        c.nodes[..2].iter_mut().for_each(|n| drop(n.ready()));
+        let read = format!("filch run --data x{round} 'cat $FILCH_DATA/x{round}'");
+        let done = c.nodes[2].shell(&read).run().ok();
+        if done.text() != "kept\n" {
+            done.tells(&["may not be the newest"]);
+        }
+        c.meshed();
+    }
+    c.down();
+}

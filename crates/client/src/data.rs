@@ -66,7 +66,22 @@ impl Client {
         let mut all: Vec<Version> =
             all.filter(|(data, _)| name.is_none_or(|n| n == data.name)).collect();
         all.sort_by_key(|(data, job)| Reverse((data.version, job.created_ms, job.job)));
+        // If members are away, callers warn anyway, and a second question would wait for them again.
+        while let Some((_, newest)) = all.first().filter(|_| name.is_some() && away.is_empty())
+            && self.is_removed(newest).await
+        {
+            all.remove(0);
+        }
         Ok(Versions { all, away, total })
+    }
+
+    /// Returns true if any member knows that a version was removed. A keeper that was away then lists it for a moment after it is back.
+    async fn is_removed(&self, version: &JobSummary) -> bool {
+        // For a whole id, one keeper answers. For a prefix, all members are asked.
+        let mut prefix = version.job.to_string();
+        prefix.pop();
+        let answer = self.impatient().job(&prefix).await;
+        matches!(answer, Err(ClientError::Problem(problem)) if problem.code == Code::JobDeleted)
     }
 
     /// Returns the versions of a name. If `version` is none of them and members are away, waits for these as for those that keep a job.

@@ -244,7 +244,7 @@ fn checked(name: &str) -> Result<(), Error> {
     }
     Err(Error::usage(
         format!("`{name}` cannot be the name of data"),
-        "give one of letters, digits, `.`, `_`, `-` and `+` with --name",
+        "give one with --name: up to 100 letters, digits, `.`, `_`, `-` and `+`, beginning with a letter or digit",
     ))
 }
 
