@@ -548,6 +548,21 @@ fn a_member_that_the_inviting_machine_has_not_heard_of_keeps_its_node() {
 }
 
 #[test]
+fn an_invitation_ends_with_its_key() {
+    let Some(w) = World::new("an_invitation_ends_with_its_key") else { return };
+    let start = |key: &str| {
+        let key = w.at(key).display().to_string();
+        w.filch(&["keygen", &key]).ok();
+        w.filch(&["up", "--detach", "--lan", "--cluster-key", &key]).ok();
+    };
+    start("old.key");
+    let (_invites, line) = invite(&w);
+    w.filch(&["down"]).ok();
+    start("new.key");
+    w.at_machine(1, &["join", &line]).run().expect(2).tells(&["another cluster key"]);
+}
+
+#[test]
 fn an_invitation_leaves_a_node_its_socket() {
     let Some(w) = World::new("an_invitation_leaves_a_node_its_socket") else { return };
     let socket = w.at("own.sock").display().to_string();

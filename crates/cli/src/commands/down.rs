@@ -56,7 +56,7 @@ pub(crate) async fn run(args: DownArgs, cx: &mut Context) -> Result<u8, Error> {
                     answer.pid,
                     words::span(patience.as_secs() * 1000)
                 ),
-                "its log says what it waits for; `kill` ends it, and accepted jobs are not lost",
+                "a later `filch down --grace` may have given its tasks more time, else its log says what it waits for; `kill` ends it, and accepted jobs are not lost",
             ));
         }
         sleep(LOOK).await;

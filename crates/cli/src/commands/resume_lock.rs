@@ -49,12 +49,14 @@ fn open(log: &Path) -> Option<(PathBuf, File)> {
     let name = format!(".filch-resume-{me}-{}", BlobId::of(log.as_os_str().as_bytes()));
     let path = std::env::temp_dir().join(name);
     let flags = (OFlags::NOFOLLOW | OFlags::NONBLOCK).bits().cast_signed();
-    let file = OpenOptions::new()
-        .create(true)
-        .append(true)
-        .mode(0o600)
-        .custom_flags(flags)
-        .open(&path)
-        .ok()?;
-    (file.metadata().ok()?.uid() == me).then_some((path, file))
+    let file =
+        OpenOptions::new().create(true).append(true).mode(0o600).custom_flags(flags).open(&path);
+    if path.symlink_metadata().is_ok_and(|there| there.uid() != me) {
+        crate::context::say(format_args!(
+            "filch: {} belongs to another user, so nothing keeps a second command from continuing this log; set TMPDIR to a directory of your own",
+            path.display()
+        ));
+        return None;
+    }
+    file.ok().filter(|file| file.metadata().is_ok_and(|it| it.uid() == me)).map(|file| (path, file))
 }

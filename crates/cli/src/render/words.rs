@@ -250,7 +250,7 @@ pub(crate) fn removed(removed: &Removed) -> Option<String> {
     let news = since(removed.last_ms).is_some_and(|ms| ms < NEWS_MS);
     (removed.jobs > 0 && news).then(|| {
         format!(
-            "{} removed so far, the last one {} ago: finished jobs go 30 days after their end, or when the disk is full (`keep` in the configuration)",
+            "{} removed so far, the last one {} ago: finished jobs go when the disk is full, or after the time of `keep` in the configuration (30 days without it)",
             count(removed.jobs, "old job"),
             age(removed.last_ms)
         )

@@ -235,6 +235,9 @@ pub(crate) fn invite(args: &InviteArgs, global: &Global) -> Result<u8, Error> {
                 "this is the machine that invites, or has a copy of its data directory: the line is for another one",
             ));
         }
+        if self::key(global)? != key {
+            return Err(refusal("the machine that invites has got another cluster key meanwhile"));
+        }
         // Who was removed may know the line.
         if door.members()?.removals != members.removals {
             return Err(refusal("a member was removed since this invitation was made"));
@@ -300,7 +303,7 @@ fn serve(
                 if !is_in_time {
                     return;
                 }
-                match receive_guest(channel, &guest, welcome, guests) {
+                match receive_guest(channel, guest, welcome, guests) {
                     Ok(row) if global.json => drop(crate::render::object(&row)),
                     Ok(row) => say(format_args!(
                         "{}  {}  {}  joined",
@@ -374,13 +377,16 @@ struct Guests {
 
 impl Guests {
     /// Lets a machine in, one at a time, if it was let in already or there is a place left. The place is that of the node which it becomes.
-    fn take(&self, guest: &Guest, welcome: &Host<'_>) -> Result<(NodeId, Welcome), Error> {
+    fn take(&self, guest: Guest, welcome: &Host<'_>) -> Result<(NodeId, Welcome), Error> {
         let mut came = self.came.lock().unwrap_or_else(PoisonError::into_inner);
-        if came.len() >= self.uses && !came.contains_key(&guest.id) {
-            return Err(refusal("the invitation was used already"));
-        }
-        let welcome = welcome(guest)?;
-        let id = welcome.successor.map_or(guest.id, |new| new.id);
+        let named = guest.id;
+        let welcome = match (came.len() < self.uses, came.contains_key(&named)) {
+            (true, _) => welcome(&guest)?,
+            // Anybody can name that id, so no other one is let in for it.
+            (false, true) => welcome(&Guest { successor: None, ..guest })?,
+            (false, false) => return Err(refusal("the invitation was used already")),
+        };
+        let id = welcome.successor.map_or(named, |new| new.id);
         came.entry(id).or_insert(false);
         Ok((id, welcome))
     }
@@ -396,7 +402,7 @@ impl Guests {
 /// Lets a machine in that has proved the secret. One whose node does not start may come again. The error says how far it has come.
 fn receive_guest(
     mut channel: Channel,
-    guest: &Guest,
+    guest: Guest,
     welcome: &Host<'_>,
     guests: &Guests,
 ) -> Result<Row, String> {
@@ -525,12 +531,14 @@ mod tests {
             let successor = filch_node::Successor::of(dir.path()).ok();
             guests
                 .take(
-                    &Guest { id, name: "copy".into(), successor, past: Default::default() },
+                    Guest { id, name: "copy".into(), successor, past: Default::default() },
                     &welcome,
                 )
                 .map(|(id, _)| id)
         };
-        assert!(come(id).is_ok_and(|new| new != id) && come(id).is_err());
+        let new = come(id).unwrap();
+        assert!(new != id && come(id).is_err());
+        assert_eq!(come(new).unwrap(), new, "who names the id of a guest gets no further one");
     }
 
     #[test]
