@@ -41,6 +41,13 @@ NOTES = """
 
 #: Modules that the programs may import.
 FILES = {
+    "rows.py": """
+        def record():
+            class Row: pass
+            return Row
+        Row = record()
+        def is_row(one): return isinstance(one, Row)
+    """,
     "weeks.py": """
         import calendar, csv, filch, logging
         app = filch.Filch()
@@ -1767,21 +1774,52 @@ class Same(Ways):
         first = "0 None None None True True True\n"
         self.prints(text, first + "".join(f"{name} {name} {name} {name} True True True\n{first}" for name in "ab"))
 
-    def test_map_unpickles_each_argument_once(self):
+    def test_forked_processes_find_their_own_code_in_modules_and_keep_what_functions_have_put_into_classes(self):
         text = """
-            import depot, itertools, threading
-            class Bad(Exception):
-                def __init__(self, why): super().__init__("bad: " + why)
-            class Price:
-                def __init__(self): self.cents, self.seen = 2, []
-                def __setstate__(self, state): vars(self).update(state, cents=state["cents"] * 100, lock=threading.Lock())
-            def look(price, n): price.seen.append(n); return price.cents, len(price.seen)
-            with Pool() as pool:
-                print(set(pool.map(str, [Bad("x") for _ in range(300)])), set(pool.map(look, itertools.repeat(Price()), range(300))))
-                depot.DB = "live"
-                print({db for db, _ in pool.map(depot.Client.where, [depot.Client() for _ in range(300)], range(300))})
+            import depot, enum, multiprocessing
+            class Size(enum.Enum): S = 1
+            class Model:
+                @classmethod
+                def load(cls):
+                    if not hasattr(cls, "loaded"): cls.loaded = tenant
+                    return cls.loaded
+            tenant, UNSET = "parent", object()
+            def hook(): return tenant
+            depot.KINDS += Size.S, UNSET, hook
+            def look(): return depot.KINDS[:2] == [Size.S, UNSET], depot.KINDS[2](), Model.load()
+            def show(name):
+                global tenant
+                tenant = name
+                print({call(look) for _ in range(4)}, flush=True)
+            for name in "ab":
+                show("parent")
+                process = multiprocessing.get_context("fork").Process(target=show, args=(name,))
+                process.start(), process.join()
         """
-        self.prints(text, "{'bad: bad: x'} {(200, 1)}\n{'live'}\n")
+        self.prints(text, "".join(f"{{(True, '{name}', '{name}')}}\n" for name in ("parent", "a", "parent", "b")))
+
+    def test_map_names_the_option_if_it_cannot_copy_arguments(self):
+        text = """
+            import threading
+            class Model:
+                def __init__(self): self.n = 1
+                def __setstate__(self, state): vars(self).update(state, lock=threading.Lock())
+            def look(model): return model.n
+            with Pool() as pool:
+                try: sum(pool.map(look, (Model() for _ in range(5000))))
+                except TypeError as error: print("chunksize=1" in str(getattr(error, "__notes__", error.__cause__)))
+                print(sum(pool.map(look, [Model() for _ in range(100)], chunksize=1)))
+        """
+        self.assertEqual(self.run_program(text, "filch"), "True\n100\n")
+
+    def test_a_class_that_workers_have_twice_is_named(self):
+        text = NOTES + """
+            import rows
+            print("rows.Row" in notes(lambda: call(rows.is_row, rows.Row())))
+            rows.Row.__qualname__ = "Row"
+            print(call(rows.is_row, rows.Row()))
+        """
+        self.assertEqual(self.run_program(text, "filch"), "True\nTrue\n")
 
     def test_a_weak_set_has_its_members(self):
         text = """

@@ -96,9 +96,11 @@ def with_steps(load, source) -> tuple:
 
 def take(variables: dict, versions: dict, values: dict) -> None:
     """Sets the variables of which another version arrived."""
-    module, known, _, objects = variables[STATE]
+    module, known, program, objects = variables[STATE]
     if module.__name__ in ("__main__", "__mp_main__"):  # The latter in processes that multiprocessing has started.
         sys.modules["__main__"] = sys.modules[module.__name__] = module
+        for cls in [cls for cls, of in aside.items() if program in of] if aside else ():
+            turn_to(cls, program)
     if any(known.get(name, version) != version for name, version in versions.items()):
         forget()
     for name, version in versions.items():
@@ -789,19 +791,11 @@ def of_enumeration(value) -> tuple | None:
     return cloudpickle._make_skeleton_enum, cloudpickle._enum_getnewargs(value), state, None, None, cloudpickle._class_setstate
 
 
-#: In a forked process of a program: the ids that cloudpickle had given to classes before the fork, and those under which these travel now.
-#: A class has the variables of one process, so a worker needs one for each.
-renamed: dict = {}
-
-
 def beginning(cls: type, reduced: tuple) -> tuple:
     """Returns what `begun` needs, from what cloudpickle makes of a class. That leaves out `__qualname__`, `__slots__`, and the aliases of an enumeration."""
     from cloudpickle import cloudpickle
 
     make, args = reduced[:2]
-    if args[-2] in renamed:
-        args = *args[:-2], renamed[args[-2]], args[-1]
-        cloudpickle._DYNAMIC_CLASS_TRACKER_BY_ID[args[-2]] = cls
     if type(cls).__name__ == "_TypedDictMeta" and dict in args[2]:  # It adds that base itself, and refuses to be given it.
         args = *args[:2], (), *args[3:]
     if make is cloudpickle._make_skeleton_class and types.FunctionType not in map(type, args[2]):
@@ -975,16 +969,37 @@ def settle_class(cls: type, state: tuple) -> None:
     _set(take_class, cls, *state)
 
 
-#: The process of the program from which a class has arrived.
-senders: "weakref.WeakKeyDictionary[type, str]" = weakref.WeakKeyDictionary()
+#: A class that was sent before a fork is one class here, for several processes. For each class: the process whose attributes it has now, and the
+#: names that it had at first. For those of several: what the other processes have in it, and their entries of `filled`.
+holders: "weakref.WeakKeyDictionary[type, tuple[str, frozenset]]" = weakref.WeakKeyDictionary()
+aside: "weakref.WeakKeyDictionary[type, dict[str, tuple[dict, dict]]]" = weakref.WeakKeyDictionary()
+
+
+def turn_to(cls: type, program: str) -> bool:
+    """Gives a class the attributes that it had for a process, and so methods with the variables of that. Returns true if none were kept: `refill` must follow."""
+    last, first = holders[cls]
+    if last == program:
+        return False
+    here = {**vars(cls)}
+    others = aside[cls] = {one: kept for one, kept in {**aside.get(cls, {}), last: (here, filled[cls])}.items() if one in programs}
+    is_new = program not in others
+    wanted, filled[cls] = others.pop(program, None) or ({key: here[key] for key in first & here.keys()}, dict.fromkeys(filled[cls]))
+    for key in here.keys() - wanted.keys():
+        type.__delattr__(cls, key)
+    for key, value in wanted.items():
+        if key not in here or here[key] is not value:
+            type.__setattr__(cls, key, value)
+    holders[cls] = program, first
+    return is_new
 
 
 def take_class(cls: type, state: tuple, variables: dict, name: str, version: int) -> None:
     """Gives a class its attributes, unless it is here in this version."""
-    known, key = variables[STATE][1], (name,)
-    if known.get(key) != (version, cls):
+    (_, known, program, _), key = variables[STATE], (name,)
+    if cls in holders and turn_to(cls, program) or known.get(key) != (version, cls):
         refill(cls, state)
-        known[key], senders[cls] = (version, cls), variables[STATE][2]
+        known[key] = version, cls
+        holders.setdefault(cls, (program, frozenset(vars(cls))))
     if "." not in name:
         take(variables, {name: version}, {name: cls})
 
@@ -1044,14 +1059,13 @@ def at(file: str, name: str):
 
 
 def known_class(where: tuple, tracked: str) -> "type | None":
-    """Returns a class of a result if it is here. If another run or process of the program has sent it, that is the one of its name, as with pickle."""
+    """Returns a class of a result if it is here. If another run of the program has sent it, that is the one of its name, as with pickle."""
     from cloudpickle import cloudpickle
 
     known = cloudpickle._DYNAMIC_CLASS_TRACKER_BY_ID.get(tracked)
-    found = at(*where)
-    is_of_another = all(isinstance(one, type) and one in senders for one in (known, found)) and senders[known] != senders[found]
-    if known is not None and known not in stand_ins and not is_of_another:
+    if known is not None and known not in stand_ins:
         return known
+    found = at(*where)
     return found if isinstance(found, type) and found.__module__.endswith("main__") else known
 
 
@@ -1086,6 +1100,11 @@ def settle_returned(cls: type, state: tuple) -> None:
     if cls in unsettled:
         unsettled.remove(cls)
         fill(cls, state)
+
+
+def of_weak_set(value: weakref.WeakSet) -> tuple:
+    """Reduces a `WeakSet` to one that keeps its members alive: what does so here may not travel."""
+    return weakref.WeakSet, (members := list(value),), {"_members": members}
 
 
 def is_read_only(value) -> bool:
@@ -1287,14 +1306,12 @@ class Frozen:
     #: What is beside the pickle that a thread reads.
     reading = _thread._local()
 
-    def __init__(self, value, is_argument: bool = False, names_all: bool = False):
-        """With `names_all`, also classes and functions that can be imported are beside it."""
+    def __init__(self, value, is_argument: bool = False):
         self.beside: list = []
         try:
-            if not names_all:
-                self.data = pickle.dumps(value, 5, buffer_callback=refuse_read_only)
-                if b"_main__" not in self.data and not (is_argument and (b"filch" in self.data or b"object" in self.data)):
-                    return
+            self.data = pickle.dumps(value, 5, buffer_callback=refuse_read_only)
+            if b"_main__" not in self.data and not (is_argument and (b"filch" in self.data or b"object" in self.data)):
+                return
         except Exception:
             pass
         with io.BytesIO() as file:
@@ -1329,6 +1346,8 @@ def _freezer() -> type:
         def reducer_override(self, obj):
             if is_read_only(obj):
                 return writable(obj)
+            if type(obj) is weakref.WeakSet:
+                return of_weak_set(obj)
             stays = isinstance(obj, (type, types.FunctionType, types.ModuleType, functools._lru_cache_wrapper)) or type(obj) in (object, SENTINEL)
             if obj is beside or not (stays or self.is_argument and type(obj).__module__.startswith("filch.")):
                 return of_ufunc(obj) or NotImplemented

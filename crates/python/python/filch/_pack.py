@@ -39,8 +39,6 @@ MAX_BYTES = 64 * 1024 * 1024
 MAX_DATA = 16 * 1024 * 1024
 #: Files of linked directories in one package. They must leave room for the modules.
 _MAX_LINKED = 250
-#: Bytes that calls which travel together may repeat of the arguments that they have in common.
-_MAX_REPEATED = 16 << 20
 #: Ends of the names of new files that are no news: code, and what SQLite keeps beside an open database.
 _NO_DATA = (".py", ".pyc", "-wal", "-shm", "-journal")
 #: A file of a fixed date, so that equal modules are equal bytes: a worker is then used again.
@@ -166,12 +164,9 @@ def _number(calls: int, kind: str) -> int:
         return _numbers[kind] - calls
 
 
-def _calls(
-    value: Callable[[Any], Any], calls: int, own: bool, draws: bool, is_batch: bool = False, apart: Callable[[int], Any] = lambda size: None
-) -> list[Any]:
+def _calls(value: Callable[[Any], Any], calls: int, own: bool, draws: bool, is_batch: bool = False) -> list[Any]:
     """Packs calls as `_worker.pack` does; `value` makes them from their number, which may be `None`. Arguments can have code: what the user's program
-    and modules define, and methods, which pickle as `getattr`. That needs cloudpickle, and a `Number`. `is_batch`: of joblib.
-    If a class in them pickles itself, `apart` may return another `value`, given the bytes that the first one takes."""
+    and modules define, and methods, which pickle as `getattr`. That needs cloudpickle, and a `Number`. `is_batch`: of joblib."""
     number = _number(calls, "batch" if is_batch else "call") if own or draws else None
     if not own:
         with contextlib.suppress(Exception):
@@ -180,37 +175,16 @@ def _calls(
                 return packed
     number = _number(calls, "code in arguments") if number is None else number
     packed, uses = _settled(functools.partial(_with_code, value, number))
-    if calls > 1 and any(map(_pickles_itself, uses.pickled)) and (value := apart(sum(memoryview(part).nbytes for part in packed))):
-        packed, uses = _settled(functools.partial(_with_code, value, number))
     luggage = _files.travelling.get()
     if luggage:
         luggage.classes += uses.pickled
     return packed
 
 
-def _pickles_itself(cls: Any) -> bool:
-    """Whether code of the user runs when objects of a class are pickled or unpickled, so that the copy of a copy may be another thing."""
-    own = [base for base in getattr(cls, "__mro__", ()) if base.__module__ == "__main__" or _imports.defines(base)]
-    hooks = {"__getstate__", "__setstate__", "__reduce__", "__reduce_ex__"}
-    return any(issubclass(base, BaseException) or not hooks.isdisjoint(vars(base)) for base in own)
-
-
-def _apart(calls: list[tuple], how: int, size: int) -> Callable[[Any], list] | None:
-    """Returns the `value` for `_calls` in which the arguments of each call have a pickle of their own, so that the worker need not copy them.
-    `None` if they are not to be copied, or if what they have in common makes that much longer than `size`."""
-    each, left = [], 2 * size + _MAX_REPEATED
-    with contextlib.suppress(Exception):  # The worker will fail in the same way, and say so.
-        for args in calls if how & _worker.COPIES else ():
-            each.append(_main.Frozen(args, is_argument=True, names_all=True))
-            if (left := left - len(each[-1].data)) < 0:
-                return None
-    return (lambda number: [each, how | _worker.APART, number]) if len(each) == len(calls) else None
-
-
 def chunk(calls: list[tuple], how: int, name: str, own: bool = False, draws: bool = False) -> list[Any]:
     """Packs the positional arguments of several calls, for `_worker.call_each`. `own`: the first one is the function. `draws`: it draws random numbers."""
     try:
-        return _calls(lambda number: [calls, how, number], len(calls), own, draws, apart=functools.partial(_apart, calls, how))
+        return _calls(lambda number: [calls, how, number], len(calls), own, draws)
     except Exception:
         for args in calls:
             arguments(args, {}, name, own)  # Names what cannot be packed.

@@ -719,7 +719,7 @@ def seed(generator: Any) -> int:
 
 
 #: Values that are nothing but an `object()`, with their numbers, by `id`.
-_marks: dict[int, tuple[int, object]] = {}
+_marks: dict[int, tuple[tuple[str, int], object]] = {}
 
 
 @functools.lru_cache(maxsize=1)
@@ -745,8 +745,6 @@ def _after_fork() -> None:
     _histories.clear()
     _seeds.clear()
     _states.clear()
-    if "filch_worker" not in sys.modules:  # There, classes have the variables of the process that has sent them.
-        _main.renamed.update({old: f"{old}-{program()}" for old in list(cloudpickle._DYNAMIC_CLASS_TRACKER_BY_CLASS.values())})
     _descent += (_forking.pop(threading.get_ident(), None) or os.urandom(8),)  # Servers in C, such as uWSGI, announce no fork.
 
 
@@ -856,7 +854,7 @@ class Pickler(cloudpickle.Pickler):
             return getattr, home
         if kind is object:  # It means that it is the same wherever it is.
             arrived = next((key for key, one in _main.marks.items() if one is obj), None)
-            key = arrived or (program(), _marks.setdefault(id(obj), (len(_marks), obj))[0])
+            key = arrived or _marks.setdefault(id(obj), ((program(), len(_marks)), obj))[0]  # A fork keeps it.
             return (_main.mark_of_library, (homes, *key)) if (homes := _faithful.homes(obj)) else (_main.mark, key)
         if kind.__name__ == "memmap" and getattr(obj, "mode", None) in ("r+", "w+"):
             _worker.tell('a np.memmap travels as a copy, and what functions write into it is lost: return the values, or open it with mode="r"')
@@ -871,8 +869,8 @@ class Pickler(cloudpickle.Pickler):
             return _text_file(obj)
         if self.is_of_call and _main.is_read_only(obj) and id(obj) not in self.shared:
             return _main.writable(obj)
-        if kind is weakref.WeakSet:  # What keeps its members alive may not travel.
-            return kind, (members := list(obj),), {"_members": members}
+        if kind is weakref.WeakSet:
+            return _main.of_weak_set(obj)
         if isinstance(obj, Future):
             raise TypeError("a future cannot travel. A result that is still to come can: pass what `f.delay(…)` returns, or wait with `.result()`")
         if (kind.__module__, kind.__name__) == ("filch._app", "Task"):
@@ -930,6 +928,11 @@ class Pickler(cloudpickle.Pickler):
         space = _space_of(cls)
         name = space and space.name_of(cls)
         if not space or not name or self._is_imported(space):
+            if (home := _imports.made_by(cls)) and home[0].__name__ in _imports.needed:
+                _worker.tell(
+                    f"pickle does not find {home[0].__name__}.{home[1]} by its name, so workers have that class twice, and its objects may differ where they "
+                    "should be equal: set its `__module__` and `__qualname__`"
+                )
             return _main.begun, begin, (attributes, versions), None, None, _main.settle_local
         version = self.uses.add(space, name.partition(".")[0]).version  # A class inside of another one has the version of that.
         return _main.begun, begin, ((attributes, versions), self._shared(space), name, version), None, None, _main.settle_class

@@ -83,8 +83,8 @@ chosen = None
 is_limited, least_pages = False, 0
 #: Bytes of growth from which on it does so again. That takes milliseconds, or a tenth of a second for millions of objects.
 GROWTH = 1 << 23
-#: How calls that travel together are made: each with copies of its arguments; an exception ends all, so that they are retried; they are copies already.
-COPIES, RAISES, APART = 1, 2, 4
+#: How calls that travel together are made: each with copies of its arguments; an exception ends all, so that they are retried.
+COPIES, RAISES = 1, 2
 #: Seconds from which on calls should not have travelled together.
 TOO_LONG = 10
 #: Seconds in which a call cannot have written a file.
@@ -1195,13 +1195,17 @@ def call_each(function, given: list, directory: str, dumps, draw) -> tuple:
     `described` says of that, and the seconds that this took, or `None` if modules were imported meanwhile."""
     calls, how, number = given
     results, failure, modules, clock = [], None, len(sys.modules), time.perf_counter
-    copies = how & (COPIES | APART) == COPIES and not all(map(is_fixed, {id(one): one for args in calls for one in args if type(one) not in PLAIN}.values()))
+    copies = how & COPIES and not all(map(is_fixed, {id(one): one for args in calls for one in args if type(one) not in PLAIN}.values()))
     last, spent, frozen = len(calls) - 1, 0.0, sys.modules["filch_main"].Frozen
     for index, args in enumerate(calls):
         if number is not None:
             draw(number + index)
         if copies and index < last:
-            args = frozen(args, True).thaw()
+            try:
+                args = frozen(args, True).thaw()
+            except Exception as error:
+                add_note(error, "map() pickles the arguments of short calls a second time, so that each call has its own: chunksize=1 does without that")
+                raise
         began = clock()
         try:
             value = finished(function, args, {})
