@@ -1774,22 +1774,22 @@ class Same(Ways):
         first = "0 None None None True True True\n"
         self.prints(text, first + "".join(f"{name} {name} {name} {name} True True True\n{first}" for name in "ab"))
 
-    def test_forked_processes_find_their_own_code_in_modules_and_keep_what_functions_have_put_into_classes(self):
+    def test_forked_processes_find_the_same_objects_in_modules_and_keep_what_functions_have_put_into_classes(self):
         text = """
             import depot, enum, multiprocessing
             class Size(enum.Enum): S = 1
             class Model:
+                loaded = None
                 @classmethod
                 def load(cls):
-                    if not hasattr(cls, "loaded"): cls.loaded = tenant
+                    if not cls.loaded: cls.loaded = tenant
                     return cls.loaded
             tenant, UNSET = "parent", object()
-            def hook(): return tenant
-            depot.KINDS += Size.S, UNSET, hook
-            def look(): return depot.KINDS[:2] == [Size.S, UNSET], depot.KINDS[2](), Model.load()
+            depot.KINDS += Size.S, UNSET
+            def look(): return depot.KINDS == [Size.S, UNSET], Size.S.label, Model.load()
             def show(name):
                 global tenant
-                tenant = name
+                tenant = Size.S.label = name
                 print({call(look) for _ in range(4)}, flush=True)
             for name in "ab":
                 show("parent")

@@ -93,10 +93,6 @@ reloads = 0
 def _begin_versions() -> None:
     global _versions
     _versions = itertools.count(1 + int.from_bytes(os.urandom(8), "little"))
-    for variables in _known.values():  # Code of the script has the variables of one process, so a forked one sends its own.
-        for name, known in list(variables.items()):
-            if known.version and any(type(one) is types.FunctionType and one.__module__ == "__main__" for one in known.code):
-                variables[name] = known._replace(version=next(_versions))
 
 
 _begin_versions()

@@ -96,11 +96,11 @@ def with_steps(load, source) -> tuple:
 
 def take(variables: dict, versions: dict, values: dict) -> None:
     """Sets the variables of which another version arrived."""
-    module, known, program, objects = variables[STATE]
+    module, known, _, objects = variables[STATE]
     if module.__name__ in ("__main__", "__mp_main__"):  # The latter in processes that multiprocessing has started.
         sys.modules["__main__"] = sys.modules[module.__name__] = module
-        for cls in [cls for cls, of in aside.items() if program in of] if aside else ():
-            turn_to(cls, program)
+    for cls in [*known.get(ASIDE, ())]:
+        turn_to(cls, module)
     if any(known.get(name, version) != version for name, version in versions.items()):
         forget()
     for name, version in versions.items():
@@ -969,37 +969,38 @@ def settle_class(cls: type, state: tuple) -> None:
     _set(take_class, cls, *state)
 
 
-#: A class that was sent before a fork is one class here, for several processes. For each class: the process whose attributes it has now, and the
-#: names that it had at first. For those of several: what the other processes have in it, and their entries of `filled`.
-holders: "weakref.WeakKeyDictionary[type, tuple[str, frozenset]]" = weakref.WeakKeyDictionary()
-aside: "weakref.WeakKeyDictionary[type, dict[str, tuple[dict, dict]]]" = weakref.WeakKeyDictionary()
+#: A class that was sent before a fork is one class here, for several processes. For each class: the module of the process whose attributes it has now.
+turns: "weakref.WeakKeyDictionary[type, weakref.ref]" = weakref.WeakKeyDictionary()
+#: Key among the versions of a module, for its classes that another process has now: their attributes, those of their members, and their entry of `filled`.
+ASIDE = ()
 
 
-def turn_to(cls: type, program: str) -> bool:
-    """Gives a class the attributes that it had for a process, and so methods with the variables of that. Returns true if none were kept: `refill` must follow."""
-    last, first = holders[cls]
-    if last == program:
-        return False
-    here = {**vars(cls)}
-    others = aside[cls] = {one: kept for one, kept in {**aside.get(cls, {}), last: (here, filled[cls])}.items() if one in programs}
-    is_new = program not in others
-    wanted, filled[cls] = others.pop(program, None) or ({key: here[key] for key in first & here.keys()}, dict.fromkeys(filled[cls]))
+def turn_to(cls: type, module: types.ModuleType) -> None:
+    """Gives a class the attributes that it had for a process, and so methods with the variables of that. For a new one, `refill` must follow."""
+    last, turns[cls] = turns[cls]() if cls in turns else module, weakref.ref(module)
+    if last is module or cls not in filled:
+        return
+    here, members = {**vars(cls)}, cls.__members__.values() if isinstance(cls, enum.EnumMeta) else ()
+    if last:
+        vars(last)[STATE][1].setdefault(ASIDE, {})[cls] = here, [{**vars(one)} for one in members], filled[cls]
+    wanted, of_members, filled[cls] = vars(module)[STATE][1].get(ASIDE, {}).pop(cls, None) or (here, (), dict.fromkeys(filled[cls]))
     for key in here.keys() - wanted.keys():
         type.__delattr__(cls, key)
     for key, value in wanted.items():
         if key not in here or here[key] is not value:
             type.__setattr__(cls, key, value)
-    holders[cls] = program, first
-    return is_new
+    for one, own in zip(members, of_members):
+        vars(one).clear()
+        vars(one).update(own)
 
 
 def take_class(cls: type, state: tuple, variables: dict, name: str, version: int) -> None:
     """Gives a class its attributes, unless it is here in this version."""
-    (_, known, program, _), key = variables[STATE], (name,)
-    if cls in holders and turn_to(cls, program) or known.get(key) != (version, cls):
+    known, key = variables[STATE][1], (name,)
+    turn_to(cls, variables[STATE][0])
+    if known.get(key) != (version, cls):
         refill(cls, state)
         known[key] = version, cls
-        holders.setdefault(cls, (program, frozenset(vars(cls))))
     if "." not in name:
         take(variables, {name: version}, {name: cls})
 
