@@ -199,6 +199,24 @@ fn a_node_that_has_just_started_knows_what_failed_without_it() {
 }
 
 #[test]
+fn a_retry_takes_the_files_of_an_earlier_step_and_no_older_ones() {
+    let c = Cluster::start(1);
+    let (n, go) = (&c.nodes[0], c.path("go").display().to_string());
+    let steps = format!(
+        "[step.make]\nrun = 'for v in x y; do echo new > d/$v; done'\noutput = 'd/'\n\
+         [step.use]\nneeds = 'make'\nvalues = ['x', 'y']\noutput = '{{}}.out'\n\
+         run = 'test -e {go} && cat d/{{}} > {{out}}'\n"
+    );
+    std::fs::write(n.work().join("steps.toml"), steps).unwrap();
+    let job = job_id(&n.shell("mkdir d; echo old > d/y; filch submit steps.toml").run().ok());
+    n.filch(["wait", &job]).run().expect(1);
+    std::fs::write(go, "").unwrap();
+    n.filch(["retry", &job]).run().ok();
+    assert_eq!(n.shell("cat x.out y.out").run().ok().text(), "new\nnew\n");
+    c.down();
+}
+
+#[test]
 fn a_retry_is_not_pruned_before_the_job_that_it_repeats() {
     let c = Cluster::start(1);
     let flag = c.path("flag").display().to_string();

@@ -210,10 +210,15 @@ impl RepeatedStep<'_> {
                 }
             }
         }
-        let first = self.list.as_ref().and_then(|list| list.get(0).ok());
+        // The inputs of a task replace those of its step, and files of earlier steps must replace both.
+        let has_inputs = |list: &Reader<&Vec<u8>>| {
+            let mut numbers =
+                self.chosen.iter().flat_map(|r| r.lo..r.hi).map(|n| n - self.range.lo);
+            numbers.any(|number| list.get(number).is_ok_and(|item| !item.inputs.is_empty()))
+        };
         // The inputs of a step are in the directory of its worker, not in that of a task.
         let in_items = matches!(self.step.program, Program::Worker { .. })
-            || first.is_some_and(|item| !item.inputs.is_empty())
+            || self.list.as_ref().is_some_and(has_inputs)
             || shared.len() > SHARED;
         let mut step = Step { needs, ..self.step.clone() };
         step.inputs.iter_mut().for_each(&mut *look);
