@@ -5,7 +5,7 @@ use filch_core::view::Role;
 use filch_core::{Input, Reply};
 use filch_types::jobs::Wanted;
 use filch_types::wire::JobState;
-use filch_types::{JobId, NodeId};
+use filch_types::{BlobId, BlobRef, JobId, NodeId};
 
 use crate::common::*;
 
@@ -143,4 +143,19 @@ fn a_keeper_without_the_results_is_no_second_copy() {
         let Some((_, Reply::Found(found))) = w.replies.last() else { panic!("no answer") };
         assert_eq!(found.only_at, Vec::from_iter(lags.then_some((job, id(1)))));
     }
+}
+
+#[test]
+fn a_keeper_that_fetches_damaged_results_again_is_no_second_copy() {
+    let mut w = World::new(2, 2);
+    let job = w.submit(1, spec(1));
+    w.finish_one(1000, left_a_file());
+    w.pass_ms(2000);
+    w.starved.insert(id(2));
+    let blob = BlobRef { id: BlobId([5; 32]), len: 9000 };
+    let lost = w.facts.keys().map(|(_, fact)| (*fact, vec![blob])).collect();
+    w.input(id(2), Input::ResultsLost(job, lost));
+    w.input(id(2), Input::Find { client: ClientId(99), wanted: Wanted::list(None, None, 9) });
+    let Some((_, Reply::Found(found))) = w.replies.last() else { panic!("no answer") };
+    assert_eq!(found.only_at, [(job, id(1))]);
 }

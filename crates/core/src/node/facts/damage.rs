@@ -68,6 +68,10 @@ impl MissingBlobs {
     pub fn has(&self, id: &FactId) -> bool {
         self.facts.contains_key(id)
     }
+    /// Returns whether any fact is here without its bytes.
+    pub fn any(&self) -> bool {
+        !self.facts.is_empty()
+    }
     fn open(&self) -> impl Iterator<Item = (&FactId, &Vec<BlobRef>)> {
         self.facts.iter().filter(|(f, _)| !self.going.contains(*f))
     }
