@@ -23,7 +23,9 @@ fn a_job_that_a_list_only_calls_data_is_not_written() {
     let other: Value = n.get(&format!("/v1/jobs/{}", job.trim())).unwrap();
     let mut list: Value = n.get("/v1/jobs?data=true").unwrap();
     list["jobs"][0]["job"] = job.trim().into();
-    let lying = Scripted::new([list, other].map(|json| answer("200 OK", &json.to_string())).into());
+    let lying = Scripted::new(
+        [&list, &other, &other].map(|json| answer("200 OK", &json.to_string())).into(),
+    );
     let get = n.filch(["data", "get", "words", "--force"]).env("FILCH_SOCKET", lying.socket());
     get.env("FILCH_RECONNECT", "0s").run().tells(&["no node that answers has `words@1`"]);
     c.down();

@@ -4,7 +4,7 @@ use std::cmp::Reverse;
 
 use filch_api::{Code, JobDetail, JobList, JobSummary, NodeRef, Problem};
 use filch_types::manifest::{InFile, NamedData};
-use filch_types::{NodeId, limits};
+use filch_types::{JobId, NodeId, limits};
 
 use crate::{Client, ClientError};
 
@@ -66,19 +66,28 @@ impl Client {
         let mut all: Vec<Version> =
             all.filter(|(data, _)| name.is_none_or(|n| n == data.name)).collect();
         all.sort_by_key(|(data, job)| Reverse((data.version, job.created_ms, job.job)));
-        // If members are away, callers warn anyway, and a second question would wait for them again.
-        while let Some((_, newest)) = all.first().filter(|_| name.is_some() && away.is_empty())
-            && self.is_removed(newest).await
-        {
-            all.remove(0);
-        }
         Ok(Versions { all, away, total })
     }
 
-    /// Returns true if any member knows that a version was removed. A keeper that was away then lists it for a moment after it is back.
-    async fn is_removed(&self, version: &JobSummary) -> bool {
+    /// Returns the versions of a name, and makes sure that those which `version` means are not removed. A keeper that was away at a removal
+    /// lists the version for a moment after it is back.
+    pub async fn versions_for(&self, name: &str, version: &str) -> Result<Versions, ClientError> {
+        let (mut found, mut asked) = (self.versions(Some(name)).await?, Vec::new());
+        while let Some(job) =
+            found.named(version).iter().map(|(_, job)| job.job).find(|job| !asked.contains(job))
+        {
+            asked.push(job);
+            if self.is_removed(job).await {
+                found.all.retain(|(_, other)| other.job != job);
+            }
+        }
+        Ok(found)
+    }
+
+    /// Returns true if any member knows that a version was removed.
+    async fn is_removed(&self, version: JobId) -> bool {
         // For a whole id, one keeper answers. For a prefix, all members are asked.
-        let mut prefix = version.job.to_string();
+        let mut prefix = version.to_string();
         prefix.pop();
         let answer = self.impatient().job(&prefix).await;
         matches!(answer, Err(ClientError::Problem(problem)) if problem.code == Code::JobDeleted)
@@ -87,7 +96,7 @@ impl Client {
     /// Returns the versions of a name. If `version` is none of them and members are away, waits for these as for those that keep a job.
     pub async fn versions_with(&self, name: &str, version: &str) -> Result<Versions, ClientError> {
         self.persist(|| async {
-            let found = self.versions(Some(name)).await?;
+            let found = self.versions_for(name, version).await?;
             if found.away.is_empty() || !found.named(version).is_empty() {
                 return Ok(found);
             }

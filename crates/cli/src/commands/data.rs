@@ -94,7 +94,9 @@ pub(crate) async fn run(args: DataArgs, cx: &mut Context) -> Result<u8, Error> {
         What::Put { path, name, copies } => return put(&path, name, copies, cx).await,
         What::Ls => {
             let mut seen = BTreeSet::new();
-            let mut all = versions(cx, None).await?.all;
+            let found = cx.client.versions(None).await?;
+            warn_of_away(cx, &found);
+            let mut all = found.all;
             all.retain(|(data, _)| seen.insert(data.name.clone()));
             all.sort_by(|(a, _), (b, _)| a.name.cmp(&b.name));
             print(&all, cx)?;
@@ -118,13 +120,6 @@ pub(crate) async fn run(args: DataArgs, cx: &mut Context) -> Result<u8, Error> {
         }
     }
     Ok(0)
-}
-
-/// Returns the versions of a name, or of all, the newest first.
-async fn versions(cx: &Context, name: Option<&str>) -> Result<Versions, Error> {
-    let found = cx.client.versions(name).await?;
-    warn_of_away(cx, &found);
-    Ok(found)
 }
 
 /// Says if versions may be missing.
@@ -258,7 +253,8 @@ async fn put(
     let last = Path::new(&path).file_name().unwrap_or_default().to_string_lossy();
     let name = name.unwrap_or_else(|| last.into_owned());
     checked(&name)?;
-    let before = versions(cx, Some(&name)).await?;
+    let before = cx.client.versions_for(&name, "").await?;
+    warn_of_away(cx, &before);
     if before.total >= Versions::MOST {
         let what = format!("the cluster has {} versions of data, and takes no more", before.total);
         return Err(Error::failed(what, "remove old ones: `filch data rm NAME@VERSION`"));
