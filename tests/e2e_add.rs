@@ -376,6 +376,11 @@ fn an_invitation_says_that_it_waits_for_tasks() {
     until("it runs", LONG, || check(runs.exists(), "no"));
     let mut invites = w.at_machine(2, &["invite"]).start();
     invites.until("a notice", |_, err| err.contains("waits for its tasks").then_some(()));
+    until("its node shuts down", LONG, || {
+        let node = w.at_machine(2, &["nodes", "--this", "--json"]).run().ok().json();
+        check(node["draining"] == true, node)
+    });
+    w.at_machine(2, &["invite"]).run().expect(2).tells(&["is shutting down"]);
     fs::write(go, "").unwrap();
     invites.until("a line", |out, _| out.contains("Both show").then_some(()));
 }

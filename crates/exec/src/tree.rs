@@ -320,6 +320,10 @@ impl<W: Write> Packer<'_, W> {
         }
         self.unlock(at, meta, 0o400).map_err(failed)?;
         let mut file = File::open(at).map_err(failed)?;
+        let has_bytes = meta.len() == 0 && file.read(&mut [0]).is_ok_and(|n| n > 0);
+        if has_bytes && file.metadata().is_ok_and(|now| now.len() == 0) {
+            return odd("has a size that is made up, as in /proc".to_owned());
+        }
         let mut header = self.header(meta, EntryType::Regular);
         header.set_size(meta.len());
         // A file that grows in the meantime is cut, and one that shrinks is an error, because its

@@ -101,6 +101,15 @@ fn links_that_lead_out_are_followed_or_refused() {
 }
 
 #[test]
+#[cfg(target_os = "linux")]
+fn a_file_whose_size_is_made_up_does_not_arrive_empty() {
+    let dir = tempfile::tempdir().unwrap();
+    symlink("/proc/version", dir.path().join("v")).unwrap();
+    let error = packed(dir.path(), Outside::Follow).unwrap_err().to_string();
+    assert_eq!(error, "`v` has a size that is made up, as in /proc");
+}
+
+#[test]
 fn no_chain_of_links_leads_out() {
     let tmp = tempfile::tempdir().unwrap();
     let link = |path: &str, target: &str| {

@@ -94,6 +94,7 @@ pub(super) fn guest(up: &[String], global: &Global) -> Result<Guest, Error> {
     key_file(global)?;
     let (id, name) = match node(global) {
         Some(node) if is_contained(&node) => return Err(in_container(&node)),
+        Some(node) if node.draining => return Err(shutting_down()),
         Some(node) => {
             if !up.is_empty() || !runs_this(node.pid) || is_closed(&node) {
                 may_restart(&node, global)?;
@@ -108,6 +109,11 @@ pub(super) fn guest(up: &[String], global: &Global) -> Result<Guest, Error> {
     Ok(Guest { id, name, successor: Some(Successor::of(&data_dir)?), past: Past::default() })
 }
 
+fn shutting_down() -> Error {
+    let hint = "give this command again when it has ended; `filch down` waits for that";
+    Error::usage("the node of this user is shutting down", hint)
+}
+
 /// Makes this user's node a member that others reach, and starts it for good. `welcome` is from the cluster that it is to join.
 pub(super) fn settle(
     welcome: Option<&Welcome>,
@@ -120,6 +126,9 @@ pub(super) fn settle(
         }
         let root = as_root::is_root(node.pid);
         return Ok(Settled { node, opened: false, lasts: true, root, aside: None });
+    }
+    if node(global).is_some_and(|node| node.draining) {
+        return Err(shutting_down());
     }
     // A guest was asked before it became a member.
     if welcome.is_none() {
