@@ -41,6 +41,7 @@ NOTES = """
 
 #: Modules that the programs may import.
 FILES = {
+    "alias.py": "import json, sys\nsys.modules[__name__] = json",
     "rows.py": """
         def record():
             class Row: pass

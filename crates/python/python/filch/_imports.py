@@ -310,7 +310,7 @@ def _is_named(place: str, name: str, value: Any) -> bool:
 def made_by(value: Any) -> tuple[types.ModuleType, str] | None:
     """Returns one of them that has had a value since its import, and the name of the variable."""
     for module in own():
-        for name, known in list(_known[module.__name__].items()):
+        for name, known in list(_known.get(module.__name__, {}).items()):  # A module may have put another one in its place.
             if not known.version and known.value() is value and vars(module).get(name) is value:
                 return module, name
     return None

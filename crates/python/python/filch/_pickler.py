@@ -786,6 +786,22 @@ def _tell_if_misread(cls: type) -> None:
             _worker.tell(f"on workers, __init_subclass__ finds {inherited!r} as {cls.__name__}.{name}; if functions use what it registers, move the class into a module")
 
 
+#: For classes without a name: `_imports.count` when they were sought in the user's modules, and the module and the variable that have them.
+_homes: weakref.WeakKeyDictionary[type, tuple[int, tuple[str, str] | None]] = weakref.WeakKeyDictionary()
+
+
+def _tell_if_twice(cls: type) -> None:
+    """Warns if workers make a class that travels by value themselves, too, when they import a module."""
+    if cls not in _homes or _homes[cls][0] != _imports.count:
+        found = _imports.made_by(cls)
+        _homes[cls] = _imports.count, found and (found[0].__name__, found[1])
+    if (home := _homes[cls][1]) and home[0] in _imports.needed:
+        _worker.tell(
+            f"pickle does not find {'.'.join(home)} by its name, so workers have that class twice, and its objects may differ where they "
+            "should be equal: set its `__module__` and `__qualname__`"
+        )
+
+
 def offered(method: Any) -> types.ModuleType | None:
     """Returns the module that offers a method of an object of its own as a function, as `random` does with `random.random`."""
     owner, name = getattr(method, "__self__", None), getattr(method, "__name__", None)
@@ -928,11 +944,7 @@ class Pickler(cloudpickle.Pickler):
         space = _space_of(cls)
         name = space and space.name_of(cls)
         if not space or not name or self._is_imported(space):
-            if (home := _imports.made_by(cls)) and home[0].__name__ in _imports.needed:
-                _worker.tell(
-                    f"pickle does not find {home[0].__name__}.{home[1]} by its name, so workers have that class twice, and its objects may differ where they "
-                    "should be equal: set its `__module__` and `__qualname__`"
-                )
+            _tell_if_twice(cls)
             return _main.begun, begin, (attributes, versions), None, None, _main.settle_local
         version = self.uses.add(space, name.partition(".")[0]).version  # A class inside of another one has the version of that.
         return _main.begun, begin, ((attributes, versions), self._shared(space), name, version), None, None, _main.settle_class
