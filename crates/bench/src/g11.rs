@@ -1,5 +1,7 @@
 //! G11: the time until the tasks of a node that is killed or frozen run elsewhere.
 //!
+//! No node is idle, so the tasks wait 5 s for one: any of them may have ended the lost node. The goal is from before that rule.
+//!
 //! Each task writes down when and where it starts, so the times are measured and not estimated.
 
 use std::collections::BTreeMap;
