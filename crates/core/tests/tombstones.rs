@@ -2,9 +2,10 @@
 
 use filch_core::Input;
 use filch_core::io::ClientId;
-use filch_types::JobId;
 use filch_types::record::Record;
 use filch_types::time::Span;
+use filch_types::wire::Message;
+use filch_types::{FactBody, JobId};
 
 use crate::common::*;
 
@@ -66,7 +67,7 @@ fn a_tombstone_waits_for_a_keeper_that_is_away_also_over_restarts() {
     submit_and_delete_many(&mut w);
     w.restart(3, 2);
     w.pass(Span::secs(120));
-    assert!((1..=3).all(|n| w.node(n).job(job).is_none_or(|view| view.manifest.is_none())));
+    assert!((1..=3).all(|n| is_gone(&w, n, job)));
     assert!(w.launched.is_empty());
     submit_and_delete_many(&mut w);
     assert!(w.disks[&id(1)].iter().all(|r| r.job() != job), "then it goes like all others");
@@ -80,4 +81,56 @@ fn no_tombstone_waits_for_a_keeper_that_is_removed() {
     w.input(id(1), Input::PutOut { all: vec![id(3)], removed: vec![id(3)] });
     submit_and_delete_many(&mut w);
     assert!(w.disks[&id(1)].iter().all(|r| r.job() != job));
+}
+
+fn is_gone(w: &World, n: u8, job: JobId) -> bool {
+    w.node(n).job(job).is_none_or(|view| view.manifest.is_none())
+}
+
+/// Returns five nodes, of which 4 and 5 have not come yet.
+fn three_of_five() -> World {
+    let mut w = World::new(5, 2);
+    [4, 5].into_iter().for_each(|n| w.kill(n));
+    w.pass(Span::secs(10));
+    w
+}
+
+#[test]
+fn a_delete_outlasts_all_who_kept_the_job_and_all_whom_they_told() {
+    let mut w = three_of_five();
+    let job = deleted_behind_a_keeper(&mut w);
+    for (comes, go) in [(4, &[1, 2][..]), (5, &[4])] {
+        w.restart(comes, 2);
+        w.pass_ms(10);
+        go.iter().for_each(|n| w.kill(*n));
+    }
+    w.kill(5);
+    w.restart(5, 2);
+    w.restart(3, 2);
+    w.pass_ms(10);
+    assert!(is_gone(&w, 3, job));
+    assert_eq!(size(&w, 5, "ends untold"), 0);
+}
+
+#[test]
+fn only_a_few_wait_for_a_keeper_and_only_until_it_is_back() {
+    let mut w = three_of_five();
+    let job = deleted_behind_a_keeper(&mut w);
+    [4, 5].into_iter().for_each(|n| w.restart(n, 2));
+    w.pass(Span::secs(600));
+    let waiting = |w: &World| [1, 2, 4, 5].map(|n| size(w, n, "ends untold"));
+    assert_eq!(waiting(&w), [1, 1, 1, 0]);
+    w.restart(3, 2);
+    w.pass(Span::secs(120));
+    assert!(is_gone(&w, 3, job));
+    assert_eq!(waiting(&w), [0; 4]);
+}
+
+#[test]
+fn only_a_fact_that_deletes_is_taken_over() {
+    let mut w = World::new(3, 2);
+    let job = w.submit(1, spec(100));
+    let untold = vec![(sign(job, id(2), FactBody::Cancel), vec![id(3)])];
+    w.input(id(1), Input::Message(id(2), Message::Untold(untold)));
+    assert!(!is_gone(&w, 1, job) && size(&w, 1, "tombstones") == 0);
 }

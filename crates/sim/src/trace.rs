@@ -158,6 +158,7 @@ pub(crate) fn kind(o: &Output) -> u64 {
                 Message::Gift { runs, parts, .. } => 5_000 + (runs.len() + 64 * parts.len()) as u64,
                 Message::Handover { free, .. } => 6_000 + free.len() as u64,
                 Message::Left(_) => 7_000,
+                Message::Untold(deletes) => 8_000 + deletes.len() as u64,
             };
             100 + n + u64::from(id.0[0])
         }

@@ -398,6 +398,9 @@ pub enum Message {
     },
     /// The sender needed the room of this job, which has ended, and keeps it no longer.
     Left(JobId),
+    /// Facts that delete jobs, each with the keepers that have not acked it. The receiver tells those, too, so that the delete outlasts
+    /// the sender.
+    Untold(Vec<(SignedFact, Vec<NodeId>)>),
 }
 
 /// The reason why a node refuses a request (P15).

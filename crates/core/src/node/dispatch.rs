@@ -33,6 +33,7 @@ impl Node {
             Message::Fetching { job, bytes } => {
                 self.at(job, |job, cx| job.on_fetching(from, bytes, cx));
             }
+            Message::Untold(deletes) => self.on_untold(from, deletes),
             Message::Left(job) => self.at(job, |job, cx| job.on_left(from, cx)),
             Message::Gift { job, epoch, runs, parts } => {
                 self.at(job, |job, cx| job.on_gift(from, epoch, runs, parts, cx));

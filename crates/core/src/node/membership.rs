@@ -144,6 +144,7 @@ impl Node {
         self.jobs.values_mut().for_each(|job| job.peer_came_back(p, &mut self.cx));
         self.cx.ask_for_manifests(p);
         self.cx.beat_soon(p);
+        self.cx.tell_soon();
     }
 
     /// Tells a member that just came of the jobs that this node is the steward of.

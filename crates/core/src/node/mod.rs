@@ -34,6 +34,7 @@ mod testing;
 mod timers;
 mod tombstones;
 mod turn;
+mod untold;
 mod views;
 mod work;
 

@@ -1,11 +1,11 @@
 //! Cancel and delete: facts like all others, so that no partition loses them (P11, S9).
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use filch_types::fact::{FactBody, SignedFact};
 use filch_types::ranges::Range;
 use filch_types::record::Record;
-use filch_types::wire::{JobState, Message, Refusal, Request, Response, Summary};
+use filch_types::wire::{JobState, Refusal, Request, Response};
 use filch_types::{Cause, JobId, NodeId, Outcome, ResultRun, TaskOutput, Usage, limits};
 
 use super::cx::Cx;
@@ -15,9 +15,6 @@ use super::{AfterCommit, Asker, FactOrigin, Node, RequestKind, Timer};
 use crate::ClientError;
 use crate::io::{ClientId, Event, Output, Reply, Token};
 use crate::view::Role;
-
-/// Maximum number of tombstones that are sent to a keeper again at a time. Each of them costs it a write and an ack.
-const TOLD_AT_ONCE: usize = 512;
 
 impl Cx {
     /// Answers whoever asked for a revocation, once it is on disk (P2).
@@ -70,52 +67,6 @@ impl Cx {
             // It comes again.
             Asker::Sender(..) => {}
         }
-    }
-
-    /// Sends the tombstone to somebody who kept the job, and again until it is acked: so no loss of a message, and no partition, brings the
-    /// job back.
-    fn tell(&mut self, id: JobId, keeper: NodeId) {
-        if self.removed.contains(&keeper) || !self.tombstones.add_untold(id, keeper) {
-            return;
-        }
-        if let Some(tomb) = self.tombstones.get(&id).filter(|_| self.alive(keeper)) {
-            self.emit(Output::Send(keeper, Message::Facts(vec![tomb.clone()])));
-        }
-        self.timers.sooner(Timer::Tell, self.now + self.cfg.timing.resend);
-    }
-
-    /// Sends each keeper that is there the oldest tombstones that it has not acked.
-    pub(super) fn tell_again(&mut self) {
-        let mut owed: BTreeMap<NodeId, Vec<SignedFact>> = BTreeMap::new();
-        for (tomb, keepers) in self.tombstones.untold() {
-            for keeper in keepers {
-                let list = owed.entry(*keeper).or_default();
-                list.extend((list.len() < TOLD_AT_ONCE).then(|| tomb.clone()));
-            }
-        }
-        if owed.is_empty() {
-            return;
-        }
-        owed.retain(|keeper, _| self.alive(*keeper));
-        let t = &self.cfg.timing;
-        let again = if owed.is_empty() { t.seldom() } else { t.resend };
-        self.timers.set(Timer::Tell, self.now + again);
-        for (keeper, list) in owed {
-            self.emit(Output::Send(keeper, Message::Facts(list)));
-        }
-    }
-
-    /// Sends the tombstone to a steward that announces a deleted job: all who kept it may have lost
-    /// its end with their disks (S9).
-    pub(super) fn tell_who_goes_on(&mut self, heard: &Summary) {
-        let steward = heard.steward;
-        if heard.state == JobState::Deleted
-            || steward == self.me
-            || self.peers.get(&steward).is_none()
-        {
-            return;
-        }
-        self.tell(heard.job, steward);
     }
 
     /// Handles a tombstone that found the disk full. The job is gone all the same, and its
@@ -171,6 +122,7 @@ impl Node {
     pub(super) fn on_put_out(&mut self, out: &[NodeId], removed: &[NodeId]) {
         self.cx.removed = removed.iter().copied().collect();
         self.cx.tombstones.give_up(&self.cx.removed);
+        self.cx.tell_soon();
         for id in self.jobs.keys().copied().collect::<Vec<_>>() {
             let Some(job) = self.jobs.get_mut(&id) else { continue };
             if job.replication.role() == Role::Replica {
@@ -249,7 +201,7 @@ impl Node {
     }
 
     /// Answers once the tombstone is on disk (P2): it may be on its way there, or wait for room.
-    fn gone_already(&mut self, id: JobId, asker: Asker) {
+    pub(super) fn gone_already(&mut self, id: JobId, asker: Asker) {
         if self.cx.burying(id) || self.cx.timers.is_set(Timer::Bury(id)) {
             self.bury(id, vec![asker]);
         } else {
@@ -271,8 +223,14 @@ impl Node {
         }
     }
 
-    /// Drops everything about a job but its tombstone.
+    /// Drops everything about a job but its tombstone, and writes that.
     pub(super) fn delete_job(&mut self, id: JobId, tomb: SignedFact, askers: Vec<Asker>) {
+        self.drop_job(id, tomb);
+        self.bury(id, askers);
+    }
+
+    /// Replaces a job by its tombstone in memory, and tells its keepers. [`Self::bury`] must follow.
+    pub(super) fn drop_job(&mut self, id: JobId, tomb: SignedFact) {
         debug_assert!(!self.cx.tombstones.has(&id), "a job is deleted once");
         tracing::debug!(job = ?id, "the job is deleted");
         let mut keepers: BTreeSet<NodeId> = BTreeSet::new();
@@ -298,8 +256,7 @@ impl Node {
         self.cx.registry.delete(id);
         self.cx.tombstones.add(id, tomb);
         self.cx.event(Event::State(id, JobState::Deleted));
-        keepers.into_iter().for_each(|keeper| self.cx.tell(id, keeper));
-        self.bury(id, askers);
+        keepers.into_iter().for_each(|keeper| _ = self.cx.tell(id, keeper));
     }
 
     /// Writes the tombstone, or for a job that was only helped with, that nothing of it is left.

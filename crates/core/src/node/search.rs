@@ -447,16 +447,11 @@ impl Job {
     }
 
     fn kept(&self, cx: &Cx) -> Kept {
-        let mut holders = self.holders_there(cx);
-        // A copy that gets its results from another one again is none without that.
-        if self.facts.missing().any() && holders.len() > 1 {
-            holders.retain(|(node, _)| *node != cx.me);
-        }
         Kept {
             summary: self.summary(cx),
             counts: self.counts(),
             k: self.manifest.k,
-            holders,
+            holders: self.holders_there(cx),
             used: self.facts.fold().used(),
             jobs: 1,
             since_ms: self.manifest.created_ms,

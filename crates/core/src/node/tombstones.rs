@@ -14,6 +14,8 @@ use filch_types::{FactId, JobId, NodeId, limits};
 const MAX_UNTOLD: usize = 2 * limits::MAX_JOBS;
 /// Maximum number of old rows of each kind that leave the ledger with one new tombstone.
 const TIDIED: usize = 64;
+/// Maximum number of keepers that a tombstone waits for, and of heirs that it remembers.
+const MAX_NODES: usize = 8 * limits::MAX_REPLICAS;
 
 #[derive(Clone, Debug)]
 struct Tombstone {
@@ -22,6 +24,8 @@ struct Tombstone {
     number: u64,
     /// Keepers of the job that have not acked it.
     untold: Vec<NodeId>,
+    /// Nodes that it was handed on to since the start, the earliest first, and whether they have acked that.
+    heirs: Vec<(NodeId, bool)>,
 }
 
 /// See the module.
@@ -61,12 +65,13 @@ impl Tombstones {
         let number = self.next;
         self.all.entry(id).or_insert_with(|| {
             self.told.insert(number, id);
-            Tombstone { fact, number, untold: Vec::new() }
+            Tombstone { fact, number, untold: Vec::new(), heirs: Vec::new() }
         });
     }
     /// Adds a keeper that is to be told of a delete. Returns whether it was not among them.
     pub fn add_untold(&mut self, id: JobId, keeper: NodeId) -> bool {
-        let Some(one) = self.all.get_mut(&id).filter(|one| !one.untold.contains(&keeper)) else {
+        let takes_it = |nodes: &[NodeId]| nodes.len() < MAX_NODES && !nodes.contains(&keeper);
+        let Some(one) = self.all.get_mut(&id).filter(|one| takes_it(&one.untold)) else {
             return false;
         };
         one.untold.push(keeper);
@@ -80,11 +85,34 @@ impl Tombstones {
         }
         true
     }
-    /// Handles a keeper's ack of facts of a job.
-    pub fn acked(&mut self, id: JobId, keeper: NodeId, facts: &[FactId]) {
-        if self.get(&id).is_some_and(|fact| facts.contains(&fact.id())) {
-            self.settle(id, |node| *node == keeper);
+    /// Returns the oldest tombstones, at most `most`, that wait for a keeper that is away and that `heir` has not taken over, each with its
+    /// keepers. The next ack of `heir` says that it has.
+    pub fn hand_on(
+        &mut self,
+        heir: NodeId,
+        is_away: impl Fn(&NodeId) -> bool,
+        most: usize,
+    ) -> Vec<(SignedFact, Vec<NodeId>)> {
+        let mut list = Vec::new();
+        for id in self.untold.values() {
+            let Some(one) = self.all.get_mut(id).filter(|_| list.len() < most) else { break };
+            if one.heirs.contains(&(heir, true)) || !one.untold.iter().any(&is_away) {
+                continue;
+            }
+            if !one.heirs.contains(&(heir, false)) {
+                one.heirs.drain(..one.heirs.len().saturating_sub(MAX_NODES - 1));
+                one.heirs.push((heir, false));
+            }
+            list.push((one.fact.clone(), one.untold.clone()));
         }
+        list
+    }
+    /// Handles a node's ack of facts of a job.
+    pub fn acked(&mut self, id: JobId, by: NodeId, facts: &[FactId]) {
+        let one = self.all.get_mut(&id).filter(|one| facts.contains(&one.fact.id()));
+        let Some(one) = one else { return };
+        one.heirs.iter_mut().for_each(|(heir, has_acked)| *has_acked |= *heir == by);
+        self.settle(id, |node| *node == by);
     }
     /// Waits no longer for nodes that never come back.
     pub fn give_up(&mut self, nodes: &BTreeSet<NodeId>) {
@@ -96,7 +124,7 @@ impl Tombstones {
         let Some(one) = self.all.get_mut(&id) else { return };
         one.untold.retain(|node| !is_told(node));
         if one.untold.is_empty() && self.untold.remove(&one.number).is_some() {
-            one.untold = Vec::new();
+            (one.untold, one.heirs) = Default::default();
             self.told.insert(one.number, id);
             self.outdated.insert(id);
         }

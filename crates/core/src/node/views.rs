@@ -126,7 +126,13 @@ impl Job {
         let away = |n: &NodeId| !cx.alive(*n) && (member || cx.peers.get(n).is_some());
         let gone = |n: &NodeId| away(n) || cx.removed.contains(n);
         let there = self.replication.holders().iter().filter(|(n, _)| !gone(n));
-        there.filter(|(n, _)| !self.is_filling(n, cx)).map(|(n, store)| (*n, *store)).collect()
+        let mut holders: Vec<(NodeId, StoreId)> =
+            there.filter(|(n, _)| !self.is_filling(n, cx)).map(|(n, store)| (*n, *store)).collect();
+        // A copy that gets its results from another one again is none without that.
+        if self.facts.missing().any() && holders.len() > 1 {
+            holders.retain(|(node, _)| *node != cx.me);
+        }
+        holders
     }
 
     fn view(&self, cx: &Cx) -> JobView {

@@ -202,6 +202,9 @@ fn weight(input: &Input) -> usize {
         Input::Message(_, Message::Facts(list)) | Input::Response(_, Response::Facts(list)) => {
             facts(list)
         }
+        Input::Message(_, Message::Untold(list)) => {
+            list.iter().map(|(fact, keepers)| fact.bytes.len() + 96 + 32 * keepers.len()).sum()
+        }
         Input::Response(_, Response::FactIds { facts, .. }) => 32 * facts.len(),
         Input::Response(_, Response::Manifest(m)) => m.bytes.len(),
         Input::Request(_, _, filch_types::wire::Request::Replicate(m)) => m.bytes.len(),
