@@ -79,6 +79,32 @@ fn the_copy_of_a_removed_node_is_replaced_at_once_and_that_of_an_absent_one_late
 }
 
 #[test]
+fn a_keeper_that_is_back_and_one_that_has_come_meanwhile_count_each_other() {
+    let mut w = World::new(4, 2);
+    w.kill(4);
+    w.pass_ms(10_000);
+    let job = w.submit(1, spec(6));
+    w.run_all(1000);
+    w.pass_ms(10_000);
+    w.kill(3);
+    w.restart(4, 2);
+    let put_out = |w: &mut World, at: u8, nodes: &[u8]| {
+        let all = Vec::from_iter(nodes.iter().copied().map(id));
+        w.input(id(at), Input::PutOut { removed: all.clone(), all });
+    };
+    w.kill(1);
+    [2, 4].into_iter().for_each(|n| put_out(&mut w, n, &[1]));
+    w.pass_ms(60_000);
+    w.kill(2);
+    put_out(&mut w, 4, &[1, 2]);
+    w.pass_ms(60_000);
+    w.restart(3, 2);
+    put_out(&mut w, 3, &[1, 2]);
+    w.pass_ms(60_000);
+    assert_eq!([3, 4].map(|n| w.node(n).job(job).unwrap().holders.len()), [2, 2]);
+}
+
+#[test]
 fn a_cancelled_job_is_left_to_others_too() {
     for (ended, leaver) in [(0, 1), (0, 3), (2, 1), (2, 3)] {
         let mut w = World::new(3, 2);

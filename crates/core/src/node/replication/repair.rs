@@ -105,6 +105,13 @@ impl Job {
         }
     }
 
+    /// Returns whether a node has room for the inputs, and is to get a copy.
+    fn can_keep(&self, p: &NodeId, cx: &Cx) -> bool {
+        let fits = |peer: &Peer| peer.has_room(self.manifest.spec.closure_bytes);
+        let is_able = !self.replication.unable.contains_key(p);
+        *p == cx.me || is_able && cx.peers.get(p).is_some_and(fits) && self.may_get(p, cx)
+    }
+
     /// Adds another member to R if there were too few live copies for too long (P12).
     pub fn on_repair_timer(&mut self, cx: &mut Cx) {
         self.copies_changed(cx);
@@ -124,29 +131,21 @@ impl Job {
         }
         // Members of R that live but do not hold it yet are on their way, unless their disk is full; or they have said so long ago, to a
         // life of this node before.
-        let has_room = |n: &Cx, p: &NodeId| {
-            let fits = |peer: &Peer| peer.has_room(self.manifest.spec.closure_bytes);
-            let is_able = !self.replication.unable.contains_key(p);
-            *p == n.me || is_able && n.peers.get(p).is_some_and(fits) && self.may_get(p, n)
+        let is_coming = |r: &&NodeId| {
+            cx.alive(**r) && !self.replication.holders.contains_key(r) && self.can_keep(r, cx)
         };
-        let coming = self
-            .replication
-            .replicas
-            .iter()
-            .filter(|r| {
-                cx.alive(**r) && !self.replication.holders.contains_key(r) && has_room(cx, r)
-            })
-            .count();
+        let coming = self.replication.replicas.iter().filter(is_coming).count();
         let alive = self.replication.holders.keys().filter(|h| self.is_a_keeper(h, cx)).count();
-        let members = self.replication.replicas.clone();
-        if alive + coming >= usize::from(self.manifest.k) {
-            return if mine { self.resend_replication(cx) } else { self.ask_who_holds(cx) };
+        let is_enough = alive + coming >= usize::from(self.manifest.k);
+        if is_enough || coming > 0 {
+            if mine { self.resend_replication(cx) } else { self.ask_who_holds(cx) }
         }
-        if !mine || !self.replication.has_room(&cx.removed) {
+        if is_enough || !mine || !self.replication.has_room(&cx.removed) {
             return;
         }
         let mut others = cx.usable_peers();
-        others.retain(|p| !members.contains(p) && !self.replication.has_left(p) && has_room(cx, p));
+        others.retain(|p| !self.replication.replicas.contains(p) && !self.replication.has_left(p));
+        others.retain(|p| self.can_keep(p, cx));
         let results = self.facts.fold().bytes();
         others.retain(|p| cx.peers.get(p).is_some_and(|peer| !peer.is_filled_by(results)));
         if let Some(new) = cx.one_heard_of_late(others) {
