@@ -328,8 +328,10 @@ impl<W: Write> Packer<'_, W> {
         header.set_size(meta.len());
         // A file that grows in the meantime is cut, and one that shrinks is an error, because its
         // header cannot be changed any more.
-        let exactly = Exactly { left: meta.len(), from: (&mut file).take(meta.len()) };
-        Ok(self.append(header, inner, exactly)?)
+        let mut exactly =
+            Exactly { left: meta.len(), from: file.take(meta.len()), has_failed: false };
+        let written = self.append(header, inner, &mut exactly);
+        written.map_err(|e| if exactly.has_failed { failed(e) } else { e.into() })
     }
 }
 
@@ -399,15 +401,18 @@ pub(crate) fn leads_nowhere(target: &Path) -> String {
 struct Exactly<R> {
     left: u64,
     from: R,
+    /// Whether the last read has failed: an error of a copy may be the writer's, too.
+    has_failed: bool,
 }
 
 impl<R: Read> Read for Exactly<R> {
     fn read(&mut self, buf: &mut [u8]) -> io::Result<usize> {
+        self.has_failed = true;
         let n = self.from.read(buf)?;
         if n == 0 && self.left > 0 && !buf.is_empty() {
             return Err(io::Error::other("a file became shorter while it was read"));
         }
-        self.left = self.left.saturating_sub(n as u64);
+        (self.left, self.has_failed) = (self.left.saturating_sub(n as u64), false);
         Ok(n)
     }
 }

@@ -15,7 +15,7 @@ use crate::submit::{Pending, working_dir};
 /// Uses the same input files as the old job, which nodes keep together with it. If a file has
 /// changed since (at the same path from the working directory), prints its name; --fresh uses the
 /// new one. The commands, their variables and the names of the input files are always those of the old job. Output files go to the same places. The
-/// same command once more runs only what has still not succeeded.
+/// same command once more runs only what has still not succeeded, unless tasks of the old job have ended in between: then it says which retry it repeats.
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:

@@ -155,9 +155,10 @@ impl<'a> Printer<'a> {
             let (more, text) = (if again { "more " } else { "" }, text.trim_end());
             let cause =
                 first.cause.as_ref().map_or("failed".into(), |c| words::tame(&c.to_string(), 300));
+            let counted = words::count(*tasks, &format!("{more}task"));
             let of = match self.values().await?.step(first.task) {
-                "" => format!("{tasks} {more}tasks"),
-                step => format!("{tasks} {more}tasks of {}", words::tame(step, 60)),
+                "" => counted,
+                step => format!("{counted} of {}", words::tame(step, 60)),
             };
             match text.lines().count() {
                 0 => self.line(&format!("{of} failed: {cause}")),

@@ -110,6 +110,18 @@ fn a_file_whose_size_is_made_up_does_not_arrive_empty() {
 }
 
 #[test]
+fn a_file_that_is_shorter_than_it_says_is_named() {
+    let short = Path::new("/sys/devices/system/cpu/online");
+    if !short.exists() {
+        return eprintln!("SKIP: there is no /sys");
+    }
+    let dir = tempfile::tempdir().unwrap();
+    symlink(short, dir.path().join("v")).unwrap();
+    let error = packed(dir.path(), Outside::Follow).unwrap_err();
+    assert!(matches!(&error, TreeError::Io { path, .. } if path == "v"), "{error}");
+}
+
+#[test]
 fn no_chain_of_links_leads_out() {
     let tmp = tempfile::tempdir().unwrap();
     let link = |path: &str, target: &str| {

@@ -72,7 +72,8 @@ fn walk<R: Read>(entries: tar::Entries<'_, R>, take: Take<'_>) -> io::Result<()>
             EntryType::Directory => take(&path, mode, Node::Directory)?,
             EntryType::Regular => {
                 let len = entry.size();
-                take(&path, mode, Node::File(&mut Exactly { left: len, from: &mut entry }, len))?;
+                let mut bytes = Exactly { left: len, from: &mut entry, has_failed: false };
+                take(&path, mode, Node::File(&mut bytes, len))?;
             }
             EntryType::Symlink => {
                 let target =

@@ -229,23 +229,25 @@ pub(crate) fn invite(args: &InviteArgs, global: &Global) -> Result<u8, Error> {
             line.words()
         ))?;
     }
+    // The guest shows these errors, and they are not about its own machine.
+    let here = |e: Error| refusal(&format!("on the machine that invites: {e}"));
     let welcome = |guest: &Guest| {
         if guest.id == node.id {
             return Err(refusal(
                 "this is the machine that invites, or has a copy of its data directory: the line is for another one",
             ));
         }
-        if self::key(global)? != key {
+        if self::key(global).map_err(here)? != key {
             return Err(refusal("the machine that invites has got another cluster key meanwhile"));
         }
         // Who was removed may know the line.
-        if door.members()?.removals != members.removals {
+        if door.members().map_err(here)?.removals != members.removals {
             return Err(refusal("a member was removed since this invitation was made"));
         }
-        if refused.is_none() && why_outside(&door)?.is_some() {
+        if refused.is_none() && why_outside(&door).map_err(here)?.is_some() {
             return Err(refusal("the machine that invites was removed from its cluster meanwhile"));
         }
-        door.admit(guest, &key, bootstrap.clone())
+        door.admit(guest, &key, bootstrap.clone()).map_err(here)
     };
     serve(&listener, (&line, &settle::fingerprint(&key)), &welcome, args, global)
 }

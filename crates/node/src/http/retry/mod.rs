@@ -274,6 +274,8 @@ async fn unsuccessful(
         if !view.state.is_over() && !away.is_empty() {
             let names = find::names(&app.names.of(&away).await);
             why += &format!(", as far as is known without {names}, which cannot be reached");
+        } else if !view.state.is_over() {
+            why += " so far; the job has not ended";
         }
         return Err(fail(Code::NothingToRetry, why));
     }
