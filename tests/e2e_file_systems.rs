@@ -1,7 +1,9 @@
 //! Tests of directories on file systems that ignore capitals, have whole seconds or no permissions, or report failed writes late.
 
+use rustix::process::Signal;
+
 use crate::harness::disk::{self, possible};
-use crate::harness::{Cluster, Cmd, skip};
+use crate::harness::{Cluster, Cmd, LONG, root, skip, tree, until};
 
 /// The loop device goes with its last user.
 const EXFAT: &str =
@@ -147,4 +149,58 @@ fn a_change_that_no_time_shows_is_noticed() {
 fn files_arrive_where_permissions_cannot_be_set() {
     let Some(share) = Mounted::by(NO_CHMOD) else { return };
     assert_eq!(share.text("filch run -o d/x 'echo 1 > d/x' && cat d/x"), "1\n");
+}
+
+/// Runs a task with these options while the `calls` for one file fail. In its name, `@` is the directory of the task. `d/a` is an input,
+/// and `meanwhile` a command of the user. Returns whether the command has succeeded, and the files afterwards.
+fn with_fault(
+    (calls, file): (&str, &str),
+    (options, task): (&str, &str),
+    meanwhile: &str,
+) -> (bool, Vec<(String, String)>) {
+    let c = Cluster::start(1);
+    let (n, pwd, go) = (&c.nodes[0], c.path("pwd"), c.path("go"));
+    n.shell("mkdir d; echo old > d/a").run().ok();
+    let hold =
+        format!("pwd > {}; until test -e {}; do sleep 0.05; done", pwd.display(), go.display());
+    let run = n.shell(&format!("filch run {options} '{task}; {hold}'")).start();
+    let dir = until("the task runs", LONG, || {
+        let text = std::fs::read_to_string(&pwd).unwrap_or_default();
+        text.strip_suffix('\n').map(str::to_owned).ok_or(text)
+    });
+    n.shell(meanwhile).run().ok();
+    let mut strace = Cmd::new("strace")
+        .args(["-f", "-p", &n.pid().as_raw_nonzero().to_string(), "-P", &file.replace('@', &dir)])
+        .args([format!("-etrace={calls}"), format!("-einject={calls}:error=EIO")])
+        .start();
+    strace.until("it is attached", |_, err| err.contains("attached").then_some(()));
+    std::fs::write(&go, "").unwrap();
+    let has_succeeded = run.wait().code() == 0;
+    assert!(strace.err().contains("INJECTED"), "no call has failed: {}", strace.err());
+    let files = tree(&n.work()).into_iter();
+    let files = files.map(|(name, bytes)| (name, String::from_utf8(bytes).unwrap())).collect();
+    strace.signal(Signal::TERM);
+    strace.wait();
+    c.down();
+    (has_succeeded, files)
+}
+
+#[test]
+fn a_file_that_cannot_be_looked_at_does_not_count_as_absent() {
+    const TEST: &str = "a_file_that_cannot_be_looked_at_does_not_count_as_absent";
+    if !root(TEST) {
+        return;
+    }
+    if Cmd::new("sh").args(["-c", "strace -o /dev/null true"]).run().code() != 0 {
+        return skip(TEST, "needs strace");
+    }
+    let (stat, old) = ("%%stat", ("d/a".to_owned(), "old\n".to_owned()));
+    for (fault, task) in [
+        ((stat, "@/new"), "cat d/a > new; echo 1 > other"),
+        (("openat", "@/.old"), "mkdir .old; mv d/a .old"),
+    ] {
+        assert_eq!(with_fault(fault, ("--collect", task), "true"), (false, vec![old.clone()]));
+    }
+    let edited = with_fault((stat, "out"), ("-o out", "echo job > out"), "echo user > out");
+    assert_eq!(edited, (false, vec![old, ("out".to_owned(), "user\n".to_owned())]));
 }

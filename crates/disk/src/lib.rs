@@ -110,6 +110,14 @@ pub fn lacks_room(e: &io::Error) -> bool {
     matches!(e.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded)
 }
 
+/// Returns true if this error of a read says nothing about the file: the disk, its server or the system has failed.
+pub fn is_fault(e: &io::Error) -> bool {
+    use rustix::io::Errno;
+    let of_system = [Errno::MFILE, Errno::NFILE, Errno::NOMEM, Errno::INTR];
+    let of_disk = [Errno::IO, Errno::BADMSG, Errno::STALE, Errno::NOTCONN, Errno::TIMEDOUT];
+    Errno::from_io_error(e).is_some_and(|e| of_system.contains(&e) || of_disk.contains(&e))
+}
+
 /// Number of times that this process has found a disk full.
 static SHORTAGES: AtomicU64 = AtomicU64::new(0);
 

@@ -1,7 +1,7 @@
 //! Compares the directory of a task with what was in it before: to bring back what the task has
 //! made or changed, or to tell its user what does not come back.
 
-use std::cell::{LazyCell, RefCell};
+use std::cell::{LazyCell, OnceCell, RefCell};
 use std::collections::{BTreeMap, HashMap, VecDeque};
 use std::fs::{self, File, Metadata};
 use std::io;
@@ -52,6 +52,8 @@ pub(crate) struct Before {
     contents: RefCell<Vec<(PathBuf, BlobId)>>,
     /// The directories, each before those in it, until they have been opened.
     directories: RefCell<Vec<PathBuf>>,
+    /// The first look at the directory that has failed by a fault of the node.
+    fault: OnceCell<String>,
 }
 
 /// Returns whether the times of a file, or of those in a directory, may stay the same when it is written.
@@ -128,6 +130,24 @@ impl Before {
         Ok(before)
     }
 
+    /// Returns why the answers so far may lack changes.
+    pub(crate) fn fault(&self) -> Option<&str> {
+        self.fault.get().map(String::as_str)
+    }
+
+    /// Passes on the result of a look at `path`, and notes a [fault](Self::fault).
+    fn seen<T>(&self, path: &Path, look: io::Result<T>) -> io::Result<T> {
+        look.inspect_err(|e| {
+            if filch_disk::is_fault(e) {
+                self.fault.get_or_init(|| format!("cannot look at `{}`: {e}", path.display()));
+            }
+        })
+    }
+
+    fn stat(&self, dir: &Path, path: &Path) -> io::Result<Metadata> {
+        self.seen(path, fs::symlink_metadata(dir.join(path)))
+    }
+
     /// Makes all changes visible: opens the directories that the task has closed, and gives a new time to the files that have changed
     /// without getting one.
     fn show_changes(&self, dir: &Path) {
@@ -143,7 +163,7 @@ impl Before {
         for (name, hash) in self.contents.take() {
             let path = dir.join(&name);
             let is_still = |meta| self.stamps.get(&name).is_some_and(|old| old.is_still(&meta));
-            if fs::symlink_metadata(&path).is_ok_and(is_still) && content(&path) != Some(hash) {
+            if self.stat(dir, &name).is_ok_and(is_still) && content(&path) != Some(hash) {
                 let _ = File::open(path).and_then(|file| file.set_modified(SystemTime::now()));
             }
         }
@@ -153,7 +173,7 @@ impl Before {
     /// files at the top: the directory is the home of the task's programs. One that went along, such as `.git`, is like any other.
     pub(crate) fn pick(&self, dir: &Path, path: &Path) -> Pick {
         self.show_changes(dir);
-        let Ok(meta) = fs::symlink_metadata(dir.join(path)) else { return Pick::Skip };
+        let Ok(meta) = self.stat(dir, path) else { return Pick::Skip };
         let own = if meta.is_dir() { path.file_name().map_or(path, Path::new) } else { path };
         let is_kept_out = own.parent() == Some(Path::new("")) && is_hidden(own);
         match self.stamps.get(path) {
@@ -184,8 +204,7 @@ impl Before {
     pub(crate) fn removed(&self, dir: &Path) -> Vec<PathBuf> {
         self.show_changes(dir);
         let gone = |path: &&PathBuf| {
-            let there = fs::symlink_metadata(dir.join(path));
-            there.is_err_and(|e| {
+            self.stat(dir, path).is_err_and(|e| {
                 matches!(e.kind(), io::ErrorKind::NotFound | io::ErrorKind::NotADirectory)
             })
         };
@@ -218,22 +237,23 @@ impl Before {
         });
         let mut directories = vec![PathBuf::new()];
         while let Some(inner) = directories.pop() {
-            for entry in fs::read_dir(dir.join(&inner)).into_iter().flatten().flatten() {
+            let entries = self.seen(&inner, fs::read_dir(dir.join(&inner))).into_iter().flatten();
+            for entry in entries.filter_map(|entry| self.seen(&inner, entry).ok()) {
                 let path = inner.join(entry.file_name());
-                let Ok(kind) = entry.file_type() else { continue };
+                let Ok(kind) = self.seen(&path, entry.file_type()) else { continue };
+                let meta = || self.seen(&path, entry.metadata());
                 // What is in a directory that cannot be looked into may be anything.
                 let is_closed = kind.is_dir()
                     && access(entry.path(), Access::READ_OK | Access::EXEC_OK).is_err();
-                let is_other = |old: &Stamp| {
-                    entry.metadata().is_ok_and(|now| Stamp::of(&now).file != old.file)
-                };
+                let is_other =
+                    |old: &Stamp| meta().is_ok_and(|now| Stamp::of(&now).file != old.file);
                 if kind.is_dir() && !is_closed {
                     directories.extend(Some(path).filter(|path| path != Path::new(".cache")));
                 } else if (kind.is_file() || is_closed)
                     && self.stamps.get(&path).is_none_or(is_other)
                     && !is_output(&path)
                 {
-                    let replaced = entry.metadata().ok().and_then(|meta| {
+                    let replaced = meta().ok().and_then(|meta| {
                         let mut alike = by_length.get(&meta.len())?.iter().take(MAX_LOOKED_AT);
                         let is_copy = |input| {
                             meta.len() > 0

@@ -221,11 +221,8 @@ impl<'a> Collector<'a> {
 
 /// Returns `None` for an error that the task has caused. One of the node does not tell that an output is missing.
 fn if_there<T>(path: &str, read: io::Result<T>) -> Result<Option<T>, Fault> {
-    let of_node = [Errno::MFILE, Errno::NFILE, Errno::NOMEM, Errno::IO, Errno::STALE].map(Some);
     match read {
-        Err(e) if of_node.contains(&Errno::from_io_error(&e)) => {
-            Err(Fault::once(format!("output `{path}`: {e}")))
-        }
+        Err(e) if filch_disk::is_fault(&e) => Err(Fault::once(format!("output `{path}`: {e}"))),
         read => Ok(read.ok()),
     }
 }

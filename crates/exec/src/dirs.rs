@@ -196,6 +196,11 @@ impl Workspace {
         self.work.as_ref().map_or(Pick::Skip, |work| self.before.pick(&work.path, path))
     }
 
+    /// Returns why changes of the task may have been overlooked so far.
+    pub(crate) fn fault(&self) -> Option<&str> {
+        self.before.fault()
+    }
+
     /// Returns whether a path was there before the task.
     pub(crate) fn had(&self, path: &Path) -> bool {
         self.before.has(path)

@@ -123,11 +123,12 @@ fn collect(
                 let pattern = Pattern::new(&task.pattern(wanted, paths), path);
                 let is_of_data = path.starts_with(DATA_DIR);
                 let dir = collector.dir;
-                let is_dir =
-                    |path| dir.join(path).symlink_metadata().is_ok_and(|meta| meta.is_dir());
+                // What cannot be looked at is taken, so that packing tells the error.
+                let is_file =
+                    |path| dir.join(path).symlink_metadata().is_ok_and(|meta| !meta.is_dir());
                 let pick = &|path: &Path| match pattern.pick(path) {
                     _ if path.starts_with(DATA_DIR) && !is_of_data => Pick::Skip,
-                    Pick::Take if pattern.only_directories && !is_dir(path.to_owned()) => {
+                    Pick::Take if pattern.only_directories && is_file(path.to_owned()) => {
                         Pick::Skip
                     }
                     pick => pick,

@@ -9,6 +9,7 @@ use filch_types::text;
 use crate::collect::{CollectError, Collector, odd};
 use crate::declared::{Declared, has_hidden_name};
 use crate::dirs::Workspace;
+use crate::executor::Fault;
 use crate::task::Task;
 use crate::tree::{Pick, Selection};
 
@@ -45,14 +46,20 @@ pub(super) fn changes(
     let declared = Declared::of(task).unwrap_or_default();
     let (dir, here) = (collector.dir, &*text::to_path(task.step.launch.below()));
     let all = Changes { declared, ended, workspace, dir, here, singles, stray: OnceCell::new() };
-    let removed = all.removed()?;
-    let found = collector.selected(Selection {
-        pick: &|path| all.pick(path),
-        may_have: &|path| all.is_declared(path) && !all.is_left_out(path),
-        may_lead: &|to| all.may_lead(to),
-        skips_odd: ended == Ended::Failed,
-        removed: &removed,
-    })?;
+    let found = all.removed().and_then(|removed| {
+        collector.selected(Selection {
+            pick: &|path| all.pick(path),
+            may_have: &|path| all.is_declared(path) && !all.is_left_out(path),
+            may_lead: &|to| all.may_lead(to),
+            skips_odd: ended == Ended::Failed,
+            removed: &removed,
+        })
+    });
+    // Else an input may be removed while what has become of it stays behind.
+    if let Some(why) = workspace.fault() {
+        return Err(Fault::once(why.to_owned()).into());
+    }
+    let found = found?;
     let Some(path) = all.stray.get().filter(|_| ended == Ended::Well) else { return Ok(found) };
     let up = "../".repeat(task.step.launch.below().split('/').count());
     odd(format!(

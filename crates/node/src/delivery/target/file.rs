@@ -34,6 +34,17 @@ pub(super) struct TargetFile {
     pub(super) turn: Rc<Turn>,
 }
 
+/// Returns `None` if there is nothing of this path. A fault of the disk does not tell that.
+pub(super) fn if_there(
+    path: &str,
+    stat: Result<Stat, Errno>,
+) -> Result<Option<Stat>, DeliverError> {
+    match stat {
+        Err(e) if filch_disk::is_fault(&e.into()) => Err(DeliverError::new(path, e)),
+        stat => Ok(stat.ok()),
+    }
+}
+
 impl TargetFile {
     pub(super) fn failed(&self, e: impl std::fmt::Display) -> DeliverError {
         DeliverError::new(&self.path, e)
@@ -63,6 +74,11 @@ impl TargetFile {
 
     pub(super) fn stat(&self) -> Result<Stat, Errno> {
         statat(&self.dir, &*self.name, AtFlags::SYMLINK_NOFOLLOW)
+    }
+
+    /// Returns what is in this place, or an error if that cannot be known now.
+    pub(super) fn look(&self) -> Result<Option<Stat>, DeliverError> {
+        if_there(&self.path, self.stat())
     }
 
     /// Makes a file under a temporary name, and removes it unless it gets its own.

@@ -244,7 +244,7 @@ impl Target {
         there: &dyn Fn(&TargetFile) -> bool,
         rename: &dyn Fn(&TargetFile) -> Result<Written, DeliverError>,
     ) -> Result<Written, DeliverError> {
-        let Some(why) = self.why_it_stays(place, mode) else {
+        let Some(why) = place.look()?.and_then(|stat| self.why_it_stays(place, stat, mode)) else {
             return self.take_place(place, content, || rename(place));
         };
         if there(place) {
@@ -260,7 +260,7 @@ impl Target {
         for digits in [6, 12, 24, 48] {
             let beside = place.beside(&format!(".filch-{}", &id[..digits]))?;
             let is_there = there(&beside);
-            if !is_there && beside.stat().is_ok() {
+            if !is_there && beside.look()?.is_some() {
                 continue;
             }
             if !is_there {
@@ -280,7 +280,7 @@ impl Target {
         if self.only_adds {
             return Ok(());
         }
-        if !self.has(&path) {
+        if !self.has(&path)? {
             if matches!(self.expected, Expected::Sent(Some(_))) {
                 // The input has gone before, as when the files are fetched again.
                 self.shared.stamps.raise(self.made.take());
@@ -288,7 +288,7 @@ impl Target {
             return Ok(());
         }
         let place = self.place(&path)?;
-        let Ok(stat) = place.stat() else { return Ok(()) };
+        let Some(stat) = place.look()? else { return Ok(()) };
         if FileType::from_raw_mode(stat.st_mode) == FileType::Directory {
             let _ = unlinkat(&place.dir, &*place.name, AtFlags::REMOVEDIR);
             return Ok(());
@@ -309,7 +309,7 @@ impl Target {
     /// Returns an error if there is something of this path, to which a task has `done` something and which stays. If
     /// another try would not help, the error is of the `kind` of the reason.
     pub fn spare(&self, path: &str, done: &str, kind: Option<Lasting>) -> Result<(), DeliverError> {
-        if !self.has(path) {
+        if !self.has(path)? {
             return Ok(());
         }
         let hint = if kind.is_some() { "; `filch fetch --force` goes ahead" } else { "" };
@@ -321,8 +321,9 @@ impl Target {
     }
 
     /// Returns true if there is something of this path, also by way of links.
-    fn has(&self, path: &str) -> bool {
-        statat(&self.dir, &*text::to_path(path), AtFlags::SYMLINK_NOFOLLOW).is_ok()
+    fn has(&self, path: &str) -> Result<bool, DeliverError> {
+        let stat = statat(&self.dir, &*text::to_path(path), AtFlags::SYMLINK_NOFOLLOW);
+        Ok(file::if_there(path, stat)?.is_some())
     }
 
     /// Returns true if this directory exists.

@@ -9,7 +9,7 @@ use filch_types::{BlobRef, Content, Mode};
 use rustix::fs::{AtFlags, FileType, Stat, readlinkat, statat};
 use walkdir::WalkDir;
 
-use super::file::TargetFile;
+use super::file::{TargetFile, if_there};
 use super::{DeliverError, Target, Written};
 use crate::clock::Clock;
 use crate::delivery::sent::{Got, SentFiles};
@@ -75,7 +75,8 @@ impl Target {
         path: &Path,
     ) -> Result<Expected, DeliverError> {
         let there = statat(&self.dir, path, AtFlags::SYMLINK_NOFOLLOW);
-        let kind = there.ok().map(|stat| FileType::from_raw_mode(stat.st_mode));
+        let there = if_there(&filch_types::text::from_path(path), there)?;
+        let kind = there.map(|stat| FileType::from_raw_mode(stat.st_mode));
         if matches!(kind, None | Some(FileType::Directory)) {
             // Most jobs only add files, and then no archive is read.
             return Ok(Expected::Sent(declared.content(path)));
@@ -204,19 +205,22 @@ impl Target {
     }
 
     fn find_own_file(&self, dir: &Path) -> bool {
-        let all = WalkDir::new(dir).min_depth(1).into_iter().flatten().take(MAX_LOOKED_AT);
-        all.filter(|entry| !entry.file_type().is_dir() && !is_temporary(entry.path()))
-            .filter_map(|entry| rustix::fs::lstat(entry.path()).ok())
-            .any(|stat| !self.is_of_a_job(&stat))
+        // What cannot be looked at may be the user's.
+        WalkDir::new(dir).min_depth(1).into_iter().take(MAX_LOOKED_AT).any(|entry| match entry {
+            Ok(entry) if entry.file_type().is_dir() || is_temporary(entry.path()) => false,
+            Ok(entry) => rustix::fs::lstat(entry.path())
+                .map_or_else(|e| filch_disk::is_fault(&e.into()), |stat| !self.is_of_a_job(&stat)),
+            Err(e) => e.io_error().is_some_and(filch_disk::is_fault),
+        })
     }
 
     /// Returns the reason why what is in this place must not be replaced, by a file with this `mode` or else by a link.
     pub(super) fn why_it_stays(
         &self,
         place: &TargetFile,
+        stat: Stat,
         mode: Option<Mode>,
     ) -> Option<&'static str> {
-        let stat = place.stat().ok()?;
         let kind = FileType::from_raw_mode(stat.st_mode);
         if kind == FileType::Directory {
             return None;
