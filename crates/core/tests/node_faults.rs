@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use filch_core::io::Launch;
 use filch_core::{Event, Input};
 use filch_types::manifest::JobLimits;
 use filch_types::time::Span;
@@ -65,6 +66,58 @@ fn two_nodes_of_three_lack_the_program() {
     let job = w.submit(1, spec(39));
     run(&mut w, |n| (n < 3).then_some(127));
     assert_eq!(counts(&w, job), (JobState::Succeeded, 39, 0));
+}
+
+/// Runs a job of which the first `bad` tasks fail wherever the program is, and that the node `lacking` has not.
+fn run_with_bad_inputs(w: &mut World, job: JobId, lacking: u8, bad: u32) {
+    for _ in 0..20_000 {
+        if counts(w, job).0 != JobState::Active {
+            return;
+        }
+        let is_good = |(n, launch): &(NodeId, Launch)| *n != id(lacking) && launch.tasks.lo >= bad;
+        match w.launched.iter().position(|one| !is_good(one)) {
+            Some(at) => {
+                w.launched.swap(0, at);
+                let code = if w.launched[0].0 == id(lacking) { 127 } else { 1 };
+                w.finish_one(300 * MS, failed(code));
+            }
+            None => {
+                w.pass_ms(100);
+                if w.launched.iter().all(is_good) {
+                    w.finish_one(300 * MS, ok());
+                }
+            }
+        }
+    }
+    panic!("work without end");
+}
+
+#[test]
+fn bad_inputs_at_the_start_fail_no_good_ones_on_a_node_that_lacks_the_program() {
+    for (lacking, bad, retries) in [(1, 20, 0), (2, 20, 0), (2, 20, 2), (1, 100, 0), (2, 100, 2)] {
+        let mut w = World::new(2, 2);
+        let mut spec = spec(100);
+        spec.steps[0].retries = retries;
+        let job = w.submit(1, spec);
+        run_with_bad_inputs(&mut w, job, lacking, bad);
+        let want = (JobState::Failed, u64::from(100 - bad), u64::from(bad));
+        assert_eq!(counts(&w, job), want, "node {lacking}, {retries} retries");
+    }
+}
+
+#[test]
+fn a_node_that_lacks_the_program_ends_the_job_when_the_one_that_has_it_is_gone() {
+    let mut w = World::new(2, 2);
+    let job = w.submit(1, spec(100));
+    for _ in 0..20 {
+        w.pass_ms(100);
+        let code = w.launched.front().map(|(n, _)| if *n == id(1) { 127 } else { 1 });
+        code.map(|code| w.finish_one(300 * MS, failed(code)));
+    }
+    w.kill(2);
+    w.input(id(1), Input::PutOut { all: vec![id(2)], removed: vec![id(2)] });
+    run_with_bad_inputs(&mut w, job, 1, 100);
+    assert_eq!(counts(&w, job), (JobState::Failed, 0, 100));
 }
 
 /// With `-j`, tasks are granted to free slots only.

@@ -213,7 +213,7 @@ impl Job {
         let (elsewhere, counts) = self.judge_failures(w, jb.failures, cx);
         revoked.extend(elsewhere);
         let steward = self.stewardship.steward.as_ref();
-        let mut charged = steward.map(|s| s.exclusions.charged()).unwrap_or_default();
+        let mut charged = steward.map(|s| s.exclusions.charged_on(&w)).unwrap_or_default();
         charged.extend(counts);
         let says = says(Some(me), epoch, state);
         JobBeatAck { given_upto, revoked, revoked_parts, ended: heard.ended, charged, ..says }

@@ -4,8 +4,8 @@
 //! through a whole job in this way. Therefore the failures of a worker on which no task of the step
 //! has succeeded lately are not results yet. If other nodes can run the step, they get the tasks,
 //! and the worker pauses, longer each time. If no node can, the failures are results, and so are all
-//! later ones of the step until a task succeeds. This is soft state: a new steward learns it again
-//! from heartbeats.
+//! later ones of the step until a task succeeds; but not those of a node that lacks the program, if
+//! another one has it. This is soft state: a new steward learns it again from heartbeats.
 
 use std::collections::BTreeMap;
 
@@ -50,6 +50,8 @@ pub(crate) struct Around {
     pub tried: bool,
     /// Another node that is not excluded could run the step.
     pub others: bool,
+    /// Another node that could run the step has its program: tasks have failed there in another way.
+    pub has_program: bool,
     /// A node that is away, and may have the program that is missing, the network, or results already.
     pub awaited: Option<NodeId>,
     /// Another node that is not excluded has a free slot.
@@ -95,6 +97,8 @@ pub(crate) struct Failing {
     excluded: bool,
     /// The worker failed several times in a row or lacks the program, so this is not chance.
     sure: bool,
+    /// The worker was told that the step fails everywhere.
+    charged: bool,
     /// The worker waits for an answer.
     asks: bool,
     /// Time since which it waits, or at which a result was last refused.
@@ -120,6 +124,26 @@ struct StepHealth {
     /// The step fails everywhere.
     charged: bool,
     failing: BTreeMap<NodeId, Failing>,
+}
+
+impl StepHealth {
+    /// Returns whether failures of `w` are results. If the program is somewhere, a worker that may lack it has to ask.
+    fn is_charged(&self, w: &NodeId) -> bool {
+        let is_told = self.failing.get(w).is_some_and(|f| f.charged || !f.symptoms.lacks);
+        self.charged && (is_told || self.failing.values().all(|f| f.symptoms.lacks))
+    }
+
+    /// Makes the failures of the step results, on the report of `w`.
+    fn charge(&mut self, w: NodeId) -> Verdict {
+        self.charged = true;
+        self.failing.entry(w).and_modify(|f| f.charged = true);
+        Verdict::Charged
+    }
+
+    /// Returns what is known of `w`, if it is excluded from the step while other nodes may not be.
+    fn excluded(&self, w: &NodeId) -> Option<&Failing> {
+        self.failing.get(w).filter(|f| f.excluded && !self.is_charged(w))
+    }
 }
 
 /// Exclusions of the workers for the steps of one job.
@@ -164,9 +188,11 @@ impl Exclusions {
             f.sure |= f.excluded;
             return Verdict::Wait;
         }
-        if step.charged || around.alone {
-            step.charged = true;
-            return Verdict::Charged;
+        // What fails on the others may be the first inputs only, and this worker would be through the good ones sooner.
+        let is_misplaced = report.lacks && around.has_program;
+        f.charged = false;
+        if step.charged && !is_misplaced || around.alone {
+            return step.charge(w);
         }
         // Tasks may last for hours, and whoever waits for the job wants to hear of a failure. A worker on which everything fails
         // has more failures by now.
@@ -178,7 +204,7 @@ impl Exclusions {
         if !f.excluded {
             return Verdict::Wait;
         }
-        if around.others && around.succeeded || around.awaited.is_some() {
+        if around.others && around.succeeded || around.awaited.is_some() || is_misplaced {
             f.excluded = f.sure;
             f.sit_out(now);
             return Verdict::Elsewhere(usize::MAX);
@@ -192,8 +218,7 @@ impl Exclusions {
         let patience = if lacks { PATIENCE_WITHOUT } else { PATIENCE };
         let late = now.since(step.since) >= patience;
         if !around.others || late || (!around.pool && excluded().count() >= enough) {
-            step.charged = true;
-            return Verdict::Charged;
+            return step.charge(w);
         }
         // In the queue of a busy node, a task might wait for hours, and nobody would ask again.
         if around.pool || !(around.idle || lacks) {
@@ -230,7 +255,9 @@ impl Exclusions {
     /// Notes a success of `w`. Returns whether another worker waits for an answer.
     pub fn succeeded(&mut self, w: NodeId, step: u16) -> bool {
         let Some(g) = self.steps.get_mut(&step) else { return false };
-        g.charged = false;
+        if std::mem::take(&mut g.charged) {
+            g.failing.values_mut().for_each(|f| f.charged = false);
+        }
         if g.failing.get(&w).is_some_and(|f| f.refused.is_empty()) {
             g.failing.remove(&w);
         }
@@ -261,10 +288,20 @@ impl Exclusions {
         self.steps.iter().filter(|(_, g)| g.charged).map(|(n, _)| *n).collect()
     }
 
+    /// Returns the steps whose failures on `w` are results.
+    pub fn charged_on(&self, w: &NodeId) -> Vec<u16> {
+        self.steps.iter().filter(|(_, g)| g.is_charged(w)).map(|(n, _)| *n).collect()
+    }
+
     /// Returns whether `w` is excluded from the step while other nodes may not be.
     pub fn is_excluded(&self, w: &NodeId, step: u16) -> bool {
-        let step = self.steps.get(&step).filter(|g| !g.charged);
-        step.and_then(|g| g.failing.get(w)).is_some_and(|f| f.excluded)
+        self.steps.get(&step).is_some_and(|g| g.excluded(w).is_some())
+    }
+
+    /// Returns whether tasks of the step have failed on `w`, and not for want of the program.
+    pub fn has_program(&self, w: &NodeId, step: u16) -> bool {
+        let failing = self.steps.get(&step).and_then(|g| g.failing.get(w));
+        failing.is_some_and(|f| !f.symptoms.lacks && f.refused.is_empty())
     }
 
     /// Returns the symptoms of the last failures of `w` in the step.
@@ -280,9 +317,8 @@ impl Exclusions {
 
     /// Returns the workers that are surely excluded from some step, each once.
     pub fn excluded(&self) -> BTreeMap<NodeId, &Failing> {
-        let steps = self.steps.values().filter(|g| !g.charged);
-        let excluded = steps.flat_map(|g| &g.failing).filter(|(_, f)| f.excluded && f.sure);
-        excluded.map(|(n, f)| (*n, f)).collect()
+        let all = self.steps.values().flat_map(|g| g.failing.keys().map(|w| (*w, g.excluded(w))));
+        all.filter_map(|(w, f)| Some((w, f.filter(|f| f.sure)?))).collect()
     }
 
     /// Returns the workers that wait for an answer.
@@ -294,7 +330,7 @@ impl Exclusions {
     /// Notes that `w` was granted a single task after its pause. It gets the next one when that has
     /// succeeded, or after another pause.
     pub fn tries(&mut self, w: NodeId, now: Timestamp) {
-        let steps = self.steps.values_mut().filter(|g| !g.charged);
+        let steps = self.steps.values_mut().filter(|g| !g.is_charged(&w));
         let excluded = steps.filter_map(|g| g.failing.get_mut(&w)).filter(|f| f.excluded);
         for f in excluded.filter(|f| now >= f.until) {
             f.until = now + f.pause.max(PAUSE);
@@ -343,8 +379,8 @@ impl Exclusions {
         others: impl Fn(u16) -> bool,
     ) -> (RangeSet, bool) {
         let (mut kept, mut on_trial) = (RangeSet::default(), false);
-        for (n, g) in self.steps.iter().filter(|(_, g)| !g.charged) {
-            let Some(f) = g.failing.get(&w).filter(|f| f.excluded) else { continue };
+        for (n, g) in &self.steps {
+            let Some(f) = g.excluded(&w) else { continue };
             if f.asks || (now < f.until && others(*n)) {
                 kept.insert(spec.step_range(usize::from(*n)));
             } else {
@@ -384,6 +420,7 @@ mod tests {
         pool: true,
         tried: false,
         others: true,
+        has_program: false,
         awaited: None,
         missed: None,
         idle: false,

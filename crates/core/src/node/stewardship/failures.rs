@@ -53,12 +53,14 @@ impl Job {
         let tries = |(r, (n, _)): (Range, &(NodeId, Tag))| {
             *n != w && !s.exclusions.is_excluded(n, step) && (starts(n) || runs(n, r))
         };
+        let has_program = |n: &NodeId| *n != w && s.exclusions.has_program(n, step);
         Some(Around {
             succeeded: self.facts.fold().succeeded_in(tasks),
             // With `-j`, a failed task that waits for this decision takes the place of the next one.
             pool: !s.is_at_limit() && s.pool.overlapping(tasks).next().is_some(),
             tried: s.leased.overlapping(tasks).take(LOOKED_AT).any(tries),
             others,
+            has_program: self.another_runs(has_program, cx),
             awaited,
             missed: self.missed_since_return(cx).filter(|_| w == cx.me),
             idle: self.another_runs(idle, cx),
