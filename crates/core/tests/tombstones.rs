@@ -127,6 +127,19 @@ fn only_a_few_wait_for_a_keeper_and_only_until_it_is_back() {
 }
 
 #[test]
+fn a_keeper_acks_a_delete_only_when_its_disk_has_room_for_it() {
+    let mut w = World::new(3, 2);
+    let job = w.submit(1, spec(100));
+    w.full.insert(id(3));
+    delete(&mut w, job);
+    w.pass(Span::secs(20));
+    assert_eq!(size(&w, 1, "ends untold"), 1);
+    w.full.clear();
+    w.pass(Span::secs(20));
+    assert_eq!(size(&w, 1, "ends untold"), 0);
+}
+
+#[test]
 fn only_a_fact_that_deletes_is_taken_over() {
     let mut w = World::new(3, 2);
     let job = w.submit(1, spec(100));

@@ -280,7 +280,10 @@ impl Node {
             if facts.iter().any(|(_, _, f)| f.body != FactBody::Delete) {
                 self.cx.emit(Output::Send(from, Message::Facts(vec![tomb])));
             }
-            self.cx.send_stored(from, id, &facts.iter().map(|f| f.0).collect::<Vec<_>>());
+            // A tombstone that waits for room on the disk is not acked (P2).
+            let is_written = !self.cx.timers.is_set(Timer::Bury(id));
+            let acked = facts.iter().filter(|(_, _, f)| is_written || f.body != FactBody::Delete);
+            self.cx.send_stored(from, id, &acked.map(|f| f.0).collect::<Vec<_>>());
             return true;
         }
         let delete =

@@ -56,8 +56,11 @@ impl Cx {
         }
         let mut sent: Vec<(NodeId, Message)> =
             owed.into_iter().map(|(keeper, list)| (keeper, Message::Facts(list))).collect();
-        let members = self.usable_peers().into_iter().filter(|p| !self.removed.contains(p));
-        for heir in members.take(HEIRS).collect::<Vec<_>>() {
+        // What a full disk has in reserve is for the jobs of its own node.
+        let is_fit = |p: &NodeId| {
+            !self.removed.contains(p) && !self.peers.get(p).is_some_and(Peer::disk_full)
+        };
+        for heir in self.usable_peers().into_iter().filter(is_fit).take(HEIRS).collect::<Vec<_>>() {
             let is_away = |keeper: &NodeId| !self.peers.get(keeper).is_some_and(Peer::alive);
             let list = self.tombstones.hand_on(heir, is_away, TOLD_AT_ONCE);
             sent.extend(
