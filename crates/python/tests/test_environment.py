@@ -520,6 +520,36 @@ class Environment(unittest.TestCase):
         with self.assertRaises(ModuleNotFoundError):
             app.task(lambda: __import__("filchtest")).delay().get(LIMIT)
 
+    def test_a_node_whose_library_raises_an_import_error_leaves_calls_to_others(self):
+        app = self.cluster(None, None).app()
+
+        @app.task
+        def read(having):
+            if os.environ["FILCH_NODE"] != having:
+                raise ImportError("Unable to find a usable engine")
+            return having
+
+        self.assertEqual([read.delay("n1").get(LIMIT) for _ in range(3)], ["n1"] * 3)
+        with self.assertRaises(ImportError) as caught:
+            read.delay("none").get(LIMIT)
+        self.assertIn("`requirements`", str(caught.exception.__cause__))
+
+    def test_a_wrong_name_in_an_import_runs_once_and_so_do_calls_behind_a_missing_module(self):
+        cluster, directory = self.cluster(None, None), tempfile.TemporaryDirectory()
+        self.addCleanup(directory.cleanup)
+        app, log = cluster.app(), pathlib.Path(directory.name, "log")
+
+        def run(line):
+            with open(log, "a") as file:
+                print(line, file=file)
+            exec(line)
+
+        self.assertRaises(ImportError, app.task(run).delay("from json import lods").get, LIMIT)
+        self.assertEqual(log.read_text(), "from json import lods\n")
+        with self.assertRaises(ModuleNotFoundError), Executor(app=app) as pool:
+            list(pool.map(run, ["import filchtest", "pass"], chunksize=2))
+        self.assertNotIn("pass", log.read_text())
+
     def test_filters_of_warnings_need_no_package(self):
         """Importing numpy adds some."""
         module = sys.modules["filchtest"] = types.ModuleType("filchtest")

@@ -551,8 +551,9 @@ class Mistakes(unittest.TestCase):
             self.assertIn('to read "photo.jpg", pass it as a filch.File', trace)
 
     def test_a_time_limit_and_a_crash(self):
-        with self.assertRaises(filch.TaskTimeout):
+        with self.assertRaises(filch.TaskTimeout) as caught:
             app.task(timeout=0.5)(lambda: time.sleep(600)).delay().get(timeout=60)
+        self.assertNotIsInstance(caught.exception, TimeoutError, "a loop that waits would go on for ever")
         ends = [
             (lambda: os.kill(os.getpid(), 9), "killed .signal 9"), (lambda: os.kill(os.getpid(), 11), "crashed .signal 11: Segm"),
             (lambda: os._exit(3), "exit code 3"), (lambda: os._exit(0), "^the worker ended without an answer$"),

@@ -1799,6 +1799,17 @@ class Same(Ways):
         """
         self.prints(text, "".join(f"{{(True, '{name}', '{name}')}}\n" for name in ("parent", "a", "parent", "b")))
 
+    def test_a_context_manager_that_decorates_a_function_of_the_script_is_named(self):
+        text = """
+            import contextlib
+            @contextlib.contextmanager
+            def step(): yield
+            @step()
+            def look(): pass
+            call(look)
+        """
+        self.assertIn("use `with` inside", self.run_program(text, "filch"))
+
     def test_map_names_the_option_if_it_cannot_copy_arguments(self):
         text = """
             import threading

@@ -60,6 +60,8 @@ def raised(packed: bytes | None, trace: str, there: str, node: str, *, text: str
         if sys.version_info < (3, 11):
             error.msg = f"{error}; {hint}"
         _noted(error, hint)
+    elif isinstance(error, ImportError) and not error.name:  # Libraries raise these for what they need only at times.
+        trace += "\nfilch: if a package is missing on that machine, name it in `requirements`"
     BaseException.__setattr__(error, "__cause__", errors.RemoteTraceback(trace + _hint(error, trace), call, node))  # It may be frozen.
     return _noted(error, f"{call or 'the call'} ran on {node}")
 

@@ -887,6 +887,8 @@ class Pickler(cloudpickle.Pickler):
             return _main.writable(obj)
         if kind is weakref.WeakSet:
             return _main.of_weak_set(obj)
+        if isinstance(obj, contextlib._GeneratorContextManagerBase):
+            raise TypeError("a `@contextmanager` that was called cannot travel. If it decorates a function, use `with` inside of that, or import it from a module")
         if isinstance(obj, Future):
             raise TypeError("a future cannot travel. A result that is still to come can: pass what `f.delay(…)` returns, or wait with `.result()`")
         if (kind.__module__, kind.__name__) == ("filch._app", "Task"):

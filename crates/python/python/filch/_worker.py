@@ -1216,8 +1216,9 @@ def call_each(function, given: list, directory: str, dumps, draw) -> tuple:
             if how & RAISES:
                 given[:] = args, {}  # For the message.
                 raise
-            if not index and isinstance(error, ModuleNotFoundError):
-                failure = error
+            if not index and is_missing(error):  # There is no result to lose, and other machines may have the module.
+                given[:] = args, {}
+                raise
             value, failure = None, failure or described(hinted(error), dumps, function, args)
             took = clock() - began
         spent += took
@@ -1227,14 +1228,16 @@ def call_each(function, given: list, directory: str, dumps, draw) -> tuple:
                 notes.append(removed(name_of(function, args), names))
         if not failure:
             results.append(value)
-    if isinstance(failure, ModuleNotFoundError):  # There is no result to lose, and other machines may have the module.
-        given[:] = calls[0], {}
-        raise failure
     if failure:
         logged(failure)  # Last, because the program prints only what is before it.
     if how & COPIES and last and spent > TOO_LONG:
         notes.append("map() has sent long calls together, because its first ones were short: with chunksize=1 all slots share them")
     return results, *(failure or (None, None)), spent if len(sys.modules) == modules and not failure else None
+
+
+def is_missing(error: BaseException) -> bool:
+    """Whether an error says that this machine lacks a package: Python's own, or that of a library, which has no `name`."""
+    return isinstance(error, ModuleNotFoundError) or isinstance(error, ImportError) and not error.name
 
 
 def is_fixed(value) -> bool:
@@ -1495,7 +1498,7 @@ def serve(tasks, answers, functions, main, memory) -> None:
                 functions.compare()
                 parts, kind = [dumps(logged(described(hinted(error), dumps, function, *(given or ())[:2])))], type(error).__name__ + ": "
             why = (kind + text_of(error))[:400].encode(errors="backslashreplace").decode()  # The node takes no surrogates.
-            answer.update(ok=False, error=why + MISSING * isinstance(error, ModuleNotFoundError))
+            answer.update(ok=False, error=why + MISSING * is_missing(error))
         if "error" in answer and len(parts[0]) > LONG:  # A `UnicodeDecodeError` has all that was read.
             try:
                 write(parts, os.path.join(task["dir"], ".result"))

@@ -19,8 +19,8 @@ class TaskFailed(FilchError):
     """A task ended without a result: its worker crashed, was killed, or ran into its time limit."""
 
 
-class TaskTimeout(TaskFailed, TimeoutError):
-    """A task ran into its own time limit."""
+class TaskTimeout(TaskFailed):
+    """A task ran into its own time limit. It is no `TimeoutError`: that one says that a result may still come."""
 
 
 class RemoteTraceback(Exception):
