@@ -3,7 +3,7 @@
 use rustix::process::Signal;
 
 use crate::harness::disk::{self, possible};
-use crate::harness::{Cluster, Cmd, LONG, root, skip, tree, until};
+use crate::harness::{Cluster, Cmd, FILCH, LONG, root, skip, tree, until};
 
 /// The loop device goes with its last user.
 const EXFAT: &str =
@@ -151,6 +151,15 @@ fn files_arrive_where_permissions_cannot_be_set() {
     assert_eq!(share.text("filch run -o d/x 'echo 1 > d/x' && cat d/x"), "1\n");
 }
 
+/// Returns whether system calls can be made to fail, and reports a skip if not.
+fn can_trace(test: &str) -> bool {
+    let works = Cmd::new("sh").args(["-c", "strace -o /dev/null true"]).run().code() == 0;
+    if !works {
+        skip(test, "needs strace");
+    }
+    works && root(test)
+}
+
 /// Runs a task with these options while the `calls` for one file fail. In its name, `@` is the directory of the task. `d/a` is an input,
 /// and `meanwhile` a command of the user. Returns whether the command has succeeded, and the files afterwards.
 fn with_fault(
@@ -171,7 +180,7 @@ fn with_fault(
     n.shell(meanwhile).run().ok();
     let mut strace = Cmd::new("strace")
         .args(["-f", "-p", &n.pid().as_raw_nonzero().to_string(), "-P", &file.replace('@', &dir)])
-        .args([format!("-etrace={calls}"), format!("-einject={calls}:error=EIO")])
+        .args([format!("-etrace={calls}"), format!("-einject={calls}:error=EUCLEAN")])
         .start();
     strace.until("it is attached", |_, err| err.contains("attached").then_some(()));
     std::fs::write(&go, "").unwrap();
@@ -187,12 +196,8 @@ fn with_fault(
 
 #[test]
 fn a_file_that_cannot_be_looked_at_does_not_count_as_absent() {
-    const TEST: &str = "a_file_that_cannot_be_looked_at_does_not_count_as_absent";
-    if !root(TEST) {
+    if !can_trace("a_file_that_cannot_be_looked_at_does_not_count_as_absent") {
         return;
-    }
-    if Cmd::new("sh").args(["-c", "strace -o /dev/null true"]).run().code() != 0 {
-        return skip(TEST, "needs strace");
     }
     let (stat, old) = ("%%stat", ("d/a".to_owned(), "old\n".to_owned()));
     for (fault, task) in [
@@ -203,4 +208,58 @@ fn a_file_that_cannot_be_looked_at_does_not_count_as_absent() {
     }
     let edited = with_fault((stat, "out"), ("-o out", "echo job > out"), "echo user > out");
     assert_eq!(edited, (false, vec![old, ("out".to_owned(), "user\n".to_owned())]));
+}
+
+/// Returns the beginning of a command line under which the `calls` for a file fail, `when` they are the first (`1`) or any (`1+`).
+fn failing(calls: &str, file: &str, when: &str) -> String {
+    format!(
+        "strace -f --quiet=all -o /dev/null -P {file} -e inject={calls}:error=ESTALE:when={when}"
+    )
+}
+
+#[test]
+fn nothing_is_sent_without_files_that_a_fault_hides() {
+    if !can_trace("nothing_is_sent_without_files_that_a_fault_hides") {
+        return;
+    }
+    let c = Cluster::start(1);
+    let n = &c.nodes[0];
+    n.shell("mkdir -p d/x d/y; touch d/x/a d/y/b; filch map --joblog log false ::: 1")
+        .run()
+        .expect(1);
+    for (file, when, line) in [
+        ("d/y/", "1", "map --glob 'd/*/*' cat"),
+        ("d/y/", "1", "run -i 'd/*/*' true"),
+        ("d/y/", "1", "run 'cat d/*/* | wc'"),
+        ("log", "2", "map --retry-failed --joblog log"),
+    ] {
+        let done = n.shell(&format!("{} filch {line}", failing("openat", file, when))).run();
+        assert_ne!(done.tells(&[file, "Stale file handle"]).code(), 0, "{line}");
+    }
+    assert_eq!(n.jobs().unwrap().len(), 1);
+    c.down();
+}
+
+#[test]
+fn no_node_starts_without_a_key_or_a_configuration_that_a_fault_hides() {
+    if !can_trace("no_node_starts_without_a_key_or_a_configuration_that_a_fault_hides") {
+        return;
+    }
+    let home = tempfile::tempdir().unwrap();
+    let shell = |line: &str| {
+        let line = format!("unset XDG_CONFIG_HOME XDG_DATA_HOME FILCH_SOCKET; {line}");
+        Cmd::new("sh").args(["-c", &line]).env("HOME", home.path()).env("F", FILCH).run()
+    };
+    let (key, config) = ("~/.local/share/filch/cluster.key", "~/.config/filch/config.toml");
+    let up = "$F up --listen /ip4/127.0.0.1/tcp/0";
+    shell(&format!(
+        "mkdir -p ~/.config/filch; echo 'slots = 0' > {config}; {up} --detach && $F down"
+    ))
+    .ok();
+    let before = shell(&format!("cat {key}")).ok().text();
+    for file in [key, config] {
+        let done = shell(&format!("{} timeout 60 {up}", failing("%%stat,openat", file, "1+")));
+        assert_ne!(done.tells(&["Stale file handle"]).code(), 0, "{file}");
+    }
+    assert_eq!(shell(&format!("cat {key}")).ok().text(), before);
 }

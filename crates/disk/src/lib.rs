@@ -110,12 +110,13 @@ pub fn lacks_room(e: &io::Error) -> bool {
     matches!(e.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded)
 }
 
-/// Returns true if this error of a read says nothing about the file: the disk, its server or the system has failed.
+/// Returns true if this error of a read says nothing about the file: the disk, its server or the system has failed. File systems have many
+/// codes for that, so those are listed that follow from a name, or from the kind or the permissions of a file.
 pub fn is_fault(e: &io::Error) -> bool {
-    use rustix::io::Errno;
-    let of_system = [Errno::MFILE, Errno::NFILE, Errno::NOMEM, Errno::INTR];
-    let of_disk = [Errno::IO, Errno::BADMSG, Errno::STALE, Errno::NOTCONN, Errno::TIMEDOUT];
-    Errno::from_io_error(e).is_some_and(|e| of_system.contains(&e) || of_disk.contains(&e))
+    use rustix::io::Errno as E;
+    let of_name = [E::NOENT, E::NOTDIR, E::LOOP, E::NAMETOOLONG, E::INVAL, E::ILSEQ, E::XDEV];
+    let of_file = [E::ACCESS, E::PERM, E::ISDIR, E::NXIO, E::NODEV, E::OPNOTSUPP];
+    E::from_io_error(e).is_some_and(|e| !of_name.contains(&e) && !of_file.contains(&e))
 }
 
 /// Number of times that this process has found a disk full.

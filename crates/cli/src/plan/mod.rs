@@ -47,7 +47,7 @@ pub(crate) enum PlanError {
     )]
     Ragged,
     #[error("--glob `{pattern}`: {why}")]
-    Glob { pattern: String, why: &'static str },
+    Glob { pattern: String, why: String },
     #[error("--glob `{0}` matches no file")]
     NoMatch(String),
     #[error("cannot read {}: {source}", path.display())]

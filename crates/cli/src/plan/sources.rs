@@ -283,8 +283,7 @@ pub(crate) fn matches(
     let (mut found, mut made) = (Vec::new(), HashSet::new());
     let (mut seen, mut unmatched) = (HashSet::new(), Vec::new());
     for pattern in patterns {
-        let all =
-            find(pattern).map_err(|e| PlanError::Glob { pattern: pattern.clone(), why: e.msg })?;
+        let all = find(pattern).map_err(|why| PlanError::Glob { pattern: pattern.clone(), why })?;
         // The task of a link to nothing fails, and so somebody hears of it.
         let is_file = |path: &str| text::to_path(path).metadata().map_or(true, |m| m.is_file());
         let wanted = all.into_iter().filter(|path| dirs || pattern.ends_with('/') || is_file(path));

@@ -193,10 +193,13 @@ fn links(top: PathBuf) -> Vec<PathBuf> {
     found
 }
 
-/// Returns true for a file, a directory, and a link whose target cannot be reached.
+/// Returns true for a file, a directory, a link whose target cannot be reached, and what a fault of the disk hides.
 pub(super) fn is_there(path: &str) -> bool {
     let path = text::to_path(path);
-    path.metadata().map_or_else(|_| path.is_symlink(), |meta| meta.is_file() || meta.is_dir())
+    path.metadata().map_or_else(
+        |e| filch_disk::is_fault(&e) || path.is_symlink(),
+        |meta| meta.is_file() || meta.is_dir(),
+    )
 }
 
 /// Returns the absolute path of a name, without `.` in it.

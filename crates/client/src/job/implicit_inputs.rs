@@ -193,6 +193,11 @@ impl Implicit {
         }
     }
 
+    /// Returns a path that could not be read, and why: files may have been overlooked.
+    pub(super) fn fault(&self) -> Option<&(String, String)> {
+        self.listings.fault()
+    }
+
     /// Returns true if tasks may name different files.
     pub(super) fn differs(&self) -> bool {
         let is_any = !self.here.is_empty() || !self.base.is_empty();

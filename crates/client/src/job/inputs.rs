@@ -21,7 +21,11 @@ impl Plan {
         let differ = own || implicit.differs() || !self.step.outputs.is_empty();
         self.walk(&mut |task| {
             self.check_declared(task, steps, &mut files)?;
-            let names = implicit.names(&task.cx).map_err(|path| {
+            let names = implicit.names(&task.cx);
+            if let Some((path, why)) = implicit.fault() {
+                return Err(self.bad_input(task.index, path, why));
+            }
+            let names = names.map_err(|path| {
                 let why = format!("the input `{path}` matches no file below this directory");
                 self.error(JobErrorKind::NoMatch, task.index, &path, &why)
             })?;

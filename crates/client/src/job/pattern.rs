@@ -2,22 +2,46 @@
 //! stands for any number of directories, at the end for all that is in them. With a `/` at its end, it finds only directories. Names need not be UTF-8.
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::io;
+use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 
 use filch_types::template::{is_hidden_from, is_wild, plain_pattern};
 use filch_types::text;
 use glob::{Pattern, PatternError};
 
 /// Returns the files and directories that match a pattern, sorted by name within each directory.
-pub fn find(pattern: &str) -> Result<Vec<String>, PatternError> {
-    Listings::default().find(pattern)
+///
+/// # Errors
+/// The pattern is malformed, or a directory cannot be read for a fault of its disk. The text says which.
+pub fn find(pattern: &str) -> Result<Vec<String>, String> {
+    let listings = Listings::default();
+    let found = listings.find(pattern).map_err(|e| e.msg)?;
+    listings.fault().map_or(Ok(found), |(path, why)| Err(format!("`{path}` {why}")))
 }
 
 /// Names in the directories that were read. Each is read once, even if every task has a pattern for it.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Listings(Arc<Mutex<HashMap<String, Arc<Vec<String>>>>>);
+pub(super) struct Listings {
+    names: Arc<Mutex<HashMap<String, Arc<Vec<String>>>>>,
+    fault: Arc<OnceLock<(String, String)>>,
+}
 
 impl Listings {
+    /// Returns the first path that could not be read for a fault of its disk, and the reason. Then matches may be missing.
+    pub(super) fn fault(&self) -> Option<&(String, String)> {
+        self.fault.get()
+    }
+
+    /// Returns what was read at a path, if anything, and notes a [fault](Self::fault).
+    fn seen<T>(&self, path: &str, read: io::Result<T>) -> Option<T> {
+        if let Err(e) = &read
+            && filch_disk::is_fault(e)
+        {
+            self.fault.get_or_init(|| (path.to_owned(), format!("cannot be read: {e}")));
+        }
+        read.ok()
+    }
+
     /// Returns what matches a pattern.
     pub(super) fn find(&self, pattern: &str) -> Result<Vec<String>, PatternError> {
         let mut found = vec![if pattern.starts_with('/') { "/" } else { "" }.to_owned()];
@@ -31,8 +55,8 @@ impl Listings {
         }
         let paths = found.iter().filter_map(|path| path.strip_suffix('/'));
         let exists = |path: &&str| match pattern.ends_with('/') {
-            true => text::to_path(path).is_dir(),
-            false => text::to_path(path).symlink_metadata().is_ok(),
+            true => self.seen(path, text::to_path(path).metadata()).is_some_and(|m| m.is_dir()),
+            false => self.seen(path, text::to_path(path).symlink_metadata()).is_some(),
         };
         Ok(paths.filter(exists).map(str::to_owned).collect())
     }
@@ -52,7 +76,10 @@ impl Listings {
             let path = format!("{dir}{name}");
             if !any_depth {
                 to.push(path + "/");
-            } else if text::to_path(&path).symlink_metadata().is_ok_and(|meta| meta.is_dir()) {
+            } else if self
+                .seen(&path, text::to_path(&path).symlink_metadata())
+                .is_some_and(|meta| meta.is_dir())
+            {
                 self.add(&(path + "/"), part, to)?;
             }
         }
@@ -62,14 +89,15 @@ impl Listings {
     /// Returns the sorted names in a directory, which ends with `/` unless it is this one.
     pub(super) fn entries(&self, dir: &str) -> Arc<Vec<String>> {
         let read = || {
-            let path = text::to_path(if dir.is_empty() { "." } else { dir });
-            let entries = std::fs::read_dir(path).into_iter().flatten().flatten();
+            let path = if dir.is_empty() { "." } else { dir };
+            let entries = self.seen(path, std::fs::read_dir(text::to_path(path)));
+            let entries = entries.into_iter().flatten().filter_map(|entry| self.seen(path, entry));
             let names = entries.map(|e| text::from_path(e.file_name().as_ref()).into_owned());
             let mut names: Vec<String> = names.collect();
             names.sort_unstable();
             Arc::new(names)
         };
-        let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut all = self.names.lock().unwrap_or_else(PoisonError::into_inner);
         all.entry(dir.to_owned()).or_insert_with(read).clone()
     }
 }

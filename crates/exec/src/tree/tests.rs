@@ -113,7 +113,9 @@ fn a_file_whose_size_is_made_up_does_not_arrive_empty() {
 fn a_file_that_is_shorter_than_it_says_is_named() {
     let short = Path::new("/sys/devices/system/cpu/online");
     if !short.exists() {
-        return eprintln!("SKIP: there is no /sys");
+        return drop(
+            io::stderr().write_all(b"SKIP a file that is shorter than it says: no /sys\n"),
+        );
     }
     let dir = tempfile::tempdir().unwrap();
     symlink(short, dir.path().join("v")).unwrap();

@@ -92,6 +92,7 @@ fn may_be_there(file: &Path) -> bool {
     match file.symlink_metadata() {
         Ok(_) => true,
         Err(e) if e.kind() == std::io::ErrorKind::PermissionDenied => dir.exists(),
+        Err(e) if filch_disk::is_fault(&e) => true,
         Err(_) => dir.ancestors().any(|dir| dir.is_symlink() && !dir.exists()),
     }
 }

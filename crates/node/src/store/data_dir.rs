@@ -149,7 +149,7 @@ impl DataDir {
     /// Begins a cluster whose only member is this node, unless the directory has a key. The key is written last: alone, it lets in
     /// whoever has it.
     pub fn found_cluster(&self, name: &str, now_ms: u64) -> Result<(), UpError> {
-        if self.path.join("cluster.key").exists() {
+        if exists(&self.path.join("cluster.key"))? {
             return Ok(());
         }
         let key = ClusterKey::generate().map_err(|e| {
@@ -174,7 +174,7 @@ impl DataDir {
                 Members::read(&self.secret, &saved).map_err(|e| refuse(format!("damaged: {e}")))
             }
             Err(e) if e.kind() != io::ErrorKind::NotFound => Err(io_at(&path)(e)),
-            Err(_) if closed_mark(&path).exists() => Err(refuse("missing".into())),
+            Err(_) if exists(&closed_mark(&path))? => Err(refuse("missing".into())),
             Err(_) => Ok(Members::open(&self.secret)),
         }
     }
@@ -227,7 +227,8 @@ pub fn keep_members(data_dir: &Path, key: &ClusterKey, certificates: &[u8]) -> R
 
 /// Does the same with the certificates that a member has `given`. Removals that only this machine has heard of stay.
 pub fn join_members(data_dir: &Path, key: &ClusterKey, given: &[u8]) -> Result<(), UpError> {
-    let own = fs::read(members_file(data_dir, key)).unwrap_or_default();
+    let path = members_file(data_dir, key);
+    let own = if exists(&path)? { fs::read(&path).map_err(io_at(&path))? } else { Vec::new() };
     let all = Members::merged(given, &own).map_err(|e| {
         UpError::failed(
             format!("the certificates cannot be read: {e}"),
@@ -235,6 +236,11 @@ pub fn join_members(data_dir: &Path, key: &ClusterKey, given: &[u8]) -> Result<(
         )
     })?;
     keep_members(data_dir, key, &all)
+}
+
+/// Returns whether a file exists, or an error if that cannot be known now.
+pub(super) fn exists(path: &Path) -> Result<bool, UpError> {
+    path.try_exists().map_err(io_at(path))
 }
 
 /// Returns the empty file which says that a key alone lets nobody in, also if its file of members gets lost.

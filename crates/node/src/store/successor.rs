@@ -9,7 +9,7 @@ use filch_types::NodeId;
 use filch_types::sign::{Ed25519, Keyring};
 use serde::{Deserialize, Serialize};
 
-use super::data_dir::{DataDir, io_at, random, replace};
+use super::data_dir::{DataDir, exists, io_at, random, replace};
 use super::rights::is_elsewhere;
 use crate::error::UpError;
 
@@ -62,7 +62,7 @@ impl Successor {
             let (from, to) = (data_dir.join(name), aside.join(name));
             if from.is_dir() && is_elsewhere(&from) {
                 set_aside_within(&from, &to).map_err(io_at(&from))?;
-            } else if from.exists() && !to.exists() {
+            } else if exists(&from)? && !exists(&to)? {
                 fs::rename(&from, to).map_err(io_at(&from))?;
             }
         }

@@ -109,6 +109,16 @@ pub(super) fn guest(up: &[String], global: &Global) -> Result<Guest, Error> {
     Ok(Guest { id, name, successor: Some(Successor::of(&data_dir)?), past: Past::default() })
 }
 
+/// Returns the text of this machine's cluster key, if it has one.
+fn own_key(file: &Path) -> Result<Option<String>, Error> {
+    match fs::read_to_string(file) {
+        Err(e) if filch_disk::is_fault(&e) => {
+            Err(Error::failed(format!("{}: {e}", file.display()), "check its disk, and try again"))
+        }
+        read => Ok(read.ok()),
+    }
+}
+
 fn shutting_down() -> Error {
     let hint = "give this command again when it has ended; `filch down` waits for that";
     Error::usage("the node of this user is shutting down", hint)
@@ -135,7 +145,7 @@ pub(super) fn settle(
         node(global).filter(is_closed).iter().try_for_each(|node| may_restart(node, global))?;
     }
     let file = key_file(global)?;
-    let own = fs::read_to_string(&file).ok();
+    let own = own_key(&file)?;
     let moves = welcome.filter(|w| own.as_deref().map(str::trim) != Some(&w.key));
     // Before the node ends, for whatever reason.
     let start = Start::new(up, global);
@@ -226,7 +236,7 @@ pub(super) fn fingerprint(key: &str) -> String {
 /// before it becomes a member.
 pub(super) fn may_join(guest: Guest, cluster: &str, global: &Global) -> Result<Guest, Error> {
     let file = key_file(global)?;
-    let has_key = fs::read_to_string(&file).ok().map(|own| fingerprint(&own) == cluster);
+    let has_key = own_key(&file)?.map(|own| fingerprint(&own) == cluster);
     if has_key == Some(false) {
         may_leave(&file, global)?;
     }

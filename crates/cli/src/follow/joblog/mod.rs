@@ -179,8 +179,14 @@ impl Joblog {
         let failed = Self::read(path)?.tasks.into_iter().filter(|(_, good)| !good);
         let mut commands: BTreeMap<u32, Vec<u8>> =
             failed.map(|(task, _)| (task, Vec::new())).collect();
-        // A log that can't be opened has no failed tasks.
-        let file = File::open(path).ok();
+        // A log that does not exist has no failed tasks.
+        let file = match File::open(path) {
+            Err(e) if e.kind() == io::ErrorKind::NotFound => None,
+            file => Some(file.map_err(|e| {
+                let why = format!("--retry-failed: cannot read {}: {e}", path.display());
+                Error::usage(why, "nothing was sent; try again")
+            })?),
+        };
         if let Some(file) = &file {
             let me = rustix::process::geteuid().as_raw();
             filch_api::paths::refuse_planted(path, &file.metadata()?, me).map_err(|e| {
