@@ -105,19 +105,29 @@ fn bad_inputs_at_the_start_fail_no_good_ones_on_a_node_that_lacks_the_program() 
     }
 }
 
+/// What seems to be missing may be a typo in a file of commands.
 #[test]
-fn a_node_that_lacks_the_program_ends_the_job_when_the_one_that_has_it_is_gone() {
-    let mut w = World::new(2, 2);
-    let job = w.submit(1, spec(100));
-    for _ in 0..20 {
-        w.pass_ms(100);
-        let code = w.launched.front().map(|(n, _)| if *n == id(1) { 127 } else { 1 });
-        code.map(|code| w.finish_one(300 * MS, failed(code)));
+fn a_node_that_lacks_the_program_ends_the_job_when_the_one_that_has_it_is_gone_or_paused() {
+    for is_killed in [true, false] {
+        let mut w = World::new(2, 2);
+        let job = w.submit(1, spec(100));
+        for _ in 0..20 {
+            w.pass_ms(100);
+            let code = w.launched.front().map(|(n, _)| if *n == id(1) { 127 } else { 1 });
+            code.map(|code| w.finish_one(300 * MS, failed(code)));
+        }
+        match is_killed {
+            true => w.kill(2),
+            false => [Input::Load(Load::default()), Input::Pause(Some(Pause::InUse))]
+                .into_iter()
+                .for_each(|input| w.input(id(2), input)),
+        }
+        let start = w.now;
+        run_with_bad_inputs(&mut w, job, 1, 100);
+        assert_eq!(counts(&w, job), (JobState::Failed, 0, 100));
+        let (took, ran) = (w.now.since(start), w.executed.values().sum::<u32>());
+        assert!(took < Span::secs(60) && ran < 130, "{is_killed}: {took:?}, {ran} attempts");
     }
-    w.kill(2);
-    w.input(id(1), Input::PutOut { all: vec![id(2)], removed: vec![id(2)] });
-    run_with_bad_inputs(&mut w, job, 1, 100);
-    assert_eq!(counts(&w, job), (JobState::Failed, 0, 100));
 }
 
 /// With `-j`, tasks are granted to free slots only.

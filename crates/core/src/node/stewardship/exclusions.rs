@@ -50,7 +50,7 @@ pub(crate) struct Around {
     pub tried: bool,
     /// Another node that is not excluded could run the step.
     pub others: bool,
-    /// Another node that could run the step has its program: tasks have failed there in another way.
+    /// Another node that can take tasks of the step now has its program: tasks have failed there in another way.
     pub has_program: bool,
     /// A node that is away, and may have the program that is missing, the network, or results already.
     pub awaited: Option<NodeId>,
@@ -205,6 +205,8 @@ impl Exclusions {
             return Verdict::Wait;
         }
         if around.others && around.succeeded || around.awaited.is_some() || is_misplaced {
+            // If that one is excluded, too, its failures count from now on. Else no node would get the tasks.
+            step.charged |= is_misplaced && !around.others;
             f.excluded = f.sure;
             f.sit_out(now);
             return Verdict::Elsewhere(usize::MAX);

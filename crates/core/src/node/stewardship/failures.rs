@@ -9,10 +9,12 @@ use filch_types::wire::{FailureReport, JobState, LeaseRun};
 use filch_types::{FactId, NodeId, limits};
 
 use super::exclusions::{Around, Verdict};
+use super::faults::load;
 use crate::io::Event;
 use crate::node::Timer;
 use crate::node::cx::Cx;
 use crate::node::job::{Job, Tag, lease_run};
+use crate::node::peers::Peer;
 use filch_types::wire::AWAITS;
 
 /// Limit on the leases that are searched for other nodes with tasks of a step.
@@ -53,7 +55,12 @@ impl Job {
         let tries = |(r, (n, _)): (Range, &(NodeId, Tag))| {
             *n != w && !s.exclusions.is_excluded(n, step) && (starts(n) || runs(n, r))
         };
-        let has_program = |n: &NodeId| *n != w && s.exclusions.has_program(n, step);
+        // What `w` lacks may be a typo in one line, whose error must not wait for a node that is away, paused or busy with other work.
+        let has_program = |n: &NodeId| {
+            let is_there = *n == cx.me || cx.peers.get(n).is_some_and(Peer::is_usable);
+            let works = is_there && load(n, cx).pause.is_none() && (starts(n) || runs(n, tasks));
+            *n != w && works && s.exclusions.has_program(n, step)
+        };
         Some(Around {
             succeeded: self.facts.fold().succeeded_in(tasks),
             // With `-j`, a failed task that waits for this decision takes the place of the next one.
