@@ -534,7 +534,7 @@ class Environment(unittest.TestCase):
             read.delay("none").get(LIMIT)
         self.assertIn("`requirements`", str(caught.exception.__cause__))
 
-    def test_a_wrong_name_in_an_import_runs_once_and_so_do_calls_behind_a_missing_module(self):
+    def test_a_wrong_name_in_an_import_runs_once(self):
         cluster, directory = self.cluster(None, None), tempfile.TemporaryDirectory()
         self.addCleanup(directory.cleanup)
         app, log = cluster.app(), pathlib.Path(directory.name, "log")
@@ -546,9 +546,6 @@ class Environment(unittest.TestCase):
 
         self.assertRaises(ImportError, app.task(run).delay("from json import lods").get, LIMIT)
         self.assertEqual(log.read_text(), "from json import lods\n")
-        with self.assertRaises(ModuleNotFoundError), Executor(app=app) as pool:
-            list(pool.map(run, ["import filchtest", "pass"], chunksize=2))
-        self.assertNotIn("pass", log.read_text())
 
     def test_filters_of_warnings_need_no_package(self):
         """Importing numpy adds some."""

@@ -1216,9 +1216,8 @@ def call_each(function, given: list, directory: str, dumps, draw) -> tuple:
             if how & RAISES:
                 given[:] = args, {}  # For the message.
                 raise
-            if not index and is_missing(error):  # There is no result to lose, and other machines may have the module.
-                given[:] = args, {}
-                raise
+            if not index and is_missing(error):
+                failure = error
             value, failure = None, failure or described(hinted(error), dumps, function, args)
             took = clock() - began
         spent += took
@@ -1228,6 +1227,9 @@ def call_each(function, given: list, directory: str, dumps, draw) -> tuple:
                 notes.append(removed(name_of(function, args), names))
         if not failure:
             results.append(value)
+    if isinstance(failure, ImportError):  # There is no result to lose, and other machines may have the module.
+        given[:] = calls[0], {}
+        raise failure
     if failure:
         logged(failure)  # Last, because the program prints only what is before it.
     if how & COPIES and last and spent > TOO_LONG:
