@@ -130,6 +130,48 @@ fn a_node_that_lacks_the_program_ends_the_job_when_the_one_that_has_it_is_gone_o
     }
 }
 
+/// Runs a job on two nodes whose tasks end with these exit codes, but all with 127 on the node `lacking`. Returns how it stands after a
+/// minute, and the number of attempts.
+fn run_lines(codes: &[i32], at_once: Option<u32>, lacking: u8) -> ((JobState, u64, u64), u32) {
+    let mut w = World::new(2, 2);
+    let mut spec = spec(codes.len() as u32);
+    spec.limits = at_once.map(|n| JobLimits { at_once: Some(n), ..JobLimits::default() });
+    let (job, start) = (w.submit(1, spec), w.now);
+    let attempts = |w: &World| w.executed.values().sum::<u32>();
+    while counts(&w, job).0 == JobState::Active
+        && w.now.since(start) < Span::secs(60)
+        && attempts(&w) < 1000
+    {
+        w.pass_ms(100);
+        let Some((n, launch)) = w.launched.front() else { continue };
+        let code = if *n == id(lacking) { 127 } else { codes[launch.tasks.lo as usize] };
+        w.finish_one(300 * MS, if code == 0 { ok() } else { failed(code) });
+    }
+    (counts(&w, job), attempts(&w))
+}
+
+#[test]
+fn each_line_of_a_file_ends_soon_as_it_should_in_any_order_of_good_and_bad_lines_and_typos() {
+    const LINES: u32 = 5;
+    let mut wrong = Vec::new();
+    for order in 0..3usize.pow(LINES) {
+        let codes = Vec::from_iter((0..LINES).map(|n| [0, 1, 127][order / 3usize.pow(n) % 3]));
+        let good = codes.iter().filter(|code| **code == 0).count() as u64;
+        for at_once in [None, Some(1), Some(2)] {
+            for lacking in 0..=2 {
+                let ((state, succeeded, _), attempts) = run_lines(&codes, at_once, lacking);
+                // Where all nodes fail with 127 first, nothing shows which of them lacks the program.
+                let is_right = succeeded == good || lacking > 0 && codes.contains(&127);
+                if !state.is_over() || !is_right || attempts > 4 * LINES {
+                    let how = format!("{state:?}, {succeeded} succeeded, {attempts} attempts");
+                    wrong.push(format!("{codes:?}, -j {at_once:?}, node {lacking} lacks: {how}"));
+                }
+            }
+        }
+    }
+    assert!(wrong.is_empty(), "{} cases:\n{}", wrong.len(), wrong.join("\n"));
+}
+
 /// With `-j`, tasks are granted to free slots only.
 #[test]
 fn a_limited_job_goes_on_where_the_program_is() {

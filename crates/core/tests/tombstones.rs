@@ -5,7 +5,7 @@ use filch_core::io::ClientId;
 use filch_types::record::Record;
 use filch_types::time::Span;
 use filch_types::wire::Message;
-use filch_types::{FactBody, JobId};
+use filch_types::{FactBody, JobId, Load};
 
 use crate::common::*;
 
@@ -124,6 +124,25 @@ fn only_a_few_wait_for_a_keeper_and_only_until_it_is_back() {
     w.pass(Span::secs(120));
     assert!(is_gone(&w, 3, job));
     assert_eq!(waiting(&w), [0; 4]);
+}
+
+#[test]
+fn a_member_with_a_full_disk_does_not_wait_for_a_keeper() {
+    let mut w = three_of_five();
+    let job = w.submit(1, spec(100));
+    w.kill(3);
+    w.pass(Span::secs(10));
+    w.run_all(1000);
+    [4, 5].into_iter().for_each(|n| w.restart(n, 2));
+    for second in 0..60 {
+        w.input(id(4), Input::DiskFull { tasks_fit: false });
+        w.input(id(4), Input::Load(Load::default()));
+        w.pass(Span::secs(1));
+        if second == 40 {
+            delete(&mut w, job);
+        }
+    }
+    assert_eq!([4, 5].map(|n| size(&w, n, "ends untold")), [0, 1]);
 }
 
 #[test]
