@@ -232,8 +232,11 @@ fn nothing_is_sent_without_files_that_a_fault_hides() {
         ("d/y/", "1", "run -i 'd/*/*' true"),
         ("d/y/", "1", "run 'cat d/*/* | wc'"),
         ("log", "2", "map --retry-failed --joblog log"),
+        ("log.filch-jobs", "1", "map --resume-failed --joblog log false ::: 1"),
+        ("d/x/a", "1+", "run cat d/x/a"),
     ] {
-        let done = n.shell(&format!("{} filch {line}", failing("openat", file, when))).run();
+        let calls = if file == "d/x/a" { "%%stat" } else { "openat" };
+        let done = n.shell(&format!("{} filch {line}", failing(calls, file, when))).run();
         assert_ne!(done.tells(&[file, "Stale file handle"]).code(), 0, "{line}");
     }
     assert_eq!(n.jobs().unwrap().len(), 1);

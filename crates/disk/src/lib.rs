@@ -18,6 +18,7 @@ use std::os::fd::AsRawFd;
 use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
 
 pub use database::{Database, WriteError, only_full, version};
 pub use error::OpenError;
@@ -117,6 +118,36 @@ pub fn is_fault(e: &io::Error) -> bool {
     let of_name = [E::NOENT, E::NOTDIR, E::LOOP, E::NAMETOOLONG, E::INVAL, E::ILSEQ, E::XDEV];
     let of_file = [E::ACCESS, E::PERM, E::ISDIR, E::NXIO, E::NODEV, E::OPNOTSUPP];
     E::from_io_error(e).is_some_and(|e| !of_name.contains(&e) && !of_file.contains(&e))
+}
+
+/// Returns `None` if a read has failed because of the name or the file, so that there is nothing to be had.
+///
+/// # Errors
+/// The read has failed with a [fault](is_fault).
+pub fn if_there<T>(read: Result<T, impl Into<io::Error>>) -> io::Result<Option<T>> {
+    match read.map_err(Into::into) {
+        Err(e) if is_fault(&e) => Err(e),
+        read => Ok(read.ok()),
+    }
+}
+
+/// The first [fault](is_fault) of many reads, for code that goes on without what it could not read and asks at its end.
+#[derive(Clone, Debug, Default)]
+pub struct FirstFault(Arc<OnceLock<(PathBuf, String)>>);
+
+impl FirstFault {
+    /// Passes on the result of a read at `path`, and notes a fault. Clones share what is noted.
+    pub fn watch<T>(&self, path: &Path, read: io::Result<T>) -> io::Result<T> {
+        if let Some(e) = read.as_ref().err().filter(|e| is_fault(e)) {
+            self.0.get_or_init(|| (path.to_owned(), e.to_string()));
+        }
+        read
+    }
+
+    /// Returns the path and the error of the first fault.
+    pub fn get(&self) -> Option<(&Path, &str)> {
+        self.0.get().map(|(path, why)| (path.as_path(), why.as_str()))
+    }
 }
 
 /// Number of times that this process has found a disk full.

@@ -1,7 +1,7 @@
 //! Compares the directory of a task with what was in it before: to bring back what the task has
 //! made or changed, or to tell its user what does not come back.
 
-use std::cell::{LazyCell, OnceCell, RefCell};
+use std::cell::{LazyCell, RefCell};
 use std::collections::{BTreeMap, HashMap, VecDeque};
 use std::fs::{self, File, Metadata};
 use std::io;
@@ -53,7 +53,7 @@ pub(crate) struct Before {
     /// The directories, each before those in it, until they have been opened.
     directories: RefCell<Vec<PathBuf>>,
     /// The first look at the directory that has failed by a fault of the node.
-    fault: OnceCell<String>,
+    fault: filch_disk::FirstFault,
 }
 
 /// Returns whether the times of a file, or of those in a directory, may stay the same when it is written.
@@ -131,21 +131,12 @@ impl Before {
     }
 
     /// Returns why the answers so far may lack changes.
-    pub(crate) fn fault(&self) -> Option<&str> {
-        self.fault.get().map(String::as_str)
-    }
-
-    /// Passes on the result of a look at `path`, and notes a [fault](Self::fault).
-    fn seen<T>(&self, path: &Path, look: io::Result<T>) -> io::Result<T> {
-        look.inspect_err(|e| {
-            if filch_disk::is_fault(e) {
-                self.fault.get_or_init(|| format!("cannot look at `{}`: {e}", path.display()));
-            }
-        })
+    pub(crate) fn fault(&self) -> Option<String> {
+        self.fault.get().map(|(path, why)| format!("cannot look at `{}`: {why}", path.display()))
     }
 
     fn stat(&self, dir: &Path, path: &Path) -> io::Result<Metadata> {
-        self.seen(path, fs::symlink_metadata(dir.join(path)))
+        self.fault.watch(path, fs::symlink_metadata(dir.join(path)))
     }
 
     /// Makes all changes visible: opens the directories that the task has closed, and gives a new time to the files that have changed
@@ -237,11 +228,12 @@ impl Before {
         });
         let mut directories = vec![PathBuf::new()];
         while let Some(inner) = directories.pop() {
-            let entries = self.seen(&inner, fs::read_dir(dir.join(&inner))).into_iter().flatten();
-            for entry in entries.filter_map(|entry| self.seen(&inner, entry).ok()) {
+            let entries =
+                self.fault.watch(&inner, fs::read_dir(dir.join(&inner))).into_iter().flatten();
+            for entry in entries.filter_map(|entry| self.fault.watch(&inner, entry).ok()) {
                 let path = inner.join(entry.file_name());
-                let Ok(kind) = self.seen(&path, entry.file_type()) else { continue };
-                let meta = || self.seen(&path, entry.metadata());
+                let Ok(kind) = self.fault.watch(&path, entry.file_type()) else { continue };
+                let meta = || self.fault.watch(&path, entry.metadata());
                 // What is in a directory that cannot be looked into may be anything.
                 let is_closed = kind.is_dir()
                     && access(entry.path(), Access::READ_OK | Access::EXEC_OK).is_err();

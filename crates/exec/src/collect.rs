@@ -221,10 +221,7 @@ impl<'a> Collector<'a> {
 
 /// Returns `None` for an error that the task has caused. One of the node does not tell that an output is missing.
 fn if_there<T>(path: &str, read: io::Result<T>) -> Result<Option<T>, Fault> {
-    match read {
-        Err(e) if filch_disk::is_fault(&e) => Err(Fault::once(format!("output `{path}`: {e}"))),
-        read => Ok(read.ok()),
-    }
+    filch_disk::if_there(read).map_err(|e| Fault::once(format!("output `{path}`: {e}")))
 }
 
 /// Opens a regular file, whatever its permissions. Returns it with its length and mode.

@@ -197,7 +197,7 @@ impl Workspace {
     }
 
     /// Returns why changes of the task may have been overlooked so far.
-    pub(crate) fn fault(&self) -> Option<&str> {
+    pub(crate) fn fault(&self) -> Option<String> {
         self.before.fault()
     }
 

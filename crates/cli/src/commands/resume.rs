@@ -58,7 +58,7 @@ impl OutputArgs {
         let mut file = NamedTempFile::new()?;
         let failed = Joblog::failed(path)?;
         file.write_all(&failed)?;
-        let needed = Unshown::is_in(&failed).then(String::new).or_else(|| Joblog::marked(path));
+        let needed = Unshown::is_in(&failed).then(String::new).or(Joblog::marked(path)?);
         job.take_commands(file.path(), needed.as_deref())?;
         Ok(Some(file))
     }
@@ -104,7 +104,7 @@ impl OutputArgs {
     pub(crate) async fn take_over(&self, cx: &Context, args: &JobArgs) -> Result<u8, Error> {
         let Some(path) = self.continued().filter(|_| !args.dry_run) else { return Ok(0) };
         let (command, mut worst) = (args.command(), 0);
-        for (job, of) in Joblog::jobs(path) {
+        for (job, of) in Joblog::jobs(path)? {
             let short = job.short();
             if of != command {
                 cx.say(format_args!(
@@ -229,7 +229,7 @@ impl OutputArgs {
         let Some((path, (left, pieces))) = self.joblog.as_deref().zip(planner.left_out()) else {
             return Ok(next);
         };
-        let (commands, mut other) = (Joblog::commands(path), None);
+        let (commands, mut other) = (Joblog::commands(path)?, None);
         let _ = left.each(&mut |PlannedTask { index, number, values, line, .. }| {
             let is_logged = |line| commands.get(&(number + 1)) == Some(&Joblog::digest(line));
             let piece = pieces.get(index as usize).copied();
@@ -278,7 +278,8 @@ impl OutputArgs {
             return code;
         }
         let (mut open, halts) = (Vec::new(), planner.args.task.whole.halt.is_some());
-        for (job, _) in Joblog::jobs(path).into_iter().filter(|_| code > 0 || halts) {
+        let Ok(jobs) = Joblog::jobs(path) else { return code };
+        for (job, _) in jobs.into_iter().filter(|_| code > 0 || halts) {
             let Ok(detail) = cx.client.job(&job.to_string()).await else { continue };
             if goes_elsewhere(&planner.args, &detail) {
                 continue;

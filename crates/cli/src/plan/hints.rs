@@ -31,6 +31,9 @@ pub(crate) fn hint(error: &JobError) -> Option<&'static str> {
             "nothing was sent; `-i .` sends this whole directory, hidden files too; or put them into a directory of their own"
         }
         Kind::Input => "nothing was sent; correct the path or -i",
+        Kind::Disk => {
+            "nothing was sent, because the tasks might lack files; check the disk or the mount, and try again"
+        }
         Kind::OfOtherStep => "a step that `needs` another one has its files, without an `input`",
         Kind::TooManyTasks => "split it into several jobs",
         Kind::TooLong => "put what is long into a file, and declare that with -i",

@@ -41,6 +41,8 @@ pub enum JobErrorKind {
     Home,
     /// An input cannot be read.
     Input,
+    /// A fault of a disk hides files that the command may name.
+    Disk,
     /// The pattern of an input matches nothing.
     NoMatch,
     /// A pattern matches more files of the working directory than can go along one by one.

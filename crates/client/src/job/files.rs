@@ -107,6 +107,7 @@ impl Files {
     pub(super) fn find_along(
         &mut self,
         path: &str,
+        fault: &filch_disk::FirstFault,
         old: impl FnOnce() -> BTreeSet<PathBuf>,
     ) -> bool {
         if self.known.contains_key(path) || self.too_large.contains(path) {
@@ -115,7 +116,8 @@ impl Files {
         if !is_there(path) {
             return false;
         }
-        let meta = std::fs::metadata(text::to_path(path)).ok();
+        let here = text::to_path(path);
+        let meta = fault.watch(&here, here.metadata()).ok();
         let (before, mut size) = (self.paths.len(), (1, meta.as_ref().map_or(0, |m| m.len())));
         if meta.is_some_and(|meta| meta.is_dir()) {
             size = (0, 0);

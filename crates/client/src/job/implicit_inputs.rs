@@ -193,9 +193,9 @@ impl Implicit {
         }
     }
 
-    /// Returns a path that could not be read, and why: files may have been overlooked.
-    pub(super) fn fault(&self) -> Option<&(String, String)> {
-        self.listings.fault()
+    /// Returns the first fault of a disk, after which files may have been overlooked.
+    pub(super) fn fault(&self) -> &filch_disk::FirstFault {
+        &self.listings.fault
     }
 
     /// Returns true if tasks may name different files.

@@ -9,6 +9,7 @@ use filch_types::{OutputKind, text};
 use super::files::{Files, InputFile, whole};
 use super::implicit_inputs::{MATCHES_HERE, Name, is_covered, link_before_turn};
 use super::outputs::Match;
+use super::pattern::unread;
 use super::plan::{Plan, Task};
 use super::{JobError, JobErrorKind};
 
@@ -19,12 +20,14 @@ impl Plan {
         let (mut files, implicit) = (Files::default(), &self.implicit);
         let mut own = !self.settings.pieces.is_empty() || self.inputs.iter().any(InputFile::varies);
         let differ = own || implicit.differs() || !self.step.outputs.is_empty();
+        let check_fault = || match unread(implicit.fault()) {
+            Some(why) => Err(JobErrorKind::Disk.error("", why)),
+            None => Ok(()),
+        };
         self.walk(&mut |task| {
             self.check_declared(task, steps, &mut files)?;
             let names = implicit.names(&task.cx);
-            if let Some((path, why)) = implicit.fault() {
-                return Err(self.bad_input(task.index, path, why));
-            }
+            check_fault()?;
             let names = names.map_err(|path| {
                 let why = format!("the input `{path}` matches no file below this directory");
                 self.error(JobErrorKind::NoMatch, task.index, &path, &why)
@@ -47,11 +50,12 @@ impl Plan {
                         .map_err(|why| self.bad_input(task.index, &name.text, &why))?;
                     self.check_around(task, name)?;
                     own |= name.varies;
-                } else if files.find_along(&name.text, || self.old_in(&name.text)) {
+                } else if files.find_along(&name.text, implicit.fault(), || self.old_in(&name.text)) {
                     self.check_around(task, name)?;
                     own |= name.varies;
                 }
             }
+            check_fault()?;
             if let Some(path) = (task.index == 0).then(|| implicit.left_above(task)).flatten() {
                 let why = format!(
                     "is above this directory; beside -i, -o, --output-dir or a job file, say `-i {path}`, and {{in}} in the command"

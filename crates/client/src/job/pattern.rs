@@ -3,8 +3,9 @@
 
 use std::collections::HashMap;
 use std::io;
-use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use std::sync::{Arc, Mutex, PoisonError};
 
+use filch_disk::FirstFault;
 use filch_types::template::{is_hidden_from, is_wild, plain_pattern};
 use filch_types::text;
 use glob::{Pattern, PatternError};
@@ -16,30 +17,26 @@ use glob::{Pattern, PatternError};
 pub fn find(pattern: &str) -> Result<Vec<String>, String> {
     let listings = Listings::default();
     let found = listings.find(pattern).map_err(|e| e.msg)?;
-    listings.fault().map_or(Ok(found), |(path, why)| Err(format!("`{path}` {why}")))
+    unread(&listings.fault).map_or(Ok(found), Err)
+}
+
+/// Returns the words for a fault of a disk, which may hide files.
+pub(super) fn unread(fault: &FirstFault) -> Option<String> {
+    fault.get().map(|(path, why)| format!("`{}` cannot be read: {why}", text::from_path(path)))
 }
 
 /// Names in the directories that were read. Each is read once, even if every task has a pattern for it.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Listings {
     names: Arc<Mutex<HashMap<String, Arc<Vec<String>>>>>,
-    fault: Arc<OnceLock<(String, String)>>,
+    /// If there is one, matches may be missing.
+    pub(super) fault: FirstFault,
 }
 
 impl Listings {
-    /// Returns the first path that could not be read for a fault of its disk, and the reason. Then matches may be missing.
-    pub(super) fn fault(&self) -> Option<&(String, String)> {
-        self.fault.get()
-    }
-
-    /// Returns what was read at a path, if anything, and notes a [fault](Self::fault).
+    /// Returns what was read at a path, if anything.
     fn seen<T>(&self, path: &str, read: io::Result<T>) -> Option<T> {
-        if let Err(e) = &read
-            && filch_disk::is_fault(e)
-        {
-            self.fault.get_or_init(|| (path.to_owned(), format!("cannot be read: {e}")));
-        }
-        read.ok()
+        self.fault.watch(&text::to_path(path), read).ok()
     }
 
     /// Returns what matches a pattern.

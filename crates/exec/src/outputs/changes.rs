@@ -57,7 +57,7 @@ pub(super) fn changes(
     });
     // Else an input may be removed while what has become of it stays behind.
     if let Some(why) = workspace.fault() {
-        return Err(Fault::once(why.to_owned()).into());
+        return Err(Fault::once(why).into());
     }
     let found = found?;
     let Some(path) = all.stray.get().filter(|_| ended == Ended::Well) else { return Ok(found) };

@@ -196,18 +196,27 @@ pub fn members_file(data_dir: &Path, key: &ClusterKey) -> PathBuf {
 
 /// Returns the clusters in which the node of a data directory has other members: the name of the file of each, and who has let the node in,
 /// who that one, and so on.
-pub fn clusters_of(data_dir: &Path, node: NodeId) -> Vec<(String, Vec<NodeId>)> {
+///
+/// # Errors
+/// A fault of the disk hides a file.
+pub fn clusters_of(data_dir: &Path, node: NodeId) -> io::Result<Vec<(String, Vec<NodeId>)>> {
     const MOST_HOSTS: usize = 64;
-    let with_hosts = |name: String| {
-        let all = Members::read(&[0; 32], &fs::read(data_dir.join(&name)).ok()?).ok()?.all()?;
+    let with_hosts = |name: String, certificates: Vec<u8>| {
+        let all = Members::read(&[0; 32], &certificates).ok()?.all()?;
         let host = |of: &NodeId| Some(all.iter().find(|member| member.node == *of)?.by);
         let next = |of: &NodeId| host(of).filter(|host| host != of);
         let hosts = std::iter::successors(Some(host(&node)?), next).take(MOST_HOSTS).collect();
         all.iter().any(|other| other.node != node && !other.is_removed).then_some((name, hosts))
     };
-    let entries = fs::read_dir(data_dir).into_iter().flatten().flatten();
-    let names = entries.filter_map(|entry| entry.file_name().into_string().ok());
-    names.filter(|name| name.starts_with("members-")).filter_map(with_hosts).collect()
+    let mut clusters = Vec::new();
+    for entry in filch_disk::if_there(fs::read_dir(data_dir))?.into_iter().flatten() {
+        let name = entry?.file_name().into_string().unwrap_or_default();
+        if name.starts_with("members-") {
+            let read = filch_disk::if_there(fs::read(data_dir.join(&name)))?;
+            clusters.extend(read.and_then(|certificates| with_hosts(name, certificates)));
+        }
+    }
+    Ok(clusters)
 }
 
 /// Writes who belongs to the cluster with a key into a data directory. The file `spare` keeps room for the next time: a

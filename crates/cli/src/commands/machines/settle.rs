@@ -240,7 +240,8 @@ pub(super) fn may_join(guest: Guest, cluster: &str, global: &Global) -> Result<G
     if has_key == Some(false) {
         may_leave(&file, global)?;
     }
-    let clusters = filch_node::clusters_of(&config(global)?.data_dir, guest.id);
+    let clusters =
+        filch_node::clusters_of(&config(global)?.data_dir, guest.id).map_err(unreadable)?;
     Ok(Guest { past: Past { clusters, has_key: has_key == Some(true) }, ..guest })
 }
 

@@ -6,10 +6,11 @@ use std::os::fd::AsFd;
 use std::os::unix::fs::{FileExt, MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
-use filch_disk::confirm_writes;
+use filch_disk::{confirm_writes, if_there};
 use rustix::fs::OFlags;
 
 use super::HEADER;
+use crate::error::Error;
 
 /// Flags for files beside a log. Nobody has named them, so a link in their place is not followed, and a pipe not waited for.
 const BESIDE: i32 = OFlags::NOFOLLOW.union(OFlags::NONBLOCK).bits().cast_signed();
@@ -59,10 +60,16 @@ pub(super) fn refuse_untrusted(file: File, path: &Path) -> io::Result<File> {
     refuse_stranger(file, path)
 }
 
-/// Returns the content of such a file; nothing if it cannot be read.
-pub(super) fn read_beside(path: &Path) -> String {
+/// Returns the content of such a file; nothing if there is none that can be used.
+pub(super) fn read_beside(path: &Path) -> Result<String, Error> {
     let file = OpenOptions::new().read(true).custom_flags(BESIDE).open(path);
-    file.and_then(|file| io::read_to_string(refuse_stranger(file, path)?)).unwrap_or_default()
+    let read = file.and_then(|file| io::read_to_string(refuse_stranger(file, path)?));
+    Ok(if_there(read).map_err(|e| unread(path, &e))?.unwrap_or_default())
+}
+
+/// Returns the error for a log, or a file beside it, that a fault of the disk hides.
+pub(super) fn unread(path: &Path, e: &io::Error) -> Error {
+    Error::failed(format!("cannot read {}: {e}", path.display()), "check its disk, and try again")
 }
 
 /// Returns this command's stdout or stderr if a path leads there, as `/dev/stdout` does. To open it anew would overwrite what it has.

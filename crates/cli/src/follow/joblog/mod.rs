@@ -11,12 +11,12 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use filch_api::{TaskCause, TaskResult, TaskState};
-use filch_disk::confirm_writes;
+use filch_disk::{confirm_writes, if_there};
 use filch_types::{BlobId, JobId, limits, text};
 
 use self::files::{
     beside, check_room, create, mark, open_at_end, open_beside, own_stream, read_beside,
-    refuse_untrusted, write_beside,
+    refuse_untrusted, unread, write_beside,
 };
 use super::keep::unwritten;
 use crate::error::Error;
@@ -215,15 +215,16 @@ impl Joblog {
     }
 
     /// Returns digests of the last commands of all tasks in a log, by their numbers.
-    pub(crate) fn commands(path: &Path) -> HashMap<u32, u64> {
-        let file = File::open(path).ok().map(BufReader::new);
-        let lines = file.into_iter().flat_map(|file| file.split(b'\n').map_while(Result::ok));
+    pub(crate) fn commands(path: &Path) -> Result<HashMap<u32, u64>, Error> {
+        let file = if_there(File::open(path)).map_err(|e| unread(path, &e))?;
+        let lines = file.into_iter().flat_map(|file| BufReader::new(file).split(b'\n'));
         let command = |line: Vec<u8>| {
             let number = line.split(|b| *b == b'\t').next()?;
             let (at, _) = line.iter().enumerate().filter(|(_, b)| **b == b'\t').nth(7)?;
             Some((std::str::from_utf8(number).ok()?.parse().ok()?, digest(&line[at + 1..])))
         };
-        lines.filter_map(command).collect()
+        let all = lines.filter_map(|line| line.map(command).transpose());
+        all.collect::<io::Result<_>>().map_err(|e| unread(path, &e))
     }
 
     /// Returns the digest of a command as [`Joblog::commands`] does.
@@ -257,14 +258,16 @@ impl Joblog {
         let path = mark(&self.path);
         // No option serves the tasks of two commands that need different ones.
         let option =
-            if Self::marked(&self.path).is_some_and(|old| old != option) { "" } else { option };
+            if Self::marked(&self.path)?.is_some_and(|old| old != option) { "" } else { option };
         let made = self.has_jobs.then(|| write_beside(&path, option));
         made.transpose().map(drop).map_err(|e| unwritten(&path, &e))
     }
 
     /// Returns what [`Joblog::mark_incomplete`] has noted for a log.
-    pub(crate) fn marked(log: &Path) -> Option<String> {
-        mark(log).exists().then(|| read_beside(&mark(log)))
+    pub(crate) fn marked(log: &Path) -> Result<Option<String>, Error> {
+        let path = mark(log);
+        let meta = if_there(path.metadata()).map_err(|e| unread(&path, &e))?;
+        meta.map(|_| read_beside(&path)).transpose()
     }
 
     /// Forgets that, unless the log has failed tasks.
@@ -277,7 +280,7 @@ impl Joblog {
 
     /// Forgets those jobs of a log that `which` returns true for.
     pub(crate) fn forget(log: &Path, which: impl Fn(JobId) -> bool) {
-        let (jobs, path) = (Self::jobs(log), beside(log));
+        let (Ok(jobs), path) = (Self::jobs(log), beside(log)) else { return };
         let kept = jobs.iter().filter(|(job, _)| !which(*job));
         let kept: String = kept.map(|(job, command)| format!("{job} {command}\n")).collect();
         // A job that stays in the file is looked at once more, which does no harm.
@@ -324,13 +327,14 @@ impl Joblog {
 
     /// Returns the jobs whose results may be missing in a log, each with the digest of its command.
     /// There are none if the log was removed.
-    pub(crate) fn jobs(log: &Path) -> Vec<(JobId, String)> {
-        if std::fs::metadata(log).map_or(0, |meta| meta.len()) == 0 {
-            return Vec::new();
+    pub(crate) fn jobs(log: &Path) -> Result<Vec<(JobId, String)>, Error> {
+        let meta = if_there(log.metadata()).map_err(|e| unread(log, &e))?;
+        if meta.is_none_or(|meta| meta.len() == 0) {
+            return Ok(Vec::new());
         }
-        let jobs = read_beside(&beside(log));
+        let jobs = read_beside(&beside(log))?;
         let pairs = jobs.lines().filter_map(|line| line.split_once(' '));
-        pairs.filter_map(|(id, command)| Some((id.parse().ok()?, command.to_owned()))).collect()
+        Ok(pairs.filter_map(|(id, command)| Some((id.parse().ok()?, command.to_owned()))).collect())
     }
 
     /// Adds a line for the task with this number, from 1, which [`Joblog::flush`] writes.

@@ -39,10 +39,7 @@ pub(super) fn if_there(
     path: &str,
     stat: Result<Stat, Errno>,
 ) -> Result<Option<Stat>, DeliverError> {
-    match stat {
-        Err(e) if filch_disk::is_fault(&e.into()) => Err(DeliverError::new(path, e)),
-        stat => Ok(stat.ok()),
-    }
+    filch_disk::if_there(stat).map_err(|e| DeliverError::new(path, e))
 }
 
 impl TargetFile {
