@@ -98,7 +98,7 @@ pub(crate) struct Failing {
     /// The worker failed several times in a row or lacks the program, so this is not chance.
     sure: bool,
     /// The worker was told that the step fails everywhere.
-    charged: bool,
+    was_told: bool,
     /// The worker waits for an answer.
     asks: bool,
     /// Time since which it waits, or at which a result was last refused.
@@ -121,22 +121,22 @@ pub(crate) struct Failing {
 struct StepHealth {
     /// Time of the first report.
     since: Timestamp,
-    /// The step fails everywhere.
-    charged: bool,
+    /// The step fails on all nodes that have tried it, so that is the fault of its tasks.
+    fails_everywhere: bool,
     failing: BTreeMap<NodeId, Failing>,
 }
 
 impl StepHealth {
     /// Returns whether failures of `w` are results. If the program is somewhere, a worker that may lack it has to ask.
     fn is_charged(&self, w: &NodeId) -> bool {
-        let is_told = self.failing.get(w).is_some_and(|f| f.charged || !f.symptoms.lacks);
-        self.charged && (is_told || self.failing.values().all(|f| f.symptoms.lacks))
+        let is_told = self.failing.get(w).is_some_and(|f| f.was_told || !f.symptoms.lacks);
+        self.fails_everywhere && (is_told || self.failing.values().all(|f| f.symptoms.lacks))
     }
 
     /// Makes the failures of the step results, on the report of `w`.
     fn charge(&mut self, w: NodeId) -> Verdict {
-        self.charged = true;
-        self.failing.entry(w).and_modify(|f| f.charged = true);
+        self.fails_everywhere = true;
+        self.failing.entry(w).and_modify(|f| f.was_told = true);
         Verdict::Charged
     }
 
@@ -173,7 +173,7 @@ impl Exclusions {
         around: Around,
         now: Timestamp,
     ) -> Verdict {
-        let new = || StepHealth { since: now, charged: false, failing: BTreeMap::new() };
+        let new = || StepHealth { since: now, fails_everywhere: false, failing: BTreeMap::new() };
         let step = self.steps.entry(report.step).or_insert_with(new);
         let f = step.failing.entry(w).or_default();
         if !std::mem::replace(&mut f.asks, true) {
@@ -189,9 +189,9 @@ impl Exclusions {
             return Verdict::Wait;
         }
         // What fails on the others may be the first inputs only, and this worker would be through the good ones sooner.
-        let is_misplaced = report.lacks && around.has_program;
-        f.charged = false;
-        if step.charged && !is_misplaced || around.alone {
+        let lacks_what_another_has = report.lacks && around.has_program;
+        f.was_told = false;
+        if step.fails_everywhere && !lacks_what_another_has || around.alone {
             return step.charge(w);
         }
         // Tasks may last for hours, and whoever waits for the job wants to hear of a failure. A worker on which everything fails
@@ -204,9 +204,9 @@ impl Exclusions {
         if !f.excluded {
             return Verdict::Wait;
         }
-        if around.others && around.succeeded || around.awaited.is_some() || is_misplaced {
+        if around.others && around.succeeded || around.awaited.is_some() || lacks_what_another_has {
             // If that one is excluded, too, its failures count from now on. Else no node would get the tasks.
-            step.charged |= is_misplaced && !around.others;
+            step.fails_everywhere |= lacks_what_another_has && !around.others;
             f.excluded = f.sure;
             f.sit_out(now);
             return Verdict::Elsewhere(usize::MAX);
@@ -236,7 +236,7 @@ impl Exclusions {
     /// Keeps `w` from the step for the longest pause, because what it returned cannot be used. As with
     /// every pause, it gets single tasks if no other node could run them, so that they end.
     pub fn refuse(&mut self, w: NodeId, step: u16, tasks: Range, why: &str, now: Timestamp) {
-        let new = || StepHealth { since: now, charged: false, failing: BTreeMap::new() };
+        let new = || StepHealth { since: now, fails_everywhere: false, failing: BTreeMap::new() };
         let f = self.steps.entry(step).or_insert_with(new).failing.entry(w).or_default();
         (f.excluded, f.sure, f.asks) = (true, true, false);
         f.refused.insert(tasks);
@@ -257,8 +257,8 @@ impl Exclusions {
     /// Notes a success of `w`. Returns whether another worker waits for an answer.
     pub fn succeeded(&mut self, w: NodeId, step: u16) -> bool {
         let Some(g) = self.steps.get_mut(&step) else { return false };
-        if std::mem::take(&mut g.charged) {
-            g.failing.values_mut().for_each(|f| f.charged = false);
+        if std::mem::take(&mut g.fails_everywhere) {
+            g.failing.values_mut().for_each(|f| f.was_told = false);
         }
         if g.failing.get(&w).is_some_and(|f| f.refused.is_empty()) {
             g.failing.remove(&w);
@@ -286,8 +286,8 @@ impl Exclusions {
     }
 
     /// Returns the steps that fail everywhere.
-    pub fn charged(&self) -> Vec<u16> {
-        self.steps.iter().filter(|(_, g)| g.charged).map(|(n, _)| *n).collect()
+    pub fn failing_everywhere(&self) -> Vec<u16> {
+        self.steps.iter().filter(|(_, g)| g.fails_everywhere).map(|(n, _)| *n).collect()
     }
 
     /// Returns the steps whose failures on `w` are results.
@@ -454,10 +454,10 @@ mod tests {
         let alone = Around { others: false, alone: true, ..FRESH };
         let first = FailureReport { stopped: false, busy: true, ..stopped() };
         assert_eq!(f.judge(node(1), &first, alone, NOW), Verdict::Charged);
-        assert_eq!(f.charged(), [0]);
+        assert_eq!(f.failing_everywhere(), [0]);
         assert!(f.excluded().is_empty(), "it is not the worker's fault");
         f.succeeded(node(2), 0);
-        assert!(f.charged().is_empty(), "until a task succeeds");
+        assert!(f.failing_everywhere().is_empty(), "until a task succeeds");
     }
 
     #[test]

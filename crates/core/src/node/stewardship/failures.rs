@@ -94,9 +94,9 @@ impl Job {
                 report.why = format!("{}: {}", cx.awaits(node), report.why);
             }
             let Some(s) = self.stewardship.steward.as_mut() else { break };
-            let before = s.exclusions.charged();
+            let before = s.exclusions.failing_everywhere();
             let verdict = s.exclusions.judge(w, &report, around, cx.now);
-            if s.exclusions.charged() != before {
+            if s.exclusions.failing_everywhere() != before {
                 // Other workers may wait for this answer.
                 cx.timers.set(Timer::Announce(self.id), cx.now);
             }
