@@ -3,7 +3,7 @@
 use rustix::process::Signal;
 
 use crate::harness::disk::{self, possible};
-use crate::harness::{Cluster, Cmd, FILCH, LONG, root, skip, tree, until};
+use crate::harness::{Cluster, Cmd, FILCH, LONG, Node, root, skip, tree, until};
 
 /// The loop device goes with its last user.
 const EXFAT: &str =
@@ -208,6 +208,42 @@ fn a_file_that_cannot_be_looked_at_does_not_count_as_absent() {
     }
     let edited = with_fault((stat, "out"), ("-o out", "echo job > out"), "echo user > out");
     assert_eq!(edited, (false, vec![old, ("out".to_owned(), "user\n".to_owned())]));
+}
+
+/// Runs `lines` while these calls of the node fail.
+fn while_failing(n: &Node, calls: &str, lines: impl FnOnce()) {
+    let mut strace = Cmd::new("strace")
+        .args(["-f", "-p", &n.pid().as_raw_nonzero().to_string()])
+        .args([format!("-etrace={calls}"), format!("-einject={calls}:error=EIO")])
+        .start();
+    strace.until("it is attached", |_, err| err.contains("attached").then_some(()));
+    lines();
+    strace.signal(Signal::TERM);
+    strace.wait();
+}
+
+#[test]
+fn files_on_a_disk_that_fails_afterwards_count_as_not_written() {
+    if !can_trace("files_on_a_disk_that_fails_afterwards_count_as_not_written") {
+        return;
+    }
+    let c = Cluster::start(1);
+    let n = &c.nodes[0];
+    let told = ["may be damaged", "Input/output error", "another directory"];
+    while_failing(n, "syncfs", || {
+        n.shell("seq 9 > data; filch map --collect gzip ::: data").run().tells(&told).expect(4);
+    });
+    let job = n.jobs().unwrap()[0].job;
+    n.shell("filch prune --yes").run();
+    n.shell(&format!("filch fetch {job}")).run().tells(&told).expect(4);
+    n.shell(&format!("filch fetch {job} other && zcat other/data.gz")).run().ok();
+    n.shell("filch prune --yes").run().ok();
+    assert!(n.jobs().unwrap().is_empty());
+    while_failing(n, "ftruncate", || {
+        let line = "head -c 2M /dev/urandom > big; filch map 'wc -c' ::: big";
+        n.shell(line).run().tells(&["cannot be copied to the node", "filch doctor"]).expect(4);
+    });
+    c.down();
 }
 
 /// Returns the beginning of a command line under which the `calls` for a file fail, `when` they are the first (`1`) or any (`1+`).

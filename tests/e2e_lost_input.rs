@@ -53,6 +53,7 @@ fn a_command_gives_its_inputs_once_more_if_the_node_has_lost_one() {
     assert_eq!(through("pipe", 1, "seq 4 | filch map --pipe tail -1").ok().text(), "4\n");
     through("always", 9, "filch map echo ::: e f").expect(4).tells(&["an input is gone"]);
     assert_eq!(node.jobs().unwrap().len(), 5);
+    through("data", 1, "seq 5 > set; filch data put set").ok();
     c.down();
     other.down();
 }

@@ -379,6 +379,10 @@ pub struct Delivery {
     /// Number of those that have changed in the directory since the job was submitted.
     #[serde(default)]
     pub changed: u64,
+    /// True if the disk of the directory has failed after files were written, so that any of them may be damaged. That counts as one in
+    /// `failed`. Only a `POST …/fetch` into another directory helps.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub in_doubt: bool,
 }
 
 /// The answer to `GET /v1/jobs/{id}/tasks`.

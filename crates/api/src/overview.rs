@@ -5,7 +5,7 @@ use filch_types::activity::{self, SlotTask, Stretch};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-use crate::{JobSummary, Member, NodeFault, NodeRef, TaskState, Used, Wait};
+use crate::{Delivery, JobSummary, Member, NodeFault, NodeRef, TaskState, Used, Wait};
 
 /// A line of `GET /v1/overview`.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, ToSchema)]
@@ -65,6 +65,9 @@ pub struct JobNow {
     /// A problem on the nodes that try the job's tasks, if there is one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub fault: Option<NodeFault>,
+    /// The delivery of its output files by this node, if some could not be written.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub unwritten: Option<Delivery>,
     /// Why tasks wait, most tasks first. Only for a job of which no task runs.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub waits: Vec<Wait>,

@@ -31,6 +31,12 @@ pub trait KeptPiece: std::fmt::Debug + Send + Sync {
 }
 
 impl Submit {
+    /// Returns a submit whose only input was read from this absolute path, which ends with `/` for a directory.
+    pub fn of_file(request: SubmitRequest, path: String) -> Self {
+        let given = vec![StoredInput::Files { paths: vec![path], without: Vec::new() }];
+        Self { given, ..request.into() }
+    }
+
     /// Drops the pieces of a stream. From the acceptance of the job on, nobody needs them.
     pub fn accepted(&self) {
         self.pieces.lock().unwrap_or_else(PoisonError::into_inner).clear();

@@ -11,7 +11,7 @@ use tokio::time::{Instant, sleep_until};
 
 use crate::http::{Body, query};
 use crate::lines::Lines;
-use crate::{Client, ClientError, Submit};
+use crate::{Client, ClientError, Submission, Submit};
 
 /// Interval of attempts to reach a node that went away.
 const RETRY: Duration = Duration::from_millis(250);
@@ -69,6 +69,8 @@ pub struct Updates {
     was_cut_off: bool,
     /// True if the last error was an answer of the node.
     is_answered: bool,
+    /// The answer to the last submit that was sent from here.
+    again: Option<Submission>,
     ready: VecDeque<Update>,
     ended: bool,
 }
@@ -95,6 +97,7 @@ impl Updates {
             unsteady: None,
             was_cut_off: false,
             is_answered: false,
+            again: None,
             ready: VecDeque::new(),
             ended: false,
         }
@@ -103,6 +106,11 @@ impl Updates {
     /// Returns the id of the job, which is another one after the job was submitted again.
     pub fn job(&self) -> JobId {
         self.job
+    }
+
+    /// Takes the answer to the submit if that was sent again. It has the reason if the node has dropped the job.
+    pub fn take_submission(&mut self) -> Option<Submission> {
+        self.again.take()
     }
 
     /// Returns true while it has no connection, and tries to get one.
@@ -117,7 +125,7 @@ impl Updates {
 
     /// Notes that the job is on enough disks, under this id, so that it is never submitted again.
     pub fn accepted(&mut self, job: JobId) {
-        (self.job, self.how.submit) = (job, None);
+        (self.job, self.how.submit, self.again) = (job, None, None);
     }
 
     /// Begins again with the job that takes the place of one that the node has dropped.
@@ -173,7 +181,7 @@ impl Updates {
         if p.code != Code::NoSuchJob {
             return lines;
         }
-        self.job = self.client.submit_with_inputs(submit).await?.job;
+        self.job = self.again.insert(self.client.submit_with_inputs(submit).await?).job;
         self.client.open_results(self.job, &self.how).await
     }
 

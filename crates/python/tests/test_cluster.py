@@ -88,6 +88,16 @@ class Cluster(unittest.TestCase):
         self.assertEqual([n for n, _ in done], list(range(90)))
         self.assertGreaterEqual(len({node for _, node in done}), 2, "several machines took part")
 
+    def test_a_call_whose_keeper_is_away_is_no_unknown_one(self):
+        first, second, third = self.nodes
+        subprocess.run([program(), "down", "--socket", second.socket], check=True, capture_output=True)
+        second.process.wait()
+        name = self.app.task(abs).delay(-1).id
+        first.kill(), third.kill(), second.start()
+        env = dict(os.environ, FILCH_SOCKET=str(second.socket), FILCH_RECONNECT="1s")
+        said = subprocess.run([sys.executable, "-c", f"import filch; filch.Filch().result({name!r}).get()"], env=env, capture_output=True, text=True).stderr
+        self.assertRegex(said, "NodeError: .*may know it")
+
     def test_the_first_blocks_of_the_page_run_as_printed(self):
         env = dict(os.environ, FILCH_SOCKET=str(self.nodes[0].socket))
         programs = []

@@ -427,6 +427,27 @@ class Faults(unittest.TestCase):
         out, err = self.program(text, node, FILCH_RECONNECT="3s").communicate(str(node.process.pid), nodes.LIMIT)
         self.assertEqual(out, "400 400\n", err)
 
+    def test_a_wait_for_a_value_that_stayed_on_a_stopped_node_keeps_its_limit(self):
+        node = nodes.Node(self, "--slots", "1")
+        text = """
+            import asyncio, os, signal, time, filch
+            filch._session.ON_ITS_WAY = 0
+            app, pid = filch.Filch(), int(input())
+            long = app.task(lambda: time.sleep(1) or bytes(range(256)) * 12_000).delay()
+            app.task(len).delay(long).get()
+            long.future.exception()
+            os.kill(pid, signal.SIGSTOP)
+            for wait in (lambda: long.get(timeout=0.1), lambda: asyncio.run(asyncio.wait_for(long, 0.1))):
+                try:
+                    wait()
+                except (TimeoutError, asyncio.TimeoutError):
+                    print("late")
+            os.kill(pid, signal.SIGCONT)
+            print(len(long.get(timeout=600)), len(asyncio.run(asyncio.wait_for(long, 600))))
+            """
+        out, err = self.program(text, node).communicate(str(node.process.pid), nodes.LIMIT)
+        self.assertEqual(out, "late\nlate\n3072000 3072000\n", err)
+
     def test_cancel_ends_one_call_only(self):
         wait = nodes.Node(self, "--slots", "1").app().task(wait_for)
         calls = [wait.delay(str(self.file)) for _ in range(20)]

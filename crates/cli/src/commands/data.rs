@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use clap::{Args, Subcommand};
 use filch_api::{IngestedFile, JobSummary, Member, NodeRef, SubmitRequest};
-use filch_client::{Client, ClientError, Version, Versions};
+use filch_client::{Client, ClientError, Submit, Version, Versions};
 use filch_types::manifest::{DATA_DIR, InFile, JobSpec, NamedData, Program, Step};
 use filch_types::usage::Load;
 use filch_types::{BlobId, JobId, NodeId, limits};
@@ -309,7 +309,7 @@ async fn put(
         elsewhere: false,
         copies,
     };
-    let (job, holders) = match kept(request, cx).await? {
+    let (job, holders) = match kept(Submit::of_file(request, format!("{path}{end}")), cx).await? {
         ControlFlow::Continue(kept) => kept,
         ControlFlow::Break(code) => return Ok(code),
     };
@@ -350,7 +350,7 @@ async fn is_whole(cx: &Context, blob: BlobId) -> bool {
 /// Adds a version and waits for its copies. If they cannot be made, removes it: the one before stays the newest. So does a signal, which
 /// gives an exit code.
 async fn kept(
-    request: SubmitRequest,
+    request: Submit,
     cx: &Context,
 ) -> Result<ControlFlow<u8, (JobId, Vec<NodeRef>)>, Error> {
     let (mut interrupt, mut terminate) =
@@ -361,7 +361,7 @@ async fn kept(
             _ = terminate.recv() => code::TERMINATED,
         }
     });
-    let mut sent = pin!(send(cx, request.into()));
+    let mut sent = pin!(send(cx, request));
     let pending = tokio::select! {
         pending = &mut sent => pending?,
         code = &mut stopped => {

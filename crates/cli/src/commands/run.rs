@@ -173,11 +173,15 @@ async fn to_its_end(
                 }
             }
             Some(Update::Problem(problem)) => return Err(problem.into()),
-            Some(Update::End { delivery, state, .. }) => match pending.successor(job, state).await?
-            {
-                Some(next) => updates.restart(next).await?,
-                None => break ended(cx, job, exit, (files, delivery), state),
-            },
+            Some(Update::End { delivery, state, .. }) => {
+                if let Some(again) = updates.take_submission() {
+                    pending.submission = again;
+                }
+                match pending.successor(job, state).await? {
+                    Some(next) => updates.restart(next).await?,
+                    None => break ended(cx, job, exit, (files, delivery), state),
+                }
+            }
             Some(_) => {}
             None => return Ok(exit.unwrap_or(OURS)),
         }

@@ -41,7 +41,8 @@ pub(crate) fn not_written(job: JobId, d: &Delivery) -> Vec<String> {
 
 /// Returns how many output files of a job are nowhere in its directory, also under no other name, and how to get them.
 pub(crate) fn still_missing(job: JobId, d: &Delivery) -> Option<String> {
-    let rest = d.failed.saturating_sub(d.clashes + d.changed);
+    // `unwritten` says what helps.
+    let rest = if d.in_doubt { 0 } else { d.failed.saturating_sub(d.clashes + d.changed) };
     let (files, fetch) = (words::count(rest, "file"), fetch("", job, d));
     (rest > 0).then(|| format!("{files} could not be written; try again with `{fetch}`"))
 }
@@ -51,6 +52,13 @@ pub(crate) fn still_missing(job: JobId, d: &Delivery) -> Option<String> {
 pub(crate) fn unwritten(job: JobId, d: &Delivery, all: bool) -> Vec<String> {
     let mut lines: Vec<String> =
         d.problems.iter().map(|p| format!("not written: {}", words::one_line(p))).collect();
+    let elsewhere = || {
+        format!(
+            "check that disk; `filch fetch {} DIR` writes the files into another directory",
+            job.short()
+        )
+    };
+    lines.extend(d.in_doubt.then(elsewhere));
     lines.extend((d.clashes > 0).then(|| CLASHES.to_owned()));
     let options = if all { "--force --all " } else { "--force " };
     let others = match d.failed > d.clashes + d.changed {

@@ -141,7 +141,16 @@ pub(crate) async fn ended(cx: &Context, job: JobId) -> Option<JobNow> {
 /// Returns a job as pictures have it.
 pub(crate) fn now(summary: JobSummary) -> JobNow {
     let (waits, failures) = Default::default();
-    JobNow { summary, rate: None, left_ms: None, fault: None, waits, failures, retried: false }
+    JobNow {
+        summary,
+        rate: None,
+        left_ms: None,
+        fault: None,
+        unwritten: None,
+        waits,
+        failures,
+        retried: false,
+    }
 }
 
 /// Returns the next picture, or nothing if the node does not answer. The next call tries again then.

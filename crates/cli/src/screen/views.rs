@@ -141,6 +141,11 @@ fn lack(m: &Member) -> Option<String> {
     }
 }
 
+/// Returns the first reason for which output files of a job are not written.
+fn unwritten(job: &JobNow) -> Option<String> {
+    Some(format!("not written: {}", job.unwritten.as_ref()?.problems.first()?))
+}
+
 /// Returns what needs attention: first machines that are missing or ill, then jobs that do not get on,
 /// then failures that nobody has run again.
 fn alerts(state: &State) -> Vec<Line> {
@@ -169,6 +174,7 @@ fn alerts(state: &State) -> Vec<Line> {
         !j.retried && (!j.summary.state.is_over() || age < NEWS)
     };
     for j in jobs.iter().filter(is_news) {
+        out.extend(unwritten(j).map(|why| warn(format!("{}: {why}", j.summary.name))));
         out.extend(j.failures.iter().take(2).map(|f| failure(&j.summary.name, f)));
     }
     if out.len() > ALERTS {
@@ -266,7 +272,7 @@ fn one(state: &State, job: &JobNow, (wide, _): Size) -> Vec<Line> {
         bar(Line::default().add(Ink::Plain, " "), 0, shares(job), wide.saturating_sub(2).min(80));
     let mut out = vec![title, line, Line::default().add(Ink::Plain, format!(" {}", progress(job)))];
     let warn = |text: String| Line::default().add(Ink::Warn, " ! ").add(Ink::Plain, text);
-    out.extend(job.fault.iter().map(|t| warn(fault(t))));
+    out.extend(job.fault.iter().map(fault).chain(unwritten(job)).map(warn));
     out.push(Line::default());
     for f in &job.failures {
         out.push(failure(state.step(f.task).unwrap_or(&s.name), f));

@@ -108,7 +108,15 @@ pub(super) async fn follow(
 }
 
 fn without_answer(why: &ClientError) -> Ending {
-    if is_deleted(why) { Ending::Deleted(why.to_string()) } else { Ending::Lost(why.to_string()) }
+    if is_deleted(why) { Ending::Deleted(why.to_string()) } else { Ending::Lost(why_lost(why)) }
+}
+
+/// Returns the words for an error that ends calls. They begin with "no such job" only if no node may know it.
+pub(super) fn why_lost(e: &ClientError) -> String {
+    match e.hint().filter(|_| !e.away().is_empty()) {
+        Some(hint) => format!("machines are away: {e}; {hint}"),
+        None => e.to_string(),
+    }
 }
 
 /// Returns a result that has stayed on the node, as [`Ending::Value`] or [`Ending::File`].

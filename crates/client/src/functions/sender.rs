@@ -14,7 +14,7 @@ use filch_types::{BlobId, BlobRef, JobSpec, Mode, limits};
 use tokio::sync::{OwnedSemaphorePermit, mpsc, watch};
 use tokio::time::{Instant, timeout_at};
 
-use super::follow::{follow, how};
+use super::follow::{follow, how, why_lost};
 use super::{Call, Ending, Function, Leaves, News};
 use crate::streams::{Following, Streams};
 use crate::submit::{StoredInput, Submit};
@@ -91,7 +91,7 @@ impl Sender {
             let ids: Vec<u64> = now.iter().map(|c| c.id).collect();
             match self.prepare(now).await {
                 Ok(request) => self.begin(request, ids, permit).await,
-                Err(e) => self.lost(ids, e.to_string()).await,
+                Err(e) => self.lost(ids, why_lost(&e)).await,
             }
         }
     }
@@ -136,7 +136,7 @@ impl Sender {
             Err(e @ ClientError::Silent(_)) => {
                 return self.lost(ids, format!("{e}; the call may still run")).await;
             }
-            Err(e) => return self.lost(ids, e.to_string()).await,
+            Err(e) => return self.lost(ids, why_lost(&e)).await,
         };
         let (job, calls) = (updates.job(), (0..).zip(ids.iter().copied()).collect());
         let _ = self.news.send(News::Sent { job, calls }).await;

@@ -86,10 +86,13 @@ impl Destination {
         })
     }
 
-    /// Makes what was written durable, also if the directory has been moved or removed since. Blocks.
+    /// Makes what was written durable, also if the directory has been moved or removed since. Fails only for a fault of the disk. Blocks.
     pub fn sync(&self) -> io::Result<()> {
         let nearest = self.dir.ancestors().find_map(|dir| open(dir, DIR, Bits::empty()).ok());
-        Ok(nearest.map_or(Ok(()), syncfs)?)
+        match nearest.map_or(Ok(()), syncfs) {
+            Err(rustix::io::Errno::NOSYS) => Ok(()),
+            synced => filch_disk::if_there(synced).map(drop),
+        }
     }
 
     /// Returns `read_ms` by the clock as it is now, if that was set back since.

@@ -43,7 +43,7 @@ use places::Places;
 pub(crate) use places::is_temporary;
 use stamps::Stamps;
 pub use state::Note;
-use state::Progress;
+use state::{Doubt, Progress};
 pub use target::{DeliverError, Target};
 pub use write::{Outcome, write_somehow};
 
@@ -243,16 +243,28 @@ impl Deliveries {
         Some(self.find(id)?.progress.lock().kept.to.clone())
     }
 
-    /// Forgets the files of a job that could not be written: a fetch has written all of them, with this `outcome`.
+    /// Takes note that a fetch has written all files of a job, with this `outcome`. If that was into its own directory, forgets those that
+    /// could not be written.
     pub fn made_up_for(self: &Arc<Self>, id: JobId, outcome: &Note) {
         let Some(job) = self.find(id) else { return };
         let mut progress = job.progress.lock();
-        if progress.idle() && progress.kept.view().failed > 0 {
-            progress.kept = outcome.clone().with_destination(progress.kept.to.clone());
-            if progress.plan_note() {
-                self.note_soon(id, job.clone());
+        let (is_idle, kept) = (progress.idle(), &mut progress.kept);
+        let (is_home, lacks) = (kept.to.dir == outcome.to.dir, kept.view().failed > 0);
+        match &mut kept.doubt {
+            Some(doubt) if !is_home && outcome.view().files > 0 => doubt.is_made_up_for = true,
+            None if is_home && is_idle && lacks => {
+                *kept = outcome.clone().with_destination(kept.to.clone());
             }
+            _ => return,
         }
+        if progress.plan_note() {
+            self.note_soon(id, job.clone());
+        }
+    }
+
+    /// Returns what a failed sync of the directory of a job has left.
+    pub fn doubt(&self, id: JobId) -> Option<Doubt> {
+        self.find(id)?.progress.lock().kept.doubt.clone()
     }
 
     /// Returns true if everything that is final is delivered, and noted if it has changed inputs.
@@ -416,13 +428,15 @@ impl Deliveries {
         job.rests.notify_waiters();
     }
 
-    async fn write_note(&self, id: JobId, job: &Arc<JobDelivery>, kept: Note) {
-        let to = kept.to.clone();
+    async fn write_note(&self, id: JobId, job: &Arc<JobDelivery>, mut kept: Note) {
+        let (to, has_files) = (kept.to.clone(), kept.view().files > 0);
         let synced = tokio::task::spawn_blocking(move || to.sync().map_err(|e| e.to_string()));
         self.note_files();
-        if let Err(why) = synced.await.map_err(|e| e.to_string()).and_then(|r| r) {
-            tracing::warn!(job = ?id, why, "the delivery directory cannot be synced");
-            return;
+        let Ok(synced) = synced.await else { return };
+        if let Some(why) = synced.err().filter(|_| has_files && kept.doubt.is_none()) {
+            tracing::warn!(job = ?id, why, "the disk of the output files has failed: they may be damaged");
+            kept.doubt = Some(Doubt { why, is_made_up_for: false });
+            job.progress.lock().kept.doubt.clone_from(&kept.doubt);
         }
         if !self.find(id).is_some_and(|now| Arc::ptr_eq(&now, job)) {
             return;

@@ -30,6 +30,18 @@ pub struct Note {
     clashes: u64,
     changed: u64,
     problems: Vec<String>,
+    /// Set if a sync of the directory has failed. The note has it behind all else.
+    #[serde(skip)]
+    pub doubt: Option<Doubt>,
+}
+
+/// What follows from a failed sync. The system reports that once, and serves the files from memory as if they were whole.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Doubt {
+    /// The error of the system.
+    pub why: String,
+    /// True if the files have been fetched into another directory since.
+    pub is_made_up_for: bool,
 }
 
 impl Note {
@@ -42,17 +54,24 @@ impl Note {
         Self { to, ..self }
     }
     pub fn encode(&self) -> Vec<u8> {
-        codec::encode(&(self, self.to.clock, &self.to.owners), NOTE_BYTES).unwrap_or_default()
+        let usual = (self, self.to.clock, &self.to.owners);
+        match &self.doubt {
+            Some(doubt) => codec::encode(&(usual, doubt), NOTE_BYTES),
+            None => codec::encode(&usual, NOTE_BYTES),
+        }
+        .unwrap_or_default()
     }
     pub fn decode(bytes: &[u8]) -> Option<Self> {
+        let (usual, doubt) = codec::decode(bytes, NOTE_BYTES).ok().unzip();
         // Notes of earlier versions end sooner.
-        let (mut note, clock, owners): (Self, _, _) = codec::decode(bytes, NOTE_BYTES)
+        let (mut note, clock, owners): (Self, _, _) = usual
+            .map_or_else(|| codec::decode(bytes, NOTE_BYTES), Ok)
             .or_else(|_| {
                 codec::decode(bytes, NOTE_BYTES).map(|(note, clock)| (note, clock, Vec::new()))
             })
             .or_else(|_| codec::decode(bytes, NOTE_BYTES).map(|note| (note, None, Vec::new())))
             .ok()?;
-        (note.to.clock, note.to.owners) = (clock, owners);
+        (note.to.clock, note.to.owners, note.doubt) = (clock, owners, doubt);
         Some(note)
     }
     /// Adds files that were written and those that could not be.
@@ -68,13 +87,21 @@ impl Note {
     }
     /// Returns the progress for clients, without the number of pending files.
     pub fn view(&self) -> View {
+        let dir = self.to.dir.display().to_string();
+        let doubt = |Doubt { why, .. }: &Doubt| {
+            format!(
+                "the disk of {dir} has reported an error, so any file of the job may be damaged there: {why}"
+            )
+        };
+        let problems = self.doubt.iter().map(doubt).chain(self.problems.clone()).collect();
         View {
-            dir: self.to.dir.display().to_string(),
+            dir,
             files: self.files,
             bytes: self.bytes,
             pending: 0,
-            problems: self.problems.clone(),
-            failed: self.failed,
+            problems,
+            failed: self.failed + u64::from(self.doubt.is_some()),
+            in_doubt: self.doubt.is_some(),
             clashes: self.clashes,
             changed: self.changed,
         }
@@ -226,7 +253,10 @@ mod tests {
         let without_owners = codec::encode(&(note(None), Some(3i64)), NOTE_BYTES).unwrap();
         assert_eq!(Note::decode(&without_owners), Some(note(Some(3))));
         let owned = Note::new(Destination { owners: vec![0, 1000], ..Destination::default() });
-        assert_eq!(Note::decode(&owned.encode()), Some(owned));
+        assert_eq!(Note::decode(&owned.encode()), Some(owned.clone()));
+        let doubt = Some(Doubt { why: "no disk".into(), is_made_up_for: false });
+        let doubted = Note { doubt, ..owned };
+        assert_eq!(Note::decode(&doubted.encode()), Some(doubted));
     }
 
     #[test]

@@ -166,7 +166,9 @@ async fn write(
     // This node may have dropped its copy meanwhile.
     check_results(app, &view, manifest).await?;
     let is_home = app.deliveries.destination(view.job).is_some_and(|own| own.dir == to.dir);
-    if is_home && view.state.is_over() && done.view().failed == 0 {
+    // What is read there may come from memory.
+    done.doubt = app.deliveries.doubt(view.job).filter(|_| is_home);
+    if view.state.is_over() && done.view().failed == 0 {
         app.deliveries.made_up_for(view.job, &done);
     }
     let done = done.view();

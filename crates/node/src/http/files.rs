@@ -44,6 +44,15 @@ pub fn put_problem(e: &PutError, path: Option<&str>) -> Problem {
                 .detail(what)
                 .hint("the node cannot write to its disk: see `filch doctor`")
         }
+        // One loop reads and writes, so the error may be of either disk.
+        PutError::Io { source, .. } if path.is_some() && filch_disk::is_fault(source) => {
+            let why =
+                format!("{} cannot be copied to the node: {source}", path.unwrap_or_default());
+            tracing::warn!(error = %e, "an input cannot be copied");
+            Problem::new(Code::Refused)
+                .detail(why)
+                .hint("check the disk of that file, and with `filch doctor` that of the node")
+        }
         PutError::NotAFile { .. } | PutError::Changed { .. } | PutError::Io { .. }
             if path.is_some() =>
         {

@@ -31,7 +31,7 @@ pub fn others_to_meet(app: &App, copies: Option<u8>) -> usize {
     let known = || app.remembered.all().iter().filter(|(id, _)| is_other(id)).count();
     match copies {
         Some(copies) => usize::from(copies).saturating_sub(1),
-        None if app.started.elapsed() >= MEETING => 0,
+        None if app.serves_since.elapsed() >= MEETING => 0,
         None => known().min(usize::from(filch_core::DEFAULT_COPIES) - 1),
     }
 }
@@ -39,14 +39,14 @@ pub fn others_to_meet(app: &App, copies: Option<u8>) -> usize {
 /// Gives a node that has just started the time to meet so many others.
 pub async fn meet(app: &App, others: usize) {
     let met = move |n: &filch_core::Node| n.peers().iter().filter(|p| p.alive).count() >= others;
-    while app.started.elapsed() < MEETING && app.driver.read(met).await.is_ok_and(|met| !met) {
+    while app.serves_since.elapsed() < MEETING && app.driver.read(met).await.is_ok_and(|met| !met) {
         tokio::time::sleep(LOOK).await;
     }
 }
 
 /// Searches for jobs on all members that can be reached.
 pub async fn find(app: &App, wanted: Wanted) -> Result<Found, Fail> {
-    while app.started.elapsed() < MEETING && is_alone(app).await {
+    while app.serves_since.elapsed() < MEETING && is_alone(app).await {
         tokio::time::sleep(LOOK).await;
     }
     // Before the search: a member that connects just after it was not asked.

@@ -72,6 +72,8 @@ pub struct App {
     /// Directory for bodies that are not in the store yet, on the same file system.
     pub incoming: PathBuf,
     pub started: Instant,
+    /// Time from which it answers clients and other nodes. To read a long ledger takes seconds.
+    pub serves_since: Instant,
     pub tools: Arc<Tools>,
     /// Writes output files into the submitters' directories.
     pub deliveries: Arc<Deliveries>,

@@ -279,7 +279,17 @@ impl Jobs {
             Some(view) if !summary.state.is_over() => fault::fault(app, view).await,
             _ => None,
         };
-        JobNow { summary, rate, left_ms, fault, waits, failures: Vec::new(), retried: false }
+        let unwritten = app.deliveries.view(summary.job).filter(|files| files.failed > 0);
+        JobNow {
+            summary,
+            rate,
+            left_ms,
+            fault,
+            unwritten,
+            waits,
+            failures: Vec::new(),
+            retried: false,
+        }
     }
 
     /// Returns the number of tasks that end in a second, and the time until all have.

@@ -167,6 +167,7 @@ impl RunningNode {
             machine,
             incoming: dir.incoming(),
             started,
+            serves_since: Instant::now(),
             tools: tools.clone(),
             deliveries: deliveries.clone(),
             keeper,

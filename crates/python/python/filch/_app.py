@@ -23,8 +23,6 @@ P = ParamSpec("P")
 R = TypeVar("R", covariant=True)
 T = TypeVar("T")
 
-#: Seconds that a result may take from the node to this program.
-_ON_ITS_WAY = 10
 _MAX_RETRIES = 200
 _MAX_COPIES = 8
 #: Length of a job's id.
@@ -455,7 +453,7 @@ def _lacks_argument(future: Future) -> bool:
 
 def _arrives(future: Future) -> bool:
     """Waits for the end of a call that the node knows of. Returns whether it has come."""
-    return bool(futures.wait([future], 0 if _session.is_in_callback() else _ON_ITS_WAY).done)
+    return bool(futures.wait([future], 0 if _session.is_in_callback() else _session.ON_ITS_WAY).done)
 
 
 def _needs(options: Mapping[str, Any]) -> Iterator[tuple[str, str]]:
@@ -796,18 +794,25 @@ class AsyncResult(Generic[R]):
         import asyncio  # Takes longer to import than everything else here.
 
         # Not `wrap_future`, which never ends if the function raises `StopIteration`.
-        future, loop, ended = self._awaited, asyncio.get_running_loop(), asyncio.Event()
-        future.add_done_callback(wake := lambda _: loop.is_closed() or loop.call_soon_threadsafe(ended.set))
-        try:
-            yield from ended.wait().__await__()
-        finally:
-            with future._condition:
-                if not future.done():  # A page may wait with a time limit again and again.
-                    future._done_callbacks.remove(wake)  # type: ignore[attr-defined]
+        def end_of(future: Future) -> Generator[Any, None, None]:
+            loop, ended = asyncio.get_running_loop(), asyncio.Event()
+            future.add_done_callback(wake := lambda _: loop.is_closed() or loop.call_soon_threadsafe(ended.set))
+            try:
+                yield from ended.wait().__await__()
+            finally:
+                with future._condition:
+                    if not future.done():  # A page may wait with a time limit again and again.
+                        future._done_callbacks.remove(wake)  # type: ignore[attr-defined]
+
+        yield from end_of(future := self._awaited)
         self._note_seen()
         if future.cancelled():
             raise asyncio.CancelledError
-        return self._ended(future).result()
+        future = self._ended(future)
+        if isinstance(future, _session.Call) and (fetching := future.fetching()):
+            yield from end_of(fetching)
+            fetching.result()
+        return future.result()
 
     def __repr__(self) -> str:
         call = self._call

@@ -54,6 +54,8 @@ _EACH = 2e-5
 _FAREWELL = 5
 #: Seconds for which the end of the program waits for calls without a word.
 _SILENCE = 1
+#: Seconds that a result may take from the node to this program.
+ON_ITS_WAY = 10
 #: Error for a result that ended with a private node.
 _GONE = "the result is gone: the node of this program has ended"
 #: Name of the thread that hands out results.
@@ -220,6 +222,8 @@ class Call(Pending, Interruptible):
     _shared = False
     #: Reads a long result, as long as only other calls have wanted it.
     _read: Callable[[], Any] | None = None
+    #: Whether that asks the node, which may be away.
+    _is_on_node = False
     __init__ = object.__init__  # type: ignore[assignment]
 
     @property
@@ -252,6 +256,11 @@ class Call(Pending, Interruptible):
             if not self.done():
                 refuse_in_callback()
             super().result(timeout)
+        if timeout is not None and (fetching := self.fetching()):
+            with waiting():
+                if not wait([fetching], max(timeout, ON_ITS_WAY)).done:
+                    raise TimeoutError(f"no result after {timeout} s; the call has ended, but its long value has not come from the node yet")
+            fetching.result()
         read = self._read
         if read:
             with waiting():
@@ -260,6 +269,31 @@ class Call(Pending, Interruptible):
                 if self._read:  # Of two threads, the first one counts.
                     self._result, self._read = value, None
         return self._result
+
+    def fetching(self) -> Future | None:
+        """Begins to get a value that is still on the node, for who cannot wait as long as that may take. Returns the future of that try."""
+        if not (self._read and self._is_on_node):
+            return None
+
+        def fetch() -> None:
+            try:
+                self.result()
+            except BaseException as error:
+                future.set_exception(error)
+            else:
+                future.set_result(None)
+
+        with _sharing:
+            process, future = vars(self).get("_fetching", (None, Future()))
+            if process == os.getpid() and not future.done():
+                return future
+            self._fetching = os.getpid(), (future := Future())
+        future.set_running_or_notify_cancel()
+        try:
+            threading.Thread(target=fetch, name="filch-fetch", daemon=True).start()
+        except RuntimeError:  # Python is ending, or has no thread to give.
+            fetch()
+        return future
 
 
 class OwnFuture(Call):
@@ -291,7 +325,7 @@ class OwnFuture(Call):
             elif (error := own.future.exception()) is not None:
                 self.set_exception(error)
             else:
-                self._read = own.future.result
+                self._read, self._is_on_node = own.future.result, getattr(own, "_is_on_node", False)
                 self.settle(None)
 
 
@@ -954,7 +988,7 @@ class Session:
             ((_, what, value, path, _),) = (session(str(self.native.socket())) if self in _forked else self).calling.fetch(kept["job"], *kept["blob"].values())
             return _worker.read(path) if what == "file" else _worker.unpack(value)
 
-        call.kept, call._read = kept, read
+        call.kept, call._read, call._is_on_node = kept, read, "file" not in kept
         call.settle(None)
 
     def refuse_in_child(self) -> None:

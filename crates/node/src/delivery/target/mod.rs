@@ -290,8 +290,10 @@ impl Target {
         let place = self.place(&path)?;
         let Some(stat) = place.look()? else { return Ok(()) };
         if FileType::from_raw_mode(stat.st_mode) == FileType::Directory {
-            let _ = unlinkat(&place.dir, &*place.name, AtFlags::REMOVEDIR);
-            return Ok(());
+            return match unlinkat(&place.dir, &*place.name, AtFlags::REMOVEDIR) {
+                Err(Errno::NOTEMPTY | Errno::EXIST | Errno::BUSY) => Ok(()),
+                removed => filch_disk::if_there(removed).map(drop).map_err(|e| place.failed(e)),
+            };
         }
         if stat.st_nlink == 1 && self.is_own(&place) {
             // Another task has made it. With further names, the stamp may be of one of those.

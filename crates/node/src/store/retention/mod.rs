@@ -249,6 +249,7 @@ impl Keeper {
                         .as_ref()
                         .is_some_and(|m| self.tools.attending.has(&m.spec.account));
                 let is_read = !all.has_readers(j.job)
+                    && self.deliveries.doubt(j.job).is_none_or(|doubt| doubt.is_made_up_for)
                     && (passed_on || ended.seen.unwrap_or_else(|| self.has_delivered(&j)));
                 let is_needed = open.needed.contains(&j.job);
                 let is_held = all.is_wanted(j.job, Wanter::Program)

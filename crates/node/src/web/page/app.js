@@ -82,6 +82,7 @@ function alerts(s) {
     for (const u of n.excluded ?? []) out.push({ key: `${n.id}.${u.job}`, warn: true, title: `${n.name} gets no tasks of ${jobName(u.job)} for now`, note: "all of them failed there", why: u.why, to: `#node/${n.id}`, go: "Details" });
   }
   for (const j of s.jobs) {
+    if (j.unwritten && (j.state === "active" || s.at_ms - j.created_ms <= NEWS)) out.push({ key: `${j.job}.w`, title: `Files of ${j.name} are not written`, note: `into ${j.unwritten.dir}`, why: j.unwritten.problems?.[0] ?? "", to: `#job/${j.job}`, go: "Details" });
     if (j.fault) out.push({ key: `${j.job}.t`, warn: true, title: `${j.name} does not get on`, note: `on ${nameOf(j.fault.node)}`, why: j.fault.why, to: `#job/${j.job}`, go: "Details" });
   }
   for (const j of s.jobs) {

@@ -100,7 +100,7 @@ export function jobPanel(place, { id, close, lanes, state }) {
     // The overview does not have old jobs, nor one that was deleted in the meantime.
     if (!listed && Date.now() - read > 3000) load();
     if (!j) return;
-    const c = j.counts, active = j.state === "active";
+    const c = j.counts, active = j.state === "active", files = listed ? listed.unwritten : known?.delivery;
     place.style.setProperty("--job", colour(id));
     say(title, j.name);
     progress.update(c, j.name);
@@ -108,6 +108,7 @@ export function jobPanel(place, { id, close, lanes, state }) {
     facts(numbers, [
       ["Progress", `${number(done(c))} of ${count(c.total, "task")}${active ? "" : `, ${j.state}`}`],
       ["Tasks", [part(c.succeeded, "succeeded"), part(c.failed, "failed"), part(c.running, "running"), part(c.waiting, "waiting"), part(c.cancelled, "cancelled")].filter(Boolean).join(", ")],
+      ["Not written", files?.failed ? `${files.problems?.join("; ")}. \`filch wait ${short(id)}\` says what helps.` : null],
       ["Waiting", active ? waits.map((w) => `${number(w.tasks)} ${waitsFor(w.for)}`).join(", ") : null],
       ["Speed", active && j.rate ? rate(j.rate) : null],
       ["Each task", c.succeeded + c.failed && j.wall_us ? `${span(j.wall_us / 1000 / (c.succeeded + c.failed))} on average` : null],

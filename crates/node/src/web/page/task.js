@@ -38,7 +38,8 @@ export function taskPanel(place, { id, task, close, jobName, state }) {
     for (const [n, button] of Object.entries(tabs)) button.setAttribute("aria-pressed", String(n === name));
     later = document.hidden;
     if (later) return;
-    const mine = (reading = new AbortController());
+    // The stream breaks when the task begins anew, and it may have ended before that is noticed here.
+    const mine = (reading = new AbortController()), wasOpen = seen?.state === "waiting" || seen?.state === "running";
     say(out, "");
     say(note, "");
     try {
@@ -67,7 +68,7 @@ export function taskPanel(place, { id, task, close, jobName, state }) {
     } catch (error) {
       if (mine.signal.aborted) return;
       say(note, error.message);
-      if (seen?.state === "waiting" || seen?.state === "running") retry = setTimeout(() => follow(which), 1000);
+      if (wasOpen) retry = setTimeout(() => follow(which), 1000);
     }
     if (reading === mine) reading = null;
   }
