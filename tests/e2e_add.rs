@@ -745,6 +745,7 @@ fn removal_with_a_full_disk(test: &str, has_spare: bool) {
     });
     if !has_spare {
         fs::remove_file(w.at("attic/filler")).unwrap();
+        w.at_machine(2, &["down"]).run().ok();
     }
     until("it is written down", LONG, || check(fs::read(&file).unwrap() != before, "as before"));
     disk::unmount(&w.at("attic"));

@@ -246,6 +246,37 @@ fn files_on_a_disk_that_fails_afterwards_count_as_not_written() {
     c.down();
 }
 
+#[test]
+fn a_file_that_is_whole_only_in_memory_is_written_again() {
+    let test = "a_file_that_is_whole_only_in_memory_is_written_again";
+    if !possible(test) {
+        return;
+    }
+    let dir = tempfile::tempdir().unwrap();
+    let back = dir.path().join("back");
+    disk::mount(&back, 5).unwrap();
+    let c = Cluster::start(1);
+    let shell = |line: &str| c.nodes[0].shell(line).env("BACK", &back).run();
+    let thin =
+        "truncate -s 100M $BACK/image && mkfs.ext4 -q -b 4096 -N 200 -O ^has_journal $BACK/image &&
+        fallocate -l 4M $BACK/image && mkdir m && mount -o loop,errors=continue $BACK/image m";
+    if shell(thin).code() == 0 {
+        let run = "cd m && filch map -o out 'seq {} > out' ::: 1000000";
+        shell(run);
+        until("the sync fails", LONG, || {
+            let job = c.nodes[0].jobs()?[0].job.to_string();
+            c.nodes[0].job(&job)?.delivery.filter(|d| d.in_doubt).ok_or("no doubt".to_owned())
+        });
+        shell(&format!("mount -o remount,size=200M $BACK && {run} && sync out")).ok();
+        shell("dd if=m/out iflag=direct bs=1M > read; seq 1000000 | cmp - read").ok();
+    } else {
+        skip(test, "needs ext4 on a loop device");
+    }
+    disk::unmount(&c.nodes[0].work().join("m"));
+    c.down();
+    disk::unmount(&back);
+}
+
 /// Returns the beginning of a command line under which the `calls` for a file fail, `when` they are the first (`1`) or any (`1+`).
 fn failing(calls: &str, file: &str, when: &str) -> String {
     format!(

@@ -196,6 +196,9 @@ impl Deliveries {
 
     fn take_up(self: &Arc<Self>, id: JobId, manifest: Arc<Manifest>, kept: Note) {
         let all = Range::new(0, manifest.spec.total());
+        if kept.doubt.is_some() {
+            target::distrust_memory();
+        }
         let mut progress = Progress::from(kept);
         progress.look_at(all);
         let (nonce, makers) = (manifest.nonce, self.makers(id));
@@ -401,7 +404,18 @@ impl Deliveries {
             Ok(mut files) => {
                 files.retain(|left| job.manifest.spec.delivers(left.task));
                 let to = job.progress.lock().kept.to.clone();
-                write_somehow(&self.tools, &job.manifest, &to, &job.makers, files, from).await
+                let mut disk = job.progress.lock().unsynced.clone();
+                if disk.is_none() && !files.is_empty() {
+                    let to = to.clone();
+                    disk = tokio::task::spawn_blocking(move || to.disk()).await.unwrap_or_default();
+                }
+                let written =
+                    write_somehow(&self.tools, &job.manifest, &to, &job.makers, files, from).await;
+                if written.files > 0 {
+                    // A note may have taken it meanwhile.
+                    job.progress.lock().unsynced = disk;
+                }
+                written
             }
             Err(why) => Outcome { problems: vec![("results".into(), why)], ..Outcome::default() },
         };
@@ -429,12 +443,15 @@ impl Deliveries {
     }
 
     async fn write_note(&self, id: JobId, job: &Arc<JobDelivery>, mut kept: Note) {
-        let (to, has_files) = (kept.to.clone(), kept.view().files > 0);
-        let synced = tokio::task::spawn_blocking(move || to.sync().map_err(|e| e.to_string()));
+        let (to, disk) = (kept.to.clone(), job.progress.lock().unsynced.take());
+        let has_files = disk.is_some() || kept.view().files > 0;
+        let sync = move || disk.or_else(|| to.disk()).map_or(Ok(()), |disk| disk.sync());
+        let synced = tokio::task::spawn_blocking(move || sync().map_err(|e| e.to_string()));
         self.note_files();
         let Ok(synced) = synced.await else { return };
         if let Some(why) = synced.err().filter(|_| has_files && kept.doubt.is_none()) {
             tracing::warn!(job = ?id, why, "the disk of the output files has failed: they may be damaged");
+            target::distrust_memory();
             kept.doubt = Some(Doubt { why, is_made_up_for: false });
             job.progress.lock().kept.doubt.clone_from(&kept.doubt);
         }

@@ -57,6 +57,8 @@ impl Pump {
         while let Some(event) = events.recv().await {
             self.take(event).await;
         }
+        // Certificates that could not be written get their last try now.
+        drop(self.app.keeping_members.lock().await);
     }
 
     async fn take(&self, event: NetEvent) {

@@ -29,27 +29,29 @@ const ASKING: Duration = Duration::from_secs(10);
 const NAMED: usize = 10;
 
 /// Writes the certificates into the data directory. Says so in the log if that fails.
-fn keep(app: &App) -> bool {
-    let kept =
-        app.net.members().save(|all| data_dir::keep_members(&app.config.data_dir, &app.key, all));
-    if let Err(e) = &kept {
-        tracing::warn!(%e, "who belongs to the cluster cannot be written down");
-    }
-    kept.is_ok()
+async fn keep(app: &SharedApp) -> Result<(), String> {
+    let app = app.clone();
+    let save = move || {
+        let write = |all: &[u8]| data_dir::keep_members(&app.config.data_dir, &app.key, all);
+        app.net.members().save(write).map_err(|e| e.to_string())
+    };
+    let kept = tokio::task::spawn_blocking(save).await.unwrap_or_else(|e| Err(e.to_string()));
+    kept.inspect_err(|e| tracing::warn!(%e, "who belongs to the cluster cannot be written down"))
 }
 
-/// Writes the certificates, and if that fails, again and again: after a restart, a node that was removed would be a member here.
+/// Writes the certificates, and if that fails, again and again and once more when the node ends: after a restart, a node that was removed would be a member here.
 pub async fn keep_at_last(app: SharedApp) {
     let mut one = None;
     loop {
-        let keeper = app.clone();
-        if tokio::task::spawn_blocking(move || keep(&keeper)).await.unwrap_or(false) {
+        let is_last = app.ending.is_cancelled();
+        if keep(&app).await.is_ok() {
             return;
         }
         one = one.or_else(|| app.keeping_members.try_lock().ok());
-        if one.is_none() || tokio::time::timeout(AGAIN, app.ending.cancelled()).await.is_ok() {
+        if one.is_none() || is_last {
             return;
         }
+        let _ = tokio::time::timeout(AGAIN, app.ending.cancelled()).await;
     }
 }
 
@@ -127,7 +129,8 @@ pub async fn admit(State(app): State<SharedApp>, body: Body) -> Result<Json<Admi
     let anew = request.anew.filter(|id| is_removed && members.rights(*id).is_none());
     // The rights of a member stay as they are. It gets a certificate all the same, for others may not believe those that it has.
     match members.decide(anew.unwrap_or(request.id), &request.name, known.unwrap_or(wanted), now) {
-        Ok(news) => decided(&app, news).await?,
+        // It is a member also if that is not written here, and brings its certificate along.
+        Ok(news) => drop(decided(&app, news).await?),
         Err(_) if known.is_some() => {}
         Err(e) => return Err(refused(e)),
     }
@@ -200,7 +203,11 @@ pub async fn remove(State(app): State<SharedApp>, body: Body) -> Result<Json<Exp
         let stay: HashSet<NodeId> = members.guests(member.node).into_iter().collect();
         done.nodes.push(called(&member));
         done.let_in.extend(all.iter().filter(|c| stay.contains(&c.node)).map(called));
-        decided(&app, news).await?;
+        if let Some(why) = decided(&app, news).await? {
+            let why = format_args!("it is out, but this machine cannot write that down: {why}");
+            let hint = "the node goes on trying: make room or mend its disk, and repeat this command before the node ends";
+            return Err(fail(Code::Refused, why).hint(hint));
+        }
     }
     Ok(Json(done))
 }
@@ -245,14 +252,14 @@ fn would_lose(jobs: &[Kept]) -> Fail {
     .hint("wait for copies that are being made, or fetch what you need; --force puts it out now")
 }
 
-/// Tells the others of a decision, and keeps it.
-async fn decided(app: &SharedApp, news: Vec<Certificate>) -> Result<(), Fail> {
+/// Tells the others of a decision, and keeps it. It holds also if it cannot be written now: then that error is returned as the value.
+async fn decided(app: &SharedApp, news: Vec<Certificate>) -> Result<Option<String>, Fail> {
     let told = app.net.command(Command::Certified(news));
     tell_core(app);
-    let keeper = app.clone();
-    if !tokio::task::spawn_blocking(move || keep(&keeper)).await.unwrap_or(false) {
+    let unwritten = keep(app).await.err();
+    if unwritten.is_some() {
         tokio::spawn(keep_at_last(app.clone()));
-        return Err(fail(Code::DiskFull, "who belongs to the cluster cannot be written down"));
     }
-    told.map_err(|_| fail(Code::Refused, "the node is busy").hint("try again in a moment"))
+    told.map_err(|_| fail(Code::Refused, "the node is busy").hint("try again in a moment"))?;
+    Ok(unwritten)
 }

@@ -34,7 +34,7 @@ const PATTERN: &str = "Noise_NNpsk0_25519_ChaChaPoly_BLAKE2s";
 const LONGEST: usize = 48 * 1024;
 /// Longest part of something longer.
 const PART: usize = LONGEST - 1024;
-/// Time that the other side may take for a message, and for the start of its node.
+/// Time that the other side may take for a message, and for what waits for its disk: to let a machine in, or to start a node.
 const ANSWER: Duration = Duration::from_secs(5);
 const START: Duration = Duration::from_secs(60);
 /// Places for connections that have not proved the secret yet. Each takes two open files; with a limit below 1,024 there are fewer.
@@ -105,6 +105,9 @@ fn receive(stream: &mut TcpStream) -> std::io::Result<Vec<u8>> {
     let mut len = [0; 2];
     stream.read_exact(&mut len).map_err(|e| match e.kind() {
         ErrorKind::UnexpectedEof => std::io::Error::other("it has given up, and says why there"),
+        ErrorKind::WouldBlock => {
+            std::io::Error::other("the other machine has not answered in time")
+        }
         _ => e,
     })?;
     let mut bytes = vec![0; usize::from(u16::from_be_bytes(len)).min(LONGEST)];
@@ -445,7 +448,7 @@ pub(crate) fn join(args: &JoinArgs, global: &Global) -> Result<u8, Error> {
         say(format_args!("the other machine shows: {}", line.words()));
     }
     channel.say(&settle::may_join(guest, &channel.greeting, global)?)?;
-    let welcome: Welcome = channel.hear(ANSWER)?;
+    let welcome: Welcome = channel.hear(START)?;
     if let Some(why) = &welcome.refused {
         return Err(refusal(why));
     }

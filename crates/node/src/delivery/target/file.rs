@@ -5,6 +5,8 @@ use std::hash::{BuildHasher, RandomState};
 use std::io::{self, Read, Write};
 use std::os::fd::{AsFd, OwnedFd};
 use std::rc::Rc;
+use std::sync::atomic::AtomicBool;
+use std::sync::atomic::Ordering::Relaxed;
 
 use filch_types::result::OutFile;
 use filch_types::{BlobId, BlobRef, Content, Mode, text};
@@ -140,12 +142,7 @@ impl TargetFile {
             is(&file, FileType::RegularFile) && u64::try_from(file.st_size) == Ok(content.len())
         };
         let flags = OFlags::RDONLY | OFlags::NONBLOCK | OFlags::CLOEXEC;
-        let read = || {
-            copy(
-                &mut File::from(openat(&self.dir, &*self.name, flags, Bits::empty())?),
-                &mut io::sink(),
-            )
-        };
+        let read = || hash(openat(&self.dir, &*self.name, flags, Bits::empty())?);
         self.stat().is_ok_and(is_own)
             && statat(&self.dir, &*self.name, AtFlags::empty()).is_ok_and(fits)
             && read().is_ok_and(|got| got.id == id_of(content))
@@ -163,12 +160,27 @@ impl TargetFile {
         if fstat(fd.as_fd()).is_ok_and(|s| s.st_ino != stat.st_ino) {
             return false;
         }
-        let fits =
-            copy(&mut File::from(fd), &mut io::sink()).is_ok_and(|got| got.id == id_of(content));
+        let fits = hash(fd).is_ok_and(|got| got.id == id_of(content));
         // Somebody may have saved it while it was read. The time of its last change would also tell of a new hard link.
         let version = |s: Stat| (s.st_ino, s.st_size, s.st_mtime, s.st_mtime_nsec);
         fits && self.stat().map(version) == Ok(version(stat))
     }
+}
+
+/// True once a disk with output files has failed. The system keeps in memory what it could not write, and serves that.
+static DISTRUSTS_MEMORY: AtomicBool = AtomicBool::new(false);
+
+/// Makes this process read from the disk from now on when it asks whether a file is there already.
+pub fn distrust_memory() {
+    DISTRUSTS_MEMORY.store(true, Relaxed);
+}
+
+/// Returns the hash and the length of a file.
+fn hash(file: OwnedFd) -> io::Result<BlobRef> {
+    if DISTRUSTS_MEMORY.load(Relaxed) {
+        let _ = rustix::fs::fadvise(&file, 0, None, rustix::fs::Advice::DontNeed);
+    }
+    copy(&mut File::from(file), &mut io::sink())
 }
 
 pub fn id_of(content: &Content) -> BlobId {

@@ -25,8 +25,8 @@ use super::rights::Rights;
 use super::stamps::{StampKey, Worth};
 use super::{Destination, Shared};
 use file::TargetFile;
-pub(super) use file::copy;
 use file::id_of;
+pub(super) use file::{copy, distrust_memory};
 use replace::Expected;
 
 /// Reason why a file could not be written.
