@@ -95,8 +95,9 @@ class Cluster(unittest.TestCase):
         name = self.app.task(abs).delay(-1).id
         first.kill(), third.kill(), second.start()
         env = dict(os.environ, FILCH_SOCKET=str(second.socket), FILCH_RECONNECT="1s")
-        said = subprocess.run([sys.executable, "-c", f"import filch; filch.Filch().result({name!r}).get()"], env=env, capture_output=True, text=True).stderr
-        self.assertRegex(said, "NodeError: .*may know it")
+        for ask in ("get", "logs"):
+            said = subprocess.run([sys.executable, "-c", f"import filch; filch.Filch().result({name!r}).{ask}()"], env=env, capture_output=True, text=True).stderr
+            self.assertRegex(said, "NodeError: .*may know it")
 
     def test_the_first_blocks_of_the_page_run_as_printed(self):
         env = dict(os.environ, FILCH_SOCKET=str(self.nodes[0].socket))

@@ -20,7 +20,7 @@ from concurrent.futures import CancelledError, wait
 from unittest import mock
 
 import nodes
-from filch import AsyncResult, Executor, File, Node, NodeError, _app, _install, _worker
+from filch import AsyncResult, Executor, File, Node, NodeError, _app, _fetching, _install, _worker
 from filch._session import program as filch
 
 
@@ -443,10 +443,20 @@ class Faults(unittest.TestCase):
                 except (TimeoutError, asyncio.TimeoutError):
                     print("late")
             os.kill(pid, signal.SIGCONT)
-            print(len(long.get(timeout=600)), len(asyncio.run(asyncio.wait_for(long, 600))))
+            print(len(long.get(timeout=float("inf"))), len(asyncio.run(asyncio.wait_for(long, 600))))
             """
         out, err = self.program(text, node).communicate(str(node.process.pid), nodes.LIMIT)
         self.assertEqual(out, "late\nlate\n3072000 3072000\n", err)
+
+    def test_many_values_that_stayed_on_the_node_come_on_few_threads(self):
+        begun, go = threading.Semaphore(0), threading.Event()
+        values = [_fetching.Left(lambda n=n: begun.release() or go.wait() and n) for n in range(100)]
+        tries = [value.begin() for value in values]
+        self.assertLessEqual(sum(thread.name == "filch-fetch" for thread in threading.enumerate()), 8)
+        go.set()
+        wait(tries)
+        self.assertEqual([value.take() for value in values], [*range(100)])
+        self.assertEqual(sum(begun.acquire(blocking=False) for _ in range(200)), 100, "each came once")
 
     def test_cancel_ends_one_call_only(self):
         wait = nodes.Node(self, "--slots", "1").app().task(wait_for)

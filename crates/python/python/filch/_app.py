@@ -10,6 +10,7 @@ import pickle
 import string
 import sys
 import threading
+import time
 import warnings
 from collections.abc import Callable, Collection, Coroutine, Generator, Iterable, Iterator, Mapping, Sequence
 from concurrent import futures
@@ -701,12 +702,14 @@ class AsyncResult(Generic[R]):
         try:
             if not was_done:
                 _session.refuse_in_callback()
+            began = time.monotonic()
             if self._shares:
                 future.exception(timeout)
                 future = self._ended(future)
             error = None if propagate else future.exception(timeout)
             is_lost = isinstance(error, errors.NodeError) and not isinstance(error.__cause__, errors.RemoteTraceback)
-            return future.result(timeout) if error is None or is_lost or self._is_unreadable() else error
+            rest = timeout and max(0, timeout - (time.monotonic() - began))
+            return future.result(rest) if error is None or is_lost or self._is_unreadable() else error
         except CancelledError as cancelled:
             if propagate:
                 raise
@@ -779,7 +782,12 @@ class AsyncResult(Generic[R]):
     def _ask(self, request: Callable[..., T], *more: Any) -> T:
         """Makes a request about its job and task."""
         place = self._place
-        return request(*place, *more) if self._found or not self._call else self._call.ask(request, *more)
+        try:
+            return request(*place, *more) if self._found or not self._call else self._call.ask(request, *more)
+        except errors.NoSuchJob as error:
+            if "may know it" not in str(error):
+                raise
+            raise errors.NodeError(*error.args) from None
 
     def __reduce__(self):
         luggage = _files.travelling.get()
@@ -809,8 +817,8 @@ class AsyncResult(Generic[R]):
         if future.cancelled():
             raise asyncio.CancelledError
         future = self._ended(future)
-        if isinstance(future, _session.Call) and (fetching := future.fetching()):
-            yield from end_of(fetching)
+        if isinstance(future, _session.Call) and (left := future.left):
+            yield from end_of(fetching := left.begin())
             fetching.result()
         return future.result()
 

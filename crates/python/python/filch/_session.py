@@ -30,7 +30,7 @@ from concurrent.futures import CancelledError, Future, wait
 from concurrent.futures._base import LOGGER
 from typing import Any
 
-from . import _copies, _failures, _files, _graph, _install, _nested, _output, _surroundings, _waits, _worker, errors
+from . import _copies, _failures, _fetching, _files, _graph, _install, _nested, _output, _surroundings, _waits, _worker, errors
 
 if not _nested.worker:
     # Not at the first call: a process that another thread forks meanwhile would wait for the lock of this import for ever.
@@ -222,8 +222,8 @@ class Call(Pending, Interruptible):
     _shared = False
     #: Reads a long result, as long as only other calls have wanted it.
     _read: Callable[[], Any] | None = None
-    #: Whether that asks the node, which may be away.
-    _is_on_node = False
+    #: Set if that has to ask the node, which may be away.
+    left: _fetching.Left | None = None
     __init__ = object.__init__  # type: ignore[assignment]
 
     @property
@@ -252,14 +252,16 @@ class Call(Pending, Interruptible):
         return self._state != "RUNNING"
 
     def result(self, timeout: float | None = None) -> Any:
+        began = time.monotonic() if timeout else 0
         if self._state != "FINISHED" or self._exception is not None:
             if not self.done():
                 refuse_in_callback()
             super().result(timeout)
-        if timeout is not None and (fetching := self.fetching()):
+        if timeout is not None and (left := self.left):
+            fetching, rest = left.begin(), began + timeout - time.monotonic()
             with waiting():
-                if not wait([fetching], max(timeout, ON_ITS_WAY)).done:
-                    raise TimeoutError(f"no result after {timeout} s; the call has ended, but its long value has not come from the node yet")
+                if not wait([fetching], min(max(rest, ON_ITS_WAY), threading.TIMEOUT_MAX / 2)).done:
+                    raise TimeoutError("no result in time: the call has ended, but its long value has not come from the node yet")
             fetching.result()
         read = self._read
         if read:
@@ -267,33 +269,8 @@ class Call(Pending, Interruptible):
                 value = read()
             with _sharing:
                 if self._read:  # Of two threads, the first one counts.
-                    self._result, self._read = value, None
+                    self._result, self._read, self.left = value, None, None
         return self._result
-
-    def fetching(self) -> Future | None:
-        """Begins to get a value that is still on the node, for who cannot wait as long as that may take. Returns the future of that try."""
-        if not (self._read and self._is_on_node):
-            return None
-
-        def fetch() -> None:
-            try:
-                self.result()
-            except BaseException as error:
-                future.set_exception(error)
-            else:
-                future.set_result(None)
-
-        with _sharing:
-            process, future = vars(self).get("_fetching", (None, Future()))
-            if process == os.getpid() and not future.done():
-                return future
-            self._fetching = os.getpid(), (future := Future())
-        future.set_running_or_notify_cancel()
-        try:
-            threading.Thread(target=fetch, name="filch-fetch", daemon=True).start()
-        except RuntimeError:  # Python is ending, or has no thread to give.
-            fetch()
-        return future
 
 
 class OwnFuture(Call):
@@ -325,7 +302,7 @@ class OwnFuture(Call):
             elif (error := own.future.exception()) is not None:
                 self.set_exception(error)
             else:
-                self._read, self._is_on_node = own.future.result, getattr(own, "_is_on_node", False)
+                self._read, self.left = own.future.result, getattr(own, "left", None)
                 self.settle(None)
 
 
@@ -977,18 +954,22 @@ class Session:
     def _leave(self, call: Call, kept: dict[str, Any]) -> None:
         """Completes a call whose long result other calls need. It stays in its file, or on the node, until this program asks for it."""
 
+        def fetch() -> Any:
+            if self.private and self.over and self not in _forked:
+                raise errors.NodeError(_GONE)
+            return (session(str(self.native.socket())) if self in _forked else self).calling.fetch(kept["job"], *kept["blob"].values())
+
         def read() -> Any:
-            if "file" in kept:
+            if left is None:
                 try:
                     return _worker.read(kept["file"])
                 except FileNotFoundError:
                     raise errors.NodeError(_GONE) from None
-            if self.private and self.over and self not in _forked:
-                raise errors.NodeError(_GONE)
-            ((_, what, value, path, _),) = (session(str(self.native.socket())) if self in _forked else self).calling.fetch(kept["job"], *kept["blob"].values())
+            ((_, what, value, path, _),) = left.take()
             return _worker.read(path) if what == "file" else _worker.unpack(value)
 
-        call.kept, call._read, call._is_on_node = kept, read, "file" not in kept
+        left = None if "file" in kept else _fetching.Left(fetch)
+        call.kept, call._read, call.left = kept, read, left
         call.settle(None)
 
     def refuse_in_child(self) -> None:
