@@ -283,6 +283,11 @@ fn a_job_for_which_the_disk_has_no_room_is_an_error() {
         let node = Scripted::new(vec![refused, answer("404 Not Found", gone), submitted(), last]);
         check(&filch(&node, &["run", "x"]), 125, "", &["error: the disk is full"]);
     }
+    // Only the second answer has the reason.
+    let again = lines(&[format!(r#"{{"submitted":{{"job":"{JOB}"}}}}"#), problem.to_owned()]);
+    let deleted = lines(&[end("deleted", 0, 0, "")]);
+    let node = Scripted::new(vec![lines(&[first]), answer("404 Not Found", gone), again, deleted]);
+    check(&filch(&node, &["run", "x"]), 125, "", &["error: the disk is full"]);
 }
 
 #[test]

@@ -450,9 +450,10 @@ class Faults(unittest.TestCase):
 
     def test_many_values_that_stayed_on_the_node_come_on_few_threads(self):
         begun, go = threading.Semaphore(0), threading.Event()
-        values = [_fetching.Left(lambda n=n: begun.release() or go.wait() and n) for n in range(100)]
+        values = [_fetching.Left("node", lambda n=n: begun.release() or go.wait() and n) for n in range(100)]
         tries = [value.begin() for value in values]
-        self.assertLessEqual(sum(thread.name == "filch-fetch" for thread in threading.enumerate()), 8)
+        self.assertLessEqual(sum(thread.name == "filch-fetch" for thread in threading.enumerate()), 40)
+        self.assertIsNone(_fetching.Left("another node", list).begin().result(nodes.LIMIT))
         go.set()
         wait(tries)
         self.assertEqual([value.take() for value in values], [*range(100)])

@@ -174,10 +174,13 @@ async fn to_its_end(
             }
             Some(Update::Problem(problem)) => return Err(problem.into()),
             Some(Update::End { delivery, state, .. }) => {
-                if let Some(again) = updates.take_submission() {
+                let mut next = pending.successor(job, state).await?;
+                if let (None, Some(again)) = (next, updates.take_submission()) {
+                    // The first answer has broken off without a reason.
                     pending.submission = again;
+                    next = pending.successor(job, state).await?;
                 }
-                match pending.successor(job, state).await? {
+                match next {
                     Some(next) => updates.restart(next).await?,
                     None => break ended(cx, job, exit, (files, delivery), state),
                 }

@@ -5,10 +5,8 @@ use std::io;
 use std::os::fd::OwnedFd;
 use std::os::unix::fs::MetadataExt;
 use std::path::PathBuf;
-use std::sync::Arc;
 
 use filch_types::Mode;
-use rustix::fs::{Mode as Bits, open, syncfs};
 use serde::{Deserialize, Serialize};
 
 use super::DeliverError;
@@ -38,21 +36,6 @@ pub struct Destination {
     /// True if the job has another directory than this one, and so no claim on what is here.
     #[serde(skip)]
     pub is_other: bool,
-}
-
-/// File system of a [`Destination`]. It must be opened before files are written: Linux reports a failed write to all who had it open
-/// then, but of the others only to the first one that asks.
-#[derive(Clone, Debug)]
-pub struct Disk(Arc<OwnedFd>);
-
-impl Disk {
-    /// Makes what was written durable. Fails only for a fault of the disk. Blocks.
-    pub fn sync(&self) -> io::Result<()> {
-        match syncfs(&self.0) {
-            Err(rustix::io::Errno::NOSYS) => Ok(()),
-            synced => filch_disk::if_there(synced).map(drop),
-        }
-    }
 }
 
 impl Destination {
@@ -100,12 +83,6 @@ impl Destination {
                 "another user ({user}) has come to own this directory or one above it; fetch the files into another one"
             )))
         })
-    }
-
-    /// Opens the file system of the directory, also if that has been moved or removed. Blocks.
-    pub fn disk(&self) -> Option<Disk> {
-        let nearest = self.dir.ancestors().find_map(|dir| open(dir, DIR, Bits::empty()).ok());
-        nearest.map(|dir| Disk(Arc::new(dir)))
     }
 
     /// Returns `read_ms` by the clock as it is now, if that was set back since.

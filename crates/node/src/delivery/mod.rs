@@ -9,6 +9,7 @@
 
 pub mod collect;
 mod destination;
+mod disks;
 mod makers;
 mod places;
 mod rights;
@@ -72,6 +73,7 @@ pub struct Deliveries {
 pub struct Shared {
     stamps: Arc<Stamps>,
     places: Arc<Places>,
+    disks: Arc<disks::Disks>,
 }
 
 struct JobDelivery {
@@ -109,7 +111,8 @@ impl Deliveries {
     pub fn new(tools: Arc<Tools>) -> Result<Arc<Self>, LedgerError> {
         let at_work = Semaphore::new(AT_WORK as usize);
         let stamps = Arc::new(Stamps::load(&tools.reader.metas(stamps::PREFIX)?));
-        let shared = Shared { stamps, places: Arc::new(Places::new(tools.net.id())) };
+        let shared =
+            Shared { stamps, places: Arc::new(Places::new(tools.net.id())), disks: Arc::default() };
         Ok(Arc::new(Self {
             tools,
             jobs: Mutex::default(),
@@ -406,8 +409,10 @@ impl Deliveries {
                 let to = job.progress.lock().kept.to.clone();
                 let mut disk = job.progress.lock().unsynced.clone();
                 if disk.is_none() && !files.is_empty() {
-                    let to = to.clone();
-                    disk = tokio::task::spawn_blocking(move || to.disk()).await.unwrap_or_default();
+                    let (dir, disks) = (to.dir.clone(), self.shared.disks.clone());
+                    disk = tokio::task::spawn_blocking(move || disks.before(&dir))
+                        .await
+                        .unwrap_or_default();
                 }
                 let written =
                     write_somehow(&self.tools, &job.manifest, &to, &job.makers, files, from).await;
@@ -443,10 +448,10 @@ impl Deliveries {
     }
 
     async fn write_note(&self, id: JobId, job: &Arc<JobDelivery>, mut kept: Note) {
-        let (to, disk) = (kept.to.clone(), job.progress.lock().unsynced.take());
+        let (dir, disk) = (kept.to.dir.clone(), job.progress.lock().unsynced.take());
         let has_files = disk.is_some() || kept.view().files > 0;
-        let sync = move || disk.or_else(|| to.disk()).map_or(Ok(()), |disk| disk.sync());
-        let synced = tokio::task::spawn_blocking(move || sync().map_err(|e| e.to_string()));
+        let disks = self.shared.disks.clone();
+        let synced = tokio::task::spawn_blocking(move || disks.sync(&dir, disk));
         self.note_files();
         let Ok(synced) = synced.await else { return };
         if let Some(why) = synced.err().filter(|_| has_files && kept.doubt.is_none()) {

@@ -8,7 +8,7 @@ use filch_types::codec;
 use filch_types::ranges::{Range, RangeSet};
 use serde::{Deserialize, Serialize};
 
-use super::destination::Disk;
+use super::disks::Before;
 use super::{Destination, Outcome};
 
 /// Maximum number of errors that are kept for display.
@@ -129,8 +129,8 @@ pub struct Progress {
     noting: bool,
     /// True if inputs may have been changed or removed here.
     pub has_met_inputs: bool,
-    /// Disk of the directory, as it was opened before the first file that is not synced yet.
-    pub unsynced: Option<Disk>,
+    /// Disk of the directory, as it was before the first file that is not synced yet.
+    pub unsynced: Option<Before>,
     /// Time since which files wait for their blobs.
     lacking: Option<Instant>,
 }

@@ -129,8 +129,17 @@ pub async fn admit(State(app): State<SharedApp>, body: Body) -> Result<Json<Admi
     let anew = request.anew.filter(|id| is_removed && members.rights(*id).is_none());
     // The rights of a member stay as they are. It gets a certificate all the same, for others may not believe those that it has.
     match members.decide(anew.unwrap_or(request.id), &request.name, known.unwrap_or(wanted), now) {
-        // It is a member also if that is not written here, and brings its certificate along.
-        Ok(news) => drop(decided(&app, news).await?),
+        Ok(news) => {
+            // After a restart, it would be a member that nobody lists, and that cannot be removed.
+            if let Some(why) = decided(&app, news).await? {
+                let why = format_args!(
+                    "it gets no key, for the new member cannot be written down: {why}"
+                );
+                return Err(
+                    fail(Code::Refused, why).hint("make room or mend the disk, and try again")
+                );
+            }
+        }
         Err(_) if known.is_some() => {}
         Err(e) => return Err(refused(e)),
     }

@@ -9,33 +9,38 @@ from collections.abc import Callable
 from concurrent.futures import Future
 from typing import Any
 
-#: Values that are on their way at a time. Each takes a thread and a connection.
-_AT_ONCE = 4
+#: Values that are on their way from one node at a time. Each takes a thread and a connection, also while it waits for a machine that is away.
+_AT_ONCE = 32
 
 
 class Left:
     """A value on the node. Only its bytes come in the background: to unpickle them may need an import that the caller is in."""
 
-    def __init__(self, fetch: Callable[[], Any]):
-        self._fetch = fetch
-        self._got: list[Any] = []
+    def __init__(self, node: str, fetch: Callable[[], Any]):
+        self._node, self._fetch = node, fetch
+        self._got: Any = None
         self._try: tuple[_Queue, Future] | None = None
 
     def take(self) -> Any:
         """Returns what has come, or else fetches it now."""
-        try:
-            return self._got.pop()
-        except IndexError:
-            pass
-        return self._fetch()
+        if (got := self._got) is None:
+            self._got = got = self._fetch()
+        return got
+
+    def forget(self) -> None:
+        """Drops what has come, for it names a file that is gone."""
+        self._got = None
 
     def begin(self) -> Future:
         """Returns a future that is done when the bytes are here, or have failed to come."""
-        queue = _queue
+        queue = _queues.setdefault(self._node, _Queue())
         with queue.lock:
-            if self._try and self._try[0] is queue and (self._got or not self._try[1].done()):
+            if self._try and self._try[0] is queue and not self._try[1].done():
                 return self._try[1]
             self._try = queue, (future := Future())
+            if self._got is not None:
+                future.set_result(None)
+                return future
             queue.waiting.append((self, future))
             if queue.threads == _AT_ONCE:
                 return future
@@ -48,7 +53,7 @@ class Left:
 
 
 class _Queue:
-    """The values that this process waits for."""
+    """The values that this process waits for from one node."""
 
     def __init__(self) -> None:
         self.lock, self.threads = threading.RLock(), 0
@@ -62,7 +67,7 @@ class _Queue:
                     return
                 left, future = self.waiting.popleft()
             try:
-                left._got[:] = [left.take()]
+                left.take()
             except BaseException as error:
                 future.set_exception(error)
                 if isinstance(error, KeyboardInterrupt):  # In the thread of the caller.
@@ -73,10 +78,5 @@ class _Queue:
                 future.set_result(None)
 
 
-def _anew() -> None:
-    global _queue
-    _queue = _Queue()
-
-
-_queue = _Queue()
-os.register_at_fork(after_in_child=_anew)
+_queues: dict[str, _Queue] = {}
+os.register_at_fork(after_in_child=_queues.clear)

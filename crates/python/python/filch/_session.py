@@ -966,9 +966,12 @@ class Session:
                 except FileNotFoundError:
                     raise errors.NodeError(_GONE) from None
             ((_, what, value, path, _),) = left.take()
+            if what == "file" and not os.path.exists(path):
+                left.forget()
+                ((_, what, value, path, _),) = left.take()
             return _worker.read(path) if what == "file" else _worker.unpack(value)
 
-        left = None if "file" in kept else _fetching.Left(fetch)
+        left = None if "file" in kept else _fetching.Left(str(self.native.socket()), fetch)
         call.kept, call._read, call.left = kept, read, left
         call.settle(None)
 
