@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use filch_api::{Code, JobState, RetryRequest, SubmitLine};
-use filch_client::{Client, ClientError, Prepared, StepsPlan, Submission, Submit, Values};
+use filch_client::{Client, ClientError, Prepared, StepsPlan, Submission, Submit, Updates, Values};
 use filch_types::JobId;
 
 use crate::context::Context;
@@ -124,6 +124,18 @@ impl Pending {
         }
         self.answered().await?;
         Ok(self.replacement_of(job))
+    }
+
+    /// Does the same for the job of `updates`. If the first answer has no reason, looks in that to the submit which they have sent again.
+    pub(crate) async fn successor_by_either(
+        &mut self,
+        updates: &mut Updates,
+        end: JobState,
+    ) -> Result<Option<JobId>, ClientError> {
+        let next = self.successor(updates.job(), end).await?;
+        let (None, Some(again)) = (next, updates.take_submission()) else { return Ok(next) };
+        self.submission = again;
+        self.successor(updates.job(), end).await
     }
 
     /// Returns the id that the job has since its inputs were given again, or since a retry was repeated, unless that is `job`.

@@ -174,13 +174,7 @@ async fn to_its_end(
             }
             Some(Update::Problem(problem)) => return Err(problem.into()),
             Some(Update::End { delivery, state, .. }) => {
-                let mut next = pending.successor(job, state).await?;
-                if let (None, Some(again)) = (next, updates.take_submission()) {
-                    // The first answer has broken off without a reason.
-                    pending.submission = again;
-                    next = pending.successor(job, state).await?;
-                }
-                match next {
+                match pending.successor_by_either(&mut updates, state).await? {
                     Some(next) => updates.restart(next).await?,
                     None => break ended(cx, job, exit, (files, delivery), state),
                 }

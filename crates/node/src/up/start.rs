@@ -134,8 +134,7 @@ impl RunningNode {
         passed.note(&kept.disk);
         let gone = kept.reader.meta(absent::KEY)?;
         let missing = Arc::new(Missing::new(kept.disk.clone(), passed.clone(), gone));
-        let last = kept.reader.meta(port::KEY)?;
-        let paused = kept.reader.meta(owner::KEY)?;
+        let (last, paused) = (kept.reader.meta(port::KEY)?, kept.reader.meta(owner::KEY)?);
         let (net, net_events) =
             start_net(&config, (&dir, &key, members), &remembered, last.as_deref()).await?;
         port::remember(&kept.disk, last.as_deref(), &net.addresses());
