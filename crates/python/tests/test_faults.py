@@ -430,13 +430,20 @@ class Faults(unittest.TestCase):
     def test_a_wait_for_a_value_that_stayed_on_a_stopped_node_keeps_its_limit(self):
         node = nodes.Node(self, "--slots", "1")
         text = """
-            import asyncio, os, signal, time, filch
+            import asyncio, os, pathlib, signal, time, filch
+            def make(go):
+                while not os.path.exists(go):
+                    time.sleep(0.02)
+                return bytes(range(256)) * 12_000
             filch._session.ON_ITS_WAY = 0
-            app, pid = filch.Filch(), int(input())
-            long = app.task(lambda: time.sleep(1) or bytes(range(256)) * 12_000).delay()
-            app.task(len).delay(long).get()
-            long.future.exception()
+            app, pid, go = filch.Filch(), int(input()), os.environ["GO"]
+            long = app.task(make).delay(go)
+            size = app.task(len).delay(long)
+            pathlib.Path(go).touch()
+            size.get(), long.future.exception()
             os.kill(pid, signal.SIGSTOP)
+            while any(stat.read_text().rpartition(")")[2].split()[0] != "T" for stat in pathlib.Path(f"/proc/{pid}/task").glob("*/stat")):
+                time.sleep(0.02)
             for wait in (lambda: long.get(timeout=0.1), lambda: asyncio.run(asyncio.wait_for(long, 0.1))):
                 try:
                     wait()
@@ -445,7 +452,7 @@ class Faults(unittest.TestCase):
             os.kill(pid, signal.SIGCONT)
             print(len(long.get(timeout=float("inf"))), len(asyncio.run(asyncio.wait_for(long, 600))))
             """
-        out, err = self.program(text, node).communicate(str(node.process.pid), nodes.LIMIT)
+        out, err = self.program(text, node, GO=str(self.file)).communicate(str(node.process.pid), nodes.LIMIT)
         self.assertEqual(out, "late\nlate\n3072000 3072000\n", err)
 
     def test_many_values_that_stayed_on_the_node_come_on_few_threads(self):
